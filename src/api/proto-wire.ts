@@ -8,6 +8,7 @@
 import { isUtf8 } from "node:buffer";
 import { ByteWriter, DecodeError } from "../base/bytes.ts";
 import { limits } from "../base/limits.ts";
+import { recentName } from "../base/recent-names.ts";
 
 /** Groups are a proto2 form that can nest; deeper ones are refused. */
 const groupDepthMax = 16;
@@ -121,6 +122,14 @@ export class WireReader {
     const text = wireText(this.buffer, this.at, to);
     this.at = to;
     return text;
+  }
+
+  /** A text field that many messages repeat, and that is no secret. @throws DecodeError as `text` */
+  name(): string {
+    const to = this.span();
+    const name = recentName(this.buffer, this.at, to) ?? wireText(this.buffer, this.at, to);
+    this.at = to;
+    return name;
   }
 
   /** A bytes field as a view of the frame. */

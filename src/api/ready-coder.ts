@@ -40,7 +40,7 @@ export function decodeReady(buffer: Buffer, arm: Arm): Ready {
       if (queues.length === limits.claimQueues) {
         throw new DecodeError(`commands: more than ${limits.claimQueues}`);
       }
-      queues.push(reader.text());
+      queues.push(reader.name());
     } else if (tag === leaseSecondsTag) leaseSeconds = reader.int32();
     else if (tag === countTag) count = reader.int32();
     else reader.skip(tag);

@@ -53,6 +53,8 @@ const tasksTag = sizedTag(1);
 /** Tag, length and text of an id; payload's tag and length; attempts and max_attempts. */
 const ownBytes = 38 + 6 + 3 + 3;
 
+const noBytes = Buffer.alloc(0);
+
 /** The event `task` for the first task of the grant. */
 export function encodeTask(grant: Grant): Buffer {
   const shared = encodeShared(grant);
@@ -70,8 +72,11 @@ export function encodeTaskBatch(grants: readonly Grant[]): Buffer {
   let bytes = 0;
   for (const grant of grants) bytes += expectedBytes(grant);
   const writer = frameWriter(bytes);
+  let last: Grant | null = null;
+  let shared: Buffer = noBytes;
   for (const grant of grants) {
-    const shared = encodeShared(grant);
+    if (last === null || !sharesFields(last, grant)) shared = encodeShared(grant);
+    last = grant;
     for (let i = 0; i < grant.count; i++) {
       const size = (grant.payloadTo[i] as number) - (grant.payloadFrom[i] as number);
       const room = varintBytes(shared.length + ownBytes - 4 + size);
@@ -90,6 +95,20 @@ function expectedBytes(grant: Grant): number {
   }
   const names = grant.queue.length + grant.tenant.length + grant.workerId.length;
   return payloads + grant.count * (ownBytes + names + 96);
+}
+
+/** Whether `encodeShared` gives the same for both. Tasks with keys come in many small grants that do. */
+function sharesFields(a: Grant, b: Grant): boolean {
+  return (
+    a.createdAtMs === b.createdAtMs &&
+    a.updatedAtMs === b.updatedAtMs &&
+    a.leaseUntilMs === b.leaseUntilMs &&
+    a.leaseToken === b.leaseToken &&
+    a.priority === b.priority &&
+    a.queue === b.queue &&
+    a.workerId === b.workerId &&
+    a.tenant === b.tenant
+  );
 }
 
 /** The fields that all tasks of a grant have in common. */
@@ -126,7 +145,8 @@ function putTask(writer: ByteWriter, grant: Grant, i: number, shared: Buffer): v
   at = putVarint(out, at, grant.maxAttempts[i] as number);
   out[at++] = attemptsTag;
   at = putVarint(out, at, grant.attempts[i] as number);
-  writer.length = copyBytes(shared, 0, shared.length, out, at);
+  out.set(shared, at);
+  writer.length = at + shared.length;
   const extras = grant.extras?.[i];
   if (!extras) return;
   putTaskFields(writer, "task", decodeExtras(extras));
@@ -207,7 +227,7 @@ function decodeTask(reader: WireReader): ReceivedTask {
   const task: ReceivedTask = {
     id: "",
     queue: "",
-    payload: reader.buffer.subarray(0, 0),
+    payload: noBytes,
     priority: 0,
     maxAttempts: 0,
     workerId: "",
@@ -230,7 +250,7 @@ function decodeTaskField(reader: WireReader, tag: number, task: ReceivedTask): v
       task.id = reader.text();
       return;
     case queueTag:
-      task.queue = reader.text();
+      task.queue = reader.name();
       return;
     case payloadTag:
       task.payload = reader.bytes();
@@ -242,16 +262,16 @@ function decodeTaskField(reader: WireReader, tag: number, task: ReceivedTask): v
       task.maxAttempts = reader.int32();
       return;
     case workerIdTag:
-      task.workerId = reader.text();
+      task.workerId = reader.name();
       return;
     case leaseUntilTag:
-      task.leaseUntil = reader.text();
+      task.leaseUntil = reader.name();
       return;
     case attemptsTag:
       task.attempts = reader.int32();
       return;
     case tenantTag:
-      task.tenant = reader.text();
+      task.tenant = reader.name();
       return;
     case createdAtTag:
       task.createdAtMs = readTime(reader);

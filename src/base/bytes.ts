@@ -2,6 +2,7 @@
  * Reading and writing of binary formats. Integers are big-endian so that keys sort as numbers
  * do; lengths are varints. A reader never reads past its end: it throws DecodeError.
  */
+import { recentName } from "./recent-names.ts";
 
 /** Bytes from outside or from disk that do not have the form they should have. */
 export class DecodeError extends Error {
@@ -9,7 +10,20 @@ export class DecodeError extends Error {
 }
 
 /** Characters up to which a loop is quicker than the call that copies a text. */
-const shortText = 24;
+const shortText = 48;
+
+/** Writes a text of single-byte characters to the start of `out`, which must have room. */
+export function putLatin1(text: string, out: Buffer): void {
+  if (text.length >= shortText) out.write(text, "latin1");
+  else for (let i = 0; i < text.length; i++) out[i] = text.charCodeAt(i);
+}
+
+/** The bytes of a text of single-byte characters. */
+export function latin1Bytes(text: string): Buffer {
+  const bytes = Buffer.allocUnsafe(text.length);
+  putLatin1(text, bytes);
+  return bytes;
+}
 
 /** A growing buffer. `finish` hands out the written part without copying it. */
 export class ByteWriter {
@@ -54,7 +68,7 @@ export class ByteWriter {
   u64(value: number): void {
     this.reserve(8);
     this.buffer.writeUInt32BE(Math.floor(value / 0x1_0000_0000), this.length);
-    this.buffer.writeUInt32BE(value % 0x1_0000_0000, this.length + 4);
+    this.buffer.writeUInt32BE(value >>> 0, this.length + 4);
     this.length += 8;
   }
 
@@ -69,7 +83,8 @@ export class ByteWriter {
     this.reserve(8);
     let rest = value;
     while (rest >= 128) {
-      this.buffer[this.length++] = (rest % 128) | 128;
+      // `&` is exact for all integers below 2^53; `%` would be a floating-point division.
+      this.buffer[this.length++] = (rest & 127) | 128;
       rest = Math.floor(rest / 128);
     }
     this.buffer[this.length++] = rest;
@@ -99,10 +114,26 @@ export class ByteWriter {
 
   /** Length in bytes as a varint, then UTF-8. */
   utf8(value: string): void {
+    if (value.length < shortText && this.maybeAscii(value)) return;
     const size = Buffer.byteLength(value);
     this.varint(size);
     this.reserve(size);
     this.length += this.buffer.write(value, this.length, "utf8");
+  }
+
+  /** Writes a short text with its length. @returns false if the text is not ASCII: nothing is written */
+  private maybeAscii(value: string): boolean {
+    this.reserve(1 + value.length);
+    const { buffer } = this;
+    let at = this.length;
+    buffer[at++] = value.length;
+    for (let i = 0; i < value.length; i++) {
+      const code = value.charCodeAt(i);
+      if (code > 127) return false;
+      buffer[at++] = code;
+    }
+    this.length = at;
+    return true;
   }
 
   /** The bytes written so far. The writer must not be used afterwards. */
@@ -200,13 +231,13 @@ export class ByteReader {
   latin1(): string {
     const size = this.varint();
     const from = this.take(size);
-    return this.buffer.toString("latin1", from, from + size);
+    return recentName(this.buffer, from, this.at) ?? this.buffer.toString("latin1", from, this.at);
   }
 
   utf8(): string {
     const size = this.varint();
     const from = this.take(size);
-    return this.buffer.toString("utf8", from, from + size);
+    return recentName(this.buffer, from, this.at) ?? this.buffer.toString("utf8", from, this.at);
   }
 
   skip(size: number): void {

@@ -91,33 +91,33 @@ function encodeValue(value: TaskFieldValue): Uint8Array {
 
 /** @throws DecodeError */
 export function decodeExtras(block: Buffer): TaskFields {
-  const { head, rest } = splitExtras(block);
+  const input = new ByteReader(block);
   const fields: Record<string, unknown> = {};
-  for (const [i, name] of headNames.entries()) {
-    const text = head[i]?.toString();
-    if (text) fields[name] = text;
+  for (const name of headNames) {
+    const length = input.u16();
+    if (length > 0) fields[name] = input.bytes(length).toString();
   }
-  const input = new ByteReader(rest);
   while (input.left > 0) {
     const field = restByNumber.get(input.u8());
-    const bytes = input.sized();
-    if (field !== undefined) fields[field.name] = decodeValue(field, bytes);
+    if (field === undefined) input.skip(input.varint());
+    else fields[field.name] = decodeValue(field, input);
   }
   return fields;
 }
 
-function decodeValue({ form }: TaskField, bytes: Buffer): unknown {
-  const input = new ByteReader(bytes);
+/** @param item - stands at the length of the value */
+function decodeValue({ form }: TaskField, item: ByteReader): unknown {
   switch (form) {
     case "text":
-      return bytes.toString();
+      return item.utf8();
     case "texts": {
+      const input = new ByteReader(item.sized());
       const texts: string[] = [];
       while (input.left > 0) texts.push(input.utf8());
       return texts;
     }
     case "number":
-      return input.f64();
+      return new ByteReader(item.sized()).f64();
   }
 }
 
@@ -130,11 +130,11 @@ export function traceParentIn(block: Buffer): string {
 
 /** The bytes of an inner item; null where the block has none. @throws DecodeError */
 export function itemIn(block: Buffer, number: number): Buffer | null {
-  const input = new ByteReader(splitExtras(block).rest);
+  const input = new ByteReader(block);
+  for (let i = 0; i < headNames.length; i++) input.skip(input.u16());
   while (input.left > 0) {
-    const found = input.u8();
-    const bytes = input.sized();
-    if (found === number) return bytes;
+    if (input.u8() === number) return input.sized();
+    input.skip(input.varint());
   }
   return null;
 }

@@ -46,6 +46,8 @@ export class Gates {
   private readonly gates = new Set<Gate>();
   /** Changed since the last checkpoint. */
   private readonly unsaved = new Set<Lane | Pool>();
+  /** The lane that was found last: a claim asks four times for each run. Invariant: the lane exists. */
+  private lastLane: Lane | null = null;
 
   constructor(host: GatesHost) {
     this.host = host;
@@ -93,8 +95,12 @@ export class Gates {
    * the lane for the priority of the run, even if a task has another priority.
    */
   laneOf(run: Run, priority = run.priority): Lane | null {
-    const name = laneName(priority, keyOf(run));
-    return this.byQueue.get(run.queue)?.lanes.get(name) ?? null;
+    const key = keyOf(run);
+    const last = this.lastLane;
+    if (last?.key === key && last.priority === priority && last.gate === run.queue.gate)
+      return last;
+    this.lastLane = this.byQueue.get(run.queue)?.lanes.get(laneName(priority, key)) ?? null;
+    return this.lastLane;
   }
 
   /** The ready rows of a run's tasks, whose queue has a gate or whose run has rules. */
@@ -455,6 +461,7 @@ export class Gates {
   }
 
   private forget(lane: Lane): void {
+    this.lastLane = null;
     lane.gate.lanes.delete(laneName(lane.priority, lane.key));
     if (lane.listInMemory) this.host.windows.drop(lane.listInMemory);
     if (lane.isSaved) this.host.overlay.remove(lane.rowKey);

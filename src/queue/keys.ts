@@ -21,6 +21,7 @@
  *
  * In memory, keys are latin1 strings of the same bytes: they hash fast and sort as bytes do.
  */
+import { latin1Bytes } from "../base/bytes.ts";
 
 export const prefixes = {
   log: "L",
@@ -100,7 +101,7 @@ export function readyPrefix(queueId: number, priority: number): string {
 
 /** The bytes of a key for the store. */
 export function keyBytes(key: string): Buffer {
-  return Buffer.from(key, "latin1");
+  return latin1Bytes(key);
 }
 
 /** First key behind all keys with this prefix; the prefix's last byte is below 255. */

@@ -10,7 +10,7 @@
 import { ByteReader, type ByteWriter, DecodeError } from "../base/bytes.ts";
 import { LaterReleaseError } from "../base/later-release.ts";
 import type { Queue } from "./queue.ts";
-import { columnCount, columnCountMax, Run, taskState } from "./run.ts";
+import { type ColumnAllocator, columnCount, columnCountMax, Run, taskState } from "./run.ts";
 import { readRules } from "./task-rules.ts";
 
 const flagHash = 1;
@@ -82,12 +82,14 @@ function encodeColumn(out: ByteWriter, run: Run, column: number): void {
 
 /**
  * @param queueById - gives the queue of an id
+ * @param allocator - gives the columns of a run that is to stay in memory
  * @throws DecodeError when the row is malformed
  */
 export function decodeRun(
   key: string,
   row: Buffer,
   queueById: (id: number) => Queue | undefined,
+  allocator?: ColumnAllocator,
 ): Run {
   const input = new ByteReader(row);
   const queue = queueById(input.u32());
@@ -106,7 +108,10 @@ export function decodeRun(
   const workers: string[] = [];
   const workerCount = input.varint();
   for (let i = 0; i < workerCount; i++) workers.push(input.utf8());
-  const columns = new Float64Array(Math.max(columnCount, stored) * count);
+  const columns =
+    allocator && stored <= columnCount
+      ? allocator.allocate(count)
+      : new Float64Array(Math.max(columnCount, stored) * count);
   for (let c = 0; c < stored; c++) decodeColumn(input, columns, c * count, count);
   const inlineRecords = flags & flagInline ? Buffer.from(input.bytes(input.left)) : null;
   const run = new Run({
@@ -155,7 +160,9 @@ function decodeColumn(input: ByteReader, columns: Float64Array, from: number, co
   const mode = input.u8();
   if (mode === modeZero) return;
   if (mode === modeUniform) {
-    columns.fill(input.varint(), from, from + count);
+    // Not by `fill`, whose call costs more than a loop over the few tasks of most runs.
+    const value = input.varint();
+    for (let i = 0; i < count; i++) columns[from + i] = value;
     return;
   }
   if (mode !== modeEach) throw new DecodeError(`column mode ${mode}`);

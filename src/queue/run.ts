@@ -173,6 +173,8 @@ export class Run {
 
   /** Drops worker ids that no task refers to, in order of first use by place. */
   compactWorkers(): void {
+    const { length } = this.workers;
+    if (length === 0 || (length === 1 && this.get(col.WORKER, 0) === 1)) return;
     const kept: string[] = [];
     for (let i = 0; i < this.count; i++) {
       const worker = this.workerOf(i);

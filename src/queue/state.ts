@@ -175,7 +175,7 @@ export class State {
   provideRun(key: string, row: Buffer | undefined): void {
     if (this.runs.has(key)) return;
     if (row === undefined) this.absent.add(key);
-    else this.addRun(decodeRun(key, row, (id) => this.queues.get(id)));
+    else this.addRun(decodeRun(key, row, (id) => this.queues.get(id), this.columns));
   }
 
   addRun(run: Run): void {

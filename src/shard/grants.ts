@@ -2,6 +2,7 @@
 import type { Grant } from "../base/grant.ts";
 import { writeTaskId } from "../base/task-id.ts";
 import type { ClaimedTasks } from "../queue/command.ts";
+import { keyBytes } from "../queue/keys.ts";
 import { col } from "../queue/run.ts";
 import { RecordCursor } from "../queue/task-record.ts";
 import type { ShardData } from "./shard-data.ts";
@@ -47,7 +48,7 @@ function grantFromStore(
 function headOf(shard: ShardData, claimed: ClaimedTasks, workerId: string): GrantHead {
   const { run, places, attempts } = claimed;
   const count = places.length;
-  const key = Buffer.from(run.key, "latin1");
+  const key = keyBytes(run.key);
   const ids = Buffer.allocUnsafe(16 * count);
   const maxAttempts = new Uint16Array(count);
   for (let i = 0; i < count; i++) {

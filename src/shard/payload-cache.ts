@@ -6,6 +6,8 @@ import { KeptBytes } from "../base/kept-bytes.ts";
 
 /** Bytes that an entry takes beside its block: key, buffer object and place in the map. */
 const entryBytes = 320;
+/** How much of a full cache stays. */
+const keptShare = 0.98;
 
 export class PayloadCache {
   private readonly blocks = new Map<string, Buffer>();
@@ -27,8 +29,10 @@ export class PayloadCache {
     const isPart = block.buffer.byteLength > 2 * block.length;
     this.blocks.set(runKey, isPart ? this.kept.copy(block) : block);
     this.bytes += block.length + entryBytes;
+    if (this.bytes <= this.bytesMax) return;
+    // Many at once, because each new iterator first walks over the gaps that deleted entries left.
     for (const [key, oldest] of this.blocks) {
-      if (this.bytes <= this.bytesMax) return;
+      if (this.bytes <= this.bytesMax * keptShare) return;
       this.blocks.delete(key);
       this.bytes -= oldest.length + entryBytes;
     }

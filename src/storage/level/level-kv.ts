@@ -16,6 +16,7 @@
 import { ClassicLevel } from "classic-level";
 import { assert } from "../../base/assert.ts";
 import { KiB, limits, MiB } from "../../base/limits.ts";
+import { Scratch } from "../../base/scratch.ts";
 import type { OpenOptions } from "../engine.ts";
 import { type Kv, type KvBatch, type KvRange, type KvRow, StorageError } from "../kv.ts";
 import { directoryBytes } from "../node-files.ts";
@@ -80,7 +81,7 @@ export class LevelKv implements Kv, CompactableStore {
   readonly #level: Level;
   readonly #path: string;
   readonly #onBadRecord: LevelKvOptions["onBadRecord"];
-  readonly #scratch = Buffer.allocUnsafeSlow(scratchBytes);
+  readonly #scratch = new Scratch(scratchBytes);
   #failure: StorageError | undefined;
   #closed = false;
   #compactor: StoreCompactor | null = null;
@@ -261,13 +262,13 @@ type NativeBatch = ReturnType<Level["batch"]> & {
 class LevelBatch implements KvBatch {
   readonly #kv: LevelKv;
   readonly #native: NativeBatch;
-  readonly #scratch: Buffer;
+  readonly #scratch: Scratch;
   ops = 0;
   bytes = 0;
   /** Rows that it deletes. */
   removed = 0;
 
-  constructor(kv: LevelKv, native: NativeBatch, scratch: Buffer) {
+  constructor(kv: LevelKv, native: NativeBatch, scratch: Scratch) {
     this.#kv = kv;
     this.#native = native;
     this.#scratch = scratch;
@@ -282,10 +283,9 @@ class LevelBatch implements KvBatch {
   }
 
   #putAs(version: number, key: Uint8Array, value: Uint8Array): void {
-    const size = value.length + recordOverhead;
-    const out = size <= this.#scratch.length ? this.#scratch : Buffer.allocUnsafe(size);
+    const out = this.#scratch.take(value.length + recordOverhead);
     const length = writeRecord(key, value, out, version);
-    this.#native.put(key, out.subarray(0, length));
+    this.#native.put(key, out);
     this.ops++;
     this.bytes += key.length + length;
   }

@@ -1,0 +1,37 @@
+/**
+ * Decodes names without making a string each time. Every command and every delivered task repeats the names of
+ * its tenant, queue and worker. A new string costs a call into Node's native code, and its hash at the first
+ * lookup in a map. The cache never changes a result.
+ */
+
+/** Longer texts are not cached: comparing them takes as long as decoding them. */
+const nameBytesMax = 64;
+const slots = 256;
+const recent = new Array<string>(slots).fill("");
+
+/**
+ * The text buffer[from..to). Not for secrets, since the time of the call depends on earlier texts.
+ * @returns null if the text is long or not ASCII: the caller decodes such a text
+ */
+export function recentName(buffer: Buffer, from: number, to: number): string | null {
+  const length = to - from;
+  if (length > nameBytesMax) return null;
+  let hash = length;
+  let bits = 0;
+  for (let i = from; i < to; i++) {
+    const byte = buffer[i] as number;
+    hash = (hash * 31 + byte) & (slots - 1);
+    bits |= byte;
+  }
+  if (bits > 127) return null;
+  const known = recent[hash] as string;
+  if (known.length === length && standsAt(known, buffer, from)) return known;
+  const name = buffer.toString("latin1", from, to);
+  recent[hash] = name;
+  return name;
+}
+
+function standsAt(text: string, buffer: Buffer, from: number): boolean {
+  for (let i = 0; i < text.length; i++) if (text.charCodeAt(i) !== buffer[from + i]) return false;
+  return true;
+}
