@@ -4,10 +4,12 @@
  * (`isCompared`). Delay and runAt do not count: a retry computes them anew.
  */
 import { createHash, hash } from "node:crypto";
-import { ByteWriter } from "../base/bytes.ts";
+import { ByteWriter, latin1Bytes, putLatin1 } from "../base/bytes.ts";
 import { comparedExtras } from "../base/task-extras.ts";
 import { encodeTaskRecord, RecordCursor } from "../queue/task-record.ts";
 import { hashJson } from "./json-hash.ts";
+
+const hashBytes = 16;
 
 /**
  * The 16-byte id, version 8: SHA-256 of "quorumq/1", tenant and key, each with its length (u32).
@@ -36,6 +38,7 @@ export function requestHash(
   records: Buffer,
   asJson: boolean,
 ): Buffer {
+  if (!asJson && countsWhole(records)) return digestOf(queue, priority, records);
   const hashing = hashRequest(queue, priority, records, asJson, Number.POSITIVE_INFINITY);
   for (;;) {
     const { done, value } = hashing.next();
@@ -57,27 +60,48 @@ export function* hashRequest(
   asJson: boolean,
   stepBytes: number,
 ): Hashing<Buffer> {
-  const head = Buffer.from(`${queue}\0${priority}\0`);
-  const compared = yield* comparable(records, asJson, stepBytes);
-  const bytes = Buffer.concat([head, compared]);
-  if (bytes.length <= stepBytes) return hash("sha256", bytes, "buffer").subarray(0, 16);
-  const digest = createHash("sha256");
-  for (let from = 0; from < bytes.length; from += stepBytes) {
-    digest.update(bytes.subarray(from, from + stepBytes));
+  const isWhole = !asJson && countsWhole(records);
+  const compared = isWhole ? records : yield* comparable(records, asJson, stepBytes);
+  if (compared.length <= stepBytes) return digestOf(queue, priority, compared);
+  const digest = createHash("sha256").update(headOf(queue, priority), "latin1");
+  for (let from = 0; from < compared.length; from += stepBytes) {
+    digest.update(compared.subarray(from, from + stepBytes));
     yield;
   }
-  return digest.digest().subarray(0, 16);
+  return digest.digest().subarray(0, hashBytes);
+}
+
+/** ASCII, as the names of queues are. */
+function headOf(queue: string, priority: number): string {
+  return `${queue}\0${priority}\0`;
+}
+
+function digestOf(queue: string, priority: number, compared: Buffer): Buffer {
+  const head = headOf(queue, priority);
+  const bytes = Buffer.allocUnsafe(head.length + compared.length);
+  putLatin1(head, bytes);
+  bytes.set(compared, head.length);
+  // As a text, because Node would allocate memory outside the heap for each digest in a buffer.
+  return latin1Bytes(hash("sha256", bytes, "binary").slice(0, hashBytes));
+}
+
+/** Whether the records have neither times nor fields, so that all of their bytes count. */
+function countsWhole(records: Buffer): boolean {
+  const cursor = new RecordCursor(records);
+  while (cursor.at < records.length) {
+    cursor.next();
+    if (cursor.extrasTo > 0 || cursor.delayMs > 0 || cursor.runAtMs > 0) return false;
+  }
+  return true;
 }
 
 /** The records without what does not count. */
 function* comparable(records: Buffer, asJson: boolean, stepBytes: number): Hashing<Buffer> {
   const out = new ByteWriter(records.length + 64);
   const cursor = new RecordCursor(records);
-  let same = !asJson;
   while (cursor.at < records.length) {
     cursor.next();
     const extras = cursor.extras();
-    if (extras || cursor.delayMs > 0 || cursor.runAtMs > 0) same = false;
     const payload = records.subarray(cursor.payloadFrom, cursor.payloadTo);
     const compared = asJson ? yield* comparablePayload(payload, stepBytes) : payload;
     const task = {
@@ -88,7 +112,7 @@ function* comparable(records: Buffer, asJson: boolean, stepBytes: number): Hashi
     };
     encodeTaskRecord(out, task, compared, 0, compared.length);
   }
-  return same ? records : out.finish();
+  return out.finish();
 }
 
 /** Stands for a payload that is JSON: a mark that no JSON begins with, and the value's hash. */
