@@ -12,6 +12,7 @@ import type { ProducerEvent, WorkerEvent } from "../api/client-events.ts";
 import type { ErrorCode } from "../base/errors.ts";
 import { limits } from "../base/limits.ts";
 import { watchConnection } from "./connection-watch.ts";
+import { DirectCall } from "./direct-call.ts";
 import { QuorumQError } from "./errors.ts";
 import { usesProxy } from "./grpc-proxy.ts";
 import { createClientEffects } from "./system.ts";
@@ -29,7 +30,10 @@ export interface StreamEvents {
 }
 
 export interface OpenStream {
-  /** Sends an encoded event. The buffer must not change afterwards. */
+  /**
+   * Sends an encoded event. The buffer must not change afterwards. The second event must wait for the answer
+   * to the first one, which is the Hello.
+   */
   write(frame: Buffer): void;
   /** Says that nothing more will come; the server ends the stream. */
   end(): void;
@@ -52,6 +56,7 @@ const channelOptions = {
   "grpc-node.flow_control_window": limits.clientConnectionBytes,
   // grpc-js keeps a copy of what was sent for its own retries; frames are kept here already.
   "grpc.enable_retries": 0,
+  "grpc.enable_channelz": 0,
   "grpc.service_config_disable_resolution": 1,
   "grpc.keepalive_time_ms": limits.clientPingMs,
   // Whether the answers come is watched here (connection-watch.ts).
@@ -140,12 +145,19 @@ export function createGrpcOpener(
       new Metadata(),
     );
     let isOver = false;
-    let isConnected = false;
+    let direct: DirectCall | null = null;
     let deafen = (): void => undefined;
-    call.on("data", (event: ServerEvent) => {
-      if (!isConnected && events.quiet) deafen = listen(call.getPeer(), () => events.quiet?.());
-      isConnected = true;
+    const take = (event: ServerEvent): void => {
       if (!isOver) events.event(event);
+    };
+    call.on("data", (event: ServerEvent) => {
+      if (direct === null) {
+        if (events.quiet) deafen = listen(call.getPeer(), () => events.quiet?.());
+        direct = new DirectCall(call);
+        // Messages that came together with this one leave grpc-js before the next immediate.
+        setImmediate(() => direct?.receive(read, take));
+      }
+      take(event);
     });
     // A call that fails emits "error" and then "status"; the second one comes in every case.
     call.on("error", () => undefined);
@@ -160,17 +172,11 @@ export function createGrpcOpener(
     return {
       write(frame) {
         if (isOver) return;
-        // Past the call's own queue, which holds a message until the one before has left: one per
-        // turn of the event loop. Only on a stream that was answered: grpc-js keeps no more than
-        // one message for a connection to come.
-        if (isConnected && call.call && call.writableLength === 0) {
-          call.call.sendMessageWithContext({}, frame);
-        } else {
-          call.write(frame);
-        }
+        if (direct === null) call.write(frame);
+        else direct.write(frame);
       },
       end() {
-        // grpc-js hands messages on in a microtask each, but the end at once.
+        // Messages leave when the running code has ended, but the end would leave at once.
         setImmediate(() => {
           if (!isOver) call.end();
         });

@@ -27,6 +27,8 @@ export interface SettleEnd {
 
 export interface SettlerEvents {
   over(held: HeldTask, end: SettleEnd): void;
+  /** The settlements of this turn were written: what is written now shares their packet and their commit. */
+  sent(): void;
   /** The token may not settle: once until it may, or nothing waits for it. */
   barred(error: QuorumQError, taskId: string): void;
   /** The server does not take the task's result: it fails without one. */
@@ -43,7 +45,8 @@ export class Settler {
   private unsent: HeldTask[] = [];
   /** Those that the token may not settle. */
   private readonly barred = new Set<HeldTask>();
-  private isFlushDue = false;
+  /** Whether settlements will be written at the end of this turn. */
+  isFlushDue = false;
   private retryTimer: TimerHandle | null = null;
 
   constructor(
@@ -220,6 +223,7 @@ export class Settler {
       this.isFlushDue = false;
       // While a refusal waits out its time, what is new waits with it.
       if (this.retryTimer === null) this.flush();
+      this.events.sent();
     });
   }
 

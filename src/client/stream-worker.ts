@@ -13,7 +13,7 @@ import { HeldTask, isLastAttempt, type NewLease } from "./held-task.ts";
 import { LeaseKeeper } from "./lease-keeper.ts";
 import { type ClientLogger, tellSomebody } from "./logger.ts";
 import { pausedText } from "./paused-text.ts";
-import { type SettleEnd, Settler } from "./settler.ts";
+import { type SettleEnd, Settler, type SettlerEvents } from "./settler.ts";
 import type { SharedPlaces } from "./shared-places.ts";
 import type { ClientEffects } from "./system.ts";
 import { WorkSpans } from "./work-spans.ts";
@@ -97,10 +97,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const leaseMs = leaseSeconds * 1000;
     const firstSeconds = Math.min(leaseSeconds, limits.clientFirstLeaseMs / 1000);
     this.stream = this.openStream({ ...connect, effects, logger }, firstSeconds);
-    const events = {
-      over: (held: HeldTask, end: SettleEnd) => this.settled(held, end),
-      barred: (error: QuorumQError, taskId: string) => this.report(error, taskId),
-      unstorable: (error: QuorumQError, taskId: string) => this.report(error, taskId),
+    const events: SettlerEvents = {
+      over: (held, end) => this.settled(held, end),
+      sent: () => this.ask(),
+      barred: (error, taskId) => this.report(error, taskId),
+      unstorable: (error, taskId) => this.report(error, taskId),
     };
     this.settler = new Settler(effects, this.stream, events, this.spans);
     const { stream, settler, live } = this;
@@ -220,8 +221,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   private waits(error: QuorumQError): void {
     this.emit("waiting", { error });
-    this.options.onError?.(error, undefined);
-    this.emit("error", { error, taskId: undefined });
+    this.report(error, undefined);
     const isHeard = this.options.onError !== undefined || this.has("error") || this.has("waiting");
     tellSomebody(this.logger, error.message, isHeard);
   }
@@ -437,7 +437,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.isAskDue = true;
     this.effects.timers.soon(() => {
       this.isAskDue = false;
-      this.ask();
+      // Otherwise the Ready follows the settlements.
+      if (!this.settler.isFlushDue) this.ask();
     });
   }
 

@@ -6,10 +6,10 @@
  *
  * States: between messages ⇄ within one (bytes are gathered) → over.
  */
+import { headBytes } from "../../api/grpc-framing.ts";
 import { type BlockPool, Gatherer } from "../../base/gather.ts";
 import { limits } from "../../base/limits.ts";
 
-const headBytes = 5;
 /** Messages of one piece that are handed out; grpc-js reads all of them before any is wanted. */
 const messagesAtOnce = 16;
 
@@ -24,6 +24,8 @@ export interface AssembledCall {
   /** Stops and goes on to take data off the connection. */
   pause(): void;
   resume(): void;
+  /** Offers a message with its head. @returns whether the call has taken the message */
+  maybeDeliver(message: Buffer): boolean;
   /** Puts data back, to be taken again before what follows; only while it is paused. */
   putBack(piece: Buffer): void;
   /** Ends the call with RESOURCE_EXHAUSTED. */
@@ -50,7 +52,8 @@ export class MessageAssembler {
 
   /**
    * Takes a piece.
-   * @returns the messages that end in it, the first few, with their heads, each in a buffer of its own
+   * @returns the messages that end in it, the first few that were not delivered at once, with their heads, each in
+   * a buffer of its own
    * @throws Error for a message that is too long: its text is what the call ends with
    */
   write(piece: Buffer): Buffer[] {
@@ -63,7 +66,7 @@ export class MessageAssembler {
       }
       const message = this.headLength === 0 ? this.whole(piece, at) : null;
       if (message !== null) {
-        messages.push(message);
+        if (messages.length > 0 || !this.call.maybeDeliver(message)) messages.push(message);
         at += message.length;
         continue;
       }

@@ -5,6 +5,7 @@
  * so HTTP/2's own window fills and the client has to wait. Pausing the call itself would not do:
  * it reads 16 more messages of up to 8 MiB each. Messages are put together by our own assembler.
  */
+import type { Readable } from "node:stream";
 import {
   type Metadata,
   ServerInterceptingCall,
@@ -12,6 +13,7 @@ import {
   type ServerInterceptor,
   status,
 } from "@grpc/grpc-js";
+import { joinMessages, maybeRead } from "../../api/grpc-framing.ts";
 import { assert } from "../../base/assert.ts";
 import type { Pace } from "../../base/pace.ts";
 import { MessageAssembler } from "./assembler.ts";
@@ -27,20 +29,68 @@ export class ReadGate {
   private isWanted = false;
   /** Takes one more message. */
   private readonly read: () => void;
-  /**
-   * Sends a message past the call's own queue, which would hold it until the one before has left;
-   * calls back when it has left, in order.
-   */
-  readonly write: (frame: Buffer, done: () => void) => void;
   /** What the call holds. */
   readonly flow: CallFlow;
   private readonly pace: Pace;
+  private readonly inner: Inner;
+  private unsent: Buffer[] = [];
+  private callbacks: (() => void)[] = [];
+  private reader: Readable | null = null;
 
   constructor(call: ServerInterceptingCallInterface, flow: CallFlow, pace: Pace) {
     this.pace = pace;
+    this.inner = openUp(call);
     this.read = () => call.startRead();
-    this.write = (frame, done) => call.sendMessage(frame, done);
     this.flow = flow;
+  }
+
+  /**
+   * Sends a message, in one write with the others that the running code sends. The call's own queue would hold
+   * each message until the one before has left.
+   * @param done - called when the message has left, in order; never if the call ends first
+   */
+  write(frame: Buffer, done: () => void): void {
+    this.callbacks.push(done);
+    if (this.unsent.push(frame) === 1) process.nextTick(this.flush);
+  }
+
+  private readonly flush = (): void => {
+    const { inner, unsent, callbacks } = this;
+    this.unsent = [];
+    this.callbacks = [];
+    if (inner.checkCancelled() || !inner.stream.writable) return;
+    inner.maybeSendMetadata();
+    inner.stream.write(joinMessages(unsent), (error) => {
+      // A write that fails closes the stream, which cancels the call.
+      if (!error) for (const done of callbacks) done();
+    });
+  };
+
+  /** Lets messages go straight to the `data` listeners of the call's stream. */
+  readDirectly(reader: Readable): void {
+    this.reader = reader;
+  }
+
+  /**
+   * Delivers a message at once if the message is wanted and none waits before it. grpc-js would pause the
+   * HTTP/2 stream and await a Promise for each message.
+   * @returns false if the message must wait in grpc-js
+   */
+  maybeDeliver(withHead: Buffer): boolean {
+    const { inner, reader } = this;
+    const isNext = inner.isReadPending && inner.readQueue.length === 0;
+    if (!isNext || reader?.readableLength !== 0 || !this.isOpen || this.pace.isFull) return false;
+    const event = maybeRead(withHead, inner.handler.deserialize);
+    if (event === null) return false;
+    try {
+      reader.emit("data", event);
+    } catch (bug) {
+      // grpc-js would catch the error here and send its text to the client. A bug must stop the node.
+      queueMicrotask(() => {
+        throw bug;
+      });
+    }
+    return true;
   }
 
   /** Lets messages in, or keeps them out from the next one on. */
@@ -84,10 +134,10 @@ export function createReadGates(pace: Pace): ReadGates {
   };
   return {
     interceptor: (_method, call) => {
-      const inner = openUp(call);
-      const connection = connectionOf(inner.stream);
-      assembleMessages(call, inner, connection, node);
-      return new GatedCall(call, gates, new ReadGate(call, connection.call(), pace));
+      const connection = connectionOf(openUp(call).stream);
+      const gate = new ReadGate(call, connection.call(), pace);
+      assembleMessages(call, gate, connection, node);
+      return new GatedCall(call, gates, gate);
     },
     gateOf: (metadata) => gates.get(metadata),
   };
@@ -97,10 +147,18 @@ export function createReadGates(pace: Pace): ReadGates {
 interface Inner {
   readonly stream: Http2Stream;
   decoder: { write(piece: Buffer): Buffer[] };
+  readonly handler: { deserialize(message: Buffer): unknown };
+  /** Received messages that were not delivered yet, and whether the next one is wanted. */
+  readonly readQueue: readonly unknown[];
+  readonly isReadPending: boolean;
+  checkCancelled(): boolean;
+  maybeSendMetadata(): void;
 }
 
 interface Http2Stream {
   readonly session: SessionSettings | undefined;
+  readonly writable: boolean;
+  write(bytes: Buffer, done: (error?: Error | null) => void): void;
   pause(): void;
   resume(): void;
   unshift(piece: Buffer): void;
@@ -116,15 +174,17 @@ function openUp(call: ServerInterceptingCallInterface): Inner {
 
 function assembleMessages(
   call: ServerInterceptingCallInterface,
-  inner: Inner,
+  gate: ReadGate,
   connection: ConnectionFlow,
   node: NodeFlow,
 ): void {
+  const inner = openUp(call);
   const { stream } = inner;
   const assembler = new MessageAssembler(
     {
       pause: () => stream.pause(),
       resume: () => stream.resume(),
+      maybeDeliver: (message) => gate.maybeDeliver(message),
       putBack: (piece) => stream.unshift(piece),
       exhaust: (details) => {
         call.sendStatus({ code: status.RESOURCE_EXHAUSTED, details, metadata: null });
@@ -142,7 +202,6 @@ function assembleMessages(
 }
 
 class GatedCall extends ServerInterceptingCall {
-  private readonly inner: ServerInterceptingCallInterface;
   private readonly gate: ReadGate;
 
   constructor(
@@ -159,16 +218,10 @@ class GatedCall extends ServerInterceptingCall {
           },
         }),
     });
-    this.inner = inner;
     this.gate = gate;
   }
 
   override startRead(): void {
     this.gate.want();
-  }
-
-  /** Straight through: the parent makes two closures per message. */
-  override sendMessage(message: unknown, callback: () => void): void {
-    this.inner.sendMessage(message, callback);
   }
 }

@@ -135,6 +135,7 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
     const { call } = this.context;
     this.handler = handler;
     call.on("data", (event: Event) => this.receive(event, greet));
+    this.context.gate.readDirectly(call);
     call.on("end", () => {
       if (this.early === null) this.end(endedWell);
       else this.early.isEnded = true;

@@ -24,6 +24,7 @@ class Call {
         resume: () => {
           this.isPaused = false;
         },
+        maybeDeliver: () => false,
         putBack: (piece) => this.pieces.unshift(piece),
         exhaust: (details) => {
           this.exhausted = details;
