@@ -13,6 +13,7 @@ import { taskFields } from "../base/task-fields.ts";
 import { LineCollector, type TaskNote } from "../base/task-note.ts";
 import { QuorumQError } from "./errors.ts";
 import type { ClientLogger } from "./logger.ts";
+import { createTaskContext } from "./task-context.ts";
 import { textOfThrown } from "./thrown-text.ts";
 import { warnOnce } from "./warn-once.ts";
 import type { WorkSpan } from "./work-spans.ts";
@@ -120,45 +121,29 @@ export class HeldTask implements Teller {
    */
   context(leases: LeasePort, parent: ClientLogger): TaskContext {
     this.leases = leases;
-    const { span } = this;
-    const signal = (): AbortSignal => this.signal();
-    const { id: taskId, queue, attempts: attempt, fields } = this.task;
-    let logger: ClientLogger | null = null;
-    // Made on demand: most handlers never use them.
-    return {
-      get signal() {
-        return signal();
-      },
-      get logger() {
-        logger ??= parent.child({ taskId, queue, attempt });
-        return logger;
-      },
-      get trace() {
-        const { traceParent, traceState } = span?.fields ?? fields ?? {};
-        return {
-          ...(traceParent === undefined ? {} : { traceParent }),
-          ...(traceState === undefined ? {} : { traceState }),
-        };
-      },
-      setCost: (cost) => {
-        this.cost = Math.min(Math.max(1, Math.round(cost)), taskFields.cost.maximum);
-      },
-      heartbeat: (extendSeconds) => {
-        const renewed = new Promise<void>((resolve, reject) => {
-          const over = this.hasPlace ? null : new QuorumQError("closed", "the handler has ended");
-          const refusal = this.aborted ?? over;
-          if (refusal !== null) {
-            reject(refusal);
-            return;
-          }
-          this.waiters.push({ resolve, reject });
-          leases.extend(this, extendSeconds === undefined ? undefined : extendSeconds * 1000);
-        });
-        // Programs often send heartbeats from a timer and do not await them. An unhandled rejection would end the process.
-        renewed.catch(() => undefined);
-        return renewed;
-      },
-    };
+    return createTaskContext(this, parent);
+  }
+
+  /** See TaskContext. */
+  setCost(cost: number): void {
+    this.cost = Math.min(Math.max(1, Math.round(cost)), taskFields.cost.maximum);
+  }
+
+  /** See TaskContext. */
+  heartbeat(extendSeconds: number | undefined): Promise<void> {
+    const renewed = new Promise<void>((resolve, reject) => {
+      const over = this.hasPlace ? null : new QuorumQError("closed", "the handler has ended");
+      const refusal = this.aborted ?? over;
+      if (refusal !== null) {
+        reject(refusal);
+        return;
+      }
+      this.waiters.push({ resolve, reject });
+      this.leases?.extend(this, extendSeconds === undefined ? undefined : extendSeconds * 1000);
+    });
+    // Programs often send heartbeats from a timer and do not await them. An unhandled rejection would end the process.
+    renewed.catch(() => undefined);
+    return renewed;
   }
 
   progress(share: number, text: string): void {
@@ -210,7 +195,7 @@ export class HeldTask implements Teller {
     for (const { reject } of this.waiters.splice(0)) reject(reason);
   }
 
-  private signal(): AbortSignal {
+  signal(): AbortSignal {
     if (this.controller === null) {
       this.controller = new AbortController();
       if (this.aborted !== null) this.controller.abort(this.aborted);

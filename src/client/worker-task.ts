@@ -150,7 +150,7 @@ export function toWorkerTask(task: ReceivedTask, teller: Teller): WorkerTask {
     progress: (share, text = "") => teller.progress(share, text),
     log: (line) => teller.log(line),
   };
-  return task.fields === null ? view : { ...view, ...task.fields };
+  return task.fields === null ? view : Object.assign(view, task.fields);
 }
 
 const noResults: TaskOutcomes = Object.freeze({});

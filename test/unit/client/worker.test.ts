@@ -197,3 +197,19 @@ for (const [what, value, reason] of unstorable) {
     assert.equal(server.settlesOf("nack").length, 0);
   });
 }
+
+test("a handler's context keeps its parts when it is copied or extended", async () => {
+  await start((_task, context) => {
+    const copies: (typeof context)[] = [
+      { ...context },
+      Object.create(context),
+      new Proxy(context, {}),
+    ];
+    return copies.map(
+      ({ signal, logger }) => signal === context.signal && logger === context.logger,
+    );
+  });
+  server.addTask("mail", "1");
+  await server.until(() => results().length === 1);
+  assert.equal(results()[0].result_json.toString(), "[true,true,true]");
+});
