@@ -19,6 +19,7 @@ import { fileURLToPath } from "node:url";
 import { decode, encode } from "@jridgewell/sourcemap-codec";
 import { build } from "esbuild";
 import { buildDashboard } from "./.build-dashboard.mjs";
+import { builtValidators } from "./.build-validators.mjs";
 
 const root = dirname(fileURLToPath(import.meta.url));
 const dist = join(root, "dist");
@@ -94,6 +95,7 @@ function buildProgram() {
     chunkNames: "chunks/[name]-[hash]",
     format: "esm",
     splitting: true,
+    plugins: [builtValidators],
     // finds its binary in its own folder
     external: ["classic-level"],
     // Node reads the maps when it starts; source texts in them would cost 40 ms

@@ -51,7 +51,7 @@ import { addUniqueRoute } from "./routes/uniques.ts";
 import { addWebhookRoutes } from "./routes/webhooks.ts";
 import { addWorkflowRoutes } from "./routes/workflows.ts";
 import { addRoutes, createRouteSet, type RouteSet } from "./routing.ts";
-import { RouteValidators } from "./schema-compiler.ts";
+import { createValidators } from "./schema-compiler.ts";
 import { addSignIn } from "./sign-in.ts";
 
 export interface HttpServer {
@@ -71,20 +71,14 @@ export interface HttpAddress {
 export function createHttpServer(deps: HttpDeps, options: HttpOptions): HttpServer {
   const context = createHttpContext(deps, options);
   const connections = new Connections(deps.timers);
-  const validators = new RouteValidators();
-  const app = createApp(context, connections, validators);
+  const app = createApp(context, connections);
   return {
-    listen: async () => {
-      const address = await listen(app, options);
-      validators.compileRest(deps);
-      return address;
-    },
+    listen: () => listen(app, options),
     drain: () => {
       context.isDraining = true;
       for (const wait of context.waits) wait.abort();
     },
     close: async (graceMs = limits.httpCloseMs) => {
-      validators.stop();
       context.isDraining = true;
       const holdMs = connections.size === 0 ? 0 : Math.min(graceMs, limits.httpRefusalHoldMs);
       const held: (() => void)[] = [];
@@ -125,18 +119,6 @@ export function serverOptions(
     // The guard answers while the server closes, with our own error body.
     return503OnClosing: false,
     routerOptions: { maxParamLength: 256 },
-    ajv: {
-      customOptions: {
-        coerceTypes: false,
-        removeAdditional: false,
-        useDefaults: false,
-        allErrors: false,
-        // Our own schemas: a test compares them with the standard, and the check costs 80 ms of each start.
-        validateSchema: false,
-        // A second pass over the made code took two fifths of the time to make it. V8 does the same where it matters.
-        code: { optimize: false },
-      },
-    },
     // The servers themselves see to it.
     clientErrorHandler: () => undefined,
   };
@@ -149,11 +131,7 @@ export async function listen(app: FastifyInstance, options: HttpAddress): Promis
   return { host: options.host, port };
 }
 
-function createApp(
-  context: HttpContext,
-  connections: Connections,
-  validators: RouteValidators,
-): FastifyInstance {
+function createApp(context: HttpContext, connections: Connections): FastifyInstance {
   const bounds = toBounds(context.options.bounds);
   const { random, timers, door } = context.deps;
   const refused = (requestId: string, code: ErrorCode) =>
@@ -165,7 +143,7 @@ function createApp(
       { random, timers, refused, turnedAway, door, connections, pace: context.pace },
       bounds,
     ),
-    schemaController: { compilersFactory: { buildValidator: validators.build } },
+    schemaController: { compilersFactory: { buildValidator: createValidators } },
     frameworkErrors: (error, request, reply) => answerThrown(context, error, request, reply),
   });
   app.decorateRequest("identity", null);
