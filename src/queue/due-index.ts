@@ -16,8 +16,11 @@ export interface DueNode {
   gone: boolean;
 }
 
-/** Rows kept in memory; beyond twice this the later half is given back to the store. */
-const windowRows = 32_768;
+/**
+ * Rows kept in memory; beyond twice this the later half is given back to the store. That sorts all rows within one
+ * command, so the window is small enough for a few ms.
+ */
+const windowRows = 4096;
 const noValue = Buffer.alloc(0);
 
 export class DueIndex {

@@ -29,16 +29,15 @@ const noSegments: Segment[] = [];
 /** Memory of an empty list, counted in rows. */
 const listRows = 2;
 
-/** Lists that one call of `evict` examines: 2 ms at most. */
-const evictLooks = 2048;
-
 /** All lists of a shard that are in memory, and the rows of their windows. */
 export class ReadyWindows {
   /** Of all windows, and what the lists themselves count as. */
   rows = 0;
+  /**
+   * In the order in which `evict` examines them. No iterator may be kept between calls: V8 keeps every table that
+   * a Set has outgrown, with its deleted items, until all older iterators have moved on.
+   */
   private readonly lists = new Set<ReadyList>();
-  /** Where `evict` goes on; at the end it starts again. */
-  private hand = this.lists.values();
 
   get isTight(): boolean {
     return this.rows > limits.windowRows;
@@ -54,12 +53,15 @@ export class ReadyWindows {
    * `rowsMax` rows are left, or `looks` lists were examined. Both kinds can be loaded again. Not
    * while a command is applied, or waits for what it needs.
    */
-  evict(rowsMax: number = limits.windowRows, looks = evictLooks): void {
-    for (let i = 0; i < looks && this.rows > rowsMax && this.lists.size > 0; i++) {
-      const { value: list } = this.hand.next();
-      if (!list) this.hand = this.lists.values();
-      else if (list.isUsed) list.isUsed = false;
-      else this.drop(list);
+  evict(rowsMax: number, looks = Number.POSITIVE_INFINITY): void {
+    let left = looks;
+    for (const list of this.lists) {
+      if (this.rows <= rowsMax || left-- === 0) return;
+      if (list.isUsed) {
+        list.isUsed = false;
+        this.lists.delete(list);
+        this.lists.add(list);
+      } else this.drop(list);
     }
   }
 
@@ -241,7 +243,7 @@ export interface ReadyRow {
 }
 
 function encodeReadyRow(runKey: string, readyAt: number): Uint8Array {
-  return Buffer.from(u48Text(readyAt) + runKey, "latin1");
+  return keyBytes(u48Text(readyAt) + runKey);
 }
 
 function decodeReadyRow(seq: number, value: Uint8Array): Segment {

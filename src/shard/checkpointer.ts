@@ -32,6 +32,9 @@ export interface CheckpointerDeps {
   readonly isWriting: () => boolean;
 }
 
+/** Ready lists that are examined between two reads of the clock: 1 ms at most. */
+const evictLooks = 256;
+
 export class Checkpointer {
   /** A checkpoint took much of this turn of the event loop: applying waits for the next turn. */
   fillsTurn = false;
@@ -88,7 +91,7 @@ export class Checkpointer {
       if (state.runBytes > limits.windowBytes) {
         evictRuns(state, limits.windowBytes * 0.9, this.durableGeneration);
       }
-      if (state.windows.isTight) state.windows.evict();
+      if (state.windows.isTight) this.evictLists();
     }
     if (this.unsavedOps === 0 && !this.isWanted) return;
     if (this.firstChangeMs < 0) this.firstChangeMs = clock.monotonicMs();
@@ -101,6 +104,16 @@ export class Checkpointer {
       if (this.isDue()) this.deps.writeAlone();
       else this.note();
     });
+  }
+
+  /** Frees ready lists for a short time. Far beyond their bound, memory counts more than a short turn. */
+  private evictLists(): void {
+    const { clock, state } = this.deps;
+    const { windows } = state;
+    const untilMs = clock.monotonicMs() + limits.turnStepMs;
+    const isUrgent = () => windows.rows > 2 * limits.windowRows;
+    do windows.evict(limits.windowRows, evictLooks);
+    while (isUrgent() || (windows.isTight && clock.monotonicMs() < untilMs));
   }
 
   /**

@@ -23,6 +23,8 @@ function many(count: number, item: (i: number) => Buffer): Buffer {
 const task = (queue: string, key = "") =>
   sized(1, Buffer.concat([sized(2, queue), ...(key === "" ? [] : [sized(7, key)])]));
 
+const taskWith = (...fields: Buffer[]) => sized(1, Buffer.concat([sized(2, "ruled"), ...fields]));
+
 /** Creates one task in each of `count` new queues. */
 export function newQueues(prefix: string, count: number): Buffer {
   return sized(
@@ -49,6 +51,17 @@ export const createFrames: Readonly<Record<string, MakeFrame>> = {
     sized(
       batchArm.create,
       many(60_000 * share, (i) => task("attacked", `k${i}`)),
+    ),
+  "80,000 delays": (share = 1) =>
+    sized(
+      batchArm.create,
+      // In no order, so that each time is a row that the due index has to sort.
+      many(80_000 * share, (i) => taskWith(varint(9 * 8), varint(3600 + ((i * 7919) % 80_000)))),
+    ),
+  "60,000 keys for fair shares": (share = 1) =>
+    sized(
+      batchArm.create,
+      many(60_000 * share, (i) => taskWith(sized(60, `k${i}`))),
     ),
   "60,000 queues": (share = 1) =>
     sized(

@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import fc from "fast-check";
 import { DueIndex } from "../../../src/queue/due-index.ts";
 import { prefixes, readU64, u48Text } from "../../../src/queue/keys.ts";
@@ -236,10 +238,10 @@ describe("due index", () => {
     // Latest rows first, so that the dropped ones arrived early.
     for (let due = count; due >= 1; due--) index.add(overlay, due, "r".repeat(14));
     save(overlay, store);
-    assert.ok(index.size < 66_000, `${index.size} rows`);
+    assert.ok(index.size <= 8192, `${index.size} rows`);
     assert.equal(index.complete, false);
     // One more row in the window and one behind it, of another run.
-    const late = [20_000, 60_000];
+    const late = [2000, 60_000];
     for (const due of late) index.add(overlay, due, "s".repeat(14));
     let seen = 0;
     const take = (due: number, runKey: string) => {
@@ -361,4 +363,20 @@ describe("overlay", () => {
     overlay.freeze();
     assert.throws(() => overlay.freeze(), /one checkpoint at a time/);
   });
+});
+
+it("ready lists that come and go, as those of keys do, leave no memory behind", () => {
+  setFlagsFromString("--expose-gc");
+  const collect = runInNewContext("gc") as () => void;
+  const heapBytes = (): number => {
+    collect();
+    return process.memoryUsage().heapUsed;
+  };
+  const windows = new ReadyWindows();
+  const owner = { id: 1, packed: "", forgetList: () => undefined };
+  const before = heapBytes();
+  for (let i = 0; i < 200_000; i++) windows.drop(new ReadyList(owner, 0, windows, true));
+  const grownBytes = heapBytes() - before;
+  assert.ok(grownBytes < 2_000_000, `${grownBytes} bytes`);
+  assert.equal(windows.rows, 0);
 });
