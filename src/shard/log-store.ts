@@ -41,6 +41,12 @@ export interface LogStart {
 /** How many cut points are remembered; a cut keeps at most one checkpoint's entries too many. */
 const cutMarks = 4096;
 
+/**
+ * Entries that a cut deletes beyond the number that was applied since the last one. A follower that is away makes
+ * the log grow by a hundred thousand entries; deleting them at once would block the event loop.
+ */
+const cutBacklogEntries = 1000;
+
 /** The log up to `index` was `bytes` long, counted from this process's start. */
 interface CutMark {
   readonly index: number;
@@ -219,7 +225,9 @@ export class LogStore implements LogReader {
     neededFrom: number,
     keepBytes: number,
   ): void {
-    const to = Math.min(appliedIndex, Math.max(neededFrom - 1, this.tooOld(keepBytes)));
+    const newEntries = appliedIndex - (this.saved?.index ?? this.cutIndex);
+    const toMax = this.cutIndex + newEntries + cutBacklogEntries;
+    const to = Math.min(appliedIndex, toMax, Math.max(neededFrom - 1, this.tooOld(keepBytes)));
     this.saving = this.metaAt(appliedIndex);
     this.marks.push({ index: appliedIndex, bytes: this.totalBytes });
     if (this.marks.length > cutMarks) this.marks.shift();

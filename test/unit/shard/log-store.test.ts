@@ -28,6 +28,31 @@ async function storeWithEntryOf(term: number): Promise<Kv> {
 }
 
 describe("log store", () => {
+  it("cuts a log that was kept for a follower in portions, faster than the log grows", async () => {
+    const log = await open(await storeWithEntryOf(1), 1, 0);
+    let deleted = 0;
+    const batch = { put: () => undefined, del: () => deleted++ };
+    const checkpoint = (entries: number, neededFrom: number): number => {
+      for (let i = 0; i < entries; i++) {
+        const index = toLogIndex(log.lastIndex() + 1);
+        log.append(
+          batch,
+          [{ index, term: toTerm(1), type: "normal", data: Buffer.alloc(1) }],
+          index,
+        );
+      }
+      deleted = 0;
+      log.cut(batch, log.lastIndex(), neededFrom, 1e9);
+      log.checkpointSaved();
+      return deleted;
+    };
+    deepEqual(checkpoint(2500, 2), 0);
+    deepEqual(
+      [10, 2000, 10, 10].map((entries) => checkpoint(entries, 1e9)),
+      [1010, 3000, 511, 10],
+    );
+  });
+
   it("takes the term of an entry that was written before its term was, without a vote", async () => {
     const { hardState } = (await open(await storeWithEntryOf(10), 8, 5)).initialState();
     deepEqual(hardState, { term: 10, vote: 0, commit: 1 });
