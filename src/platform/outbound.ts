@@ -8,6 +8,7 @@ import { type LookupAddress, lookup } from "node:dns";
 import { type ClientRequest, type IncomingMessage, Agent as PlainAgent, request } from "node:http";
 import { Agent as SecureAgent, request as secureRequest } from "node:https";
 import { isIP, type LookupFunction } from "node:net";
+import { createSecureContext } from "node:tls";
 import type { Timers } from "../base/effects.ts";
 
 export interface OutboundRequest {
@@ -42,7 +43,8 @@ const lookupsMax = 2;
 export function createOutbound(timers: Timers): Outbound {
   const agents = {
     "http:": new PlainAgent({ keepAlive: true }),
-    "https:": new SecureAgent({ keepAlive: true }),
+    // Made at the start, because reading the root certificates blocks the event loop for 30 ms.
+    "https:": new SecureAgent({ keepAlive: true, secureContext: createSecureContext() }),
   };
   const names = new Names();
   return (asked) => {
