@@ -72,19 +72,19 @@ test("results of one tenant fill the disk, and others go on", { skip: !isMounted
   }
   assert.ok(filled > 20 && filled < 1000, `${filled} results were taken`);
   // The store gives room back now and then, so something else holds the disk at each level.
-  disk.leave(200);
+  await disk.leave(200);
   const isFull = async () => (await creates()) === 507;
   await until(isFull, "creates are refused");
   assert.equal((await settle(held[0], { ok: true }, bystander)).status, 200, "a short result");
   assert.equal((await claim("calm", 1, bystander)).length, 1, "claims go on");
 
-  disk.leave(80);
+  await disk.leave(80);
   let next = filled;
   const isLast = async () => (await settle(filling[++next], { ok: true }, attacker)).status === 507;
   await until(isLast, "short results are refused");
   assert.equal((await settle(held[1], undefined, bystander)).status, 200, "without a result");
 
-  disk.leave(246); // 10 MiB below the reserve, of the 20 and more that the results take
+  await disk.leave(246); // 10 MiB below the reserve, of the 20 and more that the results take
   const purge = { states: ["completed"], limit: 1000 };
   await ask(server.url, "/v1/admin/queues/fill/purge", purge, 200, attacker);
   const ms = await until(async () => (await creates()) === 202, "the node takes tasks again");

@@ -1,6 +1,8 @@
 /** A file system of 336 MiB in memory, of which a node keeps 256 MiB as its reserve. Only root can mount it. */
-import { spawnSync } from "node:child_process";
-import { mkdirSync, rmSync, writeFileSync } from "node:fs";
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { mkdirSync } from "node:fs";
+import { rm, statfs } from "node:fs/promises";
 import { MiB } from "../../src/base/limits.ts";
 import { type Env, makeDirectory } from "./process.ts";
 
@@ -19,20 +21,19 @@ export class SmallDisk {
     if (this.isMounted) spawnSync("umount", ["-l", this.path]);
   }
 
-  /** Leaves so many MiB free, with a file of its own. */
-  leave(freeMiB: number): void {
+  /**
+   * Leaves `freeMiB` free, with a file of its own. Another process fills the disk: a test that blocked its own
+   * event loop meanwhile would count that time as a stall of the cluster.
+   */
+  async leave(freeMiB: number): Promise<void> {
     const ballast = `${this.path}/ballast`;
-    rmSync(ballast, { force: true });
-    const args = ["--output=avail", "-B1", this.path];
-    const { stdout } = spawnSync("df", args, { encoding: "utf8" });
-    const bytes = Number(stdout.split("\n")[1]) - freeMiB * MiB;
+    await rm(ballast, { force: true });
+    const { bavail, bsize } = await statfs(this.path);
+    const bytes = bavail * bsize - freeMiB * MiB;
     if (bytes <= 0) return;
-    try {
-      writeFileSync(ballast, Buffer.alloc(bytes, 1));
-    } catch (error) {
-      // The node has written meanwhile: the disk is as full as it gets.
-      if ((error as NodeJS.ErrnoException).code !== "ENOSPC") throw error;
-    }
+    const args = ["if=/dev/zero", `of=${ballast}`, "bs=1M", "iflag=count_bytes", `count=${bytes}`];
+    // dd fails if the node has written meanwhile: then the disk is as full as it gets.
+    await once(spawn("dd", args, { stdio: "ignore" }), "close");
   }
 }
 

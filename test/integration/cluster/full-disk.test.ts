@@ -21,7 +21,7 @@ test("a leader whose disk reaches the reserve hands over, and no create is refus
     await ledger.progress(100);
     const full = await cluster.leader();
     // The reserve is 256 MiB.
-    disks.of(full.id).leave(200);
+    await disks.of(full.id).leave(200);
     const next = await cluster.until("another node leads", async () => {
       const leader = await cluster.leader();
       return leader.id === full.id ? null : leader;
@@ -35,7 +35,7 @@ test("a leader whose disk reaches the reserve hands over, and no create is refus
     });
     await next.start();
     await ledger.progress(100);
-    disks.of(full.id).leave(320);
+    await disks.of(full.id).leave(320);
     assert.notEqual(last.id, full.id);
     await ledger.progress(100);
     await ledger.verify();

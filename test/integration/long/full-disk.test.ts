@@ -13,6 +13,8 @@ const fills = Number(process.env["FILLS"] ?? 20);
 /** Free MiB on a disk that is filled to below the reserve of 256 MiB, and on one with room. */
 const reserved = 200;
 const free = 320;
+/** The longest that a create may take, ms. */
+const stallMsMax = 1000;
 
 const disks = new NodeDisks();
 after(() => disks.remove());
@@ -36,6 +38,7 @@ test("full disks stop no creates, lose nothing, and the nodes come back by thems
   const endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
   const producer = createProducer({ endpoints });
   let slowestMs = 0;
+  const stalls: number[] = [];
   /** Measures creates as an application sees them that awaits each one. */
   const watch = async (): Promise<void> => {
     while (!isOver) {
@@ -60,19 +63,20 @@ test("full disks stop no creates, lose nothing, and the nodes come back by thems
       slowestMs = 0;
       const from = performance.now();
       const term = await cluster.term();
-      disks.of(node.id).leave(isWhole ? 0 : reserved);
+      await disks.of(node.id).leave(isWhole ? 0 : reserved);
       if (isLeaders) {
         await cluster.until("another node leads", async () =>
           (await cluster.leader()).id === node.id ? null : true,
         );
       }
       await ledger.progress(100);
-      disks.of(node.id).leave(free);
+      await disks.of(node.id).leave(free);
       await cluster.until("the node is ready again", async () => {
         const answer = await fetch(`${node.url}/readyz`).catch(() => null);
         return answer?.status === 200 ? true : null;
       });
       const what = `${isWhole ? "to the last byte" : "to the reserve"}, ${isLeaders ? "leader" : "follower"}`;
+      stalls.push(slowestMs);
       const tookMs = performance.now() - from;
       const terms = (await cluster.term()) - term;
       t.diagnostic(
@@ -82,6 +86,7 @@ test("full disks stop no creates, lose nothing, and the nodes come back by thems
     await ledger.verify();
     assert.ok(ledger.created.size > fills * 100);
     t.diagnostic(`processes ended by a failed write: ${JSON.stringify([...ends])}`);
+    assert.ok(Math.max(...stalls) <= stallMsMax, `a create took ${Math.max(...stalls)} ms`);
   } finally {
     isOver = true;
     await producer.close();
