@@ -3,7 +3,8 @@
  * codeQ's PRODUCER_AUTH_CONFIG / WORKER_AUTH_CONFIG. The text of a token
  * does not outlive the reading: only its SHA-256 is kept.
  */
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
+import { latin1Bytes } from "../base/bytes.ts";
 import type { RateRule } from "../base/client-rates.ts";
 import { QueueError } from "../base/errors.ts";
 import { limits } from "../base/limits.ts";
@@ -151,7 +152,8 @@ export function parseCodeqToken(
 
 /** SHA-256 of a token's text. */
 export function sha256OfToken(token: string): Buffer {
-  return createHash("sha256").update(token, "utf8").digest();
+  // Once for each HTTP request: a Hash object and a buffer of its own cost more than the hash.
+  return latin1Bytes(hash("sha256", token, "binary"));
 }
 
 function hashOfToken(value: unknown, where: string, rules: TokenRules): Buffer {
