@@ -1,5 +1,5 @@
 /**
- * `npm run bench:compare -- <dist folder of another build> [cycle|single] [slices]`: how fast this build is, compared
+ * `npm run bench:compare -- <dist folder of another build> [cycle|single|http] [slices]`: how fast this build is, compared
  * with another one. Flags as `npm run bench`; `--nodes 3` compares clusters.
  *
  * Both builds run all the time, each with a load of its own, and one load works while the other one is paused. A
@@ -8,6 +8,7 @@
 import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
 import { ClusterProcess } from "./cluster-process.ts";
+import type { HttpPlan, StreamPlan, Target } from "./load/protocol.ts";
 import { buildLoad } from "./load-build.ts";
 import { runLoad } from "./load-process.ts";
 import { metricSum } from "./measure/exposition.ts";
@@ -16,7 +17,7 @@ import { sleep } from "./measure/sleep.ts";
 import { median } from "./measurement.ts";
 import { NodeProcess } from "./node-process.ts";
 import { distFolder } from "./paths.ts";
-import { batchPlan, singlePlan } from "./plans.ts";
+import { batchPlan, httpPlan, type Shape, singlePlan } from "./plans.ts";
 import { ledgerProblems } from "./verify.ts";
 
 /** Time before the first slice, in which both builds compile their code. */
@@ -26,6 +27,14 @@ const sliceMs = 1_500;
 const settleMs = 200;
 /** The load must not end by itself. */
 const endlessMs = 3_600_000;
+
+type PlanOf = (target: Target, shape: Shape) => StreamPlan | HttpPlan;
+
+const plans: Readonly<Record<string, PlanOf>> = {
+  cycle: batchPlan,
+  single: singlePlan,
+  http: (target, shape) => httpPlan(target, shape, [target.http]),
+};
 
 interface Slice {
   /** Cycles a second, CPU of the nodes in µs a cycle, and synced writes of the node for 1,000 cycles. */
@@ -61,7 +70,7 @@ class Side {
   }
 
   /** Starts the load and pauses it after the warm-up. */
-  async warmUp(planOf: typeof batchPlan): Promise<void> {
+  async warmUp(planOf: PlanOf): Promise<void> {
     const shape = { warmupMs: 0, measureMs: endlessMs, payloadBytes: 14 };
     const leader = await this.system.leader();
     const load = runLoad(planOf(leader.target, shape), {
@@ -125,13 +134,13 @@ function parse() {
     },
   });
   const [other, work = "cycle", slices = "30"] = positionals;
-  if (other === undefined || !["cycle", "single"].includes(work)) {
+  const planOf = plans[work];
+  if (other === undefined || planOf === undefined) {
     console.error(
-      "usage: npm run bench:compare -- <dist folder> [cycle|single] [slices] [--nodes 3]",
+      "usage: npm run bench:compare -- <dist folder> [cycle|single|http] [slices] [--nodes 3]",
     );
     process.exit(64);
   }
-  const planOf = work === "cycle" ? batchPlan : singlePlan;
   const dist = pathToFileURL(`${other}/`);
   const count = { slices: Number(slices), nodes: Number(values.nodes) };
   return { dist, work, planOf, data: values.data, ...count };

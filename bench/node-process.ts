@@ -82,6 +82,15 @@ export class NodeProcess {
     return pid;
   }
 
+  /** @param body - JSON. @throws Error unless the node takes the request */
+  async put(path: string, body: string): Promise<void> {
+    const { token, http } = this.target;
+    const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+    const answer = await fetch(`${http}${path}`, { method: "PUT", headers, body });
+    const text = await answer.text();
+    if (!answer.ok) throw new Error(`PUT ${path}: ${answer.status} ${text}`);
+  }
+
   get isRunning(): boolean {
     return this.child !== null;
   }

@@ -15,11 +15,12 @@ import { cycle, single } from "./scenarios/cycle.ts";
 import { flood } from "./scenarios/flood.ts";
 import { http } from "./scenarios/http.ts";
 import { idle } from "./scenarios/idle.ts";
+import { keys } from "./scenarios/keys.ts";
 import { latency } from "./scenarios/latency.ts";
 import { queues } from "./scenarios/queues.ts";
 import { retention } from "./scenarios/retention.ts";
-import { rules } from "./scenarios/rules.ts";
 import type { Scenario } from "./scenarios/scenario.ts";
+import { schedulesDue } from "./scenarios/schedules.ts";
 import { shards } from "./scenarios/shards.ts";
 import { steady } from "./scenarios/steady.ts";
 import { tls } from "./scenarios/tls.ts";
@@ -35,7 +36,8 @@ const scenarios: Readonly<Record<ScenarioName, Scenario>> = {
   crowd,
   flood,
   queues,
-  rules,
+  schedules: schedulesDue,
+  keys,
   shards,
   steady,
   tls,

@@ -1,10 +1,7 @@
 /**
- * Measures many schedules that are due at the same moment, and queues whose tasks have keys and limits.
- * One process creates and handles the tasks, with the SDK as applications use it.
+ * Measures many schedules that are due at the same moment.
  */
 import type { createProducer } from "../../src/client/producer.ts";
-import type { createWorker } from "../../src/client/worker.ts";
-import { UsageWatch } from "../measure/process-usage.ts";
 import { sleep } from "../measure/sleep.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";
@@ -13,7 +10,6 @@ import { type BenchContext, durabilityText, withNode } from "./scenario.ts";
 
 interface Client {
   readonly createProducer: typeof createProducer;
-  readonly createWorker: typeof createWorker;
 }
 
 /** Schedules that are due at the same moment. */
@@ -28,17 +24,10 @@ const restMs = 3_000;
 /** Clients that create one task after the other, and their pause between two. */
 const others = 4;
 const pauseMs = 4;
-const workers = 256;
-/** Of each queue; in one of them each has a key of its own. */
-const tasks = 100_000;
-const warmUpTasks = 12_000;
-const perCall = 1000;
-const MiB = 1024 * 1024;
 
-export async function* rules(context: BenchContext): AsyncGenerator<Measurement> {
+export async function* schedulesDue(context: BenchContext): AsyncGenerator<Measurement> {
   const client = (await import(new URL("client/index.js", distFolder).href)) as Client;
   yield await withNode(context, {}, (node) => dueAtOnce(context, node, client));
-  yield await withNode(context, {}, (node) => withKeys(context, { node, client, tasks }));
 }
 
 interface Create {
@@ -69,7 +58,7 @@ async function dueAtOnce(
   const took = [...lastMs].map(([dueMs, last]) => last - dueMs);
   const ratio = percentile(during, 0.99) / percentile(rest, 0.99);
   return {
-    scenario: "rules",
+    scenario: "schedules",
     label: `${schedules} schedules due at one moment`,
     durability: durabilityText(context),
     figures: {
@@ -95,7 +84,7 @@ async function setSchedules(node: NodeProcess, startMs: number): Promise<void> {
   const body = `{"command":"due","payload":{},${rule}}`;
   let next = 0;
   const setSome = async (): Promise<void> => {
-    while (next < schedules) await put(node, `/v1/schedules/s${next++}`, body);
+    while (next < schedules) await node.put(`/v1/schedules/s${next++}`, body);
   };
   await Promise.all(Array.from({ length: setters }, setSome));
 }
@@ -112,98 +101,6 @@ async function createUntil(endMs: number, node: NodeProcess, client: Client): Pr
   }
   await producer.close();
   return creates;
-}
-
-interface Keyed {
-  readonly node: NodeProcess;
-  readonly client: Client;
-  readonly tasks: number;
-}
-
-/**
- * One worker empties queues of the same length: one without rules, one whose tasks share a key, one with a key
- * for each task, and one under a limit.
- */
-async function withKeys(context: BenchContext, keyed: Keyed): Promise<Measurement> {
-  const { node, tasks } = keyed;
-  await put(node, "/v1/limits/wide", `{"concurrency":100000}`);
-  await put(node, "/v1/queues/limited", `{"limits":["wide"]}`);
-  const kinds = {
-    plain: () => undefined,
-    oneKey: () => "a",
-    manyKeys: (number: number) => `k${number}`,
-    limited: (number: number) => `k${number % 100}`,
-  };
-  await drain({ ...keyed, tasks: warmUpTasks }, "warm-up", kinds.plain);
-  const rates: Record<string, number> = {};
-  const memory: Record<string, number> = {};
-  for (const [queue, keyOf] of Object.entries(kinds)) {
-    const usage = new UsageWatch(node.pid);
-    rates[queue] = await drain(keyed, queue, keyOf);
-    memory[`${queue}MiB`] = usage.stop().rssMax / MiB;
-  }
-  const { plain = 0, oneKey = 0, manyKeys = 0, limited = 0 } = rates;
-  const keysRatio = manyKeys / oneKey;
-  return {
-    scenario: "rules",
-    label: `${tasks} tasks a queue, worked off`,
-    durability: durabilityText(context),
-    figures: { ...rates, ...memory },
-    bars: [
-      {
-        what: `${tasks} keys to one`,
-        value: keysRatio,
-        limit: 0.5,
-        direction: "at least",
-        unit: "times",
-      },
-      {
-        what: "limit and keys to no rules",
-        value: limited / plain,
-        limit: 0.5,
-        direction: "at least",
-        unit: "times",
-      },
-    ],
-    problems: [],
-    configuration: { tasks, workers },
-  };
-}
-
-/** @returns tasks a second that one worker completed */
-async function drain(
-  { node, client, tasks }: Keyed,
-  queue: string,
-  keyOf: (number: number) => string | undefined,
-): Promise<number> {
-  const { grpc: endpoints, token } = node.target;
-  const producer = client.createProducer({ endpoints, token });
-  for (let from = 0; from < tasks; from += perCall) {
-    const items = Array.from({ length: perCall }, (_, i) => {
-      const key = keyOf(from + i);
-      return { queue, payload: from + i, ...(key !== undefined && { key }) };
-    });
-    const outcomes = await producer.enqueueBatch(items);
-    const refused = outcomes.find(({ kind }) => kind === "refused");
-    if (refused) throw new Error(`a task was refused: ${JSON.stringify(refused)}`);
-  }
-  await producer.close();
-  let done = 0;
-  const from = performance.now();
-  await new Promise<void>((resolve) => {
-    const worker = client.createWorker(
-      { endpoints, token },
-      {
-        queues: [queue],
-        concurrency: workers,
-        handler: () => {
-          if (++done === tasks) void worker.stop().then(resolve);
-        },
-      },
-    );
-    void worker.start();
-  });
-  return (tasks * 1000) / (performance.now() - from);
 }
 
 /** @returns by moment from `firstMs` on, when the last task for it was made, ms since 1970 */
@@ -227,16 +124,6 @@ async function lastCreated(node: NodeProcess, firstMs: number): Promise<Map<numb
   }
   if (found !== schedules * moments) throw new Error(`${found} tasks for ${moments} moments`);
   return last;
-}
-
-async function put(node: NodeProcess, path: string, body: string): Promise<void> {
-  const headers = {
-    authorization: `Bearer ${node.target.token}`,
-    "content-type": "application/json",
-  };
-  const answer = await fetch(`${node.target.http}${path}`, { method: "PUT", headers, body });
-  const text = await answer.text();
-  if (!answer.ok) throw new Error(`PUT ${path}: ${answer.status} ${text}`);
 }
 
 function percentile(values: readonly number[], share: number): number {

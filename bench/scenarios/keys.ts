@@ -1,0 +1,146 @@
+/**
+ * What keys and limits cost. Several queues of the same length are filled. Then a worker of the SDK takes a slice
+ * of each queue in turn, so that a change in the machine's speed concerns all alike.
+ *
+ * Tasks with different keys cannot share a row of the store, as the tasks of one frame otherwise do. So the queue
+ * with a key for each task is compared with two queues of one key: one filled task by task, one in batches.
+ */
+import type { createProducerStream } from "../../src/client/producer-stream.ts";
+import type { createWorker } from "../../src/client/worker.ts";
+import { UsageWatch } from "../measure/process-usage.ts";
+import { type Measurement, median } from "../measurement.ts";
+import type { NodeProcess } from "../node-process.ts";
+import { distFolder } from "../paths.ts";
+import { type BenchContext, durabilityText, withNode } from "./scenario.ts";
+
+interface Client {
+  readonly createProducerStream: typeof createProducerStream;
+  readonly createWorker: typeof createWorker;
+}
+
+interface Filling {
+  /** Tasks of a frame. */
+  readonly size: number;
+  /** Keys that the frames have in turn; 0 = none. */
+  readonly keys: number;
+}
+
+const batch = 128;
+const tasks = 800 * batch;
+const slices = 12;
+/** Claims of each slice: of a whole batch, and of a single task. */
+const claims = { batch: 50, single: 200 };
+const framesInFlight = 64;
+const MiB = 1024 * 1024;
+
+const queues = {
+  plain: { size: batch, keys: 0 },
+  limited: { size: batch, keys: 100 },
+  oneKeyInBatches: { size: batch, keys: 1 },
+  oneKey: { size: 1, keys: 1 },
+  manyKeys: { size: 1, keys: tasks },
+} as const satisfies Record<string, Filling>;
+
+export async function* keys(context: BenchContext): AsyncGenerator<Measurement> {
+  const client = (await import(new URL("client/index.js", distFolder).href)) as Client;
+  yield await withNode(context, {}, (node) => measure(context, node, client));
+}
+
+async function measure(
+  context: BenchContext,
+  node: NodeProcess,
+  client: Client,
+): Promise<Measurement> {
+  await node.put("/v1/limits/wide", `{"concurrency":100000}`);
+  await node.put("/v1/queues/limited", `{"limits":["wide"]}`);
+  const usage = new UsageWatch(node.pid);
+  for (const [queue, filling] of Object.entries(queues)) await fill(node, client, queue, filling);
+  const rounds: Record<string, number>[] = [];
+  for (let i = 0; i < slices; i++) {
+    const rates: Record<string, number> = {};
+    for (const queue of Object.keys(queues)) {
+      rates[queue] = await work(node, client, { queue, size: batch, claims: claims.batch });
+      rates[`${queue}Single`] = await work(node, client, { queue, size: 1, claims: claims.single });
+    }
+    rounds.push(rates);
+  }
+  const medians = Object.keys(rounds[0] ?? {}).map((name) => [
+    name,
+    median(rounds.map((rates) => rates[name] ?? 0)),
+  ]);
+  const bar = (what: string, name: string, base: string) => {
+    const value = median(rounds.map((rates) => (100 * (rates[name] ?? 0)) / (rates[base] ?? 0)));
+    return { what, value, limit: 50, direction: "at least", unit: "%" } as const;
+  };
+  return {
+    scenario: "keys",
+    label: `${tasks} tasks a queue, worked off`,
+    durability: durabilityText(context),
+    figures: { ...Object.fromEntries(medians), rssMiB: usage.stop().rssMax / MiB },
+    bars: [
+      bar(
+        "a key for each task to one key, claims of one task",
+        "manyKeysSingle",
+        "oneKeyInBatchesSingle",
+      ),
+      bar("the same, claims of 128, both filled task by task", "manyKeys", "oneKey"),
+      bar("the same, the one key filled in batches", "manyKeys", "oneKeyInBatches"),
+      bar("a limit and 100 keys to no rules, claims of 128", "limited", "plain"),
+    ],
+    problems: [],
+    configuration: { tasks, batch, slices },
+  };
+}
+
+async function fill(
+  node: NodeProcess,
+  client: Client,
+  queue: string,
+  { size, keys }: Filling,
+): Promise<void> {
+  const { grpc: endpoints, token } = node.target;
+  const stream = client.createProducerStream({ endpoints, token, window: framesInFlight });
+  const payloads = new Array<Buffer>(size).fill(Buffer.from("12345"));
+  const send = (frame: number) =>
+    new Promise<void>((resolve, reject) => {
+      const options = stream.encodeOptions(queue, keys > 0 ? { key: `k${frame % keys}` } : {});
+      stream.sendBatch(options, payloads, (outcome) => {
+        if (outcome.kind === "acked" && outcome.acks.areAllOk) resolve();
+        else reject(new Error(`tasks of ${queue} were refused`));
+      });
+    });
+  let next = 0;
+  const sendSome = async (): Promise<void> => {
+    while (next < tasks / size) await send(next++);
+  };
+  await Promise.all(Array.from({ length: framesInFlight }, sendSome));
+  await stream.close();
+}
+
+/** @returns tasks a second that one worker completed, from its first task on */
+function work(
+  node: NodeProcess,
+  client: Client,
+  {
+    queue,
+    size,
+    claims,
+  }: { readonly queue: string; readonly size: number; readonly claims: number },
+): Promise<number> {
+  const { grpc: endpoints, token } = node.target;
+  let done = 0;
+  let fromMs = 0;
+  return new Promise((resolve, reject) => {
+    const handler = (): void => {
+      if (done === 0) fromMs = performance.now();
+      if (done++ !== size * claims) return;
+      const rate = (size * claims * 1000) / (performance.now() - fromMs);
+      worker.stop().then(() => resolve(rate), reject);
+    };
+    const worker = client.createWorker(
+      { endpoints, token },
+      { queues: [queue], concurrency: size, batch: size, handler },
+    );
+    worker.start().catch(reject);
+  });
+}
