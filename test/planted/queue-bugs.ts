@@ -66,6 +66,14 @@ export const queueBugs: readonly Planted[] = [
     world: "node",
   },
   {
+    id: "B70b",
+    what: "the time to start of a delayed task counts from its creation",
+    file: `${queue}/start-by.ts`,
+    find: "isOpen ? 0 : readyAt + msOf(withinSeconds);\n",
+    put: "isOpen ? 0 : state.counters.timeMs + msOf(withinSeconds);\n",
+    world: "node",
+  },
+  {
     id: "B71",
     what: "leases that ran out are counted on after the worker has answered",
     file: `${queue}/settle.ts`,
@@ -74,11 +82,27 @@ export const queueBugs: readonly Planted[] = [
     world: "node",
   },
   {
+    id: "B71b",
+    what: "a task survives one crash more than its maxCrashes",
+    file: `${queue}/expire.ts`,
+    find: "  return crashes >= most;\n",
+    put: "  return crashes > most;\n",
+    world: "node",
+  },
+  {
     id: "B72",
     what: "a queue's settings are gone after a restart",
     file: `${shard}/checkpoint.ts`,
     find: "  if (queue.settings !== null) {\n",
     put: "  if (queue.settings !== null && queue.id < 0) {\n",
+    world: "node",
+  },
+  {
+    id: "B72b",
+    what: "a queue's setting comes before the task's own",
+    file: `${queue}/rules.ts`,
+    find: "rules?.fields[name] ?? queue.settings?.[name] ?? 0;\n",
+    put: "queue.settings?.[name] ?? rules?.fields[name] ?? 0;\n",
     world: "node",
   },
   {

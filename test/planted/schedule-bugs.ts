@@ -11,4 +11,11 @@ export const scheduleBugs: readonly Planted[] = [
     find: "  state.overlay.replace(key, encodeProgress(schedule));\n",
     put: "  if (schedule.made < 2) state.overlay.replace(key, encodeProgress(schedule));\n",
   },
+  {
+    id: "S2",
+    what: "the time that follows each run is left out",
+    file: `${schedule}/plan.ts`,
+    find: "workedMax ? this.after(this.lastMs) : unplanned;\n",
+    put: "workedMax ? this.after(this.after(this.lastMs)) : unplanned;\n",
+  },
 ];
