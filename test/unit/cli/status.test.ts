@@ -1,7 +1,7 @@
 /** What `status` finds wrong, each with what to do. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { cutsOf, problemsOf } from "../../../src/base/cluster-problems.ts";
+import { cutsOf, problemsOf, zonesOf } from "../../../src/base/cluster-problems.ts";
 import type { ClusterNode, RaftGroup } from "../../../src/client/http-cluster.ts";
 
 const node = (id: string, reachable: boolean) => ({ id, reachable }) as ClusterNode;
@@ -52,4 +52,10 @@ test("nodes that run but do not reach each other are not to be started or replac
 test("without a leader it says which nodes are needed", () => {
   const [one = ""] = problemsOf(nodes, [groupWith({ leaderId: "", followers: [] })]);
   assert.match(one, /no leader: more than half of n1, n2, n3/u);
+});
+
+test("differing time-zone rules are a problem, unknown ones are not", () => {
+  const of = (...releases: string[]) => zonesOf(releases.map((timeZones) => ({ timeZones })));
+  assert.deepEqual(of("2026f", "", "2026f"), { zones: ["2026f"], problems: [] });
+  assert.match(of("2026f", "2025c").problems.join(), /differ \(2026f, 2025c\)/);
 });
