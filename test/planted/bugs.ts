@@ -243,8 +243,8 @@ export const planted: readonly Planted[] = [
     id: "P2",
     what: "the log is compacted one entry beyond the saved rows",
     file: `${shard}/log-store.ts`,
-    find: "const to = Math.min(appliedIndex, Math.max(neededFrom - 1, this.tooOld(keepBytes)));",
-    put: "const to = Math.min(appliedIndex + 1, Math.max(neededFrom - 1, this.tooOld(keepBytes)));",
+    find: "const to = Math.min(appliedIndex, toMax,",
+    put: "const to = Math.min(appliedIndex + 1, toMax,",
   },
   {
     id: "P3",
