@@ -349,6 +349,8 @@ export class Gate implements QueueGate {
   readonly passing: number[] = [...nothing];
   /** Bit p is set while claims find tasks of priority p. */
   claimable = 0;
+  /** The lane that was found last: a claim asks four times for each run. Invariant: it is in `lanes`. */
+  private lastLane: Lane | undefined;
 
   constructor(queue: Queue) {
     this.queue = queue;
@@ -356,6 +358,17 @@ export class Gate implements QueueGate {
       this.passing[priority] = count;
       if (count > 0 && !queue.paused) this.claimable |= 1 << priority;
     }
+  }
+
+  laneOf(priority: number, key: string): Lane | undefined {
+    const isLast = this.lastLane?.key === key && this.lastLane.priority === priority;
+    if (!isLast) this.lastLane = this.lanes.get(laneName(priority, key));
+    return this.lastLane;
+  }
+
+  deleteLane({ priority, key }: Lane): void {
+    this.lanes.delete(laneName(priority, key));
+    this.lastLane = undefined;
   }
 
   /** Those of a key, one for each priority. */

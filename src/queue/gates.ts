@@ -46,8 +46,6 @@ export class Gates {
   private readonly gates = new Set<Gate>();
   /** Changed since the last checkpoint. */
   private readonly unsaved = new Set<Lane | Pool>();
-  /** The lane that was found last: a claim asks four times for each run. Invariant: the lane exists. */
-  private lastLane: Lane | null = null;
 
   constructor(host: GatesHost) {
     this.host = host;
@@ -95,12 +93,7 @@ export class Gates {
    * the lane for the priority of the run, even if a task has another priority.
    */
   laneOf(run: Run, priority = run.priority): Lane | null {
-    const key = keyOf(run);
-    const last = this.lastLane;
-    if (last?.key === key && last.priority === priority && last.gate === run.queue.gate)
-      return last;
-    this.lastLane = this.byQueue.get(run.queue)?.lanes.get(laneName(priority, key)) ?? null;
-    return this.lastLane;
+    return this.byQueue.get(run.queue)?.laneOf(priority, keyOf(run)) ?? null;
   }
 
   /** The ready rows of a run's tasks, whose queue has a gate or whose run has rules. */
@@ -461,8 +454,7 @@ export class Gates {
   }
 
   private forget(lane: Lane): void {
-    this.lastLane = null;
-    lane.gate.lanes.delete(laneName(lane.priority, lane.key));
+    lane.gate.deleteLane(lane);
     if (lane.listInMemory) this.host.windows.drop(lane.listInMemory);
     if (lane.isSaved) this.host.overlay.remove(lane.rowKey);
     this.unsaved.delete(lane);
