@@ -18,7 +18,7 @@ import { withNode } from "./scenarios/scenario.ts";
 /** Rounds of a run, and of a quick one. */
 const rounds = { full: 3, quick: 1 };
 /** A run takes some seconds; one that lost a task never ends. */
-const runWithinMs = 120_000;
+const runWithinMs = 240_000;
 
 interface Entrant {
   readonly name: string;
@@ -37,6 +37,7 @@ function planFor(target: PlainPlan["target"], isQuick: boolean): PlainPlan {
     ],
     bulk: { size: 100, calls: 400 * part },
     concurrency: 50,
+    crews: { processes: [4, 8], tasks: 60_000 * part },
     warmup: 10_000 * part,
     lateSeconds: 20 * part,
   };
@@ -120,7 +121,7 @@ const medians = all.map(({ name }) => {
 const [ours] = medians as [(typeof medians)[number]];
 for (const { name, rates } of medians) {
   const parts = Object.entries(rates).map(([phase, rate]) => {
-    if (phase.endsWith(" ms")) return `${phase.slice(0, -3)}: ${rate.toFixed(1)} ms`;
+    if (phase.endsWith(" ms")) return `${phase.slice(0, -3)}: ${rate.toFixed(2)} ms`;
     const ratio = ((ours.rates[phase] as number) / rate).toFixed(2);
     return `${phase}: ${Math.round(rate).toLocaleString("en")}/s${name === ours.name ? "" : ` (${ratio})`}`;
   });

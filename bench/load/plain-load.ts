@@ -2,9 +2,13 @@
  * What an application does that awaits each call: `add` in loops, then one worker with a handler. One process runs
  * all phases on one server, so that the worker finds what the others have made, and each task is counted.
  */
+import { fork } from "node:child_process";
+import { once } from "node:events";
+import { fileURLToPath } from "node:url";
 import type { Worker as BullmqWorker, Queue } from "bullmq";
 import type { createProducer } from "../../src/client/producer.ts";
 import type { createWorker } from "../../src/client/worker.ts";
+import { metricSum } from "../measure/exposition.ts";
 import { distFolder } from "../paths.ts";
 import type { Target } from "./protocol.ts";
 
@@ -17,6 +21,8 @@ export interface PlainPlan {
   readonly bulk: { readonly size: number; readonly calls: number };
   /** Handlers at a time. */
   readonly concurrency: number;
+  /** Further phases of work: numbers of worker processes, and the tasks of each phase. */
+  readonly crews: { readonly processes: readonly number[]; readonly tasks: number };
   /** Tasks before each phase that are not measured. */
   readonly warmup: number;
   /** Length of the phase with delayed tasks, s. */
@@ -94,10 +100,72 @@ async function bullmq(port: number): Promise<System> {
   };
 }
 
+function connect(target: PlainPlan["target"]): Promise<System> {
+  return typeof target === "number" ? bullmq(target) : quorumq(target);
+}
+
+/** @returns "" for BullMQ */
+async function metricsOf(target: PlainPlan["target"]): Promise<string> {
+  if (typeof target === "number") return "";
+  const headers = { authorization: `Bearer ${target.token}` };
+  return (await fetch(`${target.http}/metrics`, { headers })).text();
+}
+
+/**
+ * Splits the mean time of a call by the node's histograms, ms: the synced write; the rest of the way from the
+ * router through Raft and back; and all outside the router, which is the client, the network and the node's edge.
+ */
+function stagesOf(callMs: number, before: string, after: string): PlainRates {
+  const meanMs = (name: string, labels = {}) => {
+    const grown = (part: string) =>
+      metricSum(after, name + part, labels) - metricSum(before, name + part, labels);
+    return (1000 * grown("_sum")) / grown("_count");
+  };
+  const write = meanMs("quorumq_commit_sync_seconds");
+  const inRouter = meanMs("quorumq_operation_seconds", { op: "create" });
+  return { write, shard: inRouter - write, outside: callMs - inRouter };
+}
+
+/** Workers in processes of their own, which are connected before the first of them begins. */
+async function startCrew(
+  target: PlainPlan["target"],
+  processes: number,
+): Promise<Pick<System, "work">> {
+  const start = () => fork(fileURLToPath(import.meta.url), [JSON.stringify(target)]);
+  const children = Array.from({ length: processes }, start);
+  await Promise.all(children.map((child) => once(child, "message")));
+  return {
+    async work(concurrency, handler) {
+      for (const child of children) {
+        child.on("message", (numbers: readonly number[]) => numbers.forEach(handler));
+        child.send(concurrency);
+      }
+      return () => {
+        for (const child of children) child.send("stop");
+        return Promise.all(children.map((child) => once(child, "exit")));
+      };
+    },
+  };
+}
+
+/** One process of a crew. It reports the numbers of its tasks every 20 ms. */
+async function serveCrew(target: PlainPlan["target"]): Promise<void> {
+  const system = await connect(target);
+  process.send?.("connected");
+  const [concurrency] = (await once(process, "message")) as [number];
+  const stopped = once(process, "message");
+  const numbers: number[] = [];
+  const stop = await system.work(concurrency, (number) => void numbers.push(number));
+  setInterval(() => process.send?.(numbers.splice(0)), 20);
+  await stopped;
+  await stop();
+  process.send?.(numbers, () => process.exit(0));
+}
+
 /** @throws Error, too, if a task is lost: the worker then waits for ever, and the bench gives up */
 async function run(plan: PlainPlan): Promise<PlainRates> {
   const { target, adds, bulk, concurrency, warmup } = plan;
-  const system = await (typeof target === "number" ? bullmq(target) : quorumq(target));
+  const system = await connect(target);
   const rates: Record<string, number> = {};
   let made = 0;
   /** @param size - tasks of a call */
@@ -117,10 +185,21 @@ async function run(plan: PlainPlan): Promise<PlainRates> {
   };
   for (const { inFlight, tasks } of adds) {
     await create(Math.min(warmup, tasks), inFlight, 1);
-    rates[`add ${inFlight}`] = await create(tasks, inFlight, 1);
+    const before = await metricsOf(target);
+    const rate = await create(tasks, inFlight, 1);
+    rates[`add ${inFlight}`] = rate;
+    if (before === "") continue;
+    const stages = stagesOf((1000 * inFlight) / rate, before, await metricsOf(target));
+    for (const [stage, ms] of Object.entries(stages)) rates[`add ${inFlight} ${stage} ms`] = ms;
   }
   rates[`bulk ${bulk.size}`] = await create(bulk.calls, 1, bulk.size);
   rates[`work ${concurrency}`] = await work(system, { concurrency, warmup, made });
+  for (const processes of plan.crews.processes) {
+    made = 0;
+    await create(plan.crews.tasks / bulk.size, 4, bulk.size);
+    const crew = await startCrew(target, processes);
+    rates[`work ${processes} × ${concurrency}`] = await work(crew, { concurrency, warmup, made });
+  }
   Object.assign(rates, await lateness(system, concurrency, plan.lateSeconds));
   await system.close();
   return rates;
@@ -159,7 +238,7 @@ async function lateness(system: System, concurrency: number, seconds: number): P
 
 /** Works on everything that was made. @throws Error for a task that comes twice */
 async function work(
-  system: System,
+  system: Pick<System, "work">,
   { concurrency, warmup, made }: { concurrency: number; warmup: number; made: number },
 ): Promise<number> {
   const seen = new Uint8Array(made);
@@ -185,12 +264,10 @@ async function work(
 }
 
 process.on("disconnect", () => process.exit(1));
-process.once("message", (plan) => {
-  run(plan as PlainPlan).then(
-    (result) => process.send?.(result, () => process.exit(0)),
-    (error: unknown) => {
-      console.error(error);
-      process.exit(1);
-    },
-  );
-});
+const [crewTarget] = process.argv.slice(2);
+if (crewTarget !== undefined) await serveCrew(JSON.parse(crewTarget));
+else {
+  const [plan] = (await once(process, "message")) as [PlainPlan];
+  const rates = await run(plan);
+  process.send?.(rates, () => process.exit(0));
+}
