@@ -8,6 +8,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
+import { median } from "../../../bench/measurement.ts";
 import { parseTaskId } from "../../../src/base/task-id.ts";
 import {
   createFrames,
@@ -29,7 +30,7 @@ import { Cluster } from "../cluster/cluster.ts";
 import { type Env, makeDirectory, type Server, startServer } from "../process.ts";
 
 const isLong = process.env["QUORUMQ_ITEST"] === "all";
-const loadMs = isLong ? 10_000 : 1_500;
+const loadMs = isLong ? 5_000 : 1_500;
 const child = fileURLToPath(new URL("../attacks/attacker-child.ts", import.meta.url));
 
 const directory = makeDirectory();
@@ -55,9 +56,10 @@ async function send(port: number, service: "producer" | "worker", frame: Buffer)
   return answer;
 }
 
-async function attackWithFrames(port: number, pid: number, probe: Env): Promise<void> {
+async function attackWithFrames({ url, pid, ports }: Server, probe: Env): Promise<void> {
+  const port = ports.grpc;
   // A tenant that is alone has longer turns: nobody waits for their end.
-  await ask(server.url, "/v1/tasks", { command: "calm", payload: 1 }, 202);
+  await ask(url, "/v1/tasks", { command: "calm", payload: 1 }, 202);
   // Node compiles code when it first runs: that happens once, whoever connects.
   for (const [service, frames] of [
     ["producer", createFrames],
@@ -84,7 +86,7 @@ async function attackWithFrames(port: number, pid: number, probe: Env): Promise<
 
 describe("a lone node", () => {
   test("processes frames of half a million items in turns of at most 20 ms", async () => {
-    await attackWithFrames(server.ports.grpc, server.pid, env);
+    await attackWithFrames(server, env);
   });
 
   test("creates tasks even if clients have taken the next ids", async () => {
@@ -126,14 +128,14 @@ interface Pace {
   readonly p99: number;
 }
 
-/** The second tenant's pace while a load runs on a server. */
-async function paceBeside(load: string, attacked: Server): Promise<Pace> {
+/** The second tenant's pace at one server while a load runs on the same server, or on another one. */
+async function paceBeside(load: string, own: Server, attacked: Server): Promise<Pace> {
   const { http, grpc } = attacked.ports;
   const args = ["--import", "tsx", child, load, `${http}`, `${grpc}`, tokens.attacker];
   const attacker = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] });
   try {
     await once(attacker.stdout, "data");
-    const cycles = await work(server.url, new Promise((resolve) => setTimeout(resolve, loadMs)));
+    const cycles = await work(own.url, new Promise((resolve) => setTimeout(resolve, loadMs)));
     const at = (share: number) => cycles[Math.floor(cycles.length * share)] ?? 0;
     return { p50: at(0.5), p99: at(0.99) };
   } finally {
@@ -142,60 +144,67 @@ async function paceBeside(load: string, attacked: Server): Promise<Pace> {
   }
 }
 
-describe("during a load of 16 clients", () => {
-  let other: Server;
-  before(async () => {
-    other = await startServer(`${directory.path}/other`, targetEnv(directory.path, "other"));
-  });
-  after(async () => {
-    other.signal("SIGTERM");
-    await other.ended;
-  });
-
-  for (const load of [
-    "creates of 1 MB",
-    "metrics",
-    "lists that find nothing",
-    "batches of 1,000",
-  ]) {
-    test(`${load}: another tenant's tasks take at most twice as long`, async () => {
-      // The better of two rounds, because other processes of the machine affect both.
-      const rounds: (readonly [Pace, Pace])[] = [];
-      for (let i = 0; i < 2; i++) {
-        rounds.push([await paceBeside(load, other), await paceBeside(load, server)]);
-      }
-      const [apart, beside] = [0, 1].map((which) => ({
-        p50: Math.min(...rounds.map((round) => round[which]?.p50 ?? 0)),
-        p99: Math.min(...rounds.map((round) => round[which]?.p99 ?? 0)),
-      })) as [Pace, Pace];
-      const text = [apart, beside].map(({ p50, p99 }) => `${p50.toFixed(1)}/${p99.toFixed(1)}`);
-      console.log(`${load}: p50/p99 ${text[0]} ms with the load elsewhere, ${text[1]} ms here`);
-      assert.ok(beside.p50 <= 2 * apart.p50 + 2 && beside.p99 <= 3 * apart.p99 + 5, text.join(" "));
-    });
-  }
-});
-
-test("three nodes keep their leader during such frames", { timeout: 120_000 }, async () => {
-  const cluster = await Cluster.start({
-    env: targetEnv(directory.path),
-    envOf: (id) => targetEnv(directory.path, id),
-  });
-  try {
-    const [node] = cluster.nodes;
-    assert.ok(node?.server);
-    const before = await termOf(node.url);
-    for (const make of Object.values(createFrames)) {
-      await send(node.ports.grpc, "producer", make());
+/** Starts nodes. @returns the leader, and the environment that its turns are measured by */
+async function startTarget(name: string, nodes: number) {
+  const envOf = (id: string) => targetEnv(directory.path, `${name}-${id}`);
+  const cluster = await Cluster.start({ nodes, env: envOf(""), envOf });
+  return cluster.until("a leader", async () => {
+    for (const { id, url, server: leader } of cluster.nodes) {
+      if (leader && (await groupOf(url)).isLeader) return { cluster, leader, probe: envOf(id) };
     }
-    assert.equal(await termOf(node.url), before, "no election");
-  } finally {
-    await cluster.stop();
-  }
+    return null;
+  });
+}
+
+for (const nodes of [1, 3]) {
+  describe(`a cluster of ${nodes}, during a load of 16 clients`, () => {
+    let own: Awaited<ReturnType<typeof startTarget>>;
+    let other: typeof own;
+    before(async () => {
+      [own, other] = [await startTarget("own", nodes), await startTarget("other", nodes)];
+      // Lists need rows to search, and both sides need compiled code.
+      for (const { leader } of [own, other]) {
+        await send(leader.ports.grpc, "producer", newQueues("listed", 20_000));
+        await paceBeside("metrics", leader, leader);
+      }
+    });
+    after(() => Promise.all([own.cluster.stop(), other.cluster.stop()]));
+
+    for (const load of [
+      "metrics",
+      "lists that find nothing",
+      "batches of 1,000",
+      "creates of 1 MB",
+    ]) {
+      test(`${load}: another tenant's tasks take at most twice as long`, async () => {
+        const rounds: (readonly [Pace, Pace])[] = [];
+        const paceWith = ({ leader }: typeof own) => paceBeside(load, own.leader, leader);
+        for (let i = 0; i < 3; i++) rounds.push([await paceWith(other), await paceWith(own)]);
+        const [apart, beside] = ([0, 1] as const).map((which) => ({
+          p50: median(rounds.map((round) => round[which].p50)),
+          p99: median(rounds.map((round) => round[which].p99)),
+        })) as [Pace, Pace];
+        const text = [apart, beside].map(({ p50, p99 }) => `${p50.toFixed(1)}/${p99.toFixed(1)}`);
+        console.log(`${load}: p50/p99 ${text[0]} ms with the load elsewhere, ${text[1]} ms here`);
+        assert.ok(beside.p50 <= 2 * apart.p50 && beside.p99 <= 3 * apart.p99, text.join(" "));
+      });
+    }
+  });
+}
+
+test("three nodes keep their leader and short turns during such frames", {
+  timeout: 120_000,
+}, async (t) => {
+  const { cluster, leader, probe } = await startTarget("frames", 3);
+  t.after(() => cluster.stop());
+  const { term } = await groupOf(leader.url);
+  await attackWithFrames(leader, probe);
+  assert.equal((await groupOf(leader.url)).term, term, "no election");
 });
 
-async function termOf(url: string): Promise<number> {
+async function groupOf(url: string) {
   const { groups } = (await ask(url, "/v1/raft/status", null, 200)) as {
-    readonly groups: readonly { readonly term: number }[];
+    readonly groups: readonly [{ readonly term: number; readonly isLeader: boolean }];
   };
-  return groups[0]?.term ?? 0;
+  return groups[0];
 }
