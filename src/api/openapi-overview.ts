@@ -11,7 +11,14 @@ const unserved = Type.Object({
   ageMs: count("How long the first of them has waited"),
 });
 
+const holder = Type.Object({
+  address: text("IP address that the worker's connection comes from, which may be a proxy's"),
+  client: text("The worker's User-Agent: its library and version; empty if it sends none"),
+  node: text("The node that the worker talks to"),
+});
+
 export const overviewAnswers = {
+  TaskWorker: Type.Object({ worker: Type.Union([holder, Type.Null()]) }),
   Overview: Type.Object({
     node: text("The node that answers"),
     ok: Type.Boolean({ description: "Nothing is wrong" }),
@@ -119,6 +126,15 @@ export function overviewRoutes<Parameter>(limit: Parameter, command: Parameter) 
       summary: "Read the load of the last hour, as the node that answers has recorded it",
       query: [command],
       answers: { 200: ["History", "For all queues together, or for one busy queue"] },
+    },
+    {
+      ...common,
+      path: "/tasks/{id}/worker",
+      id: "getTaskWorker",
+      summary: "Find the address and the client of the worker that holds a task",
+      answers: {
+        200: ["TaskWorker", "null if the task is not leased, or no node knows its worker"],
+      },
     },
     {
       ...common,

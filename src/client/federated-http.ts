@@ -78,6 +78,10 @@ export class FederatedHttpClient implements HttpClustersClient {
     return this.search((http, own) => http.getTaskByKey(key, own), options);
   }
 
+  async getTaskWorker(id: string, options?: CallOptions) {
+    return (await this.whereIs(id, options)).getTaskWorker(id, options);
+  }
+
   async getTaskLog(id: string, options?: ReadOptions) {
     return (await this.whereIs(id, options)).getTaskLog(id, options);
   }

@@ -18,6 +18,7 @@ import { usesProxy } from "./grpc-proxy.ts";
 import { createClientEffects } from "./system.ts";
 import type { ClientTls } from "./tls.ts";
 import { secureCredentials } from "./tls-credentials.ts";
+import { userAgent } from "./worker-name.ts";
 
 export type ServerEvent = ProducerEvent | WorkerEvent;
 
@@ -50,6 +51,7 @@ export interface OpenStream {
 export type StreamOpener = (endpoint: string, events: StreamEvents) => OpenStream;
 
 const channelOptions = {
+  "grpc.primary_user_agent": userAgent,
   "grpc.max_receive_message_length": limits.grpcMessageBytes,
   "grpc.max_send_message_length": limits.grpcMessageBytes,
   // Many streams share the connection: a frame of tasks must not wait for window updates.

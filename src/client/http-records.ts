@@ -123,6 +123,26 @@ function readAttempt(item: unknown): AttemptRecord {
   };
 }
 
+/** The worker that holds a task, as its node sees it. */
+export interface TaskWorker {
+  /** IP address that its connection comes from, which may be a proxy's. */
+  readonly address: string;
+  /** Its User-Agent: library and version; "" if it sends none. */
+  readonly client: string;
+  /** The node that it talks to. */
+  readonly node: string;
+}
+
+export function readTaskWorker(body: unknown): TaskWorker | null {
+  const worker = fieldOf(body, "worker");
+  if (!worker) return null;
+  return {
+    address: text(worker, "address"),
+    client: text(worker, "client"),
+    node: text(worker, "node"),
+  };
+}
+
 export function readTaskLog(body: unknown): TaskLog {
   return {
     lines: list(body, "lines", (line) => ({ at: text(line, "at"), text: text(line, "text") })),

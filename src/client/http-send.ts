@@ -5,6 +5,7 @@
  * fetch, "HTTP-redirect fetch"). The token is sent to configured endpoints and to addresses that
  * the cluster itself lists as members. No other host gets anything: a body may hold as much as a token.
  */
+
 import { limits } from "../base/limits.ts";
 import { fieldOf } from "./http-json.ts";
 import { readText } from "./http-text.ts";
@@ -14,6 +15,7 @@ import { SilentNodes } from "./silent-nodes.ts";
 import type { ClientEffects } from "./system.ts";
 import type { ClientTls } from "./tls.ts";
 import { type TokenSource, Tokens } from "./token.ts";
+import { userAgent } from "./worker-name.ts";
 
 export type HttpMethod = "GET" | "POST" | "PUT" | "DELETE";
 
@@ -187,7 +189,7 @@ export class HttpSender {
       silentMs === undefined ? undefined : this.silent.watch(url.origin, silentMs, giveUp);
     signal?.addEventListener("abort", giveUp);
     if (signal?.aborted) giveUp();
-    const headers: Record<string, string> = {};
+    const headers: Record<string, string> = { "user-agent": userAgent };
     if (token !== "") headers["authorization"] = `Bearer ${token}`;
     if (body !== undefined) headers["content-type"] = "application/json";
     try {

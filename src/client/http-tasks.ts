@@ -15,9 +15,11 @@ import {
   readResult,
   readTask,
   readTaskLog,
+  readTaskWorker,
   type TaskLog,
   type TaskRecord,
   type TaskState,
+  type TaskWorker,
 } from "./http-records.ts";
 import type { CallOptions, HttpRequester } from "./http-request.ts";
 import type { ClientEffects } from "./system.ts";
@@ -97,6 +99,12 @@ export interface HttpTasks {
   /** What its workers have logged. @throws QuorumQError not_found, timeout … */
   getTaskLog(id: string, options?: ReadOptions): Promise<TaskLog>;
   /**
+   * Address and client of the worker that holds the task. Needs the role admin.
+   * @returns null if the task is not leased, or no node knows its worker
+   * @throws QuorumQError not_found, permission_denied, timeout …
+   */
+  getTaskWorker(id: string, options?: CallOptions): Promise<TaskWorker | null>;
+  /**
    * The task, and its result once it has ended; null until then.
    * @param options.waitSeconds - how long to wait for the task to end, s, 0..60; default 0
    * @throws QuorumQError not_found, timeout …
@@ -153,6 +161,9 @@ export function createHttpTasks(
       const { consistency } = options;
       const path = withQuery("/v1/tasks/by-key", { key, consistency: asked(consistency) });
       return readTask(await requester.request(reading(path), options));
+    },
+    async getTaskWorker(id, options = {}) {
+      return readTaskWorker(await requester.request(reading(`${taskPath(id)}/worker`), options));
     },
     async getTaskLog(id, options = {}) {
       const path = withQuery(`${taskPath(id)}/log`, { consistency: asked(options.consistency) });

@@ -94,6 +94,7 @@ export type {
   TaskLog,
   TaskRecord,
   TaskState,
+  TaskWorker,
 } from "./http-records.ts";
 export type { CallOptions } from "./http-request.ts";
 export type {

@@ -8,3 +8,6 @@ export const sdkVersion = "0.1.0";
 export function workerName(): string {
   return `${hostname().slice(0, 64)}:${process.pid} sdk/${sdkVersion}`;
 }
+
+/** Servers show it beside the tasks that this process holds. */
+export const userAgent = `quorumq-sdk/${sdkVersion}`;

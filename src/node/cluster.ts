@@ -5,6 +5,7 @@
  * waiting (an empty store: nothing is served) → founded, by this node or by the one with
  * raft.bootstrap, or taken in, by the leader of a cluster that has made it a member → member
  */
+
 import { type StoreId, toStoreId } from "../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import type { Logger, Random, Timers } from "../base/effects.ts";
@@ -25,6 +26,7 @@ import {
   type RefusalReason,
   type Transport,
 } from "../transport/transport.ts";
+import { type Condition, conditions, mayTakeOver } from "./condition.ts";
 import { ConfigError } from "./config.ts";
 
 export interface ClusterDeps {
@@ -68,9 +70,9 @@ export class Cluster implements NodeReceiver {
   private file: ClusterFile | null;
   /** Connected, by store. */
   private readonly connected = new Map<StoreId, NodeIdentity>();
-  /** Connected nodes that should lead nothing for now. */
-  private readonly unfit = new Set<StoreId>();
-  private isFitItself = true;
+  /** What connected nodes have said of themselves (condition.ts); absent = fit. */
+  private readonly peerConditions = new Map<StoreId, number>();
+  private condition: Condition = conditions.fit;
   /** Newcomers that are being taken in, until they are members, by name. */
   private readonly newcomers = new Map<string, Newcomer>();
   /** Members named by other nodes while this node found no leader, by node id. */
@@ -252,26 +254,26 @@ export class Cluster implements NodeReceiver {
     return this.connected.has(storeId);
   }
 
-  /** Whether this node should lead: one whose disk is short of room refuses what others could take. */
-  setFit(isFit: boolean): void {
-    if (isFit === this.isFitItself) return;
-    this.isFitItself = isFit;
+  /** Lets the other nodes know how well this node could lead. */
+  setCondition(condition: Condition): void {
+    if (condition === this.condition) return;
+    this.condition = condition;
     for (const peer of this.connected.values()) this.tellFitness(peer);
   }
 
   private tellFitness({ storeId, levels }: NodeIdentity): void {
     if (levels.reads < featureLevels.second) return;
-    this.tell(storeId, nodeFrames.fitness, [Uint8Array.of(this.isFitItself ? 1 : 0)]);
+    this.tell(storeId, nodeFrames.fitness, [Uint8Array.of(this.condition)]);
   }
 
   private toldFitness(from: StoreId, body: Buffer): void {
-    if (new ByteReader(body).u8() === 0) this.unfit.add(from);
-    else this.unfit.delete(from);
+    this.peerConditions.set(from, new ByteReader(body).u8());
   }
 
   /** Whether a connected node would be a good leader, as far as that node has said. */
   isFit(storeId: StoreId): boolean {
-    return this.connected.has(storeId) && !this.unfit.has(storeId);
+    const other = this.peerConditions.get(storeId) ?? conditions.fit;
+    return this.connected.has(storeId) && mayTakeOver(other, this.condition);
   }
 
   /** Calls back when a node comes or goes. @returns a function that ends it */
@@ -430,14 +432,14 @@ export class Cluster implements NodeReceiver {
     this.hint(peer);
     this.maybeFound();
     this.greet(peer);
-    if (!this.isFitItself) this.tellFitness(peer);
+    if (this.condition !== conditions.fit) this.tellFitness(peer);
     for (const listener of this.listeners) listener();
   }
 
   peerGone(storeId: StoreId): void {
     const peer = this.connected.get(storeId);
     this.connected.delete(storeId);
-    this.unfit.delete(storeId);
+    this.peerConditions.delete(storeId);
     this.deps.calls.peerGone(storeId);
     if (peer) this.deps.logger.info("disconnected", { node: peer.nodeId });
     for (const listener of this.listeners) listener();

@@ -77,7 +77,7 @@ export function createHashNetwork(
       transport.setPeers(places.filter(({ nodeId }) => nodeId !== self.id));
     },
     // Nobody else has what this node leads.
-    setFit: () => false,
+    setCondition: () => false,
     handOver: () => Promise.resolve(),
     async stop() {
       calls.stop();

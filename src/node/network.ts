@@ -1,4 +1,5 @@
 /** What a node has of its cluster: transport, link, questions to others, and its part in it. */
+
 import { limits } from "../base/limits.ts";
 import { announcedVersion, type NodeDescription, type ShardPlace } from "../router/cluster-look.ts";
 import type { MembersAdmin } from "../router/members.ts";
@@ -17,6 +18,7 @@ import type { NodeSecurity } from "../transport/sockets.ts";
 import { createTcpTransport } from "../transport/tcp-transport.ts";
 import type { NodeAddress, Transport } from "../transport/transport.ts";
 import { Cluster } from "./cluster.ts";
+import type { Condition } from "./condition.ts";
 import type { Config } from "./config.ts";
 import { formatAddress } from "./config-kinds.ts";
 import { levelsOfMembers } from "./feature-levels.ts";
@@ -72,10 +74,10 @@ export interface Network {
    */
   start(open: (start: LogStart | null) => Promise<void>): Promise<void>;
   /**
-   * Whether this node should lead. While it should not, others lead what they can.
-   * @returns whether there is another node that should
+   * How well this node could lead. Unless it is fit, others lead what they can.
+   * @returns whether there is another node that may take over
    */
-  setFit(isFit: boolean): boolean;
+  setCondition(condition: Condition): boolean;
   /**
    * Lets others lead what this node leads: resolves when they do, as far as they can, within a time.
    * What comes back is handed over again, until `stop`.
@@ -148,7 +150,7 @@ export function createNetwork(deps: NetworkDeps, options: NetworkOptions): Netwo
       if (config.rejoin) rejoin = startRejoin({ cluster, calls, timers, logger });
       balance = startLeaderBalance({ cluster, shards, clock, timers, logger });
     },
-    setFit: (isFit) => relief.setFit(isFit),
+    setCondition: (condition) => relief.setCondition(condition),
     async handOver() {
       balance?.stop();
       relief.stop();

@@ -7,8 +7,10 @@
  */
 import { type Authenticator, createAuthenticator } from "../auth/authenticator.ts";
 import { toShardId } from "../base/brand.ts";
+import type { TimerHandle } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
 import { ownLevels } from "../base/feature-level.ts";
+import type { Finding } from "../base/finding.ts";
 import { limits } from "../base/limits.ts";
 import { ZoneCalendar } from "../calendar/calendar.ts";
 import { createGrpcServer, type GrpcServer } from "../edge/grpc/server.ts";
@@ -18,8 +20,11 @@ import { createHttpServer, type HttpServer } from "../edge/http/server.ts";
 import { createOutbound } from "../platform/outbound.ts";
 import { type ProcessMetrics, startProcessMetrics } from "../platform/process-metrics.ts";
 import { shareRendering } from "../platform/shared-rendering.ts";
+import { cpuMs } from "../platform/system.ts";
+import type { Admin } from "../router/admin.ts";
 import type { NodeDescription } from "../router/admin-router.ts";
 import { type History, startHistory } from "../router/history.ts";
+import { type Lease, LeaseHolders } from "../router/lease-holders.ts";
 import { type LimitLender, startLimitLender } from "../router/limit-lender.ts";
 import { LiveNews } from "../router/live.ts";
 import { OverviewRouter } from "../router/overview.ts";
@@ -38,11 +43,13 @@ import { createNodeFiles } from "../storage/node-files.ts";
 import { type Scrub, startScrub } from "../storage/scrub.ts";
 import { type DataDirectory, openDataDirectory } from "../storage/store-directory.ts";
 import { createBackups } from "./backup.ts";
+import { conditionOf } from "./condition.ts";
 import { type Config, ConfigError } from "./config.ts";
 import { isLoopbackOnly } from "./config-rules.ts";
 import { loadCredentials } from "./config-tokens.ts";
 import { describeNode } from "./description.ts";
 import { levelsAlone } from "./feature-levels.ts";
+import { Fitness } from "./fitness.ts";
 import { hashLayout, nodeIdOf, recordedNodes, shardCountOf } from "./hash-layout.ts";
 import { createHashNetwork } from "./hash-network.ts";
 import { createJsonReader } from "./json-reader.ts";
@@ -64,14 +71,12 @@ import { createPorts } from "./ports.ts";
 import { startRates } from "./rates.ts";
 import { noteDamage, putAwayDamaged } from "./rejoin.ts";
 import { noteRelease, withRelease } from "./release-file.ts";
+import { watchSpace } from "./space-watch.ts";
 import { createStorageEngine } from "./storage-engine.ts";
 import { ownSecretsOf } from "./webhooks/secrets.ts";
 import { startWebhooks, type Webhooks } from "./webhooks/start.ts";
 import { readZoneRules } from "./zone-rules-file.ts";
 
-const spaceSampleMs = 1_000;
-/** Samples in a row with room before a node leads again that had none: room that comes and goes is none. */
-const roomySamples = 10;
 const drainPollMs = 5;
 
 export function createNode(config: Config, effects: NodeEffects): ManagedNode {
@@ -107,7 +112,10 @@ class QueueNode implements ManagedNode {
   private scrub: Scrub | null = null;
   private network: Network | null = null;
   private webhooks: Webhooks | null = null;
-  private overview: OverviewRouter | null = null;
+  /** What answers other nodes' questions about this node, by `callKinds`. */
+  private readonly answerers = new Map<number, { answer(request: PeerRequest): void }>();
+  private fitness: Fitness | null = null;
+  private spaceWatch: TimerHandle | null = null;
   private history: History | null = null;
   private disk: FreeSpace | null = null;
   private opening: Promise<void> = Promise.resolve();
@@ -179,9 +187,10 @@ class QueueNode implements ManagedNode {
 
   /** By another node. */
   private asked(request: PeerRequest): void {
+    const answerer = this.answerers.get(request.kind);
     if (request.kind === callKinds.clock) tellClock(this.effects.clock, request);
-    else if (request.kind !== callKinds.node) this.network?.requested(request);
-    else if (this.overview) this.overview.answer(request);
+    else if (request.kind === callKinds.admin) this.network?.requested(request);
+    else if (answerer) answerer.answer(request);
     else request.refuse(new QueueError("no_leader", "the node starts"));
   }
 
@@ -274,6 +283,7 @@ class QueueNode implements ManagedNode {
   private fatal(error: unknown): void {
     if (this.stopped) return;
     this.stopped = true;
+    this.spaceWatch?.cancel();
     const { raft, storage } = this.config;
     if (raft.enabled && error instanceof StorageError && error.code === "corrupt") {
       noteDamage(this.files, storage.path, error.message);
@@ -286,26 +296,17 @@ class QueueNode implements ManagedNode {
 
   private watchSpace(): void {
     const { files, config, effects } = this;
-    let level = "ok";
-    let roomy = roomySamples;
-    const sample = (): void => {
-      if (this.stopped) return;
-      const space = sampleFreeSpace(files, config.storage.path);
-      this.sampler?.space(space);
-      this.disk = space;
-      roomy = space.level === "ok" ? roomy + 1 : 0;
-      const othersLead = this.network?.setFit(roomy >= roomySamples) ?? false;
-      // Until another node leads this one still takes creates, and when it is elected for a moment.
-      const takesAll = othersLead && space.level === "no_creates";
-      this.router?.setSpaceLevel(takesAll ? "ok" : space.level, othersLead);
-      if (space.level !== level) {
-        const fields = { room: space.level, freeBytes: space.freeBytes };
-        effects.logger.warn("free space of the data directory", fields);
-        level = space.level;
-      }
-      effects.timers.after(spaceSampleMs, sample);
-    };
-    sample();
+    this.spaceWatch = watchSpace({
+      ...effects,
+      sample: () => {
+        this.disk = sampleFreeSpace(files, config.storage.path);
+        this.sampler?.space(this.disk);
+        return this.disk;
+      },
+      setRoomy: (isRoomy) =>
+        this.network?.setCondition(conditionOf(isRoomy, this.fitness?.isFit)) ?? false,
+      setLevel: (level, othersLead) => this.router?.setSpaceLevel(level, othersLead),
+    });
   }
 
   /** Nodes that belong together share a secret; a lone one has the random id that was made with its store. */
@@ -334,17 +335,8 @@ class QueueNode implements ManagedNode {
     const findings = () => this.sampler?.findings ?? [];
     const rates = startRates(config, effects, router);
     const common = { authenticator, rates, clock, timers, logger };
-    this.overview = new OverviewRouter({
-      nodeId: this.nodeId,
-      routes: router.routes,
-      admin: ports.admin,
-      health: () => router.health(),
-      findings,
-      peers: () => network?.transport.peers() ?? [],
-      disk: () => this.disk,
-      timers,
-    });
-    this.history = startHistory(router.routes, this.overview, effects);
+    const { overview, holders } = this.startAnswerers(router, ports.admin, findings);
+    this.history = startHistory(router.routes, overview, effects);
     const stories = new StoryRouter(router.routes);
     this.lender = startLimitLender({ routes: router.routes, clock, timers });
     const ownId = this.directory?.identity.clusterId ?? "";
@@ -352,7 +344,8 @@ class QueueNode implements ManagedNode {
     this.http = createHttpServer(
       {
         ...ports,
-        overview: this.overview,
+        overview,
+        holders,
         history: this.history,
         stories,
         live: new LiveNews({ ...ports, routes: router.routes, stories, clock, timers, random }),
@@ -397,6 +390,21 @@ class QueueNode implements ManagedNode {
       addresses["metrics"] = `${bound.host}:${bound.port}`;
     }
     logger.info("node listens", { version: self.version, ...addresses });
+  }
+
+  private startAnswerers(router: ShardRouter, admin: Admin, findings: () => readonly Finding[]) {
+    const peers = () => this.network?.transport.peers() ?? [];
+    const deps = { ...this.effects, nodeId: this.nodeId, routes: router.routes, peers, findings };
+    const health = () => router.health();
+    const overview = new OverviewRouter({ ...deps, admin, health, disk: () => this.disk });
+    const ofStream = (lease: Lease) => this.grpc?.originOf(lease) ?? null;
+    const holders = new LeaseHolders({ ...deps, ofStream });
+    this.answerers.set(callKinds.node, overview).set(callKinds.holder, holders);
+    if (this.config.raft.enabled) {
+      this.fitness = new Fitness({ ...deps, cpuMs });
+      this.answerers.set(callKinds.findings, this.fitness);
+    }
+    return { overview, holders };
   }
 
   private httpOptions({ version }: NodeDescription): HttpOptions {
@@ -448,6 +456,8 @@ class QueueNode implements ManagedNode {
     // What came back to it meanwhile.
     await this.network?.handOver();
     this.stopped = true;
+    this.spaceWatch?.cancel();
+    this.fitness?.stop();
     await this.opening;
     for (const replica of this.replicas) await replica.close();
     await this.network?.stop();

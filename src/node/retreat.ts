@@ -6,6 +6,7 @@ import type { TimerHandle, Timers } from "../base/effects.ts";
 import { limits } from "../base/limits.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import type { Cluster } from "./cluster.ts";
+import { type Condition, conditions } from "./condition.ts";
 
 export interface RetreatDeps {
   /** Slots by shard: a replica may be replaced by another one. */
@@ -55,10 +56,10 @@ export class Relief {
   }
 
   /** @returns whether another node could lead */
-  setFit(isFit: boolean): boolean {
+  setCondition(condition: Condition): boolean {
     const { cluster } = this.deps;
-    cluster.setFit(isFit);
-    if (isFit) this.stop();
+    cluster.setCondition(condition);
+    if (condition === conditions.fit) this.stop();
     else this.retreat ??= startRetreat({ ...this.deps, onlyToFit: true });
     return cluster.members().some(({ storeId }) => cluster.isFit(storeId));
   }

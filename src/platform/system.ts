@@ -60,3 +60,9 @@ class SystemTimer implements TimerHandle {
 function fire(timer: SystemTimer): void {
   timer.fire();
 }
+
+/** CPU time of all threads of this process so far, ms. */
+export function cpuMs(): number {
+  const { user, system } = process.cpuUsage();
+  return (user + system) / 1000;
+}

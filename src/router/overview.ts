@@ -7,7 +7,6 @@ import { formatAge } from "../base/age.ts";
 import { bestViews, cutsOf, problemsOf, zonesOf } from "../base/cluster-problems.ts";
 import type { Timers } from "../base/effects.ts";
 import { type Finding, namesQueue } from "../base/finding.ts";
-import { limits } from "../base/limits.ts";
 import {
   type HeldTask,
   type InsightQuestion,
@@ -21,10 +20,10 @@ import {
 } from "../shard/insights.ts";
 import type { PeerState } from "../transport/transport.ts";
 import type { Admin, ClusterNode, ClusterNodes, RaftGroup } from "./admin.ts";
-import { decodeJson, encodeJson } from "./look-codec.ts";
+import { askPeers } from "./ask-peers.ts";
+import { encodeJson } from "./look-codec.ts";
 import type { PeerRequest } from "./peer-calls.ts";
 import { callKinds } from "./remote-codec.ts";
-import { readable } from "./remote-shard.ts";
 import type { RouterHealth } from "./router.ts";
 import type { ShardRoutes } from "./shard-routes.ts";
 
@@ -155,23 +154,8 @@ export class OverviewRouter implements OverviewPort {
 
   /** This node's, and those of the others that answer soon. */
   private async reports(): Promise<readonly NodeReport[]> {
-    const { routes, peers } = this.deps;
-    const connected = peers().filter(({ connected: isThere }) => isThere);
-    const asked = connected.map(({ storeId }) => {
-      return new Promise<NodeReport | null>((resolve) => {
-        const late = this.deps.timers.after(limits.nodeReportMs, () => resolve(null));
-        const done = (report: NodeReport | null) => {
-          late.cancel();
-          resolve(report);
-        };
-        const answered = (body: Buffer) => done(decodeJson<NodeReport>(body));
-        // Older nodes refuse the question.
-        const answer = readable({ answered, failed: () => done(null) });
-        routes.askNode(storeId, callKinds.node, answer);
-      });
-    });
-    const answers = await Promise.all(asked);
-    return [this.report(), ...answers.filter((report) => report !== null)];
+    const others = await askPeers<NodeReport>(this.deps, callKinds.node);
+    return [this.report(), ...others];
   }
 }
 

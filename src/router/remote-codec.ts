@@ -24,7 +24,20 @@ export const callKinds = {
   node: 9,
   /** What its clock says, ms since 1970 (node/peer-clocks.ts). */
   clock: 10,
+  /** The node's findings about nodes (node/fitness.ts). */
+  findings: 11,
+  /** Which of the node's clients holds a lease (lease-holders.ts). */
+  holder: 12,
 } as const;
+
+/** Kinds of requests that are about the node, or about the members of the cluster. */
+export const nodeCallKinds: readonly number[] = [
+  callKinds.admin,
+  callKinds.node,
+  callKinds.clock,
+  callKinds.findings,
+  callKinds.holder,
+];
 
 export function encodeCommand(command: Command, bulkBytes: number): Buffer {
   const writer = new EntryWriter(0, bulkBytes + 512);

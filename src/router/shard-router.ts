@@ -24,7 +24,7 @@ import { NamedShards } from "./named-shards.ts";
 import { Owners } from "./owners.ts";
 import type { PeerRequest } from "./peer-calls.ts";
 import { carryOut, unknownKind } from "./peer-requests.ts";
-import { callKinds } from "./remote-codec.ts";
+import { callKinds, nodeCallKinds } from "./remote-codec.ts";
 import { answerLook, answerTask, readThere } from "./remote-look.ts";
 import { RemoteShard, type ShardTarget } from "./remote-shard.ts";
 import type {
@@ -69,9 +69,6 @@ export interface RouterDeps {
 
 /** How much the disk still takes (storage/free-space.ts). */
 export type SpaceLevel = "ok" | "no_creates" | "drain_only" | "last" | "stop";
-
-/** Kinds of requests that are about the node, or who belongs to the cluster. */
-const ofNode: readonly number[] = [callKinds.admin, callKinds.node, callKinds.clock];
 
 /** A replica this many entries behind what is committed has not caught up. */
 const lagMax = 1_000;
@@ -421,7 +418,7 @@ export class ShardRouter implements Router, ShardListener {
       const shard = routes.replica(request.shard);
       if (!shard) throw routes.notLeader(request.shard);
       answerLook(shard.reads, request);
-    } else if (deps.otherRequests && ofNode.includes(request.kind)) {
+    } else if (deps.otherRequests && nodeCallKinds.includes(request.kind)) {
       deps.otherRequests(request);
     } else unknownKind(request);
   }

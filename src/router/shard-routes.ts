@@ -55,9 +55,9 @@ export class ShardRoutes {
   }
 
   /** Asks another node something that is not about a shard. */
-  askNode(to: StoreId, kind: number, answer: PeerAnswer): void {
+  askNode(to: StoreId, kind: number, answer: PeerAnswer, body: readonly Uint8Array[] = []): void {
     const { cluster } = this.deps;
-    if (cluster) cluster.calls.call(to, { shard: 0, kind }, [], answer);
+    if (cluster) cluster.calls.call(to, { shard: 0, kind }, body, answer);
     else answer.failed(noLeader());
   }
 

@@ -3,7 +3,7 @@
 import { taskFieldList } from "../../base/task-fields.ts";
 import { type TaskState, taskStates } from "../../base/task-state.ts";
 import type { HttpClient } from "../../client/http-calls.ts";
-import type { TaskRecord } from "../../client/http-records.ts";
+import type { TaskRecord, TaskWorker } from "../../client/http-records.ts";
 import { compactJson } from "../../client/json-source.ts";
 import { parseCount, parseQueue, parseSeconds } from "../connection.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
@@ -47,8 +47,11 @@ export async function runTask(
   switch (verb) {
     case "get": {
       const task = await taskOf(http, ids[0], flags.key);
-      session.output.answer(task, () => [
-        ...session.output.fields(taskFields(task)),
+      // The task is shown without its worker if the token is no admin's, or the node is an older one.
+      const worker =
+        task.state === "leased" ? await http.getTaskWorker(task.id).catch(() => null) : null;
+      session.output.answer(worker ? { ...task, worker } : task, () => [
+        ...session.output.fields(taskFields(task, worker)),
         ...attemptLines(session, task),
       ]);
       return cliExitCodes.ok;
@@ -144,7 +147,10 @@ function taskRow(task: TaskRecord): readonly Cell[] {
   return [id, queue, state, priority, attempts, updatedAt, workerId, error];
 }
 
-function taskFields(task: TaskRecord): readonly (readonly [string, Cell | undefined])[] {
+function taskFields(
+  task: TaskRecord,
+  worker: TaskWorker | null = null,
+): readonly (readonly [string, Cell | undefined])[] {
   const payload = task.payloadBase64 ?? compactJson(task.payloadText ?? "null");
   return [
     ["id", task.id],
@@ -154,6 +160,8 @@ function taskFields(task: TaskRecord): readonly (readonly [string, Cell | undefi
     ["priority", task.priority],
     ["attempts", `${task.attempts} of ${task.maxAttempts}`],
     ["worker", task.workerId],
+    ["worker's address", worker ? `${worker.address}, at node ${worker.node}` : undefined],
+    ["worker's client", worker?.client ? printable(worker.client) : undefined],
     ["lease until", task.leaseUntil],
     ["run at", task.runAt],
     ["progress", progressOf(task)],

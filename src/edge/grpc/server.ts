@@ -12,6 +12,7 @@ import type { ProducerClientEvent, WorkerClientEvent } from "../../api/proto-eve
 import { nameOf, tokenOfName } from "../../auth/client-certificate.ts";
 import type { Door } from "../../base/door.ts";
 import { limits } from "../../base/limits.ts";
+import type { Lease, Origin } from "../../router/lease-holders.ts";
 import type { CancelNotice } from "../../router/router.ts";
 import { brokenProtocol } from "./error-mapper.ts";
 import { HealthService } from "./health.ts";
@@ -42,6 +43,8 @@ export interface GrpcServerOptions {
 export interface GrpcServer {
   /** Open streams of each service. */
   readonly streamCounts: { readonly producer: number; readonly worker: number };
+  /** Where the stream that holds a lease comes from; null = no stream of this node holds the lease. */
+  originOf(lease: Lease): Origin | null;
   /** @returns the bound addresses, host:port, in the order of the options */
   listen(): Promise<readonly string[]>;
   /**
@@ -93,6 +96,10 @@ class StreamServer implements GrpcServer {
 
   get streamCounts(): { readonly producer: number; readonly worker: number } {
     return this.streams.counts;
+  }
+
+  originOf(lease: Lease): Origin | null {
+    return this.streams.holderOf(lease)?.core.origin ?? null;
   }
 
   async listen(): Promise<readonly string[]> {

@@ -21,6 +21,7 @@ import type { ClientRates } from "../../base/client-rates.ts";
 import type { Clock, Logger, Timers } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
 import { limits } from "../../base/limits.ts";
+import { type Origin, originOf } from "../../router/lease-holders.ts";
 import type { Grant, Router } from "../../router/router.ts";
 import type { CallFlow } from "./connection-flow.ts";
 import { brokenProtocol, type EndStatus, endedWell, statusOf } from "./error-mapper.ts";
@@ -148,6 +149,15 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
     return this.phase === "open";
   }
 
+  get origin(): Origin {
+    const [userAgent] = this.context.call.metadata.get("user-agent");
+    return originOf(this.address, userAgent?.toString());
+  }
+
+  private get address(): string {
+    return this.context.call.getPeer().replace(/:\d+$/u, "");
+  }
+
   nowMs(): number {
     return this.deps.clock.monotonicMs();
   }
@@ -204,8 +214,7 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
     const { rates, timers } = this.deps;
     const { identity } = this;
     if (rates === undefined || identity === null || !rates.concerns(identity)) return;
-    const address = this.context.call.getPeer().replace(/:\d+$/u, "");
-    const waitMs = rates.count(identity, address, bytes);
+    const waitMs = rates.count(identity, this.address, bytes);
     if (waitMs === 0 || this.isHeldBack) return;
     this.isHeldBack = true;
     timers.after(waitMs, () => {

@@ -3,6 +3,7 @@ import { status } from "@grpc/grpc-js";
 import type { WireNode } from "../../api/proto-events.ts";
 import type { Clock, TimerHandle, Timers } from "../../base/effects.ts";
 import { limits } from "../../base/limits.ts";
+import type { Lease } from "../../router/lease-holders.ts";
 import type { CancelNotice, Router } from "../../router/router.ts";
 import { brokenProtocol, type EndStatus } from "./error-mapper.ts";
 import type { ProducerStream } from "./producer-stream.ts";
@@ -67,6 +68,12 @@ export class StreamSet {
     const set = this.workers.get(key) ?? new Set();
     set.add(stream);
     this.workers.set(key, set);
+  }
+
+  holderOf(lease: Lease): WorkerStream | undefined {
+    return [...(this.workers.get(workerKey(lease)) ?? [])].findLast((stream) =>
+      stream.holds(lease),
+    );
   }
 
   tellCancel(notice: CancelNotice): void {

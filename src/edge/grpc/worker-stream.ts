@@ -17,6 +17,7 @@ import { errorCodes, QueueError } from "../../base/errors.ts";
 import { limits } from "../../base/limits.ts";
 import { provisionalMs } from "../../base/provisional-lease.ts";
 import { parseTaskId } from "../../base/task-id.ts";
+import type { Lease } from "../../router/lease-holders.ts";
 import type {
   CancelNotice,
   ClaimHandle,
@@ -97,6 +98,10 @@ export class WorkerStream {
     this.slots.clear();
     this.deferred = [];
     this.endIfDrained();
+  }
+
+  holds({ id, leaseToken }: Lease): boolean {
+    return parseTaskId(id, this.scratch) && this.held.token(this.scratch, 0) === leaseToken;
   }
 
   /** A task of this tenant and worker was canceled. */

@@ -22,6 +22,7 @@ import type { SecretTurn } from "../../base/webhook-secrets.ts";
 import type { Admin } from "../../router/admin.ts";
 import type { ElectionsPort } from "../../router/elections.ts";
 import type { HistoryPort } from "../../router/history.ts";
+import { type LeaseHolders, type Origin, originOf } from "../../router/lease-holders.ts";
 import type { LimitsPort } from "../../router/limits.ts";
 import type { LivePort } from "../../router/live.ts";
 import type { ManyTasksPort } from "../../router/many-tasks.ts";
@@ -53,6 +54,7 @@ export interface HttpDeps extends RoutedPorts {
   /** The same for requests with `quorumq-forward`: what other nodes lead is passed on to them. */
   readonly forwarding: RoutedPorts;
   readonly overview: OverviewPort;
+  readonly holders: Pick<LeaseHolders, "note" | "find">;
   readonly history: HistoryPort;
   readonly stories: StoriesPort;
   readonly live: LivePort;
@@ -238,4 +240,8 @@ export interface ErrorCall {
 /** Whether the client is gone. */
 export function isGone(reply: FastifyReply): boolean {
   return reply.raw.destroyed || reply.raw.socket?.destroyed !== false;
+}
+
+export function originOfCall({ request }: Call): Origin {
+  return originOf(request.ip, request.headers["user-agent"]);
 }

@@ -1,6 +1,7 @@
 /** The command line with a cluster: nodes, members, leaders, and a node that is down. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
+import { createHttpClient, createWorker } from "../../../src/client/index.ts";
 import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { type CliEnd, runCli } from "./run.ts";
 
@@ -45,6 +46,42 @@ test("status shows all nodes and shards with their leaders, through any node", a
   const { nodes, groups } = await ask<Status>(["status"]);
   assert.deepEqual(nodes.flatMap(({ shardsLed }) => shardsLed).sort(), [0, 1]);
   assert.ok(groups.every(({ leaderId }) => leaderId !== ""));
+});
+
+test("every node shows the address and the client of the worker that holds a task", async (t) => {
+  const leader = await cluster.leader();
+  const http = createHttpClient({ endpoints: leader.url });
+  const post = (path: string, body: object, agent: string) =>
+    fetch(`${leader.url}/v1/tasks${path}`, {
+      method: "POST",
+      headers: { "content-type": "application/json", "user-agent": agent },
+      body: JSON.stringify(body),
+    });
+  const { id } = (await (await post("", { command: "held", payload: 1 }, "")).json()) as {
+    id: string;
+  };
+  const expect = async (client: RegExp): Promise<void> => {
+    for (const { url } of cluster.nodes) {
+      const worker = await createHttpClient({ endpoints: url }).getTaskWorker(id);
+      assert.equal(worker?.address, "127.0.0.1");
+      assert.match(worker.client, client);
+    }
+  };
+  assert.equal(await http.getTaskWorker(id), null);
+  await post("/claim", { commands: ["held"], workerId: "w", waitSeconds: 5 }, "x".repeat(500));
+  await expect(/^x{128}$/u);
+  await post(`/${id}/abandon`, { workerId: "w" }, "");
+  // The same name, so that only the lease tells the two workers apart.
+  const worker = createWorker(
+    { endpoints: `127.0.0.1:${leader.ports.grpc}` },
+    { queues: ["held"], workerId: "w", handler: () => new Promise(() => undefined) },
+  );
+  t.after(() => worker.stop({ graceSeconds: 0 }));
+  await Promise.all([new Promise((resolve) => worker.on("started", resolve)), worker.start()]);
+  await expect(/^quorumq-sdk\/\d/u);
+  const { stdout } = await run(["task", "get", id]);
+  assert.match(stdout, /worker's address:? +127\.0\.0\.1, at node n\d/u);
+  assert.match(stdout, /worker's client:? +quorumq-sdk/u);
 });
 
 test("top shows every node's load", async () => {

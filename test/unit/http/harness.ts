@@ -102,6 +102,7 @@ export class Harness {
         ...ports,
         forwarding: { ...ports, admin: this.forwardingAdmin },
         overview: scriptedOverview,
+        holders: { note: () => undefined, find: async () => null },
         history: scriptedHistory,
         stories: {
           read: () => Promise.resolve(this.story),

@@ -1,10 +1,12 @@
 /** Which nodes a node connects with when none of its known members leads. */
+
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
 import { firstLevels } from "../../../src/base/feature-level.ts";
 import { limits } from "../../../src/base/limits.ts";
 import { Cluster, type ClusterDeps } from "../../../src/node/cluster.ts";
+import { conditions } from "../../../src/node/condition.ts";
 import { encodeMembers, type Member } from "../../../src/shard/members.ts";
 import { nodeFrames } from "../../../src/shard/replica-frames.ts";
 
@@ -116,10 +118,10 @@ describe("a node that is unfit to lead", () => {
   test("says so to connected nodes and to those that come, and when it is fit again", () => {
     const { cluster, sent } = start();
     cluster.peerFound({ ...n3, clusterId, ...second });
-    cluster.setFit(false);
-    cluster.setFit(false);
+    cluster.setCondition(conditions.full);
+    cluster.setCondition(conditions.full);
     cluster.peerFound({ ...n4, clusterId, ...second });
-    cluster.setFit(true);
+    cluster.setCondition(conditions.fit);
     // n2 runs the first release, which does not know the message.
     assert.deepEqual(sent(nodeFrames.fitness), [3, 4, 3, 4]);
   });

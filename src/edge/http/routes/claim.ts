@@ -3,8 +3,16 @@ import type { ClaimBatchBody } from "../../../api/schema.ts";
 import type { Identity } from "../../../auth/authenticator.ts";
 import { QueueError } from "../../../base/errors.ts";
 import { KiB, limits } from "../../../base/limits.ts";
+import { formatTaskId } from "../../../base/task-id.ts";
 import type { ClaimOutcome, Grant } from "../../../router/router.ts";
-import { type Call, type HttpContext, isGone, sendError, sendJson } from "../context.ts";
+import {
+  type Call,
+  type HttpContext,
+  isGone,
+  originOfCall,
+  sendError,
+  sendJson,
+} from "../context.ts";
 import { post, type RouteSet } from "../routing.ts";
 import type { TaskJson } from "../task-json.ts";
 import { clamped, closedQueue, waitMsOf } from "./fields.ts";
@@ -106,12 +114,22 @@ function answer(routes: RouteSet, call: Call, form: "one" | "many", outcome: Cla
     }
     const { done, value: tasks } = writing.next();
     if (!done) return false;
+    noteHolder(context, call, outcome.grants);
     const [first = ""] = tasks;
     sendJson(reply, 200, form === "one" ? first : `{"tasks":[${tasks.join()}]}`);
     return true;
   };
   // Most answers are short: they need no turn of their own.
   if (!step()) context.deps.router.turns.run(identity.tenant, request.raw.socket, step);
+}
+
+function noteHolder({ deps }: HttpContext, call: Call, grants: readonly Grant[]): void {
+  const origin = originOfCall(call);
+  for (const { tenant, ids, count, leaseToken, workerId } of grants) {
+    for (let i = 0; i < count; i++) {
+      deps.holders.note({ tenant, id: formatTaskId(ids, i * 16), leaseToken, workerId }, origin);
+    }
+  }
 }
 
 /** Payloads are checked as they are written, so that many bytes of them take several steps. */

@@ -8,7 +8,8 @@ import { type Call, type HttpContext, isGone, sendError, sendJson } from "../con
 import { get, type RouteSet } from "../routing.ts";
 import { parseLimit, parseListQuery } from "../validation.ts";
 import { groupFields, nodeFields } from "./cluster.ts";
-import { closedQueue } from "./fields.ts";
+import { closedQueue, requestedId } from "./fields.ts";
+import { readTask } from "./read.ts";
 
 const workersDefault = 100;
 
@@ -41,6 +42,19 @@ export function addOverviewRoutes(routes: RouteSet): void {
       const shown = found.then(({ workers, isAll }) => {
         return { workers: workers.map(workerFields), isComplete: isAll };
       });
+      answer(context, call, shown);
+    },
+  });
+  get(routes, {
+    path: "/tasks/:id/worker",
+    role: "admin",
+    handle: (call) => {
+      parseListQuery(call.request.query, call.dialect, []);
+      const { router, holders } = context.deps;
+      const found = readTask(router, call.identity, requestedId(call), "linearizable");
+      const shown = found.then(async (task) => ({
+        worker: task.state === "leased" ? await holders.find(task) : null,
+      }));
       answer(context, call, shown);
     },
   });

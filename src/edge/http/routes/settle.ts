@@ -5,7 +5,7 @@ import type { Scope } from "../../../auth/authenticator.ts";
 import { QueueError } from "../../../base/errors.ts";
 import { limits } from "../../../base/limits.ts";
 import type { SettleBatch, SettleResults } from "../../../router/router.ts";
-import { type Call, sendError, sendJson } from "../context.ts";
+import { type Call, originOfCall, sendError, sendJson } from "../context.ts";
 import { post, type RouteSet, singleBodyBytes } from "../routing.ts";
 import { outOfRule } from "../validation.ts";
 import { delayMsOf, leaseTokenOf, requestedId, taskIdOf } from "./fields.ts";
@@ -26,7 +26,12 @@ export function addSettleRoutes(routes: RouteSet): void {
       batch.nextNote({ progress, progressText, log });
       batch.heartbeat(id, 0, leaseTokenOf(body.leaseToken), seconds * 1000);
     },
-    answer: (results) => `{"ok":true,"leaseUntil":"${formatTime(results.times[0] ?? 0)}"}`,
+    answer: (results, body, call) => {
+      const { tenant, subject } = call.identity;
+      const by = { leaseToken: leaseTokenOf(body.leaseToken), workerId: body.workerId ?? subject };
+      context.deps.holders.note({ tenant, id: taskIdOf(call), ...by }, originOfCall(call));
+      return `{"ok":true,"leaseUntil":"${formatTime(results.times[0] ?? 0)}"}`;
+    },
   });
   settleRoute(routes, "abandon", "codeq:abandon", {
     ...small,

@@ -1,0 +1,60 @@
+/** A leader with a wrong clock or too little CPU hands over. Each takes most of a minute to count. */
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { describe, test } from "node:test";
+import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
+import { makeDirectory } from "../process.ts";
+import { firstFile } from "../storage-probes/machine.ts";
+
+const library = firstFile("/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1");
+/** Long enough that no timeout replaces the leader. */
+const env = { RAFT_ELECTION_MS: "2000" };
+const withinMs = 90_000;
+
+async function expectHandOver(cluster: Cluster, leader: ClusterNode, finding: string) {
+  await cluster.until(
+    "another leader",
+    async () => (await cluster.leader()) !== leader || null,
+    withinMs,
+  );
+  const lines = leader.server?.output.stdout.split("\n") ?? [];
+  assert.ok(lines.some((line) => line.includes("lets fit nodes lead") && line.includes(finding)));
+}
+
+describe("a leader hands over", { concurrency: true }, () => {
+  test("when its clock is 45 s ahead", { skip: library === undefined }, async (t) => {
+    const directory = makeDirectory();
+    const fileOf = (id: string) => `${directory.path}/${id}`;
+    const envOf = (id: string) => {
+      writeFileSync(fileOf(id), "+0\n");
+      return {
+        LD_PRELOAD: library ?? "",
+        FAKETIME_TIMESTAMP_FILE: fileOf(id),
+        FAKETIME_CACHE_DURATION: "1",
+        FAKETIME_DONT_FAKE_MONOTONIC: "1",
+      };
+    };
+    const cluster = await Cluster.start({ env, envOf });
+    t.after(() => cluster.stop().finally(() => directory.remove()));
+    const leader = await cluster.leader();
+    writeFileSync(fileOf(leader.id), "+45\n");
+    await expectHandOver(cluster, leader, "wrong_clock");
+  });
+
+  test("when it gets 8 % of a core", async (t) => {
+    const cluster = await Cluster.start({ env });
+    const leader = await cluster.leader();
+    let ticks = 0;
+    // As a container's CPU limit does, but with a period that the pings between nodes do not share.
+    const throttle = setInterval(
+      () => leader.server?.signal(++ticks % 12 === 0 ? "SIGCONT" : "SIGSTOP"),
+      11,
+    );
+    t.after(() => {
+      clearInterval(throttle);
+      leader.server?.signal("SIGCONT");
+      return cluster.stop();
+    });
+    await expectHandOver(cluster, leader, "slow_node");
+  });
+});

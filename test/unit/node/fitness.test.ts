@@ -1,0 +1,34 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Finding, FindingKind } from "../../../src/base/finding.ts";
+import { conditions, mayTakeOver } from "../../../src/node/condition.ts";
+import { whyUnfit } from "../../../src/node/fitness.ts";
+
+const found = (kind: FindingKind, ...nodes: string[]): Finding[] =>
+  nodes.map((about) => ({ kind, about, text: "" }));
+const verdict = (others: Finding[], coreShare = 0.1, own: Finding[] = []) =>
+  whyUnfit("n1", { own, others, coreShare });
+
+test("a clock counts as wrong when two other nodes say so", () => {
+  assert.equal(verdict(found("wrong_clock", "n1", "n1")), "wrong_clock");
+  assert.equal(verdict(found("wrong_clock", "n1", "n2"), 0.1, found("wrong_clock", "n1")), null);
+});
+
+test("a starved node hands over, and a busy one does not", () => {
+  assert.equal(verdict(found("slow_node", "n1", "n1"), 0.08), "slow_node");
+  assert.equal(verdict(found("slow_node", "n1", "n1"), 0.9), null);
+  assert.equal(verdict([], 0.01), null);
+});
+
+test("a node judges its own disk, and no other", () => {
+  assert.equal(verdict([], 1, found("slow_disk", "n1")), "slow_disk");
+  assert.equal(verdict(found("slow_disk", "n2", "n3")), null);
+});
+
+test("an impaired node takes over from a full one, and from no other", () => {
+  const { full, impaired, fit } = conditions;
+  const takers = [full, impaired, fit].map((own) =>
+    [full, impaired, fit].filter((other) => mayTakeOver(other, own)),
+  );
+  assert.deepEqual(takers, [[impaired, fit], [fit], [fit]]);
+});
