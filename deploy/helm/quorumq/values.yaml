@@ -59,5 +59,7 @@ scaling: []
 #    maxPods: 20
 #    tokenSecret: mail-worker-scaler
 
+# Lets several pods run on one machine, for a trial on kind or minikube. Such pods are lost together.
+shareMachines: false
 nodeSelector: {}
 tolerations: []

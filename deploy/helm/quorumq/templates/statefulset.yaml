@@ -32,10 +32,19 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       affinity:
         podAntiAffinity:
+          {{- if .Values.shareMachines }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                labelSelector:
+                  matchLabels: {{- include "quorumq.selector" . | nindent 20 }}
+                topologyKey: kubernetes.io/hostname
+          {{- else }}
           requiredDuringSchedulingIgnoredDuringExecution:
             - labelSelector:
                 matchLabels: {{- include "quorumq.selector" . | nindent 18 }}
               topologyKey: kubernetes.io/hostname
+          {{- end }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone

@@ -1,0 +1,22 @@
+/** What the chart renders. deploy/test-kubernetes.sh tries the chart on a real cluster. */
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+
+const chart = fileURLToPath(new URL("../../deploy/helm/quorumq", import.meta.url));
+const needsHelm = { skip: spawnSync("helm", ["version"]).status !== 0 && "helm is not on PATH" };
+
+/** @throws Error with helm's message */
+function render(values: object): string {
+  const input = JSON.stringify({ existingSecret: "own", ...values });
+  const args = ["template", "quorumq", chart, "--namespace", "queues", "--values", "-"];
+  const { status, stdout, stderr } = spawnSync("helm", args, { input, encoding: "utf8" });
+  if (status !== 0) throw new Error(stderr);
+  return stdout;
+}
+
+test("pods share a machine only on request", needsHelm, () => {
+  assert.match(render({}), /requiredDuringScheduling/u);
+  assert.doesNotMatch(render({ shareMachines: true }), /requiredDuringScheduling/u);
+});
