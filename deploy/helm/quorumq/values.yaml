@@ -19,7 +19,7 @@ existingSecret: ""
 # Allows every request without a token, for a trial.
 insecure: false
 
-# Any other setting, by its name in the environment (`quorumq serve --help`).
+# Any other setting, by its name in the environment (`quorumq serve --help`). An entry replaces the chart's own.
 env:
   # Tokens and tasks cross the cluster's network in plain text. See "TLS" in deploy/OPERATIONS.md.
   QUORUMQ_TLS: "off"

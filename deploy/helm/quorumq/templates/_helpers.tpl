@@ -18,11 +18,31 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{ .Values.existingSecret | default (include "quorumq.name" .) }}
 {{- end }}
 
-{{/* All nodes as id=<before>host:port. Takes a list: the root, what stands before the host, the port. */}}
+{{/* All nodes as id=<before>host<after>. Takes a list: the root, the text before the host, the text after the host. */}}
 {{- define "quorumq.nodes" -}}
-{{- $root := index . 0 }}{{ $before := index . 1 }}{{ $port := index . 2 }}
+{{- $root := index . 0 }}{{ $before := index . 1 }}{{ $after := index . 2 }}
 {{- $name := include "quorumq.name" $root }}
 {{- range $i := until (int $root.Values.replicas) }}
-{{- if $i }},{{ end }}{{ $name }}-{{ $i }}={{ $before }}{{ $name }}-{{ $i }}.{{ $name }}-nodes:{{ $port }}
+{{- if $i }},{{ end }}{{ $name }}-{{ $i }}={{ $before }}{{ $name }}-{{ $i }}.{{ $name }}-nodes{{ $after }}
 {{- end }}
+{{- end }}
+
+{{/* The nodes' environment, before the value `env` is laid over it. */}}
+{{- define "quorumq.settings" -}}
+METRICS_ADDR: 0.0.0.0:9091
+RAFT_ENABLED: true
+RAFT_BIND_ADDR: 0.0.0.0:7000
+RAFT_PEERS: {{ include "quorumq.nodes" (list . "" ":7000") }}
+RAFT_PEER_HTTP_ADDRS: {{ include "quorumq.nodes" (list . "http://" ":8080") }}
+RAFT_PEER_GRPC_ADDRS: {{ include "quorumq.nodes" (list . "" ":9092") }}
+{{- if .Values.insecure }}
+QUORUMQ_INSECURE: true
+{{- else }}
+AUTH_TOKENS_FILE: /etc/quorumq/tokens.yaml
+{{- end }}
+QUORUMQ_STORAGE_NUM_SHARDS: {{ .Values.shards }}
+# any node passes requests on to the leader
+QUORUMQ_ROUTING: forward
+# a pod whose volume was lost gets its data from the others
+QUORUMQ_REJOIN: true
 {{- end }}

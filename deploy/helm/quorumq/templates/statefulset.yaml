@@ -69,29 +69,18 @@ spec:
           env:
             - name: RAFT_SELF_ID
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            - { name: METRICS_ADDR, value: "0.0.0.0:9091" }
-            - { name: RAFT_ENABLED, value: "true" }
-            - { name: RAFT_BIND_ADDR, value: "0.0.0.0:7000" }
-            - name: RAFT_PEERS
-              value: {{ include "quorumq.nodes" (list . "" 7000) | quote }}
-            - name: RAFT_PEER_HTTP_ADDRS
-              value: {{ include "quorumq.nodes" (list . "http://" 8080) | quote }}
-            - name: RAFT_PEER_GRPC_ADDRS
-              value: {{ include "quorumq.nodes" (list . "" 9092) | quote }}
             - name: QUORUMQ_RAFT_SECRET
               valueFrom: { secretKeyRef: { name: {{ include "quorumq.secret" . }}, key: raft-secret } }
-            {{- if .Values.insecure }}
-            - { name: QUORUMQ_INSECURE, value: "true" }
-            {{- else }}
-            - { name: AUTH_TOKENS_FILE, value: /etc/quorumq/tokens.yaml }
-            {{- end }}
-            - { name: QUORUMQ_STORAGE_NUM_SHARDS, value: {{ .Values.shards | quote }} }
-            # any node passes requests on to the leader
-            - { name: QUORUMQ_ROUTING, value: forward }
-            # a pod whose volume was lost gets its data from the others
-            - { name: QUORUMQ_REJOIN, value: "true" }
+            {{- $settings := include "quorumq.settings" . | fromYaml }}
             {{- range $name, $value := .Values.env }}
-            - { name: {{ $name }}, value: {{ $value | quote }} }
+            {{- if has $name (list "RAFT_SELF_ID" "QUORUMQ_RAFT_SECRET" "QUORUMQ_STORAGE_NUM_SHARDS") }}
+            {{- fail (printf "env.%s: the chart sets this variable; see values.yaml" $name) }}
+            {{- end }}
+            {{- if not (kindIs "invalid" $value) }}{{ $_ := set $settings $name $value }}{{ end }}
+            {{- end }}
+            {{- range $name, $value := $settings }}
+            {{- /* Without toJson, Helm writes 2592000 as 2.592e+06. */}}
+            - { name: {{ $name }}, value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }} }
             {{- end }}
           # Pod 0 is the founder. The setting has no effect once the cluster exists.
           command: ["/bin/sh", "-c"]
