@@ -134,10 +134,13 @@ spec:
             - { name: RAFT_BIND_ADDR, value: "0.0.0.0:7000" }
             - name: RAFT_PEERS
               value: quorumq-0=quorumq-0.quorumq-nodes:7000,quorumq-1=quorumq-1.quorumq-nodes:7000,quorumq-2=quorumq-2.quorumq-nodes:7000
+            # Clients get the next addresses, also clients in other namespaces.
+            - name: NAMESPACE
+              valueFrom: { fieldRef: { fieldPath: metadata.namespace } }
             - name: RAFT_PEER_HTTP_ADDRS
-              value: quorumq-0=http://quorumq-0.quorumq-nodes:8080,quorumq-1=http://quorumq-1.quorumq-nodes:8080,quorumq-2=http://quorumq-2.quorumq-nodes:8080
+              value: quorumq-0=http://quorumq-0.quorumq-nodes.$(NAMESPACE).svc:8080,quorumq-1=http://quorumq-1.quorumq-nodes.$(NAMESPACE).svc:8080,quorumq-2=http://quorumq-2.quorumq-nodes.$(NAMESPACE).svc:8080
             - name: RAFT_PEER_GRPC_ADDRS
-              value: quorumq-0=quorumq-0.quorumq-nodes:9092,quorumq-1=quorumq-1.quorumq-nodes:9092,quorumq-2=quorumq-2.quorumq-nodes:9092
+              value: quorumq-0=quorumq-0.quorumq-nodes.$(NAMESPACE).svc:9092,quorumq-1=quorumq-1.quorumq-nodes.$(NAMESPACE).svc:9092,quorumq-2=quorumq-2.quorumq-nodes.$(NAMESPACE).svc:9092
             - name: QUORUMQ_RAFT_SECRET
               valueFrom: { secretKeyRef: { name: quorumq, key: raft-secret } }
             - { name: AUTH_TOKENS_FILE, value: /etc/quorumq/tokens.yaml }

@@ -171,9 +171,10 @@ describe("Kubernetes", () => {
       const env = podEnv(container, pod, { "raft-secret": secret });
       assert.deepEqual([...byName(env["RAFT_PEERS"]).keys()], pods);
       for (const place of ["RAFT_PEERS", "RAFT_PEER_HTTP_ADDRS", "RAFT_PEER_GRPC_ADDRS"]) {
+        const namespace = place === "RAFT_PEERS" ? "" : ".queues.svc";
         assert.match(
           byName(env[place]).get(pod) ?? "",
-          new RegExp(`\\b${pod}.${spec.serviceName}:`),
+          new RegExp(`\\b${pod}.${spec.serviceName}${namespace}:`),
         );
       }
       await configOf({ ...env, AUTH_TOKENS_FILE: tokens });

@@ -113,7 +113,8 @@ export function podEnv(container: Container, pod: string, secrets: Env): Env {
   for (const { name, value, valueFrom } of container.env) {
     const { fieldRef, secretKeyRef } = valueFrom ?? {};
     const found =
-      value ??
+      value?.replace(/\$\((\w+)\)/gu, (text, earlier: string) => env[earlier] ?? text) ??
+      (fieldRef?.fieldPath === "metadata.namespace" ? "queues" : undefined) ??
       (fieldRef?.fieldPath === "metadata.name" ? pod : undefined) ??
       (secretKeyRef && secrets[secretKeyRef.key]);
     if (found === undefined) throw new Error(`${name} of ${pod} has no value`);

@@ -27,3 +27,10 @@ test("env replaces a setting of the chart, and keeps the digits of a number", ne
   assert.match(text, /"2592000"/u);
   assert.throws(() => render({ env: { RAFT_SELF_ID: "a" } }), /the chart sets this variable/u);
 });
+
+test("resources, and addresses for clients, name the namespace", needsHelm, () => {
+  const text = render({});
+  assert.match(text, /=http:\/\/quorumq-2\.quorumq-nodes\.queues\.svc:8080/u);
+  assert.match(text, /=quorumq-2\.quorumq-nodes\.queues\.svc:9092/u);
+  assert.equal(text.match(/^ {2}namespace: "queues"/gmu)?.length, text.match(/^kind:/gmu)?.length);
+});

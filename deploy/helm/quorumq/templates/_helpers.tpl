@@ -33,8 +33,9 @@ METRICS_ADDR: 0.0.0.0:9091
 RAFT_ENABLED: true
 RAFT_BIND_ADDR: 0.0.0.0:7000
 RAFT_PEERS: {{ include "quorumq.nodes" (list . "" ":7000") }}
-RAFT_PEER_HTTP_ADDRS: {{ include "quorumq.nodes" (list . "http://" ":8080") }}
-RAFT_PEER_GRPC_ADDRS: {{ include "quorumq.nodes" (list . "" ":9092") }}
+# Clients get these addresses, also clients in other namespaces.
+RAFT_PEER_HTTP_ADDRS: {{ include "quorumq.nodes" (list . "http://" (printf ".%s.svc:8080" .Release.Namespace)) }}
+RAFT_PEER_GRPC_ADDRS: {{ include "quorumq.nodes" (list . "" (printf ".%s.svc:9092" .Release.Namespace)) }}
 {{- if .Values.insecure }}
 QUORUMQ_INSECURE: true
 {{- else }}

@@ -2,6 +2,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "quorumq.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorumq.labels" . | nindent 4 }}
 spec:
   # a majority must stay up
@@ -13,6 +14,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "quorumq.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorumq.labels" . | nindent 4 }}
 spec:
   podSelector:

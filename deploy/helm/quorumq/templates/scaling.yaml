@@ -5,6 +5,7 @@ apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
 metadata:
   name: {{ .deployment }}-queue
+  namespace: {{ $.Release.Namespace | quote }}
 spec:
   secretTargetRef:
     - { parameter: token, name: {{ .tokenSecret }}, key: token }
@@ -13,6 +14,7 @@ apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
 metadata:
   name: {{ .deployment }}
+  namespace: {{ $.Release.Namespace | quote }}
 spec:
   scaleTargetRef: { name: {{ .deployment }} }
   minReplicaCount: {{ .minPods | default 1 }}

@@ -8,6 +8,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ include "quorumq.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorumq.labels" . | nindent 4 }}
 type: Opaque
 data:

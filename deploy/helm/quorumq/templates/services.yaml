@@ -2,6 +2,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "quorumq.name" . }}-nodes
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorumq.labels" . | nindent 4 }}
 spec:
   # Each pod has its own DNS name, which must resolve before the pod is ready.
@@ -17,6 +18,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "quorumq.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorumq.labels" . | nindent 4 }}
 spec:
   selector: {{- include "quorumq.selector" . | nindent 4 }}
