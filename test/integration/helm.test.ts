@@ -34,3 +34,13 @@ test("resources, and addresses for clients, name the namespace", needsHelm, () =
   assert.match(text, /=quorumq-2\.quorumq-nodes\.queues\.svc:9092/u);
   assert.equal(text.match(/^ {2}namespace: "queues"/gmu)?.length, text.match(/^kind:/gmu)?.length);
 });
+
+test(
+  "rendering without a cluster gives the same secret each time, or is refused",
+  needsHelm,
+  () => {
+    const values = { existingSecret: "", insecure: true, raftSecret: "s".repeat(32) };
+    assert.equal(render(values), render(values));
+    assert.throws(() => render({ ...values, raftSecret: "" }), /raftSecret: set this value/u);
+  },
+);

@@ -1,4 +1,4 @@
-# Settings of the chart. Try them by `helm template deploy/helm/quorumq -f my-values.yaml`.
+# Settings of the chart. "On Kubernetes" in deploy/GUIDES.md says how to install the chart and change them.
 
 image:
   repository: quorumq
@@ -15,7 +15,11 @@ shards: 1
 #   - { tokenSha256: 2bb8…, subject: mailer, roles: [producer, worker] }
 tokens: []
 # A secret of your own with the keys `raft-secret` and `tokens.yaml`, in the place of `tokens`.
+# After a change of its tokens, run `kubectl rollout restart` on the StatefulSet.
 existingSecret: ""
+# What the nodes prove to each other (`openssl rand -hex 32`). "" = `helm install` makes one, and upgrades keep it.
+# `helm template` and Argo CD need this value or `existingSecret`.
+raftSecret: ""
 # Allows every request without a token, for a trial.
 insecure: false
 

@@ -4,6 +4,11 @@
 {{- end }}
 {{- $known := lookup "v1" "Secret" .Release.Namespace (include "quorumq.name" .) }}
 {{- $kept := dig "data" "raft-secret" "" ($known | default dict) }}
+{{- $secret := .Values.raftSecret | b64enc | default $kept }}
+{{- /* Without a cluster every lookup is empty, even that of a list. Each rendering would then make another secret. */}}
+{{- if and (not $secret) (not (lookup "v1" "Service" .Release.Namespace "")) }}
+{{- fail "raftSecret: set this value or existingSecret, because helm template and Argo CD cannot keep a random secret" }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:
@@ -12,7 +17,7 @@ metadata:
   labels: {{- include "quorumq.labels" . | nindent 4 }}
 type: Opaque
 data:
-  # made at the first installation, and kept by upgrades
-  raft-secret: {{ $kept | default (randAlphaNum 64 | b64enc) }}
+  # if not given: made at the first installation, and kept by upgrades
+  raft-secret: {{ $secret | default (randAlphaNum 64 | b64enc) }}
   tokens.yaml: {{ toYaml .Values.tokens | b64enc }}
 {{- end }}
