@@ -44,3 +44,11 @@ test(
     assert.throws(() => render({ ...values, raftSecret: "" }), /raftSecret: set this value/u);
   },
 );
+
+test("other tokens replace the pods", needsHelm, () => {
+  const [before, after] = ["a", "b"].map((token) => {
+    const text = render({ existingSecret: "", raftSecret: "s", tokens: [{ token }] });
+    return text.slice(text.indexOf("kind: StatefulSet"));
+  });
+  assert.notEqual(before, after);
+});

@@ -49,7 +49,7 @@ network:
     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
 
 monitoring:
-  # A PodMonitor and the alerts, for the Prometheus operator.
+  # A PodMonitor, for the Prometheus operator. The alerts are in deploy/prometheus/alerts.yaml.
   enabled: false
   labels: {}
 

@@ -18,6 +18,9 @@ spec:
   template:
     metadata:
       labels: {{- include "quorumq.labels" . | nindent 8 }}
+      annotations:
+        # Nodes read the tokens at their start, so other tokens must replace the pods.
+        checksum/tokens: {{ toYaml .Values.tokens | sha256sum | quote }}
     spec:
       automountServiceAccountToken: false
       # Without this each pod would get a variable QUORUMQ_… for every port of the services.
