@@ -5,8 +5,10 @@ image:
   tag: local
   pullPolicy: IfNotPresent
 
-# Nodes: 1, 3, 5 or 7. Fixed at the first start; deploy/OPERATIONS.md says how to add nodes later.
+# Nodes: 1, 3, 5 or 7. A later change also needs `quorumq member add` or `remove`: see deploy/GUIDES.md.
 replicas: 3
+# Confirms a lower `replicas`: set the same number here once the other members are removed.
+shrinkTo: 0
 
 # Parts into which the tasks are split, 1 to 256, each with a leader of its own. Fixed at the first start.
 shards: 1
@@ -30,6 +32,7 @@ env:
 #  RETENTION_DONE_SECONDS: "3600"
 
 storage:
+  # Kubernetes refuses a later change of these two values.
   size: 20Gi
   # "" = the cluster's default. The disk must honour fsync: no network file system.
   class: ""

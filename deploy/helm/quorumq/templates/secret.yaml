@@ -9,6 +9,9 @@
 {{- if and (not $secret) (not (lookup "v1" "Service" .Release.Namespace "")) }}
 {{- fail "raftSecret: set this value or existingSecret, because helm template and Argo CD cannot keep a random secret" }}
 {{- end }}
+{{- if and $kept (ne $secret $kept) (ne $kept (dig "QUORUMQ_RAFT_PREVIOUS_SECRET" "" (.Values.env | default dict) | toString | b64enc)) }}
+{{- fail "raftSecret: running nodes would refuse a new secret; give the old one as env.QUORUMQ_RAFT_PREVIOUS_SECRET" }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:
