@@ -93,6 +93,8 @@ class KnownEndpoints implements Endpoints {
   private readonly nodeOf = new Map<string, string>();
   /** Learned addresses that led nowhere, and since when, monotonic ms. */
   private readonly dead = new Map<string, number>();
+  /** Configured endpoints that failed since a node was last reached. */
+  private readonly down = new Set<string>();
   private last = "";
   private following: string;
 
@@ -122,6 +124,9 @@ class KnownEndpoints implements Endpoints {
   }
 
   reached(nodeId: string): void {
+    // If all configured endpoints failed, the whole cluster was away. Its addresses may work again now.
+    if (this.configured.every((one) => this.down.has(one))) this.dead.clear();
+    this.down.clear();
     this.dead.delete(this.last);
     this.nodeOf.set(this.last, nodeId);
   }
@@ -133,7 +138,8 @@ class KnownEndpoints implements Endpoints {
 
   failed(): void {
     this.nodeOf.delete(this.last);
-    if (!this.configured.includes(this.last)) this.dead.set(this.last, this.clock.monotonicMs());
+    if (this.configured.includes(this.last)) this.down.add(this.last);
+    else this.dead.set(this.last, this.clock.monotonicMs());
   }
 
   learn(nodes: readonly NamedNode[]): void {

@@ -52,3 +52,15 @@ test("a configured endpoint that fails is tried again later", () => {
   });
   assert.deepEqual(tried, ["a:1", "b:1", "a:1", "b:1"]);
 });
+
+test("after an outage of the whole cluster, the client tries the leader's address at once", () => {
+  const endpoints = reached(["service:1"]);
+  while (endpoints.count > 1) {
+    endpoints.next();
+    endpoints.failed();
+  }
+  assert.equal(endpoints.next(), "service:1");
+  endpoints.reached("n1");
+  assert.equal(endpoints.prefer(node(2)), true);
+  assert.equal(endpoints.next(), "qq-2.internal:9092");
+});
