@@ -6,11 +6,14 @@ import type { ClientTls } from "./tls.ts";
 import type { TokenSource } from "./token.ts";
 
 export interface ClusterAddress {
-  /** Of your choice; the same in all programs, since tasks with an idempotency key are placed by it. */
+  /**
+   * A name of your choice. Use the same name in all programs: it decides where tasks with an
+   * idempotency key go.
+   */
   readonly name: string;
   /**
-   * Its nodes: gRPC addresses as in `ConnectOptions.endpoints`, and for `createHttpClient` base URLs as in
-   * `HttpClientOptions.endpoints`.
+   * The cluster's nodes: gRPC addresses as in `ConnectOptions.endpoints`, and for
+   * `createHttpClient` base URLs as in `HttpClientOptions.endpoints`.
    */
   readonly endpoints: string | readonly string[];
   /** If its token is another one. */

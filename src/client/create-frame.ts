@@ -29,11 +29,11 @@ export interface StreamPart extends CreatePart {
 export interface SentFrame {
   /** Whether some of its tasks may exist by now. */
   readonly mayHaveHappened: boolean;
-  /** Why it waits for another try, if it does: null = not sent yet, or not answered. */
+  /** Why the frame waits for a retry; null = not sent yet, or not answered. */
   readonly refusal: QuorumQError | null;
   /** Since when its ack is due on the present stream, monotonic ms; infinite: it is not. */
   readonly unansweredSinceMs: number;
-  /** Nobody waits for it any more: it is not sent again, and `done` is not called. */
+  /** The caller has stopped waiting: the frame is not sent again, and `done` is not called. */
   forget(): void;
 }
 

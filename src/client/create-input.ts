@@ -25,7 +25,7 @@ export interface TaskOptions extends GivenTaskFields {
   readonly maxAttempts?: number | undefined;
   /** Seconds until it is ready. Whole ones count at the server, parts by this machine's clock. */
   readonly delaySeconds?: number | undefined;
-  /** When it shall be ready: a Date, or ms since 1970. Wins over delaySeconds. */
+  /** When the task becomes ready: a Date, or ms since 1970. Wins over delaySeconds. */
   // biome-ignore lint/style/noRestrictedGlobals: a type of the caller's values, not a clock
   readonly runAt?: Date | number | undefined;
   /**
@@ -166,8 +166,8 @@ export function encodePayload(value: unknown): Uint8Array {
 
 /**
  * The bytes of a payload or result.
- * @param checkLost - told of a value and its JSON text
- * @throws QuorumQError invalid_argument for what JSON has no form of
+ * @param checkLost - called with the value and its JSON text
+ * @throws QuorumQError invalid_argument if the value has no JSON form
  */
 export function encodeValue(
   value: unknown,

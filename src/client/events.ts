@@ -36,7 +36,7 @@ export interface EndEvent<Tasks extends object = AnyTasks> extends TaskEvent<Tas
 export interface WorkerEvents<Tasks extends object = AnyTasks> extends ConnectionEvents {
   /** The task came; its handler may have to wait for a free place. */
   claimed: TaskEvent<Tasks>;
-  /** Its handler begins. */
+  /** A task's handler starts. */
   started: TaskEvent<Tasks>;
   /** Done. */
   completed: EndEvent<Tasks> & {

@@ -50,7 +50,7 @@ export class FederatedWorker extends Emitter<WorkerEvents> implements Worker {
 
   private async startAll(): Promise<void> {
     try {
-      // One cluster that is away keeps nobody from working for the others.
+      // An unreachable cluster must not stop the work for the other clusters.
       await Promise.any(this.workers.map((worker) => this.startOne(worker)));
     } catch (error) {
       throw error instanceof AggregateError ? error.errors[0] : error;

@@ -30,7 +30,7 @@ const jumpMs = 50;
 
 export class HeldLease {
   private readonly clock: Clock;
-  /** The last look at which the clocks had moved apart, or the sending. */
+  /** When the renewal was sent, or when a jump between the two clocks was last detected. */
   private since: Moment = { monotonicMs: 0, wallMs: 0 };
   /** What was left at that look; 0 = over, whatever the clocks show later. */
   private leftThenMs = 0;

@@ -75,7 +75,7 @@ export class HeldTask implements Teller {
   renewAtMs: number;
   /** The lease's end if the heartbeat under way succeeds; 0 = none under way. */
   nextLeaseEndsMs = 0;
-  /** When something was told last, monotonic ms. */
+  /** When progress or log lines were last sent, monotonic ms. */
   toldMs = 0;
   private leases: LeasePort | null = null;
   private told: Pick<TaskNote, "progress" | "progressText"> | null = null;
@@ -161,7 +161,7 @@ export class HeldTask implements Teller {
     if (isNew) this.leases?.tell(this);
   }
 
-  /** Whether its handler has told something that was not sent. */
+  /** Whether the handler has reported progress or log lines that are not sent yet. */
   get hasNote(): boolean {
     return this.told !== null || this.lines !== null;
   }

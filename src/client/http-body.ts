@@ -29,7 +29,7 @@ function valueText(name: string, value: unknown): string {
       JSON.parse(text);
       return text;
     } catch {
-      // Told below.
+      // Reported below.
     }
   }
   throw new QuorumQError("invalid_argument", `${name}: over HTTP bytes must be JSON`);

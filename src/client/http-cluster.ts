@@ -52,9 +52,9 @@ export interface ClusterNode {
   readonly http: string;
   readonly grpc: string;
   readonly reachable: boolean;
-  /** Ms since the asked node heard of it. */
+  /** Time since the answering node last had contact with this node, ms. */
   readonly lastContactMs: number;
-  /** Of its program; "" while unknown. */
+  /** The node's program version; "" while unknown. */
   readonly version: string;
   /** Release of its time-zone rules, like 2026f; "" while unknown. */
   readonly timeZones: string;
@@ -77,7 +77,7 @@ export interface Membership {
 }
 
 export interface NewMember {
-  /** Its name: `raft.selfId`. */
+  /** The node's name: `raft.selfId`. */
   readonly id: string;
   /** host:port where it listens for the other nodes. */
   readonly raft: string;
@@ -112,12 +112,12 @@ export interface NodeHealth {
   readonly isLeader: boolean;
   readonly uptimeSeconds: number;
   readonly shards: readonly ShardHealth[];
-  /** Those that name a queue are told to the roles `monitor` and `operator` only. */
+  /** Findings that name a queue are shown only to the roles `monitor` and `operator`. */
   readonly findings: readonly HealthFinding[];
 }
 
 export interface NodeOptions extends CallOptions {
-  /** Base URL of the node to ask; default the one that answered last. It gets no token. */
+  /** Base URL of the node to ask; by default the node that answered last. No token is sent. */
   readonly endpoint?: string | undefined;
 }
 
@@ -126,8 +126,8 @@ export interface HttpCluster {
   raftStatus(options?: CallOptions): Promise<RaftStatus>;
   clusterNodes(options?: CallOptions): Promise<ClusterNodes>;
   /**
-   * What one node says of itself, whether it can serve or not.
-   * @throws QuorumQError draining: it can not be reached; timeout
+   * One node's health report, even if the node cannot serve.
+   * @throws QuorumQError draining: the node cannot be reached; timeout
    */
   health(options?: NodeOptions): Promise<NodeHealth>;
   /** Whether one node can serve now, and why not. @throws QuorumQError as `health` */
@@ -135,8 +135,8 @@ export interface HttpCluster {
     options?: NodeOptions,
   ): Promise<{ readonly isReady: boolean; readonly reason: string | undefined }>;
   /**
-   * Adds a node that runs and waits for it: a learner until it has everything, then a voter.
-   * Asking again for the same one does no harm.
+   * Adds a running node that is waiting to join. The node is a learner until it has caught up, then
+   * a voter. Adding the same node again does no harm.
    * @throws QuorumQError invalid_argument, overloaded: another change is under way …
    */
   addMember(member: NewMember, options?: CallOptions): Promise<Membership>;

@@ -9,7 +9,7 @@ import type { HandledNotice } from "./notice-inbox.ts";
 /** An election as it is now. */
 export interface ElectionRecord {
   readonly election: string;
-  /** undefined = nobody holds it. */
+  /** undefined = the election has no holder. */
   readonly holder: string | undefined;
   /** Fencing token of the holder's term; 0 without one. */
   readonly token: number;
@@ -49,14 +49,14 @@ export interface HttpElections {
   listElections(
     options?: { readonly limit?: number; readonly cursor?: string } & CallOptions,
   ): Promise<ElectionPage>;
-  /** One election; without holder and candidates if nobody wants it. */
+  /** Reads one election. An unused election has no holder and no candidates. */
   election(election: string, options?: CallOptions): Promise<ElectionRecord>;
   /** The election now, and again after each change. It ends with the signal. */
   watchElection(election: string, options?: CallOptions): AsyncIterable<ElectionRecord>;
   /**
-   * Sends a payload to whoever holds the election; it waits until a handler has taken it.
-   * @param options.ephemeral - only for who holds it now
-   * @returns false: ephemeral, and nobody holds it
+   * Sends a payload to the election's holder. The payload is kept until a handler has taken it.
+   * @param options.ephemeral - deliver to the current holder only
+   * @returns false if `ephemeral` is set and the election has no holder
    */
   notifyHolder(
     election: string,
@@ -77,7 +77,7 @@ export interface HttpElections {
   ): Promise<void>;
   /**
    * Ends the holder's term; another candidate is elected once the holder has stopped. Needs the role admin.
-   * @throws QuorumQError not_found: nobody holds it
+   * @throws QuorumQError not_found: the election has no holder
    */
   depose(election: string, options?: CallOptions): Promise<void>;
 }

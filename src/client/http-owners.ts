@@ -1,4 +1,7 @@
-/** Groups of owners over HTTP, for who looks at them, changes their resources, or owns without the SDK's member. */
+/**
+ * Groups of owners over HTTP: read groups, change their resources, or own resources without the
+ * SDK's `Owner`.
+ */
 import { withQuery } from "./http-body.ts";
 import { isTrue, list, maybeText, number, text } from "./http-json.ts";
 import type { CallOptions, HttpRequester } from "./http-request.ts";
@@ -8,7 +11,7 @@ export interface GroupSummary {
   readonly group: string;
   readonly members: number;
   readonly resources: number;
-  /** Resources that nobody owns though they are not paused. */
+  /** Resources that have no owner and are not paused. */
   readonly unowned: number;
 }
 
@@ -22,7 +25,7 @@ export interface GroupRecord extends GroupSummary {
   }[];
   readonly resourceList: readonly {
     readonly resource: string;
-    /** undefined = nobody owns it. */
+    /** undefined = the resource has no owner. */
     readonly owner: string | undefined;
     /** Fencing token of the owner; 0 without one. */
     readonly token: number;
@@ -47,7 +50,7 @@ export interface HttpOwners {
   listGroups(
     options?: { readonly limit?: number; readonly cursor?: string } & CallOptions,
   ): Promise<GroupPage>;
-  /** @throws QuorumQError not_found: nobody uses the group */
+  /** @throws QuorumQError not_found: the group is not in use */
   group(group: string, options?: CallOptions): Promise<GroupRecord>;
   /**
    * Changes which resources a group has, and which of them are owned for now; needs the role admin. An owner

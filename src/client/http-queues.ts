@@ -18,7 +18,7 @@ export interface QueueRecord {
   readonly dead: number;
   /** Nothing is claimed from it. */
   readonly paused: boolean;
-  /** It takes no new tasks. */
+  /** The queue accepts no new tasks. */
   readonly closed: boolean;
   /** How long the oldest ready task is ready; 0 if none is. */
   readonly oldestReadyAgeMs: number;
@@ -51,7 +51,7 @@ export interface ActionOptions extends CallOptions {
 export interface ActionResult {
   /** Tasks that it was done to. */
   readonly count: number;
-  /** It took too long and stopped: call again for the rest. */
+  /** The action stopped at its time limit: call again for the rest. */
   readonly more: boolean;
 }
 

@@ -21,7 +21,7 @@ export interface TaskRecord extends TaskFields {
   readonly attempts: number;
   readonly maxAttempts: number;
   readonly tenant: string;
-  /** Who claimed it last. */
+  /** The worker that last claimed the task. */
   readonly workerId: string | undefined;
   /** RFC 3339, as all times here. */
   readonly leaseUntil: string | undefined;

@@ -42,7 +42,7 @@ export interface HttpRequest {
    * carried out fails with `unknown_outcome` and is not sent again.
    */
   readonly isRepeatable: boolean;
-  /** It changes something: out of time, it may have happened. */
+  /** The request changes state, so after a timeout its outcome is unknown. */
   readonly changes: boolean;
   /** Ms that the server itself may wait or work before it answers; default 0. */
   readonly serverMs?: number | undefined;

@@ -36,7 +36,7 @@ export interface ScheduleOptions
   extends ScheduleRule,
     Omit<TaskFields, "schedule" | "scheduledAt">,
     CallOptions {
-  /** Of the tasks, 0..9; default 0. */
+  /** Priority of the tasks, 0..9; default 0. */
   readonly priority?: number | undefined;
   /** Deliveries of a task before it is dead, 1..1000; default the server's. */
   readonly maxAttempts?: number | undefined;

@@ -238,7 +238,7 @@ const unconnected: ReadonlySet<unknown> = new Set([
 /** TLS found a fault in the other side's certificate, or there is none: nothing was sent. */
 const distrust = /^(ERR_TLS_|ERR_SSL_|CERT_|SELF_SIGNED_|DEPTH_ZERO_|UNABLE_TO_)/u;
 
-/** Whoever is there gets neither the token nor the payload. */
+/** A redirect out of the cluster is not followed: its target must get neither token nor payload. */
 function strayed(from: URL, to: URL): unknown {
   const error = `${from.origin} points to ${to.origin}, which is no member of the cluster: not followed`;
   return { code: "not_leader", error };

@@ -40,7 +40,7 @@ export type CreateOutcome =
 
 export interface ReadOptions extends CallOptions {
   /**
-   * `linearizable` (default): as it is now, from any node. `stale`: as the asked node knows it.
+   * `linearizable` (default): the current state, from any node. `stale`: the answering node's copy.
    * `leader`: from the node that leads the task's shard.
    */
   readonly consistency?: "linearizable" | "stale" | "leader" | undefined;

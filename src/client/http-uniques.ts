@@ -14,11 +14,15 @@ export interface UniqueOptions
   readonly uniqueKey: string;
   /** The key is held until a worker has the task (`waiting`), or until it has ended (default). */
   readonly uniqueFor?: "waiting" | "unended" | undefined;
-  /** The key is held for so long at least, from the making of its task: one per time. */
+  /**
+   * Minimum time for which the key is held, counted from the task's creation. Allows one task per
+   * period.
+   */
   readonly uniqueSeconds?: number | undefined;
   /**
-   * While the key is held: the `first` task is the answer (default), this one `replace`s it, the call
-   * `postpone`s it by `delaySeconds`, or is `refuse`d. The second and third need `uniqueFor: "waiting"`.
+   * What a create does while the key is held. `first` (default) returns the existing task,
+   * `replace` replaces that task, `postpone` delays it by `delaySeconds`, and `refuse` fails the
+   * call. `replace` and `postpone` need `uniqueFor: "waiting"`.
    */
   readonly onRepeat?: "first" | "replace" | "postpone" | "refuse" | undefined;
   /** replace, postpone: others put the first one off for no longer. */

@@ -19,9 +19,12 @@ export interface ClaimOptions extends CallOptions {
   readonly workerId?: string | undefined;
 }
 
-/** Who settles. Without a lease token the worker's id decides, and nothing is sent twice. */
+/**
+ * Identifies the worker that settles a task. Without a lease token the worker's id decides, and
+ * nothing is sent twice.
+ */
 export interface HolderOptions extends CallOptions {
-  /** Of the claim. */
+  /** The lease token that the claim returned. */
   readonly leaseToken?: string | number | undefined;
   readonly workerId?: string | undefined;
 }
@@ -57,8 +60,8 @@ export interface HttpWork {
     options?: ClaimOptions & { readonly count?: number },
   ): Promise<readonly ClaimedRecord[]>;
   /**
-   * Sets the lease to now + `extendSeconds` (1..86,400; default the length it was claimed with), and tells
-   * how far the task is.
+   * Sets the lease to now + `extendSeconds` (1..86,400; default the length the task was claimed
+   * with), and reports the task's progress.
    * @throws QuorumQError lease_lost, not_found …
    */
   heartbeat(
@@ -68,10 +71,11 @@ export interface HttpWork {
   /** Hands the task back unharmed: it is ready at once, and the attempt does not count. */
   abandon(id: string, options: HolderOptions): Promise<void>;
   /**
-   * The attempt failed: again later, or dead when it was the last one.
+   * Reports a failed attempt. The task is retried later, or is dead if this was its last attempt.
    * @param options.delaySeconds - 0 = at once; absent = by the backoff policy
-   * @param options.postpone - nothing is wrong with the task: the attempt does not count. Needs a delay
-   * @returns what became of it, and after how many seconds it is ready again
+   * @param options.postpone - nothing is wrong with the task: the attempt does not count. Needs a
+   *   delay
+   * @returns the task's new state, and after how many seconds it is ready again
    */
   nack(
     id: string,

@@ -28,7 +28,7 @@ export type WorkflowItem<Tasks extends object = AnyTasks> = {
 
 export interface WorkflowItemOf<Queue extends string, Payload>
   extends Omit<TaskFields, "schedule" | "scheduledAt" | "workflow" | "step"> {
-  /** Of the task, in its workflow: 1..128 of A-Z a-z 0-9 . _ : - */
+  /** The task's name in its workflow: 1..128 of A-Z a-z 0-9 . _ : - */
   readonly name: string;
   readonly queue: Queue;
   /** Any JSON value but null; a Uint8Array is JSON text and kept as it is. */

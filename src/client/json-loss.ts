@@ -6,7 +6,10 @@ import { types } from "node:util";
 import { QuorumQError } from "./errors.ts";
 import { warnOnce } from "./warn-once.ts";
 
-/** Objects that are looked at in one value: the search stays short beside the writing of the JSON text. */
+/**
+ * Maximum number of objects checked in one value, so that the check stays cheap compared with
+ * writing the JSON.
+ */
 const searchedMax = 1000;
 
 /** An object that is written as `{}` though it may hold something. */
@@ -18,8 +21,8 @@ interface LostPart {
 }
 
 /**
- * Refuses a payload of which a part is lost. An Error gets a warning only: programs tell of failures in that way,
- * and these tasks are better than none.
+ * Refuses a payload of which a part is lost. An Error only causes a warning: programs report
+ * failures that way, and an incomplete task is better than none.
  * @param json - the value's JSON text
  * @throws QuorumQError invalid_argument
  */

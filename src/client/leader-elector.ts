@@ -46,7 +46,10 @@ export interface LeaderElectorOptions extends LeaseOptions {
 }
 
 export interface LeaderElector {
-  /** Stands for election. Resolves with the first answer of a server, whoever leads; never rejects. */
+  /**
+   * Stands for election. Resolves when a server first answers, whether or not this candidate is
+   * elected. Never rejects.
+   */
   start(): Promise<void>;
   /** Ends candidacy and term; another one is elected at once. May be called again. */
   stop(): Promise<void>;

@@ -13,7 +13,7 @@ import type { Settler } from "./settler.ts";
 import type { ClientEffects } from "./system.ts";
 import type { WorkerStream } from "./worker-stream.ts";
 
-/** What a handler tells first waits so long for more, ms. */
+/** How long a handler's first report waits for more reports before it is sent, ms. */
 const gatherMs = 100;
 
 export interface LeaseDeps {
@@ -54,8 +54,8 @@ export class LeaseKeeper {
   }
 
   /**
-   * Whether the handler of a task that comes now has to wait for the full lease: a handler before it let no
-   * heartbeat out for so long that the first, short lease could have ended.
+   * Whether a new task's handler must wait for the full lease. True after an earlier handler
+   * blocked heartbeats long enough for the short first lease to expire.
    */
   needsFullLease(): boolean {
     if (this.waryTasks === 0) return false;
@@ -94,7 +94,7 @@ export class LeaseKeeper {
     if (dueMs < this.dueMs) this.wakeAt(dueMs);
   }
 
-  /** The handler has ended: what it told last goes before its result. */
+  /** The handler has ended: sends its last progress and log lines ahead of its result. */
   tellLast(held: HeldTask): void {
     if (held.hasNote) this.beat(held, undefined);
   }

@@ -113,7 +113,8 @@ export class LeaseSession {
     const leavers = [...this.leavers].slice(0, limits.electionItems);
     for (const [leaver] of leavers) this.leavers.delete(leaver);
     if (this.leavers.size > 0) void this.sendLeavers();
-    // A bid that arrives after its seat has left would take the lease once more, for nobody.
+    // A bid that arrives after its seat has left would take the lease again, and the lease would go
+    // unused.
     await this.bidding;
     const { clock } = this.effects;
     const untilMs = clock.monotonicMs() + Math.max(...leavers.map(([{ leaseMs }]) => leaseMs));

@@ -10,7 +10,7 @@ import { textOfThrown } from "./thrown-text.ts";
 
 export interface NotificationChannel {
   readonly channel: string;
-  /** A promise that it returns is waited for; what it throws makes the notice come again. */
+  /** A returned promise is awaited. If the handler throws, the notice is delivered again. */
   readonly onNotification: (payload: never) => unknown;
 }
 

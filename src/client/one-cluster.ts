@@ -39,8 +39,8 @@ export class OneCluster {
   }
 
   /**
-   * Asks the endpoints that the cluster does not name whose they are. Those that do not answer soon are left
-   * out: a node that is down must hold nobody up.
+   * Asks the endpoints that the cluster does not name whose they are. Slow endpoints are skipped: a
+   * node that is down must not delay the client.
    * @returns why this client is not to go on; null = it may
    */
   async check(endpoint: string, { clusterId, nodes }: WireCluster): Promise<QuorumQError | null> {

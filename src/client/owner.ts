@@ -17,8 +17,10 @@ import {
 import type { LeaseSession, SeatRoutes } from "./lease-session.ts";
 import { ResourceOffers } from "./resource-offers.ts";
 
-/** `moved` = another member is to have it, or it is paused or removed; `stopped` = by `stop()`; `expired` = no
- * renewal arrived in time: others may own it already. */
+/**
+ * `moved` = the resource goes to another member, or is paused or removed; `stopped` = by `stop()`;
+ * `expired` = no renewal arrived in time: others may own the resource already.
+ */
 export type ReleaseReason = "moved" | "stopped" | "expired";
 
 /** Options of `createOwner`. */
@@ -28,8 +30,9 @@ export interface OwnerOptions extends LeaseOptions {
   /** Names that the group is to have, beside those it has; 1 to 128 letters, digits and `._:-` each. */
   readonly resources?: readonly string[] | undefined;
   /**
-   * This process owns the resource from now on, until the signal fires. Another member begins once what this
-   * returns has ended, and `onRelease` after it. If it throws it is called again, after a while.
+   * This process owns the resource from now on, until the signal fires. Another member begins once
+   * this callback and then `onRelease` have finished. If the callback throws, it is retried after a
+   * delay.
    * @param token - for fencing: later owners of the resource have higher ones (`createFence`)
    */
   readonly onAcquire: (resource: string, signal: AbortSignal, token: number) => unknown;
@@ -49,7 +52,7 @@ export interface Owner {
   stop(): Promise<void>;
   /** Whether this process owns the resource: never true at a time at which another one can. */
   owns(resource: string): boolean;
-  /** What it owns, by name. */
+  /** The names of the resources that this member owns. */
   owned(): readonly string[];
 }
 
@@ -133,7 +136,7 @@ class Membership extends LeasedSeat {
    */
   private readonly given = new Map<string, number>();
   private version = 0;
-  /** The newest version that the server has told of. */
+  /** The newest version that the server has reported. */
   private seen = 0;
   private readonly offers: ResourceOffers;
   /** Names in the request under way. */
@@ -240,7 +243,7 @@ class Membership extends LeasedSeat {
         this.isLeftOut ||= held.end !== null && !isLeaving;
         continue;
       }
-      // It was on its way out before this process began with it.
+      // The resource was already leaving before this process began to work on it.
       if (isLeaving) this.release(resource, token);
       else this.begin(resource, token);
     }
@@ -252,7 +255,9 @@ class Membership extends LeasedSeat {
     this.held.set(resource, { token, owner: this.id, abort, work, end: null });
   }
 
-  /** Calls again what has thrown: the resource would be owned, and nobody work on it. */
+  /**
+   * Retries `onAcquire` when it throws. Otherwise the resource would be owned but not worked on.
+   */
   private async work(resource: string, signal: AbortSignal, token: number): Promise<void> {
     const { timers, random } = this.effects;
     for (let tries = 1; !signal.aborted; tries++) {

@@ -20,10 +20,11 @@ export interface EnqueueOptions extends TaskOptions {
 /** @typeParam Tasks - payload type by queue; by default any queue takes any payload */
 export interface Producer<Tasks extends object = AnyTasks> extends Emits<ConnectionEvents> {
   /**
-   * Creates a task. Resolves once it is durable.
+   * Creates a task. Resolves once the task is durable.
    * @param payload - a Uint8Array is kept byte for byte; anything else as JSON
-   * @throws QuorumQError with the server's code, or `timeout` (it did not happen),
-   * `unknown_outcome` (it may have), `overloaded` (too much waits here), `closed`
+   * @throws QuorumQError with the server's code, or `timeout` (no task was created),
+   *   `unknown_outcome` (the task may exist), `overloaded` (too much is queued in this client),
+   *   `closed`
    */
   enqueue<Queue extends QueueOf<Tasks>>(
     queue: Queue,

@@ -66,7 +66,7 @@ export interface ProducerStream {
   /** Addresses that fail at the moment, with their reasons; "" = none. */
   readonly trouble: string;
   /**
-   * Checks and encodes what tasks have in common: do it once, use it often.
+   * Checks and encodes the options that tasks share. Encode once and reuse the result.
    * @throws QuorumQError invalid_argument
    */
   encodeOptions(queue: string, options: TaskOptions): EncodedOptions;

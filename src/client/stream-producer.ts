@@ -214,7 +214,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
   }
 
   /**
-   * @returns the deadline of a call for so many tasks
+   * @returns the deadline of a call for `count` tasks
    * @throws QuorumQError closed, invalid_argument, overloaded
    */
   private begin(count: number, timeoutMs = this.timeoutMs): number {

@@ -4,16 +4,16 @@
  */
 import { inspect, types } from "node:util";
 
-/** Causes that are told. */
+/** Maximum number of causes in the text. */
 const causesMax = 4;
-/** Errors that are told of an error that has several, and levels of these. */
+/** For an error that holds several errors: how many are listed, and to what depth. */
 const toldMax = 5;
 const looks = { breakLength: Number.POSITIVE_INFINITY, depth: 3, maxArrayLength: 20 } as const;
 
 /**
  * The message of an error with those of its causes: `fetch failed: connect ECONNREFUSED 10.0.0.7:443`. Of a value
  * that is no error what describes it best. Never throws, whatever the value does when it is read.
- * @param causes - how many causes are told at most
+ * @param causes - maximum number of causes to include
  */
 export function textOfThrown(thrown: unknown, causes = causesMax): string {
   try {

@@ -18,9 +18,9 @@ export interface WorkerOptions<Tasks extends object = AnyTasks> {
   /** Tasks in one claim at most, 1..1000; default 100. */
   readonly batch?: number | undefined;
   /**
-   * Length of a lease, 1..86,400; default 300. A worker without a connection works on for so long; the
-   * tasks of one that dies come back after it. Make it longer than a handler computes without a pause:
-   * meanwhile nothing can renew it.
+   * Length of a lease, 1..86,400; default 300. A disconnected worker keeps working until the lease
+   * ends. The tasks of a dead worker are redelivered then. Choose a lease longer than any handler
+   * blocks the event loop: no renewal is sent during that time.
    */
   readonly leaseSeconds?: number | undefined;
   /**
@@ -32,9 +32,9 @@ export interface WorkerOptions<Tasks extends object = AnyTasks> {
   /** At most 128 characters, shown with each task it has; default host, process id and SDK version. */
   readonly workerId?: string | undefined;
   /**
-   * Told of what goes wrong beside the handlers: a lost connection, a settlement that was refused
-   * (the task is then redelivered or was settled by someone else). As `on("error")`, but there from
-   * the first moment. Must not throw.
+   * Called for errors outside the handlers: a lost connection, a settlement that was refused (the
+   * task is then redelivered or was settled by someone else). Like `on("error")`, but registered
+   * from the start. Must not throw.
    */
   readonly onError?: ((error: QuorumQError, taskId: string | undefined) => void) | undefined;
 }
@@ -54,9 +54,10 @@ export interface Worker<Tasks extends object = AnyTasks> extends Emits<WorkerEve
    */
   start(): Promise<void>;
   /**
-   * Claims no more, hands back what no handler has begun, gives running handlers their time, then
-   * fires their signals and hands back the rest. Resolves when all of it is acknowledged and the
-   * connection is closed. Called again it can only shorten the time.
+   * Stops claiming and hands back the tasks that no handler has begun. Running handlers get
+   * `graceSeconds` to finish; then their signals fire and their tasks are handed back. Resolves
+   * when everything is acknowledged and the connection is closed. A second call can only shorten
+   * the grace period.
    */
   stop(options?: { readonly graceSeconds?: number }): Promise<void>;
 }

@@ -27,8 +27,8 @@ export interface TaskOf<Queue extends string, Payload> extends TaskFields {
   /** The payload's bytes as they were enqueued; empty for null. */
   readonly payload: Buffer;
   /**
-   * The payload as JSON. That it has the map's type is the producers' word: nothing checks it.
-   * @throws SyntaxError when it is none
+   * The payload as JSON. Its type comes from the task map and is not checked at run time.
+   * @throws SyntaxError if the payload is not JSON
    */
   json(): JsonOf<Payload>;
   readonly priority: number;
@@ -43,8 +43,8 @@ export interface TaskOf<Queue extends string, Payload> extends TaskFields {
   /** What became of the tasks before this one in its workflow, by their names there. */
   readonly results: TaskOutcomes;
   /**
-   * Tells how far the task is, for everybody who looks at it. Sent about once a second, the last word alone;
-   * may be lost with a connection.
+   * Reports the task's progress, which is shown when the task is read. Only the latest report is
+   * sent, about once a second. A report may be lost with its connection.
    * @param share - 0..1
    * @param text - what is being done, up to 200 characters
    */
@@ -126,7 +126,10 @@ export type Settlement =
     }
   | {
       readonly kind: "abandon";
-      /** The task is not this worker's any more: its stream is told, and refuses. */
+      /**
+       * This worker no longer holds the task. The abandon is still sent on its stream, and is
+       * refused.
+       */
       readonly hasLeft?: true;
     };
 

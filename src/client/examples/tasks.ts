@@ -1,4 +1,4 @@
-/** The tasks of these examples: payload type by queue, shared by whoever creates and works. */
+/** The tasks of these examples: payload type by queue, shared by producers and workers. */
 export interface Tasks {
   mail: { readonly to: string; readonly subject: string };
   thumbnail: { readonly image: string; readonly width?: number };
