@@ -49,7 +49,7 @@ async function main(): Promise<void> {
   if (argv[0] === "backup" && argv[1] === "verify") {
     return (await import("./node/restore-command.ts")).runRestore([...argv.slice(2), "--check"]);
   }
-  // its flags are the configuration's: no other parser looks at them
+  // The command's flags belong to the configuration, so no other parser reads them.
   if (named !== undefined) return named.run(argv.slice(1));
   const { runCli } = await import("./cli/main.ts");
   return runCli(argv, local);

@@ -1,8 +1,8 @@
 /**
- * Cursors of lists, as clients see them: encrypted texts that hold a position. A position may be the id
- * of another tenant's task, and whoever knows an id knows when it was made. A cursor belongs to a tenant,
- * route and filter: with any other one it is refused, and so is one that was changed. All nodes with the
- * same secret read it, and it outlives restarts.
+ * Cursors of lists, as clients see them: encrypted texts that hold a position. A position may be
+ * the id of another tenant's task, and an id reveals when its task was created. A cursor belongs to
+ * a tenant, route and filter: with any other one it is refused, and so is one that was changed. All
+ * nodes with the same secret read it, and it outlives restarts.
  *
  *   version u8 · nonce 12 bytes · position, AES-256-GCM · tag 16 bytes, over the scope as well
  */

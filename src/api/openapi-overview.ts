@@ -1,4 +1,4 @@
-/** The first look at a cluster and its workers, for the description of the API. */
+/** The overview of a cluster and its workers, for the description of the API. */
 import Type from "typebox";
 
 const text = (description: string) => Type.String({ description });

@@ -1,4 +1,4 @@
-/** What is told of a task beside its state, for the description of the API. */
+/** A task's story (progress, log, attempts), for the description of the API. */
 import Type from "typebox";
 
 const text = (description: string) => Type.String({ description });

@@ -32,7 +32,9 @@ export interface WorkerHello {
   readonly followLeader: boolean;
   /** Leases that the stream holds are handed back when it ends; else they outlive it. */
   readonly releaseOnClose: boolean;
-  /** It begins no last attempt before a heartbeat is acknowledged; absent: it does. */
+  /**
+   * true = the worker begins a last attempt only after a heartbeat is acknowledged. Absent = false.
+   */
   readonly confirmsLastAttempt?: boolean;
 }
 

@@ -61,7 +61,7 @@ function holderFields() {
   };
 }
 
-/** The end of a lease, and what the worker tells of the task while it works. */
+/** The end of a lease, and the progress and log lines that the worker reports. */
 function heartbeatFields(dialect: Dialect) {
   const line = Type.String({ maxLength: limits.taskLogLineChars });
   return {

@@ -97,7 +97,7 @@ export class SettleFrame {
   immediate = false;
   /** Of a nack. */
   postpone = false;
-  /** Of a heartbeat: what it tells of its task. */
+  /** The progress that a heartbeat reports. */
   private progress: Pick<TaskNote, "progress" | "progressText"> | null = null;
   private log: LineCollector | null = null;
   private logDropped = 0;
@@ -212,7 +212,7 @@ export class SettleFrame {
     } else reader.skip(tag);
   }
 
-  /** What a heartbeat tells of its task; null = nothing. To be taken once. */
+  /** The heartbeat's progress and log lines; null = none. To be taken once. */
   takeNote(): TaskNote | null {
     if (this.progress === null && this.log === null) return null;
     const { log = [], logDropped = 0 } = this.log?.take() ?? {};
@@ -323,7 +323,7 @@ export function encodeNack(
 /**
  * The event `heartbeat`.
  * @param options.extendSeconds - 0 = the length the task was claimed with
- * @param options.note - what it tells of the task
+ * @param options.note - the task's progress and log lines
  */
 export function encodeHeartbeat(
   taskId: string,

@@ -5,8 +5,8 @@
 
 /**
  * @param ready - gets each connection on which the server may speak
- * @param refused - hears of the others: the address, and why
- * @returns takes connections that were accepted
+ * @param refused - called with the address and reason of each refused connection
+ * @returns the handler for accepted connections
  */
 export type Door<Connection> = (
   ready: (connection: Connection) => void,

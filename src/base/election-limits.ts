@@ -36,7 +36,7 @@ export const electionLimits = {
   electionWaitSecondsMax: 30,
   /** Elections for whose changes requests wait on one node, counted once for each request. */
   watchedElections: 200_000,
-  /** Ms between two looks at elections of which this node has no replica. */
+  /** Ms between two polls of elections of which this node has no replica. */
   electionLookMs: 250,
   /** Groups of one tenant in a shard, members and resources of one group: all lie in memory. */
   groups: 1_000,

@@ -6,7 +6,9 @@ export const identityLimits = {
   issuers: 16,
   /** Signed tokens that a node remembers as checked: some 10 MB. Others are checked again. */
   signedTokens: 10_000,
-  /** Ms for which a checked token counts without another look at its issuer's keys. */
+  /**
+   * How long a verified token is trusted before it is checked against its issuer's keys again, ms.
+   */
   signedTrustMs: 300_000,
   /** Ms after which an issuer's keys are read again, while the old ones stay in force. */
   keysFreshMs: 300_000,

@@ -1,4 +1,4 @@
-/** What a named limit allows: so many tasks at a time, and so many in a period. */
+/** What a named limit allows: a number of concurrent tasks, and a number of tasks per period. */
 
 /** Absent = as many as there are. */
 export interface LimitRule {
@@ -62,7 +62,10 @@ export const limitRanges = {
 
 const names = ["concurrency", "rate", "periodSeconds", "burst"] as const;
 
-/** ms: permits of a rate rest at least so long, so that the clock's steps cost no tenth of the rate. */
+/**
+ * Minimum rest of a rate's permits, ms, so that the clock's resolution costs less than a tenth of
+ * the rate.
+ */
 const restMsMin = 10;
 
 /** The rule in an object that may have other members. */

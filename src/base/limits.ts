@@ -105,7 +105,10 @@ export const limits = {
    * takes 1 s.
    */
   retainedTries: 100,
-  /** Queues that a look at all of them takes in one turn of the event loop: 1 to 2 ms. Several looks may share a turn. */
+  /**
+   * Queues that a full scan reads in one turn of the event loop: 1 to 2 ms. Several scans may share
+   * a turn.
+   */
   queuesPerTurn: 200,
   /** Tasks that one logged step may touch: bounds the time of one apply. */
   stepTasks: 1000,
@@ -318,16 +321,19 @@ export const limits = {
   /** The same bytes for all streams of a connection, and of the node … */
   grpcInboundBytesConnection: 16 * MiB,
   grpcInboundBytesNode: 32 * MiB,
-  /** … beyond which a stream may have so many: the others' acks are not held up by one client. */
+  /**
+   * … beyond which each stream is limited to this share, so that one client does not delay the acks
+   * of others.
+   */
   grpcInboundShare: 16 * KiB,
   /** Bytes that wait to be written to all streams of a connection, and of the node … */
   grpcOutboundBytesConnection: 4 * MiB,
   grpcOutboundBytesNode: 32 * MiB,
-  /** … beyond which nothing more is read from a stream, or claimed for it, that has so many. */
+  /** … beyond which reads and claims stop for any stream that has this many bytes waiting. */
   grpcOutboundShare: 16 * KiB,
   /**
    * HTTP/2 window of one stream, bytes that a client may send before the server reads: HTTP/2's
-   * default, and less where a connection has more streams than so many.
+   * default, and less where a connection has more than `grpcCrowdStreams` streams.
    */
   grpcWindowBytes: 64 * KiB - 1,
   grpcWindowBytesCrowd: 16 * KiB,
@@ -359,7 +365,7 @@ export const limits = {
    */
   pausedChecks: 6,
   pausedChecksMax: 120,
-  /** Queues that are looked at for such a notice. */
+  /** Queues that are checked for such a notice. */
   pausedLooks: 1000,
   /** Seconds between checks of a stream's token: a revoked one ends its stream within 30 s. */
   grpcTokenSeconds: 15,
@@ -393,7 +399,7 @@ export const limits = {
   peerCallMs: 10_000,
   /** Ms that a task's end is waited for by the node that has it, on behalf of another one. */
   peerWaitMs: 5_000,
-  /** Queues for which claims wait on one node, as far as others are told of them. */
+  /** Maximum number of queues with waiting claims that one node reports to other nodes. */
   watchedQueues: 100_000,
   /** Queues named in one frame about work: at most 200 bytes each. */
   watchFrameQueues: 4096,

@@ -38,7 +38,7 @@ export class Pace {
     else work();
   }
 
-  /** Whether this turn has taken enough; looks at the clock for every eighth message. */
+  /** Whether this turn has used up its time. Reads the clock for every eighth message. */
   get isFull(): boolean {
     if (this.wasOver || (this.isScheduled && ++this.calls % lookEvery !== 0)) return this.wasOver;
     return this.isOver();

@@ -1,8 +1,9 @@
 /**
- * Provisional leases: a delivery may be lost with its connection, and then nobody knows of the lease. An
- * attempt that nobody could begin must not be a task's last one. So the SDK begins a last attempt only when a
- * heartbeat was acknowledged, and claims under provisional leases: one that ends without a heartbeat was never
- * begun. A worker that does not confirm may have died at its work, and its attempt counts.
+ * Provisional leases: a delivery may be lost with its connection, and then no worker knows of the
+ * lease. An attempt that no worker could begin must not be a task's last one. So the SDK begins a
+ * last attempt only when a heartbeat was acknowledged, and claims under provisional leases: one
+ * that ends without a heartbeat was never begun. A worker that does not confirm may have died at
+ * its work, and its attempt counts.
  *
  * Leases are claimed in whole seconds. A provisional one has a millisecond more, which is how the log and
  * the store say so.

@@ -17,7 +17,10 @@ export const scheduleLimits = {
    * clients wait for a part of a step. Each step is written to the disk, so very small ones take long in all.
    */
   scheduleStepTasks: 75,
-  /** Next times that the leader works out in one step: 150 µs each, in which nobody else has a turn. */
+  /**
+   * Next times that the leader works out in one step: 150 µs each, during which the event loop is
+   * blocked.
+   */
   scheduleStepTimes: 10,
   /** A run that is this many ms late was missed: a change of leaders takes less. */
   scheduleLateMs: 60_000,
@@ -31,7 +34,10 @@ export const scheduleLimits = {
   /** Named limits of a shard, and keys of one that have a rule of their own: each lies in memory. */
   namedLimits: 10_000,
   limitOverrides: 10_000,
-  /** Ms between two looks at who needs permits of shared limits: after one that moved some, and else. */
+  /**
+   * Pause between two rounds of lending the permits of shared limits, ms: after a round that moved
+   * permits, and after an idle round.
+   */
   lendMs: 20,
   lendIdleMs: 100,
   /** Keys of a limit whose permits one command moves between shards: some 200 bytes and 20 µs each. */
@@ -44,7 +50,10 @@ export const scheduleLimits = {
   taskKeys: 1_000_000,
   /** Queues and keys of a shard whose tasks have failed lately, and for which a breaker counts. */
   breakers: 100_000,
-  /** Queues to which one passes copies of its tasks on: each create makes so many more. */
+  /**
+   * Maximum number of queues to which a queue copies its tasks. Each target adds one task per
+   * create.
+   */
   copyTargets: 8,
   /** Runs whose dead tasks one step copies to dead-letter queues, and about the bytes of their payloads. */
   deadLetterRuns: 64,

@@ -23,8 +23,9 @@ export const sharingLimits = {
   /** The same while one tenant works alone: less would make small log entries and small writes. */
   paceAloneMs: 6,
   /**
-   * Weight of one log entry, unless one command is heavier: its bytes, and so much for each command
-   * and each task that it may touch. The next entry waits while this one is applied: some 4 ms.
+   * Weight of one log entry, unless one command is heavier: its bytes, and a fixed amount for each
+   * command and each task that it may touch. The next entry waits while this one is applied: some 4
+   * ms.
    */
   entryWeight: 1 * MiB,
   /** The same while several tenants work: what one of them sends next waits for a whole entry. */
@@ -39,7 +40,7 @@ export const sharingLimits = {
    */
   proposerBytes: 16 * MiB,
   proposerCommands: 65_536,
-  /** So much of a tenant is taken although others have filled the proposer. */
+  /** A tenant may queue this share even when other tenants have filled the proposer. */
   proposerShareBytes: 64 * KiB,
   proposerShareCommands: 256,
   /** Weight that a tenant may put into an entry before the next one has its turn. */
@@ -49,7 +50,7 @@ export const sharingLimits = {
    * the shard has room for.
    */
   queuesPerTenant: 100_000,
-  /** Lists of one tenant that are under way at once: each may look at 20,000 rows. */
+  /** Lists of one tenant that are under way at once: each may scan 20,000 rows. */
   listsPerTenant: 1,
   /** Batches over HTTP of one tenant that are read, written and answered at once; the rest waits as bytes. */
   batchesPerTenant: 2,

@@ -170,7 +170,7 @@ export interface RunKeySource {
   next(wallMs: number, out: Uint8Array, at: number): void;
 }
 
-/** Random bytes are drawn for so many keys at a time. */
+/** Number of keys whose random bytes are drawn at once. */
 const keysPerDraw = 256;
 
 /**
@@ -224,9 +224,9 @@ export interface MadeRun {
 }
 
 /**
- * The key of a run that the state machine makes: the same on every replica, and one that nobody else
- * can have taken, since clients may not choose it (`isMadeRun`). Its 46 bits are 22 ones, 16 bits of
- * the log index, and the number of the run; its counter is the command's place.
+ * The key of a run that the state machine makes: the same on every replica. The key cannot be taken
+ * already, since clients may not choose it (`isMadeRun`). Its 46 bits are 22 ones, 16 bits of the
+ * log index, and the number of the run; its counter is the command's place.
  */
 export function madeRunKey({ timeMs, index, place, made }: MadeRun): Buffer {
   assert(place < 4096 && made < 256, "runs of one command", place, made);
@@ -239,7 +239,7 @@ export function madeRunKey({ timeMs, index, place, made }: MadeRun): Buffer {
   return key;
 }
 
-/** Log indexes between the keys of a run's copies: so many entries are never written in one ms. */
+/** Log indexes between the keys of a run's copies: more entries than are ever written in one ms. */
 const copyStep = 7000;
 
 /** The key of a run's copy for another queue. @param copy - 0..7. @param of - where the run comes from */

@@ -1,5 +1,5 @@
 /**
- * What a worker tells of a task while it works: how far it is, and lines of a log. Bounded here, where it
+ * What a worker reports about a running task: progress and log lines. Bounded here, where it
  * comes in, so that no log entry and no row grows beyond what is kept.
  */
 import { ByteReader, ByteWriter } from "./bytes.ts";

@@ -4,9 +4,9 @@
  * waits, and goes on in the next turns, with the tenant first that has had the least time. A tenant
  * that asks for little waits for one step of another one, whatever others have waiting.
  *
- * While nothing waits work is done at once, inside the call. While one tenant works alone nobody waits
- * for its turns to end, so they are longer: short ones cost it a quarter more CPU per task, since less
- * goes into each log entry and each write to a socket.
+ * While nothing waits work is done at once, inside the call. While one tenant works alone its turns
+ * delay no other tenant, so they are longer. Short turns cost a quarter more CPU per task, since
+ * less goes into each log entry and each write to a socket.
  */
 import type { Clock, Timers } from "./effects.ts";
 import { limits } from "./limits.ts";

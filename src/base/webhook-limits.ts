@@ -38,7 +38,10 @@ export const webhookLimits = {
   subscriptionSeconds: 300,
   /** Most seconds that a subscription can last, and that can lie between two of its calls. */
   subscriptionSecondsMax: 86_400,
-  /** Ms between two looks at the queues of subscriptions, and the same while there are no subscriptions. */
+  /**
+   * How often the queues of subscriptions are polled, ms; and the interval while there are no
+   * subscriptions.
+   */
   notifierMs: 250,
   notifierIdleMs: 1_000,
   /** Calls for subscriptions that a node makes at the same time. */

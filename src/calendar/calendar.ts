@@ -124,7 +124,7 @@ export class ZoneCalendar implements Calendar {
   }
 }
 
-/** Counted from a fixed moment: whoever sets the schedule again does not put its runs off. */
+/** Counted from a fixed moment, so that setting the schedule again does not postpone its runs. */
 function intervals(everyMs: number, startMs: number): Timetable {
   return { next: (after) => startMs + (Math.floor((after - startMs) / everyMs) + 1) * everyMs };
 }

@@ -49,8 +49,8 @@ export async function runForToken(command: string): Promise<string> {
 }
 
 /**
- * As ssh looks at keys: a file of this user that others can read. Not refused, since containers get their
- * secrets so.
+ * Warns if other users can read this user's file, the check that ssh makes for keys. The file is
+ * not refused, since containers get their secrets that way.
  */
 function warnIfOpen(terminal: Terminal, path: string): void {
   const { mode, uid } = statSync(path);

@@ -75,7 +75,7 @@ export class Output {
     );
   }
 
-  /** Tells of the failure in the form that was asked for. @returns the exit code */
+  /** Prints the failure in the requested format. @returns the exit code */
   failure(error: unknown): number {
     const { code, text, exitCode } = describe(error);
     if (this.hasList) this.terminal.out(`\n],"error":${this.json(text)},"code":${toJson(code)}}`);

@@ -17,7 +17,7 @@ export interface CallOptions {
 /** Errors that pass when another leader is there. */
 const passing = new Set(["no_leader", "unreachable", "draining", "overloaded"]);
 const againMs = 250;
-/** For so long a call is sent again: a cluster has its next leader within a second. */
+/** How long a call is retried: a cluster has its next leader within a second. */
 const patienceMs = 5_000;
 
 /** Answers to the requests that `early.ts` sent before this program ran, by address. */

@@ -19,7 +19,7 @@ export interface MenuEntry {
   readonly icon: LucideIcon;
   /** After g. */
   readonly key: string;
-  /** Whoever has one of these roles may see the page. */
+  /** Any of these roles gives access to the page. */
   readonly roles: readonly string[];
 }
 

@@ -145,7 +145,7 @@ export function refreshPulse(): void {
   askNow();
 }
 
-/** Goes on until nobody is signed in any more. */
+/** Runs until the user signs out. */
 function run(stop: AbortSignal): void {
   let timer = 0;
   let isAsking = false;

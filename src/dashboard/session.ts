@@ -42,7 +42,7 @@ interface SignedIn {
   readonly refreshToken: string;
 }
 
-/** A token is renewed when so much of its time is over. */
+/** A token is renewed after this fraction of its lifetime. */
 const renewShare = 0.75;
 /** After a renewal that failed while the token still counts. */
 const renewAgainMs = 10_000;

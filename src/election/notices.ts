@@ -1,7 +1,7 @@
 /**
- * Notices: messages for whoever holds an election. They wait until a handler of the holder has taken them,
- * whoever holds it by then; each channel has its own order, which the holder keeps. One whose handler has
- * failed too often is put aside, and may be sent again.
+ * Notices: messages for the holder of an election. A notice is kept until a holder's handler has
+ * taken it, even if the holder changes. The holder handles each channel in order. A notice whose
+ * handler has failed too often is put aside, and may be sent again.
  */
 import { errorCodes } from "../base/errors.ts";
 import { featureLevels } from "../base/feature-level.ts";

@@ -31,7 +31,7 @@ export interface Candidate {
   barredMs: number;
 }
 
-/** A message for whoever holds the election. */
+/** A message for the holder of the election. */
 export interface Notice {
   readonly number: number;
   /** The sender's: a repeated one is kept once. */
@@ -39,14 +39,14 @@ export interface Notice {
   readonly channel: string;
   /** JSON text. */
   readonly payload: string;
-  /** It goes with this term; 0 = kept until a handler has taken it. */
+  /** The token of the term with which the notice expires; 0 = kept until a handler has taken it. */
   readonly onlyToken: number;
   /** Why its handler failed; "" = it waits for one. */
   readonly error: string;
 }
 
 export interface Election extends Named {
-  /** Candidate; "" = nobody. */
+  /** The candidate that holds the election; "" = none. */
   holder: string;
   /** Fencing token of the present or last term; 0 = there was none. */
   token: number;
@@ -113,7 +113,7 @@ export function newElection(key: string): Election {
   };
 }
 
-/** Forgets an election that nobody holds or wants and that no notice waits for. */
+/** Forgets an election that has no holder, no candidates and no waiting notices. */
 export function dropElection(state: State, election: Election): void {
   electionsOf(state).drop(election);
   state.overlay.remove(electionPrefixes.election + election.key);

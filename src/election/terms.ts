@@ -1,9 +1,9 @@
 /**
- * Who is elected, and for how long: campaign, resign, depose, and the end of what nobody renewed.
+ * Who is elected, and for how long: campaign, resign, depose, and the expiry of terms.
  *
- * Invariant: from the moment at which a holder sent its last renewal nobody else is elected for the length of
- * its lease, by the clock of the leaders and whatever that leader's process went through. So a holder that
- * counts a little less from the time of sending always stops first.
+ * Invariant: from the moment at which a holder sent its last renewal no other candidate is elected
+ * for the length of its lease, by the clock of the leaders and whatever that leader's process went
+ * through. So a holder that counts a little less from the time of sending always stops first.
  */
 import type { ByteReader, ByteWriter } from "../base/bytes.ts";
 import { errorCodes } from "../base/errors.ts";
@@ -80,7 +80,7 @@ export interface DeposeCommand {
   readonly election: string;
 }
 
-/** Ends terms that nobody renewed, and forgets candidates that are gone. */
+/** Ends terms that were not renewed, and forgets candidates that are gone. */
 export interface EndTermsCommand {
   readonly kind: "endTerms";
 }
@@ -201,7 +201,9 @@ function free(state: State, election: Election, at: LogPlace, isBarred: boolean)
   putElection(state, election);
 }
 
-/** Who has resigned must not be elected by a message that is late: nobody would renew the lease. */
+/**
+ * A late message must not elect a candidate that has resigned: the lease would never be renewed.
+ */
 function bar(state: State, election: Election, id: string, forMs: number): void {
   const candidate = { id, value: "", seenMs: 0, barredMs: state.counters.timeMs + forMs };
   election.candidates.set(id, candidate);

@@ -4,12 +4,12 @@ import { type Election, electionsOf, findElection, type Notice } from "./state.t
 
 export interface ElectionView {
   readonly election: string;
-  /** Candidate; "" = nobody holds it. */
+  /** The candidate that holds the election; "" = none. */
   readonly holder: string;
   /** Of the present or last term; 0 = there was none. */
   readonly token: number;
   readonly value: string;
-  /** Queue time, ms since 1970; 0 = nobody holds it. */
+  /** Queue time, ms since 1970; 0 = no holder. */
   readonly sinceMs: number;
   readonly isDeposed: boolean;
   readonly version: number;
@@ -43,7 +43,7 @@ export interface NoticeQuestion {
   readonly bytes: number;
 }
 
-/** @returns by name; elections that nobody wants are left out */
+/** @returns by name; unused elections are left out */
 export function viewElections(state: State, question: ElectionQuestion): ElectionView[] {
   const { tenant } = question;
   if (question.kind === "named") {

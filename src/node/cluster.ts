@@ -217,8 +217,8 @@ export class Cluster implements NodeReceiver {
 
   /**
    * Who is connected under that name.
-   * @param sinceMs - and was heard of since then, monotonic ms: a process that has ended may seem
-   *   to be there until its silence is noticed
+   * @param sinceMs - requires contact since this time, monotonic ms: a dead process may seem
+   *   connected until its silence is noticed
    */
   peer(nodeId: string, sinceMs = 0): NodeIdentity | null {
     for (const peer of this.connected.values()) {
@@ -282,7 +282,7 @@ export class Cluster implements NodeReceiver {
     return () => this.listeners.delete(listener);
   }
 
-  /** Leaders see to it that the group knows where members are found now. */
+  /** Leaders update the members' addresses in their group. */
   private renewAddresses(): void {
     for (const shard of this.deps.shards) {
       if (!shard?.leads || shard.group.isChanging()) continue;
@@ -314,7 +314,7 @@ export class Cluster implements NodeReceiver {
     const peers = options.peers.map(({ nodeId }) => this.peer(nodeId));
     for (const peer of peers) {
       if (!peer || peer.clusterId === "") continue;
-      // It was emptied: it belongs to that one.
+      // This node was emptied in order to rejoin: it belongs to the peer's cluster.
       if (options.rejoin) return;
       deps.fatal(
         new ConfigError([
@@ -368,7 +368,7 @@ export class Cluster implements NodeReceiver {
     this.tell(peer.storeId, nodeFrames.found, [out.finish()]);
   }
 
-  /** The membership is another one: newcomers hear of it, and connections follow. */
+  /** The membership has changed: updates the connections and greets every connected peer again. */
   membersChanged(): void {
     this.dial();
     for (const peer of this.connected.values()) this.greet(peer);

@@ -88,7 +88,7 @@ function memberRules(config: Config, files: ConfigFiles): readonly string[] {
   ];
   for (const [id, host, key] of hosts) {
     if (!ids.has(id)) broken.push(`${key}: ${id} is not among the nodes`);
-    // With insecure set nobody but this machine is meant to reach the ports: containers on it.
+    // With `insecure` set, only this machine and its containers are meant to reach the ports.
     if (isSpread && isLoopback(host) && !config.insecure)
       broken.push(`${key}: ${id} at ${host} is out of others' reach`);
   }
@@ -197,7 +197,7 @@ function secretRules(config: Config): readonly string[] {
   if (raft.previousSecret !== "" && raft.secret === "") {
     return ["raft.previousSecret: needs raft.secret, which replaces it"];
   }
-  // Whoever speaks as a member passes by all tokens, and any program of this machine could.
+  // A member bypasses all token checks, and any program on this machine could pose as a member.
   const isGuarded = isJoined && hasAuthentication(config) && !config.insecure;
   if (!isReachable && !isGuarded) return [];
   if (raft.secret === "") {

@@ -82,7 +82,7 @@ const compilerTarget = /^(x86_64|i[3-6]86|aarch64|arm\w*|ppc\w*|powerpc\w*|s390x
 
 /**
  * Whether HOST cannot be meant as a listener: a compiler's target, or a machine's name (tcsh and
- * others set it) where nobody has allowed listeners beyond loopback.
+ * others set it) where the configuration allows no listeners beyond loopback.
  */
 function isNameOfMachine(config: Config): boolean {
   const { host } = config.http;

@@ -1,4 +1,7 @@
-/** Who reads what the shards of this node write, and which feature levels those nodes announced. */
+/**
+ * Which nodes read what the shards of this node write, and which feature levels those nodes
+ * announced.
+ */
 import type { NodeLevels } from "../base/feature-level.ts";
 import type { LevelPort } from "../shard/level-keeper.ts";
 import type { Cluster } from "./cluster.ts";

@@ -76,7 +76,7 @@ export function createHashNetwork(
       await transport.start(link);
       transport.setPeers(places.filter(({ nodeId }) => nodeId !== self.id));
     },
-    // Nobody else has what this node leads.
+    // No other node has a replica of this node's shards.
     setCondition: () => false,
     handOver: () => Promise.resolve(),
     async stop() {

@@ -11,7 +11,7 @@ export function createJsonReader(outbound: Outbound): (url: string) => Promise<u
       headers: { accept: "application/json" },
       timeoutMs: limits.keysFetchMs,
       answerBytes: limits.keysBytes,
-      // The configuration names the issuer, which may well be in the own network.
+      // The configuration names the issuer, which may well be in our own network.
       mayReach: () => true,
     });
     if (status !== 200) throw new Error(`${text} answers ${status}`);

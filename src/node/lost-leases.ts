@@ -8,7 +8,7 @@ export class LostLeases {
   private readonly decay: number;
   private readonly queues = new WeakMap<QueueActivity, { count: number; lately: number }>();
 
-  /** @param lookMs - time between two looks at a queue */
+  /** @param lookMs - time between two samples of a queue */
   constructor(lookMs: number) {
     this.decay = Math.exp(-lookMs / decayMs);
   }

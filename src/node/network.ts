@@ -201,7 +201,9 @@ export function storedCluster(
   return file;
 }
 
-/** The router, and the node's part in the cluster, that must hear of new members at once. */
+/**
+ * Passes shard events to the router, and to the cluster, which needs membership changes at once.
+ */
 function withMembers(router: ShardRouter, cluster: Cluster): ShardListener {
   return {
     ready: (shard, queues) => router.ready(shard, queues),

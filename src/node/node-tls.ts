@@ -43,7 +43,7 @@ function hasTls({ tls }: Config): boolean {
   return tls.mode !== "off" && tls.cert !== "";
 }
 
-/** Whether clients are told to use TLS: not while some of them may not know of it. */
+/** Whether TLS is advertised to clients: not while some clients may not be set up for TLS. */
 export function isEncrypted(config: Config): boolean {
   return hasTls(config) && config.tls.mode === "auto";
 }

@@ -32,7 +32,7 @@ function issuerFetch(outbound: Outbound): SignInDeps["fetch"] {
       body: Buffer.from(body),
       timeoutMs: limits.keysFetchMs,
       answerBytes: limits.keysBytes,
-      // The configuration names the issuer, which may well be in the own network.
+      // The configuration names the issuer, which may well be in our own network.
       mayReach: () => true,
     });
     if (!answer.isWhole) throw new Error(`${url} answers more than ${limits.keysBytes} bytes`);

@@ -1,6 +1,6 @@
 /**
- * Looks at the machine before anything is written: what would make the node fail later, or lose
- * what it acknowledged. The file system's kind and free space are storage/'s business.
+ * Checks the machine before anything is written, for problems that would make the node fail later,
+ * or lose what it acknowledged. The file system's kind and free space are storage/'s business.
  */
 import { accessSync, constants, readFileSync, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";

@@ -17,8 +17,8 @@ const ageSampleQueues = 200;
 /** One scrape asks several times. */
 const lookMs = 100;
 /**
- * Looking at more queues than this would hold the event loop up for too long. Then scrapes show the last look
- * that was taken for the ages, which is spread over several turns.
+ * Scanning more queues than this would hold the event loop up for too long. Then scrapes show the
+ * last scan that was made for the ages, which is spread over several turns.
  */
 const queuesMax = 1_000;
 /** Stands for the queues without a row of their own; no queue or tenant can be named so. */

@@ -77,7 +77,7 @@ export async function serve(
 }
 
 /**
- * With --enable-source-maps Node reads the program's map when a stack is looked at for the first time,
+ * With --enable-source-maps Node reads the program's map when a stack is read for the first time,
  * which takes 70 ms. Later that would be a client's broken stream, and all others would wait.
  */
 function readSourceMaps(): string {

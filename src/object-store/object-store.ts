@@ -12,7 +12,10 @@ import { errorText, textsOf } from "./xml.ts";
 
 /** Bytes of the first parts; the store takes none below 5 MiB but the last. */
 const partBytes = 8 * 1024 * 1024;
-/** After so many parts they grow by `partBytes`: with the 10,000 that a store takes, 440 GB. */
+/**
+ * The part size grows by `partBytes` each time this many parts are written. The 10,000 parts that a
+ * store accepts then hold 440 GB.
+ */
 const partsOfOneSize = 1000;
 /** Times that a part is sent, and the wait before the second one, ms; it doubles. */
 const tries = 5;

@@ -18,8 +18,8 @@ interface Pile extends Share {
 }
 
 /**
- * @param owners - of each resource, by name; "" = nobody
- * @returns the resources that change, with their new owner; "" = nobody has room
+ * @param owners - of each resource, by name; "" = no owner
+ * @returns the resources that change, with their new owner; "" = no member has room
  */
 export function divide(
   members: readonly Share[],
@@ -66,7 +66,10 @@ function isFull({ cap, names }: Pile): boolean {
   return cap > 0 && names.length >= cap;
 }
 
-/** Gives each to whoever has least by then. @returns what nobody has room for */
+/**
+ * Gives each resource to the member that is least loaded at that point.
+ * @returns the resources that no member has room for
+ */
 function spread(piles: readonly Pile[], names: readonly string[]): string[] {
   const left: string[] = [];
   for (const name of names) {

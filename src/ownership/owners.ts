@@ -1,8 +1,8 @@
 /**
  * Who owns what: members renew their leases, and resources follow as members come and go.
  *
- * Invariant: a resource goes to another member only once its owner has released it or left, or when nobody can
- * have renewed the owner's lease for its whole length.
+ * Invariant: a resource goes to another member only once its owner has released it or left, or when
+ * the owner's lease has certainly gone unrenewed for its whole length.
  */
 import { errorCodes } from "../base/errors.ts";
 import { limits } from "../base/limits.ts";
@@ -28,7 +28,7 @@ import {
   setOwner,
 } from "./state.ts";
 
-/** A member's word: it is there, and may own so much. */
+/** A member's report: the member is alive, and states how much it may own. */
 export interface OwnerWord {
   readonly group: string;
   /** A name that no other member has or had. */
@@ -53,7 +53,7 @@ export interface RenewOwnersCommand {
 export interface OwnedResource {
   readonly resource: string;
   readonly token: number;
-  /** Another member is to have it, or nobody: its owner finishes and releases it. */
+  /** The resource is moving to another member or to none: the owner must finish and release it. */
   readonly isLeaving: boolean;
 }
 
@@ -111,7 +111,7 @@ export interface ResourcesResult {
   readonly count: number;
 }
 
-// Who is to have what
+// Planning the owners
 
 function plan(state: State, group: Group, at: LogPlace): void {
   gatherUntil(state, group, 0);
@@ -137,7 +137,7 @@ function planSoon(state: State, group: Group): void {
   noteEnd(state, atMs);
 }
 
-/** Gives a resource that nobody owns to the member that is to have it. */
+/** Gives an unowned resource to its planned owner. */
 function hand(state: State, group: Group, resource: Resource, at: LogPlace): void {
   const { members } = group;
   const now = state.counters.timeMs;
@@ -362,7 +362,7 @@ function change(
   if (action !== "remove" && resource.isPaused === (action === "pause")) return false;
   resource.isPaused = action !== "resume";
   resource.isRemoved = action === "remove";
-  // Nobody is to have it: its owner finishes first.
+  // A paused resource has no next owner. The current owner finishes first.
   if (resource.isPaused) resource.next = "";
   putResource(state, group, resource);
   return true;

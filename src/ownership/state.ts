@@ -33,17 +33,17 @@ export interface Member extends Share {
 
 export interface Resource {
   readonly name: string;
-  /** "" = nobody. */
+  /** "" = no owner. */
   owner: string;
-  /** Who is to own it. */
+  /** The planned owner. */
   next: string;
   /** Fencing token of the present or last owner. */
   token: number;
   /** Queue time since which it has this owner, or none. */
   sinceMs: number;
-  /** Nobody is to own it for now. */
+  /** A paused resource is assigned to no member. */
   isPaused: boolean;
-  /** It goes once its owner has released it. */
+  /** The resource is deleted once its owner has released it. */
   isRemoved: boolean;
 }
 
@@ -92,7 +92,7 @@ export function goneFromMs(state: State, { untilMs, leaseMs }: Member): number {
   return Math.max(untilMs, heldUntil(state, leaseMs));
 }
 
-/** @param owner - "" = nobody */
+/** @param owner - "" = no owner */
 export function setOwner({ members }: Group, resource: Resource, owner: string): void {
   members.get(resource.owner)?.owned.delete(resource);
   resource.owner = owner;

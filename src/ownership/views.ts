@@ -6,7 +6,7 @@ export interface GroupSummary {
   readonly group: string;
   readonly members: number;
   readonly resources: number;
-  /** Resources that nobody owns and that are not paused. */
+  /** Resources that have no owner and are not paused. */
   readonly unowned: number;
 }
 
@@ -22,7 +22,7 @@ export interface GroupView extends GroupSummary {
   /** By name. */
   readonly resourceList: readonly {
     readonly resource: string;
-    /** "" = nobody. */
+    /** "" = no owner. */
     readonly owner: string;
     readonly token: number;
     readonly sinceMs: number;

@@ -36,8 +36,8 @@ export function createLogger(options: LoggerOptions): Logger {
 class PinoLogger implements Logger {
   private readonly inner: pino.Logger;
   /**
-   * What stands in each line. Not given to pino, which writes such fields without a look at those of the
-   * line: a name in both would stand in the line twice, and strict readers of JSON refuse it.
+   * What stands in each line. Not given to pino, which writes such fields without checking those of
+   * the line: a name in both would stand in the line twice, and strict readers of JSON refuse it.
    */
   private readonly bound: CleanFields;
 

@@ -247,7 +247,7 @@ class PromMetrics implements MetricsRegistry {
   }
 }
 
-/** After so many ms of rendering others have their turn. */
+/** Rendering yields to the event loop after this time, ms. */
 const renderMs = 2;
 
 function addSeries(all: Series[], name: string, labels: Labels): Series {

@@ -1,7 +1,10 @@
 /** One rendering for all who ask at about the same time. */
 import type { Clock } from "../base/effects.ts";
 
-/** A text is given again for so many times as long as its making took: a tenth of the time at the most. */
+/**
+ * A text is reused for this multiple of its rendering time, so rendering takes at most a tenth of
+ * the time.
+ */
 const restFactor = 9;
 
 /** Anyone who reaches the port may ask for metrics, as often as they like: 20 ms of work each time. */

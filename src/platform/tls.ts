@@ -119,7 +119,7 @@ export class Tls {
     });
   }
 
-  /** Looks at the first byte of a connection and leaves it where it is. */
+  /** Peeks at the first byte of a connection without consuming it. */
   private hear(socket: Socket, heard: (first: number) => void): void {
     const fail = (): void => void socket.destroy();
     const timer = this.timers.after(limits.tlsHandshakeMs, fail);

@@ -114,7 +114,9 @@ export class Activities {
   private readonly byQueue = new Map<object, QueueActivity>();
   private readonly most: number;
   private room: number;
-  /** Queue time from which on leases are seen to begin; 0 = nothing was asked or counted yet. */
+  /**
+   * Queue time since which the starts of leases are recorded; 0 = nothing was asked or counted yet.
+   */
   private startedMs = 0;
 
   /** @param most - queues whose numbers are kept though nothing of them is leased */

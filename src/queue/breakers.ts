@@ -88,7 +88,7 @@ export class Breakers {
     }
   }
 
-  /** Works out what is open now. @returns what has changed, to be looked at by the caller */
+  /** Works out what is open now. @returns the changed breakers, for the caller to check */
   settle(): readonly (readonly [Breaker, Gate])[] {
     const { timeMs } = this.host.counters;
     const changed = [...this.changed];

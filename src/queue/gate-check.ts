@@ -102,6 +102,6 @@ function checkPool(pool: Pool, leased: number): void {
   assert(pool.leased === leased, "leases under a limit", name, pool.key, pool.leased, leased);
   const isSpent = pool.permits - pool.resting.total < pool.need;
   const isClosed = isSpent || leased >= pool.tasks;
-  // Permits that have woken since are forgotten when the pool is looked at again.
+  // Permits that have woken since are forgotten when the pool is next checked.
   assert(pool.isClosed === isClosed, "a pool is closed while it lacks permits", name, pool.key);
 }

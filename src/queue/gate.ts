@@ -37,7 +37,7 @@ export interface Override {
 export class Limit {
   readonly tenant: string;
   readonly name: string;
-  /** null = queues name the limit, and nobody has set it: it holds nothing back. */
+  /** null = queues name the limit, but the limit is not set and holds nothing back. */
   settings: LimitSettings | null = null;
   /** The permits of all tasks together. */
   readonly all: Pool;
@@ -89,8 +89,8 @@ export interface Hold {
 }
 
 /**
- * Permits to start tasks: each is free, or a task has it, or it rests after it was used. The pool is closed
- * while the next task lacks some; then no claim looks at what waits for it.
+ * Permits to start tasks: each is free, or a task has it, or it rests after it was used. The pool
+ * is closed while the next task lacks permits. Claims skip the tasks that wait for a closed pool.
  */
 export class Pool implements Waiting, Hold {
   readonly limit: Limit;

@@ -42,7 +42,7 @@ export function saveKey(overlay: Overlay, limit: Limit, key: string): void {
 export function noteUse(overlay: Overlay, { key, leased, pools }: Lane): void {
   if (leased === 0) return;
   for (const { limit } of pools) {
-    // Nobody would ever remove the row of a limit that is gone.
+    // A row saved for a deleted limit would never be removed.
     if (limit.settings === null) continue;
     if (!limit.keyShares.isAway(key) || limit.keyShares.parts.has(key)) continue;
     limit.keyShares.noteUse(key);

@@ -167,7 +167,8 @@ export class KeyShares {
   }
 
   /**
-   * In another shard: has so much of a key from now on. What is late or comes again changes nothing.
+   * In another shard: sets that shard's permits for `key` to `part`. What is late or comes again
+   * changes nothing.
    * @param isUsed - permits of it are in use here
    */
   take(key: string, part: KeyPart, isUsed: boolean): void {

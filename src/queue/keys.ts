@@ -15,7 +15,7 @@
  * | E      | due u48 ms, run key                               | – (retention of its ended tasks ends)|
  * | X      | sequence u64                                      | results and errors of one settle     |
  * | B      | queue id u32, run key                             | – (the run holds dead tasks)         |
- * | j      | run key, place u8, slot u8                        | what more is told of a task (story)  |
+ * | j      | run key, place u8, slot u8                        | progress, log, attempts (story.ts)   |
  * Ready rows of tasks with keys have the id of their lane (gate.ts) in place of the queue's.
  * Prefixes of the features beside queue/ stand in their folders.
  *

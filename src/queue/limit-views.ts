@@ -19,7 +19,7 @@ export interface LimitKeyView extends LimitUse {
   readonly key: string;
   /** Its own rule; null = that of all keys. */
   readonly rule: LimitRule | null;
-  /** Queue time at which the own rule ends, ms since 1970; 0 = never. */
+  /** Queue time at which the key's own rule ends, ms since 1970; 0 = never. */
   readonly untilMs: number;
 }
 

@@ -1,4 +1,6 @@
-/** Who has the next turn: those who wait for it, in order. Whoever had a turn goes to the end. */
+/**
+ * Who has the next turn: those who wait for it, in order. After its turn a member moves to the end.
+ */
 
 export interface Turning {
   /** Its place, which only grows; 0 = it is not in the ring. */

@@ -157,7 +157,7 @@ class GroupSettler {
     this.finish();
   }
 
-  /** An attempt that completes is told of only if one before it did not. */
+  /** A successful attempt is recorded only if an earlier attempt did not succeed. */
   private keepAttempt(): void {
     const { run, reader, state } = this;
     const { op, place, bytes, errorFrom, errorTo } = reader;

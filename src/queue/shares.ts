@@ -1,8 +1,8 @@
 /**
  * Named limits over several shards. Each permit is in one place: the limit's home shard keeps a ledger of
- * how many it has lent to each shard, and a shard starts tasks only with permits that it has. Who gets how
- * many is decided outside (router/limit-lender.ts) and logged; these rules see to it that no permit is
- * counted twice, whatever is lost, late or repeated on the way.
+ * how many it has lent to each shard, and a shard starts tasks only with permits that it has. Who
+ * gets how many is decided outside (router/limit-lender.ts) and logged; these rules ensure that no
+ * permit is counted twice, whatever is lost, late or repeated on the way.
  *
  * A loan is first written into the ledger, under a new version, then in the shard that gets it, which takes
  * it once: versions only grow. A shard that is to have less goes on with what is in use, and starts nothing

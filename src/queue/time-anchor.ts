@@ -5,8 +5,8 @@
  * rely on them. So such a leader logs a break, and whoever gives out leases that must never overlap waits
  * from then on for one full length of a lease (`heldUntil`).
  *
- * Leases of tasks do not need this: a worker whose task is given to another one is told so when it
- * settles.
+ * Task leases do not need this rule: if a task went to another worker, the first worker's
+ * settlement is refused.
  */
 import { ByteReader, ByteWriter } from "../base/bytes.ts";
 import { featureLevels } from "../base/feature-level.ts";
@@ -40,7 +40,8 @@ export function anchorTerm(state: State): number {
 }
 
 /**
- * Until when nobody may take over what is leased for `leaseMs`, whatever is known of its holder.
+ * The earliest time at which a lease of length `leaseMs` may be taken over, whatever is known of
+ * its holder.
  * @returns queue time, ms; 0 = no lease can be unknown
  */
 export function heldUntil(state: State, leaseMs: number): number {

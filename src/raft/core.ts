@@ -198,8 +198,8 @@ export class Core {
     this.isReplaceable = false;
     this.votes.clear();
     const last = this.log.lastIndex();
-    // The own log counts as matched: a commit needs an entry of the new term behind it, and that
-    // entry is acknowledged only when all entries before it are durable.
+    // This replica's log counts as matched: a commit needs an entry of the new term behind it, and
+    // that entry is acknowledged only when all entries before it are durable.
     for (const [id, progress] of this.progress)
       progress.restart(last + 1, id === this.id ? last : 0);
     this.pendingConfIndex = 0;

@@ -160,7 +160,8 @@ function recordVote(core: Core, from: StoreId, granted: boolean): void {
 /** Page by page: what is committed and not applied may be long. */
 function hasUnappliedConfChange(core: Core): boolean {
   const end = (core.log.committed + 1) as LogIndex;
-  // The state may be ahead of what the core was told, and the log cut behind it: what is cut is applied.
+  // The state may be ahead of the core's applied index, and the log compacted up to there.
+  // Compacted entries are always applied.
   let at = Math.max(core.log.applied + 1, core.log.firstIndex()) as LogIndex;
   while (at < end) {
     const page = core.log.slice(at, end, core.config.maxCommittedSizePerReady);

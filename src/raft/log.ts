@@ -181,8 +181,8 @@ export class RaftLog {
    * Leader: commits up to `index`, if that entry is of its own term (Raft paper 5.4.2, B13):
    * 1. An entry of term 2 lies on a majority, but its leader died before the entry was committed.
    * 2. A replica with an entry of term 3 in that place can still be elected, and replaces it.
-   * 3. So copies alone prove nothing. An entry of the own term on a majority does: whoever is
-   *    elected afterwards has that entry and all before it.
+   * 3. So copies alone prove nothing. An entry of the leader's term on a majority does: every later
+   *    leader has that entry and all before it.
    */
   maybeCommit(index: LogIndex, term: Term): boolean {
     if (index <= this.committed || term === 0 || !this.matchTerm(index, term)) return false;

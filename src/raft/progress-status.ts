@@ -1,4 +1,4 @@
-/** What a leader tells of its members, for people, metrics and the transcripts: copies. */
+/** Copies of a leader's progress records, for operators, metrics and the transcripts. */
 import type { LogIndex, StoreId } from "../base/brand.ts";
 
 export type ProgressState = "probe" | "replicate" | "snapshot";

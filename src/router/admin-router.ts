@@ -86,7 +86,7 @@ export class AdminRouter implements Admin {
 
   // Looks
 
-  /** A list may look at 20,000 rows and find nothing: each tenant has few under way. */
+  /** A list may scan 20,000 rows and find nothing: each tenant has few under way. */
   list(tenant: string, query: ListQuery): Promise<TaskPage> {
     return this.lists.run(tenant, () => this.listNow(tenant, query));
   }
@@ -459,7 +459,7 @@ export class AdminRouter implements Admin {
     });
   }
 
-  /** Looks at all shards, as consistent as was asked for. @throws QueueError not_leader */
+  /** Returns readers for all shards, at the requested consistency. @throws QueueError not_leader */
   private async lookedAt(
     consistency: ReadConsistency = "linearizable",
   ): Promise<readonly ShardReads[]> {
@@ -475,7 +475,7 @@ export class AdminRouter implements Admin {
     return consistency === "stale" ? this.looks() : this.current();
   }
 
-  /** Looks at all shards, as of now: what was acknowledged before is in them. */
+  /** Returns readers for all shards that reflect every write acknowledged before this call. */
   private async current(): Promise<readonly ShardReads[]> {
     const looks = this.looks();
     await Promise.all(looks.map((look) => look.barrier()));
@@ -491,7 +491,10 @@ export class AdminRouter implements Admin {
   }
 }
 
-/** It may have gone on since it was found, and older nodes do not look at all that is asked for. */
+/**
+ * Checks the filter again: the task may have changed since it was found, and older nodes ignore
+ * parts of the filter.
+ */
 function isAsked(
   id: string,
   read: TaskRead,

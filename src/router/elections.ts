@@ -22,7 +22,7 @@ export interface ElectionsDeps {
   readonly seconds: Histogram;
 }
 
-/** What a caller knows of an election: it is told when there is more. */
+/** What a caller knows of an election. The caller is answered when there is newer state. */
 export interface KnownElection {
   readonly election: string;
   /** 0 = nothing is known. */
@@ -102,7 +102,10 @@ export class Elections {
     return count;
   }
 
-  /** Ends the holder's term: it learns so by its next renewal. @throws QueueError not_found: nobody holds it */
+  /**
+   * Ends the holder's term: it learns so by its next renewal.
+   * @throws QueueError not_found: the election has no holder
+   */
   async depose(tenant: string, election: string): Promise<void> {
     const shard = this.deps.shards.shardOf(tenant, election);
     const result = await this.deps.shards.submit(shard, { kind: "depose", tenant, election }, 0);
@@ -112,7 +115,10 @@ export class Elections {
 
   // Notices
 
-  /** Leaves a notice for the holder. @returns false: it was ephemeral, and nobody holds the election */
+  /**
+   * Leaves a notice for the holder.
+   * @returns false if the notice was ephemeral and the election has no holder
+   */
   async notify(tenant: string, notification: Notification): Promise<boolean> {
     const shard = this.deps.shards.shardOf(tenant, notification.election);
     const command = { kind: "notify", tenant, ...notification } as const;
@@ -176,7 +182,7 @@ export class Elections {
     return reads.notices({ tenant, election, ...choice, bytes: limits.noticeAnswerBytes });
   }
 
-  /** One election as it is now; an empty one if nobody wants it. */
+  /** The current state of an election; an empty view if the election is unused. */
   async read(tenant: string, election: string): Promise<ElectionView> {
     const reads = this.deps.shards.routes.reads(this.deps.shards.shardOf(tenant, election));
     await reads.barrier();

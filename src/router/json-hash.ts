@@ -93,7 +93,7 @@ class Walk {
     this.isObject = isObject;
   }
 
-  /** Reads so many bytes more of the one value. @returns whether it is over */
+  /** Reads about `stepBytes` more bytes of the value. @returns whether the value has ended */
   goOn(stepBytes: number): boolean {
     const until = this.at + stepBytes;
     let { depth } = this;
@@ -120,8 +120,8 @@ class Walk {
   }
 
   /**
-   * A value is over: it goes into what holds it, and so do those that end with it.
-   * @returns how many are open still
+   * Adds a finished value to its container, and closes the containers that end here.
+   * @returns how many containers are still open
    */
   private close(depth: number): number {
     for (let open = depth; open > 0; open--) {

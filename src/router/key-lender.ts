@@ -92,7 +92,7 @@ class KeyLook {
 
   /**
    * @param seen - undefined = the shard has nothing of the key, nor of loans up to `floor`
-   * @returns what the shard is to be told
+   * @returns the part to send to the shard
    */
   add(shard: number, seen: KeyPartView | undefined, floor: number): KeyPart | null {
     const own = seen ?? { ...unused, version: floor };

@@ -1,6 +1,6 @@
 /**
  * Lends the permits of limits that several shards share (queue/shares.ts), for the limits whose home shard
- * this node leads. Each round looks at what all shards have, use and want, and offers what follows as
+ * this node leads. Each round reads what all shards have, use and want, and offers the resulting
  * commands. Any of them may be lost, late or repeated: the next round sees what has come of it.
  */
 import type { Clock, Timers } from "../base/effects.ts";

@@ -1,7 +1,8 @@
 /**
- * News of tasks and queues for those who look at them, from any node. Nothing is noted for it while tasks are
- * worked on: some times a second, only while somebody listens and something was committed, what the listeners
- * have seen is compared with how it is now. So news are states and not steps, and who reads slowly gets fewer.
+ * Live updates of tasks and queues for listeners on any node. Processing a task records nothing for
+ * listeners. Instead, what they last received is compared with the current state a few times a
+ * second, if something was committed. So updates are states, not steps, and a slow reader gets
+ * fewer.
  */
 import type { Clock, Random, TimerHandle, Timers } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
@@ -58,21 +59,24 @@ export interface LiveDeps {
 
 const lookMs = 200;
 const queuesMs = 1_000;
-/** Looks at queues take a fiftieth of the time at the most, unless they would come later than after so long. */
+/**
+ * Scans of queues take at most a fiftieth of the time, but the pause between scans never exceeds
+ * `queuesMsMax`.
+ */
 const queuesShare = 50;
 const queuesMsMax = 5_000;
 /** Looks after the last commit: it may not have been applied at the first one. */
 const looksAfter = 5;
-/** Queues that one listener is told of in one look. */
+/** Maximum number of queues reported to one listener per scan. */
 const queuesAtOnce = 100;
 /** Feeds without listeners that are kept for those who come back. */
 const idleFeeds = 100;
 
 interface Seen {
   readonly listener: Listener;
-  /** Of a task: as it was told last. */
+  /** For a task: the position last sent. */
   position: string;
-  /** Of queues: number of the last change that was told. */
+  /** For queues: the number of the last change sent. */
   change: number;
 }
 

@@ -173,7 +173,7 @@ export function decodeLook(body: Buffer): Look {
   }
 }
 
-/** Rare reads travel as JSON text: they can gain fields, and nobody waits for some µs. */
+/** Rare reads travel as JSON text: they can gain fields, and a few µs do not matter. */
 export function encodeJson(value: unknown): Buffer {
   return Buffer.from(JSON.stringify(value));
 }

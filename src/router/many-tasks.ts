@@ -14,8 +14,8 @@ import type { ShardRoutes } from "./shard-routes.ts";
 import { placeOf } from "./task-reads.ts";
 
 /**
- * A step of a filter ends after this time, ms, though it may have found less than its limit: then it has looked at
- * many tasks that do not pass, or changed many.
+ * A step of a filter ends after this time, ms, though it may have found less than its limit: then
+ * it has scanned many tasks that do not pass, or changed many.
  */
 const stepMs = 1_000;
 

@@ -12,8 +12,8 @@ export interface MembersAdmin {
   /** As this node knows it. */
   membership(): MemberNames;
   /**
-   * Takes a node in: a learner of every shard first, a voter once it has caught up and the number of
-   * voters becomes odd by it. Resolves when it is a learner everywhere.
+   * Adds a node as a learner of every shard. The node becomes a voter once it has caught up and
+   * that makes the number of voters odd. Resolves when the node is a learner everywhere.
    */
   add(node: NodeAddress): Promise<MemberNames>;
   /** Removes a node from every shard, the leader too. */

@@ -185,7 +185,7 @@ function clusterProblems(
   ];
 }
 
-/** What names a queue is told to those alone who may see it. */
+/** A finding that names a queue is shown only to callers with access to that queue. */
 function isFor(finding: Finding, tenant: string, allowed: AllowedQueues): boolean {
   if (!namesQueue(finding)) return true;
   const { about } = finding;

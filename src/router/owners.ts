@@ -122,7 +122,7 @@ export class Owners {
     return { groups, next: all.length > limit ? (groups.at(-1)?.group ?? null) : null };
   }
 
-  /** @throws QueueError not_found: nobody uses the group */
+  /** @throws QueueError not_found: the group is not in use */
   async read(tenant: string, group: string): Promise<GroupView> {
     const { shards } = this.deps;
     const reads = shards.routes.reads(shards.shardOf(tenant, group));

@@ -131,7 +131,7 @@ export const anyRuled = {
   records: Buffer.alloc(0),
 } as const;
 
-/** Leadership has just moved, and this node will hear of it. */
+/** Leadership has just moved, and this node will soon learn the new leader. */
 function withoutRedirect(error: QueueError): QueueError {
   if (error.code !== "not_leader") return error;
   return new QueueError("no_leader", error.message, { retryAfterSeconds: 1 });

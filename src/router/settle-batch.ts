@@ -47,7 +47,7 @@ class Step {
   readonly items: number[] = [];
   /** What the task of an item has cost, where that is known. */
   costs: Map<number, number> | null = null;
-  /** What the worker tells of an item's task; all items of such a step have one. */
+  /** The worker's progress and log lines by item. Every item of such a step has a note. */
   readonly notes = new Map<number, Buffer>();
   noteBytes = 0;
 
@@ -154,7 +154,7 @@ export class SettleBatchBuilder implements SettleBatch {
   heartbeat(id: Uint8Array, at: number, leaseToken: number, extendMs: number): void {
     const note = this.note && encodeNote(this.note);
     this.note = null;
-    // What is told is worth less than a disk that is not full.
+    // When the disk is nearly full, drop the note and only renew the lease.
     if (note === null || this.deps.refuseResult(note.length)) {
       this.writerFor(id, at)?.heartbeat(id, at, leaseToken, extendMs);
       return;
@@ -287,7 +287,8 @@ export class SettleBatchBuilder implements SettleBatch {
       shard.submit(command, bytes, {
         done: (result) => sink.done(result),
         failed: (error) => {
-          // While the cluster is being upgraded the tasks end at the cost that they said, and nothing is told.
+          // During an upgrade, fall back to a plain settle: tasks keep their declared cost, and
+          // notes are dropped.
           if (error.code !== "upgrading") sink.failed(error);
           else shard.submit({ kind: "settle", ...body }, bytes, sink);
         },

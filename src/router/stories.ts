@@ -8,7 +8,7 @@ export type { TaskStory };
 export interface StoriesPort {
   /**
    * What this node knows of a task that it has just read.
-   * @returns null: nothing is told of it. @throws QueueError not_found, not_leader, no_leader
+   * @returns null if the task has no story. @throws QueueError not_found, not_leader, no_leader
    */
   read(tenant: string, id: Uint8Array, part: StoryQuestion["part"]): Promise<TaskStory | null>;
   /** A text that is another one after each change of the task; "" = there is none. */

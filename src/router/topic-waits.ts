@@ -12,7 +12,9 @@ export interface TopicWait {
 /** What a caller wants news of. */
 export interface Watch<T> extends TopicWait {
   readonly clock: Clock;
-  /** One of the topics has no replica on this node, which then hears of no change and has to ask. */
+  /**
+   * A topic has no replica on this node, so the node is not notified of changes and has to poll.
+   */
   readonly isFar: boolean;
   /** What the caller does not know yet. */
   readonly newer: () => Promise<readonly T[]>;

@@ -11,7 +11,7 @@ import { type Elsewhere, ToldShard, type WorkQueue } from "./work-source.ts";
 import { WorkTeller } from "./work-teller.ts";
 import { type OwnerLink, WorkWatch, type WorkWatchDeps } from "./work-watch.ts";
 
-/** What is heard of the nodes that have the other shards. */
+/** Receives events about the nodes that own the other shards. */
 export interface OwnerReceiver {
   found(shard: number, storeId: StoreId): void;
   gone(storeId: StoreId): void;

@@ -123,7 +123,7 @@ export class ToldShard {
     this.waiting.push(callback);
   }
 
-  /** Nobody listens for this queue any more. */
+  /** The queue has no listeners left. */
   drop(tenantName: string, name: string): void {
     const tenant = this.tenants.get(tenantName);
     if (!tenant?.queues.delete(name)) return;

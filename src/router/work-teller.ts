@@ -1,8 +1,8 @@
 /**
- * Tells other nodes of the work of the shard here for which claims wait there (work-watch.ts is
- * their side): at once when they begin to wait, whenever tasks get ready that no claim here asks
- * for, and behind the answer of each claim of theirs, so that they know what it left. What changes
- * in one turn of the event loop is told in one frame per node.
+ * Reports a local shard's ready tasks to nodes with waiting claims (work-watch.ts is their side). A
+ * report is sent when their claims begin to wait, when tasks become ready that no local claim
+ * wants, and after each remote claim, to say what is left. What changes in one turn of the event
+ * loop is sent in one frame per node.
  */
 import type { StoreId } from "../base/brand.ts";
 import type { Timers } from "../base/effects.ts";

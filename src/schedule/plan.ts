@@ -13,7 +13,7 @@ export interface Move {
   readonly tenant: string;
   readonly name: string;
   readonly revision: number;
-  /** `nextMs` as the leader found it: nobody has moved the schedule on since. */
+  /** `nextMs` as the leader found it: the schedule must not have advanced since. */
   readonly expectedMs: number;
   /** Times that get a task, in order. */
   readonly runs: readonly number[];

@@ -341,7 +341,7 @@ function carryOut(state: State, schedule: Schedule, { move, maker, rules, wallMs
     }
   }
   moved(state, schedule);
-  // Not logged again and again: the leader looks at the run that goes on (`duty.wait`).
+  // Not logged repeatedly: the leader checks the unfinished run instead (`duty.wait`).
   if (schedule.isHeld) schedules.due.set(schedule, wallMs + 4 * limits.scheduleHeldMs);
 }
 

@@ -144,7 +144,7 @@ export class Schedules {
     return own.sort((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
   }
 
-  /** Sets when the leader is to look at the schedule, after any change of it. */
+  /** Sets when the leader next checks the schedule. Called after every change of the schedule. */
   wait(schedule: Schedule): void {
     const { nextMs, lastMs, isPaused, definition } = schedule;
     if (isPaused || nextMs === ended) this.due.remove(schedule);

@@ -75,7 +75,7 @@ export class Checkpointer {
     return this.unsavedBytes > limits.overlayBytes || this.unsavedOps > this.opsMax;
   }
 
-  /** So many rows that putting them together takes no longer than a checkpoint may. */
+  /** The number of rows that can be assembled within a checkpoint's time budget. */
   private get opsMax(): number {
     const isAlone = this.deps.state.tenants.size < 2;
     const most = isAlone ? limits.checkpointOpsAlone : limits.checkpointOps;

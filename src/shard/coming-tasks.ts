@@ -15,7 +15,10 @@ export interface ComingTasks {
 /** Tasks of the tenants that are wanted; of others some may be among them. */
 export type ComingOf = (isWanted: (tenant: string) => boolean) => Iterable<ComingTasks>;
 
-/** Runs with due tasks that are looked at: what is due behind them is claimed when it is ready. */
+/**
+ * Maximum number of runs scanned for due tasks. Tasks of later runs are claimed once they are
+ * ready.
+ */
 const runsLooked = 64;
 
 /**

@@ -58,7 +58,8 @@ export class FenceKeeper {
         if (this.uncovered) this.synced(this.uncovered);
       })
       .catch((error: unknown) => {
-        // Whoever waits for the save must not wait for ever, in a loop that lets nothing else run.
+        // A caller that waits for the save must not wait for ever, in a loop that lets nothing else
+        // run.
         this.saving = null;
         this.failure = { error };
         deps.fatal(error);

@@ -46,7 +46,10 @@ export interface TenantTotals {
   readonly oldest: WaitingQueue | null;
   /** Those with the most failures, the first ten. */
   readonly failing: readonly FailingQueue[];
-  /** Open queues whose tasks have waited for a minute while nobody works on any; the first ten. */
+  /**
+   * Open queues whose tasks have waited for a minute while no task is being worked on; the first
+   * ten.
+   */
   readonly unserved: readonly WaitingQueue[];
 }
 
@@ -70,7 +73,7 @@ export interface WorkerTasks {
 export interface Workers {
   /** In no order. */
   readonly workers: readonly WorkerTasks[];
-  /** Whether all leases were looked at. */
+  /** Whether all leases were checked. */
   readonly isAll: boolean;
 }
 
@@ -78,7 +81,7 @@ export interface Workers {
 export const notableMost = 10;
 /** Tasks that are named of each worker. */
 export const heldMost = 10;
-/** Ms after which nobody seems to serve a queue. */
+/** How long tasks wait before their queue counts as unserved, ms. */
 const unservedMs = 60_000;
 /** Rows of leases and delays that one look reads. */
 const rowsMost = 8_192;

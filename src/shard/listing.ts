@@ -283,7 +283,7 @@ interface Wanted {
   readonly mayHold: (queue: Queue) => boolean;
 }
 
-/** The run of a key as it is now; undefined if it is gone, or if nothing of it is asked for. */
+/** The current run of `key`; undefined if the run is gone or holds no wanted task. */
 function openRun(
   state: State,
   key: string,

@@ -71,7 +71,7 @@ export class Proposals {
     }
   }
 
-  /** Nobody will learn what became of them. */
+  /** Fails all open proposals. Their outcome stays unknown. */
   failAll(text: string): void {
     for (const { sinks } of this.byIndex.values()) failSinks(sinks, text);
     this.byIndex.clear();

@@ -136,7 +136,7 @@ function readyAt(row: Uint8Array): number {
   return readU48(Buffer.from(row.buffer, row.byteOffset, row.length).toString("latin1", 0, 6), 0);
 }
 
-/** Looks at this many names in one turn of the event loop. */
+/** Names scanned in one turn of the event loop. */
 const namesPerTurn = 20_000;
 
 /**

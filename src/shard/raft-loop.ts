@@ -36,7 +36,7 @@ export interface RaftLoopDeps {
   readonly snapshotWanted: (to: StoreId) => void;
 }
 
-/** After the leader's process ended a follower asks for votes so often, … */
+/** After the leader's process ended a follower asks for votes this many times, … */
 const quickTries = 3;
 /** … each after a random wait up to this long, ms, since other replicas ask at the same time. */
 const quickMs = 50;

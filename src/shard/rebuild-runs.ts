@@ -190,7 +190,7 @@ class RunsRebuild {
     }
   }
 
-  /** What is lost of it is told as nothing. */
+  /** A lost row of a story is replaced by an empty row. */
   private async keepStories(run: Run): Promise<void> {
     for (let i = 0; i < run.count; i++) {
       for (const key of storyKeys(run, i)) {

@@ -193,8 +193,8 @@ function logBehind({ entries }: FoundLog, applied: AppliedPoint, aside: Aside): 
 }
 
 /**
- * Nobody knows which entries the rows contain: none is applied again, and the log goes on behind
- * all.
+ * It is unknown which entries the rows contain: none is applied again, and the log goes on after
+ * the last entry.
  */
 function logAtEnd({ entries, highest }: FoundLog, { fence, term }: RebuildOptions): KeptLog {
   const index = Math.max(highest, fence.index) + unknownStep;

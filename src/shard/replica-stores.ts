@@ -1,4 +1,4 @@
-/** A shard's directory as its replica sees it: the store in force and the one that may follow it. */
+/** A replica's view of its shard directory: the current store and its possible successor. */
 import { generationPath, readCurrent, writeCurrent } from "../storage/current-file.ts";
 import { createFenceFile } from "../storage/fence-file.ts";
 import type { Files } from "../storage/files.ts";

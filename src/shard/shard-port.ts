@@ -153,14 +153,14 @@ export interface ShardReads {
   elections(question: ElectionQuestion): Promise<readonly ElectionView[]>;
   notices(question: NoticeQuestion): Promise<readonly NoticeView[]>;
   groups(question: GroupPage): Promise<readonly GroupSummary[]>;
-  /** null if nobody uses the group. */
+  /** null if the group is not in use. */
   group(question: GroupName): Promise<GroupView | null>;
   /** Of their lists; 0 for who is no member. */
   memberVersions(question: MemberNames): Promise<readonly number[]>;
   workflows(question: WorkflowQuestion): Promise<readonly WorkflowView[]>;
   totals(question: InsightQuestion): Promise<TenantTotals>;
   workers(question: InsightQuestion): Promise<Workers>;
-  /** null: nothing more is told of the task. */
+  /** null if the task has no story. */
   story(question: StoryQuestion): Promise<TaskStory | null>;
   glance(question: GlanceQuestion): Promise<string>;
 }
@@ -246,7 +246,10 @@ export interface ShardOptions {
   readonly logKeepBytes?: number;
 }
 
-/** What the node hears of a shard. Calls come after each turn of applying, never inside a call, but for `filling`. */
+/**
+ * The events that a shard reports to the node. Calls come after each turn of applying, never inside
+ * a call, but for `filling`.
+ */
 export interface ShardListener {
   /**
    * A log entry is about to be filled. A claim that is offered now as the last one gets tasks which the entry makes

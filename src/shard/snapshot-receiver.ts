@@ -85,7 +85,7 @@ export class SnapshotReceiver {
       this.answer(from, id, "refused", 0, refusal);
       return;
     }
-    // Whoever sent what was under way may come to lead again, and must not wait for it.
+    // The previous sender may lead again, and must not be left waiting for its old transfer.
     if (this.transfer) this.refuse(this.transfer, "another one begins");
     if (this.leaving) {
       this.waiting = offer;

@@ -58,7 +58,7 @@ export function glanceAt(
   return [state, ...parts, run.getWide(col.STORY, place)].join(".");
 }
 
-/** null: nothing is told of the task, or there is none. */
+/** null if the task has no story or does not exist. */
 export async function readStory(
   shard: ShardData,
   { tenant, runKey, place, part }: StoryQuestion,

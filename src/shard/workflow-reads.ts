@@ -23,7 +23,7 @@ import {
 import { findRun, readOutcome } from "./reads.ts";
 import type { ShardData } from "./shard-data.ts";
 
-/** Workflows that one turn of a list looks at. */
+/** Workflows that one turn of a list scans. */
 const perTurn = 20;
 
 export async function readWorkflows(

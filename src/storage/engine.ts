@@ -56,7 +56,7 @@ export interface Salvage {
 
 export interface StorageEngine extends StoreCopier {
   /**
-   * Opens a store. One that must exist is refused if it has lost data while it was opened.
+   * Opens a store. A store that must exist is refused if it has lost data while it was opened.
    * @throws StorageError locked, missing, corrupt, io
    */
   open(path: string, options: OpenOptions): Promise<Kv>;

@@ -27,7 +27,7 @@ export interface GroupCommit {
   readonly formingBytes: number;
   /**
    * Calls back once while no write is in flight: behind the one that is, before the next one. The
-   * call may look at the store's files, which do not change meanwhile. Not after a failure.
+   * callback may read the store's files, which do not change meanwhile. Not after a failure.
    */
   between(work: () => void): void;
   /**

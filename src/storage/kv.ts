@@ -7,7 +7,7 @@
  *
  * Every record is stored as: codec version (u8), the value, CRC32C (u32 BE) over key, version and
  * value. The implementation adds and checks both; a record that fails makes the read throw
- * StorageError `corrupt`, which nobody catches: the node stops.
+ * StorageError `corrupt`, which is never caught: the node stops.
  */
 
 export type StorageErrorCode =

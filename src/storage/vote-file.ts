@@ -34,7 +34,7 @@ export interface VoteFile {
 
 /**
  * Makes the vote file of a new shard directory: no vote. Sync the directory afterwards.
- * @param term - 0, or, in the place of a lost one, where nobody else votes, the last that is known
+ * @param term - 0; or the last known term, when replacing the lost vote file of a sole voter
  */
 export function initVoteFile(files: Files, directory: string, term = 0): void {
   createSlotFile(files, votePath(directory), format, [term, 0]);
@@ -67,7 +67,8 @@ class Votes implements VoteFile {
 
   save(term: Term, vote: StoreId): Promise<void> {
     this.#want(term, vote);
-    // A caller may be told of the write before the next one has begun; it joins that one.
+    // A caller may resume after one write and before the next has begun. That caller joins the next
+    // write.
     if (this.#next !== undefined) return this.#next;
     if (this.#writing === undefined) return this.#write();
     this.#next = this.#writing.then(() => {

@@ -184,7 +184,7 @@ export class FrameBatch {
     this.bytes += frameHeadBytes - countedBytes + length;
   }
 
-  /** Takes out at least one chunk, and about so many bytes at the most. */
+  /** Takes out chunks up to `bytesMax`, but at least one chunk. */
   take(bytesMax: number): readonly Uint8Array[] {
     this.cut();
     let count = 0;

@@ -50,7 +50,7 @@ export interface Socket {
 
 export interface SocketListener {
   readonly port: number;
-  /** Nobody new comes in. Resolves when all connections have ended. */
+  /** Stops accepting connections. Resolves when all connections have ended. */
   close(): Promise<void>;
   /** Ends what is left, connections within their TLS handshake too. */
   cut(): void;

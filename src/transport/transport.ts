@@ -147,8 +147,8 @@ export interface Transport {
   /** Cuts the connections with a peer that sent what no node sends; it may dial again. */
   reject(from: StoreId, text: string): void;
   /**
-   * Names of listed peers that do not list this node, as each said last. A member learns so that it
-   * was removed: the others end their connections with it before it hears of that.
+   * Names of listed peers that do not list this node, as each said last. This is how a member
+   * learns that it was removed: its peers disconnect before the change reaches it.
    */
   unlistedAt(): ReadonlySet<string>;
   /** All listed peers that were connected at least once. */

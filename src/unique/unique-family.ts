@@ -34,7 +34,10 @@ export interface UniqueRule {
   /** latin1 text of its UTF-8. */
   readonly key: string;
   readonly scope: (typeof uniqueScopes)[number];
-  /** The key is held for so long at least, from the making of its task; 0 = no longer than the scope says. */
+  /**
+   * Minimum time for which the key is held, counted from the task's creation; 0 = only as long as
+   * the scope says.
+   */
   readonly windowMs: number;
   readonly onRepeat: (typeof repeatRules)[number];
   /** replace, postpone: from the first create to the latest time to which the others may put it off; 0 = none. */

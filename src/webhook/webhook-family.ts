@@ -1,6 +1,6 @@
 /**
- * What calls webhooks is a task for each call, made in the step that ends the task of which it tells: so there
- * is one call for each end, whoever leads. Nodes claim these tasks as workers do (node/webhooks/).
+ * Each webhook call is a task, created in the step that ends the task it reports. So each end has
+ * one call, even if the leader changes. Nodes claim these tasks as workers do (node/webhooks/).
  */
 
 import { splitResult } from "../base/artifacts.ts";

@@ -29,7 +29,10 @@ export interface ElectFlags {
   readonly keepSecrets?: boolean;
 }
 
-/** Parts of the ttl: how often the watcher hears of the term's end, and when the command is asked to stop. */
+/**
+ * Fractions of the ttl: how often the watcher is sent the term's end, and when the command is asked
+ * to stop.
+ */
 const beatsPerTtl = 20;
 const warnedAt = 1 / 4;
 
@@ -119,7 +122,7 @@ class ElectRun {
     });
   }
 
-  /** What keeps it from being elected is told; changes of the term are told by `changed`. */
+  /** Prints the errors that prevent election. Changes of the term are printed by `changed`. */
   get log() {
     const nothing = () => undefined;
     const tell = (fields: object, text: string) => {

@@ -39,7 +39,7 @@ const linesPerCall = 500;
 const callsMax = 16;
 /** Refused lines that are printed one by one; of more only the number is printed. */
 const refusalsMax = 1000;
-/** For so long no line may be taken before the rest is given up. */
+/** If no line is accepted within this time, the remaining lines are given up. */
 const patienceMs = 600_000;
 const pauseMs = 1000;
 
@@ -199,7 +199,7 @@ export class LineSender {
 
   private isHopeless({ code }: QuorumQError): boolean {
     if (isForAll(code)) return true;
-    // Nobody was there from the beginning: a wrong address, rather than a leader that ended.
+    // No line was ever accepted: a wrong address is more likely than a lost leader.
     if (code === "timeout" && this.created === 0) return true;
     return this.session.effects.clock.monotonicMs() - this.takenMs > patienceMs;
   }

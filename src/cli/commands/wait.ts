@@ -8,7 +8,7 @@ import { printable } from "../terminal.ts";
 
 /** The longest that one request waits: a connection that is idle for longer may be cut. */
 const pollSecondsMax = 30;
-/** After so long somebody wants to know what a wait is for. */
+/** How long to wait silently before explaining what the command is waiting for. */
 const silenceSeconds = 5;
 
 /**

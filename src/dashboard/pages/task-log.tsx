@@ -14,7 +14,7 @@ interface Log {
 
 const everyMs = 1_500;
 const endedMs = 60_000;
-/** A list that is scrolled to its end but for so many pixels stays at its end. */
+/** A list scrolled to within this many pixels of its end stays at the end. */
 const nearEnd = 30;
 
 export function TaskLog({ id, isRunning }: { readonly id: string; readonly isRunning: boolean }) {

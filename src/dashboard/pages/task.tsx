@@ -22,7 +22,7 @@ interface Both {
 /** What an event says of a task that is shown already. */
 type News = Pick<TaskAnswer, "state" | "attempts" | "progress" | "progressText">;
 
-/** Between questions: events tell of every change, but a node of an old release has none. */
+/** Polling interval. Events report every change, but a node of an old release sends no events. */
 const everyMs = 5_000;
 
 export function Task({ name: id }: { readonly name: string }) {

@@ -1,6 +1,7 @@
 /**
- * Where in the dashboard somebody is: `#/tasks?queue=mail&state=dead`. It stands behind the #, so that the
- * pages work behind any prefix of a proxy, and no server or log sees what somebody looks at.
+ * Where in the dashboard somebody is: `#/tasks?queue=mail&state=dead`. The address follows the #,
+ * so that the pages work behind any prefix of a proxy, and no server or log sees which page is
+ * open.
  */
 
 export interface Address {

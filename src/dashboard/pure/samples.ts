@@ -50,7 +50,7 @@ export class Samples {
     return [...(this.old.get(name) ?? []), ...(this.series.get(name) ?? [])];
   }
 
-  /** Forgets the series that nobody adds to any more. */
+  /** Forgets the series that are not in `names`. */
   keepOnly(names: ReadonlySet<string>): void {
     for (const all of [this.series, this.old]) {
       for (const name of all.keys()) if (!names.has(name)) all.delete(name);

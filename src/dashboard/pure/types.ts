@@ -46,7 +46,7 @@ export interface Failing {
   readonly failedPerMinute: number;
 }
 
-/** The first look at everything. */
+/** The summary of the whole cluster. */
 export interface Overview {
   readonly problems: readonly string[];
   readonly queues: number;

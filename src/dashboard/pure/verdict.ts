@@ -14,7 +14,7 @@ export interface Trouble {
 export interface Seen {
   /** As the server tells them: "what is wrong: what to do". */
   readonly problems: readonly string[];
-  /** Queues that nobody takes from. The problems name them, too. */
+  /** Queues that no worker claims from. The problems name them, too. */
   readonly unserved: readonly Unserved[];
   readonly queues: readonly Queue[];
 }
@@ -31,7 +31,7 @@ export function findTroubles({ problems, unserved, queues }: Seen): readonly Tro
   const ofCluster = problems
     .filter((text) => !names.some((name) => text.startsWith(name)))
     .map((text): Trouble => {
-      // "node n1: slower than the others: look at its CPU": who it is about belongs to what is wrong
+      // "node n1: slower than the others: look at its CPU": the title includes the node or shard
       const [, title = text, why = ""] =
         /^((?:(?:node|shard) \S+: )?.*?): (.*)$/su.exec(text) ?? [];
       return { kind: "problem", title: capital(title), why: capital(why), next: cluster };

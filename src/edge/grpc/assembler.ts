@@ -13,7 +13,7 @@ import { limits } from "../../base/limits.ts";
 /** Messages of one piece that are handed out; grpc-js reads all of them before any is wanted. */
 const messagesAtOnce = 16;
 
-/** Hears of what a call gathers. */
+/** Is notified of the bytes that a call buffers. */
 export interface Gathering {
   /** Sets the bytes of an unfinished message that the call holds; 0 = none. May end the call. */
   holds(assembler: MessageAssembler, bytes: number): void;

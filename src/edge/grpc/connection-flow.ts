@@ -165,12 +165,12 @@ export class CallFlow {
     return this.inWork.frames;
   }
 
-  /** So many frames are in work now, or, below 0, no longer. */
+  /** Counts frames that are being processed; negative values subtract. */
   work(frames: number, bytes: number): void {
     if (!this.isOver) this.inWork.add(frames, bytes + frames * limits.grpcInboundFrameBytes);
   }
 
-  /** So many frames wait to be taken, or, below 0, no longer. */
+  /** Counts frames that wait to be sent; negative values subtract. */
   wait(frames: number, bytes: number): void {
     if (!this.isOver) this.outbound.add(frames, bytes + frames * limits.grpcOutboundFrameBytes);
   }
@@ -180,7 +180,7 @@ export class CallFlow {
     return this.connection.names.bytes;
   }
 
-  /** So many bytes of names are held now, or, below 0, no longer. */
+  /** Counts the bytes of names that are held; a negative value subtracts. */
   name(bytes: number): void {
     if (!this.isOver) this.names.add(0, bytes);
   }

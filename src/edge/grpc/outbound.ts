@@ -13,7 +13,7 @@ export interface FrameSink {
 }
 
 export interface OutboundEvents {
-  /** So many frames came to wait, or, below 0, left. */
+  /** The number of waiting frames has changed by `frames`, which is negative when frames left. */
   waits(frames: number, bytes: number): void;
   /** A frame has left. */
   wrote(): void;

@@ -84,7 +84,7 @@ export class StreamSet {
     for (const stream of this.streams) stream.core.tellCluster(nodes);
   }
 
-  /** Looks at every stream now and then, until `close`. @param also - called each time */
+  /** Checks every stream once per `grpcSweepMs`, until `close`. @param also - called each time */
   watch(also: () => void): void {
     this.timer = this.timers.after(limits.grpcSweepMs, () => {
       const nowMs = this.clock.monotonicMs();

@@ -63,7 +63,10 @@ export class WorkerStream {
   /** The worker stopped in order: what it was given and has not settled goes to others at once. */
   private hasStopped = false;
   private isDraining = false;
-  /** Checks in a row at which a Ready waited, and how many it takes until the worker is told why. */
+  /**
+   * Checks in a row at which a Ready waited, and how many it takes until the worker is sent the
+   * reason.
+   */
   private idleChecks = 0;
   private checksUntilTold: number = limits.pausedChecks;
   private readonly scratch = new Uint8Array(16);
@@ -304,7 +307,7 @@ export class WorkerStream {
     if (this.core.outbound.bytes > limits.grpcOutboundBytesMax) this.takeClaimsBack();
   }
 
-  /** Whoever follows the leader keeps the stream; the failed Ready is void in any case. */
+  /** A client that follows the leader keeps the stream; the failed Ready is void in any case. */
   private failReady(error: QueueError): void {
     if (!this.core.isOpen) return;
     this.core.sendError(error);
@@ -313,7 +316,10 @@ export class WorkerStream {
     else this.leavesWithLeases = true;
   }
 
-  /** So much waits to be written that not even what is granted meanwhile should come. */
+  /**
+   * Too much output is waiting: cancels and defers the open claims, so that no new grants add to
+   * it.
+   */
   private takeClaimsBack(): void {
     const waiting = new Set(this.deferred);
     for (const slot of this.slots) if (!waiting.has(slot)) this.deferred.push(slot);

@@ -7,7 +7,7 @@ import type { Identity } from "../../auth/authenticator.ts";
 import { QueueError } from "../../base/errors.ts";
 import { systemTenant, webhookQueue } from "../../base/webhooks.ts";
 
-/** Whoever may do anything with all queues of its tenant. */
+/** True for an admin with access to all queues of the tenant. */
 export function seesCalls(identity: Identity): boolean {
   return identity.hasRole("admin") && identity.queues === null;
 }

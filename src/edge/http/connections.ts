@@ -6,7 +6,7 @@
  * not been read yet; and a connection whose last answer came later stays open until its client leaves:
  * fetch keeps connections for reuse, so that took all the time a node has to stop.
  *
- * States: open → closing (nobody new comes in; a connection ends behind its last answer) → closed.
+ * States: open → closing (no new connections; a connection ends after its last answer) → closed.
  */
 import type { Server, ServerResponse } from "node:http";
 import { Server as NetServer, type Socket } from "node:net";
@@ -49,7 +49,7 @@ export class Connections {
     socket.once("close", () => this.accepted.delete(socket));
   }
 
-  /** @returns false: it came behind the end of its connection, and nobody can answer it */
+  /** @returns false if the request arrived after its connection ended, and cannot be answered */
   take(response: ServerResponse): boolean {
     const { socket } = response.req;
     const taken = this.open.get(socket);
@@ -66,7 +66,7 @@ export class Connections {
     return true;
   }
 
-  /** Nobody new comes in. What the system has accepted by now is served. */
+  /** Stops accepting connections. What the system has accepted by now is served. */
   stopListening(): Promise<void> {
     return new Promise((resolve) => {
       // behind a look for new connections: none is reset that waited to be accepted

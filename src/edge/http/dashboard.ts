@@ -1,6 +1,6 @@
 /**
- * The pages of the dashboard: GET / in a browser, and the files that the page names. Whoever may connect
- * gets them. They hold no data: that comes from the API, for the token that somebody enters.
+ * The pages of the dashboard: GET / in a browser, and the files that the page names. These files
+ * need no token. They hold no data: that comes from the API, for the token that somebody enters.
  */
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { toQueueError } from "../../api/wire-errors.ts";

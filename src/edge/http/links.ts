@@ -64,7 +64,10 @@ export function takeLink(
   return true;
 }
 
-/** Whoever has the link. The route has checked the task; nothing else may be asked. */
+/**
+ * The identity of a caller who presents a link. The route has checked the task; nothing else may be
+ * asked.
+ */
 function reader(tenant: string): Identity {
   return {
     tenant,

@@ -14,13 +14,13 @@ import { inTurn, type RequestHandler } from "./pipeline.ts";
 export interface NodeServerDeps {
   readonly random: Random;
   readonly timers: Timers;
-  /** Hears of connections that were refused. */
+  /** Called for each refused connection. */
   readonly refused: (requestId: string, code: ErrorCode) => void;
   readonly connections: Connections;
   readonly pace: Pace;
   /** Absent: plain text. */
   readonly door?: Door<Socket> | undefined;
-  /** Hears of connections that did not pass the door. */
+  /** Called for each connection that did not pass the door. */
   readonly turnedAway: (address: string, why: string) => void;
 }
 
@@ -83,7 +83,7 @@ export function createNodeServers(deps: NodeServerDeps, bounds: HttpBounds): Nod
   };
 }
 
-/** The server's own listeners hear of a connection only when the door lets it through. */
+/** The server's own listeners receive a connection only when the door lets it through. */
 function putBefore(
   server: Server,
   door: Door<Socket>,

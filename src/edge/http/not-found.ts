@@ -32,7 +32,8 @@ export function handleUnknown(app: FastifyInstance, context: HttpContext): void 
     const methods = new Set(known.flatMap((one) => (one.path.test(path) ? [...one.methods] : [])));
     const allow = [...methods].sort().join(", ");
     if (allow === "") {
-      // Told, not taken: a proxy that closes paths to others would not know it by this spelling.
+      // Suggest the normalized path but do not serve it: this spelling could bypass a proxy's path
+      // rules.
       const plain = path.replace(/\/{2,}/gu, "/").replace(/\/$/u, "");
       const text = textFor(path, isKnown(plain) ? plain : undefined);
       sendError(context, { request, reply }, new QueueError("not_found", text));

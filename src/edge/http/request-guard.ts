@@ -9,7 +9,7 @@ import { type HttpContext, markAnswer } from "./context.ts";
 
 const hostForm = /^(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::\d{1,5})?$/u;
 
-/** Paths that are answered while the node drains: those who watch it must see it. */
+/** Paths that are answered while the node drains, so that monitoring still sees the node. */
 const watched = new Set(["/healthz", "/livez", "/readyz", "/health", "/metrics"]);
 
 export function guardRequests(app: FastifyInstance, context: HttpContext): void {

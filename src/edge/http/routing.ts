@@ -158,7 +158,9 @@ export function post<T extends Type.TObject>(routes: RouteSet, route: PostRoute<
   });
 }
 
-/** A body up to this is read at once, and larger ones in steps of so many bytes: 200 µs at the most. */
+/**
+ * A body up to this size is read at once, a larger body in steps of this size: at most 200 µs each.
+ */
 const shortBytes = 16 * KiB;
 
 /**

@@ -119,7 +119,7 @@ export function serverOptions(
     // The guard answers while the server closes, with our own error body.
     return503OnClosing: false,
     routerOptions: { maxParamLength: 256 },
-    // The servers themselves see to it.
+    // The servers handle client errors themselves (node-server.ts).
     clientErrorHandler: () => undefined,
   };
 }

@@ -1,6 +1,6 @@
 /**
  * The steps with which somebody signs in to the dashboard through a token issuer (auth/sign-in.ts). They belong to
- * the pages, and are no part of the API. Nobody has a token yet, so these routes ask for none.
+ * the pages, and are no part of the API. The user has no token yet, so these routes ask for none.
  */
 import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { toQueueError } from "../../api/wire-errors.ts";

@@ -44,7 +44,7 @@ export class TaskJson {
     return length > most ? this.write(task, `"payloadBytes":${length}`, "") : this.task(task);
   }
 
-  /** The same with what more is told of it. */
+  /** A task together with its story. */
   toldTask(task: TaskView, story: TaskStory | null): string {
     return this.write(task, this.payload(task.payload), story === null ? "" : storyMembers(story));
   }

@@ -1,8 +1,9 @@
 /**
  * Calls webhooks: a worker of the nodes' own tenant, whose tasks are the calls (webhook/webhook-family.ts).
  *
- * Each server has so many calls at a time, and some that wait here. While a server has no room its further
- * calls are put off, which costs them no attempt, and the others go on.
+ * Each server gets at most `webhookReceiverCalls` calls at a time, and a few more wait here. While
+ * a server has no room its further calls are put off, which costs them no attempt, and the others
+ * go on.
  */
 import type { Logger, TimerHandle, Timers } from "../../base/effects.ts";
 import type { Grant } from "../../base/grant.ts";

@@ -1,8 +1,8 @@
 /**
  * Calls the URLs of workers' subscriptions while their queues have work. One shard holds all subscriptions of a
- * tenant, and the node that leads this shard makes the calls. Several times a second it looks at the queues of
- * the subscriptions that are due. A lost call does no harm: as long as there is work, a subscription is called
- * once in its interval.
+ * tenant, and the node that leads this shard makes the calls. Several times a second that node
+ * polls the queues of the subscriptions that are due. A lost call does no harm: as long as there is
+ * work, a subscription is called once in its interval.
  */
 import type { Clock, Logger, TimerHandle, Timers } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";

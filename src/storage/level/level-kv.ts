@@ -154,7 +154,7 @@ export class LevelKv implements Kv, CompactableStore {
       gte: range.gte as Buffer,
       lt: range.lt as Buffer,
       reverse: range.reverse === true,
-      // Of bad records there is no row: so many more are read.
+      // Bad records yield no row, so more than `range.limit` records may have to be read.
       limit: this.#onBadRecord === undefined ? range.limit : -1,
       keyEncoding: "buffer",
       valueEncoding: "buffer",
@@ -219,7 +219,7 @@ export class LevelKv implements Kv, CompactableStore {
     if (this.#closed) return;
     this.#closed = true;
     await this.#compactor?.stop();
-    // Waits for the write in flight by itself (the contract suite sees to it).
+    // LevelDB waits for the write in flight (the contract suite checks this).
     await this.#level.close();
   }
 

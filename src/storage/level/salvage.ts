@@ -89,7 +89,7 @@ class Salvager {
     return kv;
   }
 
-  /** null if that cannot be told. */
+  /** null if the store's current files cannot be determined. */
   private filesInForce(): StoreFiles | null {
     try {
       const found = storeFiles(this.files, this.path);

@@ -49,7 +49,7 @@ export class StoreCompactor {
   private readonly deps: StoreCompactorDeps;
   private timer: TimerHandle | null = null;
   private lookedAtBytes = 0;
-  /** As of the start of the last time, which took so long and ended then. */
+  /** The last compaction: `kv.removedRows` at its start, its duration, and its end. */
   private removedRows = 0;
   private tookMs = 0;
   private endedMs = 0;
@@ -130,7 +130,10 @@ export class StoreCompactor {
     });
   }
 
-  /** The store in ranges of at most so many bytes each; the log's and each kind of rows apart. */
+  /**
+   * Splits the store into ranges of at most `compactPieceBytes`. The log and each kind of row get
+   * separate ranges.
+   */
   private async cut(): Promise<Piece[]> {
     const pieces: Piece[] = [];
     for (let byte = firstByte; byte <= lastByte; byte++) {

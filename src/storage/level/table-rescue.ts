@@ -214,7 +214,7 @@ function entriesOf(block: Buffer, isRecord: IsRecord): readonly TableEntry[] {
         if (row) found.push(row);
       }
     } catch (error) {
-      // The rest up to the next restart point cannot be told apart.
+      // The rest up to the next restart point cannot be split into records.
       if (!(error instanceof DecodeError)) throw error;
     }
   }

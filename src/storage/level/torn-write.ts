@@ -1,8 +1,8 @@
 /**
  * After a power cut a log may have the full length of its last write and zeros in the place of what the
- * disk had not taken yet (seen on ext4). LevelDB leaves such a write out as it should, but tells of it in
- * the same words as of durable data that is damaged, and a store of which it says that is refused. So the
- * write is cut off before LevelDB reads the log.
+ * disk had not taken yet (seen on ext4). LevelDB rightly skips such a write, but logs the same
+ * message as for damaged durable data. A store with that message is refused. So the write is cut
+ * off before LevelDB reads the log.
  *
  * Only the last write of a log can be torn, since each is synced before the next one begins. Whatever has a
  * valid record behind it is damage, and stays. So does the check of what was acknowledged (fence-file.ts):
@@ -47,7 +47,10 @@ interface Fragment {
   readonly type: number;
 }
 
-/** Where the last write of a log begins, if it is not whole; null = it is, or something valid is behind it. */
+/**
+ * Where the log's last write begins, if that write is torn; null = the write is whole, or valid
+ * data follows.
+ */
 export function tornFrom(log: Buffer): number | null {
   let writeAt = 0;
   let fragments: Fragment[] = [];

@@ -1,6 +1,7 @@
 /**
- * Server-Sent Events (HTML standard, 9.2): GET /tasks/:id/events and /admin/events. A connection that broke
- * goes on behind the last event seen, on any node, or is told that it cannot.
+ * Server-Sent Events (HTML standard, 9.2): GET /tasks/:id/events and /admin/events. After a broken
+ * connection the client resumes from its last event, on any node, or learns that resuming is not
+ * possible.
  */
 import { Readable } from "node:stream";
 import { formatTime } from "../../../api/rfc3339.ts";

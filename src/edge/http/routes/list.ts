@@ -60,7 +60,7 @@ export function addListRoutes(routes: RouteSet): void {
   });
 }
 
-/** What the admin port is told of a token that is for some queues only. */
+/** The queue restriction of a token, in the form that the admin port takes. */
 export function restriction({ queues }: Identity): { readonly allowed?: ReadonlySet<string> } {
   return queues === null ? {} : { allowed: queues };
 }

@@ -5,7 +5,9 @@ import { routeDescriptions } from "../../../api/openapi-routes.ts";
 import { assert } from "../../../base/assert.ts";
 import { sendJson } from "../context.ts";
 
-/** Call before any other route is added: it sees to it that all of them are described. */
+/**
+ * Call before any other route is added: this function checks that every later route is described.
+ */
 export function addOpenApiRoute(app: FastifyInstance, version: string): void {
   const text = createOpenApi(version);
   const described = new Set(

@@ -1,4 +1,4 @@
-/** GET /admin/overview and /admin/workers: what an operator looks at first. */
+/** GET /admin/overview and /admin/workers: an operator's starting point. */
 import { formatTime } from "../../../api/rfc3339.ts";
 import { toQueueError } from "../../../api/wire-errors.ts";
 import { limits } from "../../../base/limits.ts";

@@ -75,7 +75,7 @@ export function addReadRoutes(routes: RouteSet): void {
     },
   });
 
-  /** Answers with a task and what is told of it. */
+  /** Answers with a task and its story. */
   function tell(call: Call, id: Buffer, consistency: ReadConsistency): void {
     const found = readTask(router, call.identity, id, consistency).then(async (task) => {
       return json.toldTask(task, await stories.read(task.tenant, id, "rest"));
