@@ -104,10 +104,12 @@ export class Overlay {
   }
 
   /**
-   * Rows are about to be read from the store, for a command that waits for them. Until `release`
-   * nothing is forgotten here, because a checkpoint may become durable between two reads, or
-   * between a read of the store and a read of this overlay: new rows would be missed, and removed
-   * ones come back.
+   * Keeps the frozen changes until `release`, while a command waits for rows from the store.
+   * Without the hold:
+   * 1. A checkpoint that puts row A and deletes row B is being written.
+   * 2. The loader reads the store, which still has B and lacks A.
+   * 3. The checkpoint becomes durable, and `thaw` forgets both changes.
+   * 4. The loader merges its rows with the overlay: A is missed, and B comes back.
    */
   hold(): void {
     this.held = true;

@@ -6,8 +6,15 @@
  *
  * A loan is first written into the ledger, under a new version, then in the shard that gets it, which takes
  * it once: versions only grow. A shard that is to have less goes on with what is in use, and starts nothing
- * until that has come down. So at one version what it has in use only falls: whatever anybody has seen of
- * it is a safe bound, and the ledger may lend the rest to others.
+ * until that has come down. So within one version, use above the target only falls. Any report of
+ * that version gives a safe bound, and the ledger may lend the rest to other shards.
+ *
+ * Why a lower target frees no permits by itself:
+ * 1. Shard A has all 10 permits. The ledger lowers A's target to 4, to give 6 to shard B.
+ * 2. A is cut off before the new version arrives, and keeps running 10 tasks.
+ * 3. If B got its 6 permits now, 16 tasks would run.
+ * So `Ledger.lend` keeps counting 10 for A. Only a report at the new version lowers that count, to
+ * the larger of A's target and A's use. `Ledger.note` ignores reports of older versions.
  */
 
 /** Permits: for tasks at a time, and of the rate. Where the limit has no such bound they mean nothing. */

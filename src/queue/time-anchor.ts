@@ -1,9 +1,11 @@
 /**
  * Whose clock queue time goes by. A replica that comes to lead goes on from the time that the leader
- * before it showed. One that has heard of no leader since its process began only has its wall clock, and
- * that may be wrong by hours: leases of the time before could seem to be over while their holders still
- * rely on them. So such a leader logs a break, and whoever gives out leases that must never overlap waits
- * from then on for one full length of a lease (`heldUntil`).
+ * before it showed. A replica that has followed no leader since it started has only its wall clock:
+ * 1. A holder renews its lease. Then all nodes restart, and the holder is cut off.
+ * 2. The new leader's wall clock is an hour ahead, so the lease seems to have expired.
+ * 3. A second holder would get the lease while the first still relies on it.
+ * So such a leader logs a break. After a break, elections and groups of owners wait for one full
+ * lease before they choose a new holder (`heldUntil`).
  *
  * Task leases do not need this rule: if a task went to another worker, the first worker's
  * settlement is refused.

@@ -42,6 +42,10 @@ export function whyNotNow(core: Core, entry: NewEntry): string | undefined {
     throw error;
   }
   if (core.config.disableConfChangeValidation) return undefined;
+  // 1. Leader A of {A, B, C} logs "add D" and "add E" together, and both are committed.
+  // 2. B and C are cut off before they learn of the commit. They still count in {A, B, C}.
+  // 3. {B, C} and {A, D, E} are both majorities now, and each could elect a leader.
+  // So a change is refused until the previous change is applied (B36).
   if (core.pendingConfIndex > core.log.applied) {
     return `a change at index ${core.pendingConfIndex} is not applied (${core.log.applied} is)`;
   }
@@ -110,7 +114,10 @@ function restore(core: Core, message: SnapshotMessage): boolean {
     return false;
   }
   if (core.log.matchTerm(index, term)) {
-    // The log has all entries of the snapshot already; only the commit index is new.
+    // 1. A snapshot up to entry 10 is delayed on its way to this follower.
+    // 2. Meanwhile the follower acknowledges entries up to 12, and the leader commits them.
+    // 3. Restoring the snapshot would drop 11 and 12, which may leave them on a minority.
+    // So a snapshot whose last entry is in the log only advances the commit index.
     core.log.commitTo(index);
     return false;
   }

@@ -21,8 +21,10 @@ import { broadcastHeartbeat, hasCommittedInTerm } from "./replication.ts";
  */
 export function leaderReadIndex(core: Core, from: StoreId, requestId: number): boolean {
   if (!hasCommittedInTerm(core)) {
-    // A new leader does not know yet which entries of earlier leaders are committed. Answering now
-    // could hide a write that was acknowledged already (B45).
+    // 1. Leader L commits entry 8, answers the client, and dies before announcing the commit.
+    // 2. This replica is elected. It has entry 8, but its commit index is still 7.
+    // 3. A read at index 7 would miss the acknowledged write (B45).
+    // So reads wait until an entry of this term is committed, which commits entry 8 too.
     if (core.earlyReads.length >= limits.pendingReads) return false;
     core.earlyReads.push({ from, requestId });
     return true;
