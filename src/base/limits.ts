@@ -174,7 +174,7 @@ export const limits = {
    * A store is compacted when it has doubled since the last time and grown by at least this, bytes.
    */
   compactSlackBytes: 128 * MiB,
-  /** Bytes of one piece of a compaction: under a second. */
+  /** Bytes of one piece of a compaction: about a second, beside the new tables that each piece takes along. */
   compactPieceBytes: 64 * MiB,
   /** Bytes of one table file, flushed write buffers apart: 64 of them are mapped at the most. */
   tableBytes: 2 * MiB,

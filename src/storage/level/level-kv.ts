@@ -87,6 +87,8 @@ export class LevelKv implements Kv, CompactableStore {
   #compactor: StoreCompactor | null = null;
   #writtenBytes = 0;
   #removedRows = 0;
+  #isCompacting = false;
+  #cap = 2 ** 48;
   /** Invariant: at most one write at a time; what follows a failed one would be lost. */
   #writing = false;
 
@@ -208,11 +210,28 @@ export class LevelKv implements Kv, CompactableStore {
 
   async compact(gte: Buffer, lt: Buffer): Promise<void> {
     this.assertUsable();
+    this.#isCompacting = true;
     try {
       await this.#level.compactRange(gte, lt, keysAsBuffers);
     } catch (error) {
       throw this.#fail(error);
+    } finally {
+      this.#isCompacting = false;
     }
+  }
+
+  /**
+   * Lets a compaction of a range end while writes go on.
+   * 1. LevelDB compacts level 0, and notes the highest key of a table that it took.
+   * 2. It repeats that for all new tables that reach up to this key. Our keys grow with time, so all new tables do.
+   * 3. Meanwhile level 1 is never compacted. Each round takes longer, until writes stop for half a minute.
+   *
+   * So each batch deletes a key above all rows, a lower one each time. Then no new table reaches up to an older one.
+   */
+  #capTable(native: NativeBatch): void {
+    const key = Buffer.alloc(7, 0xff);
+    key.writeUIntBE(--this.#cap, 1, 6);
+    native.del(key);
   }
 
   async close(): Promise<void> {
@@ -238,6 +257,7 @@ export class LevelKv implements Kv, CompactableStore {
     assert(!this.#writing, "one write in flight per store", this.#path);
     this.#writing = true;
     try {
+      if (this.#isCompacting) this.#capTable(native);
       await native.write(synced);
     } catch (error) {
       throw this.#fail(error);

@@ -32,7 +32,7 @@ export interface StoreCompactorDeps extends Upkeep {
 
 /** First bytes of keys: everything that a shard writes begins with a letter. */
 const firstByte = 0x41;
-const lastByte = 0x5a;
+const lastByte = 0x7a;
 /** Leading bytes of a key that are compared when a range is cut in two. */
 const cutBytes = 6;
 /** Fewer removed rows are no reason to compact, whatever room there is. */

@@ -1,6 +1,10 @@
 import assert from "node:assert/strict";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { test } from "node:test";
-import { MiB } from "../../../../src/base/limits.ts";
+import { limits, MiB } from "../../../../src/base/limits.ts";
+import { createLevelKv } from "../../../../src/storage/level/level-kv.ts";
 import { StoreCompactor } from "../../../../src/storage/level/store-compactor.ts";
 
 /** A store reduced to its sizes: `live` bytes under P, spread evenly over its keys, and garbage. */
@@ -136,4 +140,31 @@ test("when space is short, removed rows free their bytes within two checks", asy
   const { length } = kv.compacted;
   for (let i = 0; i < 10; i++) await turn();
   assert.equal(kv.compacted.length, length, "nothing more was removed");
+});
+
+test("a piece ends although rows are written all the time", async (t) => {
+  const path = mkdtempSync(join(tmpdir(), "quorumq-compact-"));
+  const writeBufferBytes = limits.writeBufferBytesMin;
+  const kv = await createLevelKv(path, { createIfMissing: true, writeBufferBytes });
+  t.after(() => kv.close().finally(() => rmSync(path, { recursive: true })));
+  let number = 1000;
+  const write = (): Promise<void> => {
+    const batch = kv.batch();
+    for (const prefix of "IPR")
+      batch.put(Buffer.from(prefix + number++), Buffer.alloc(writeBufferBytes / 2));
+    return batch.write();
+  };
+  for (let piece = 0; piece < 3; piece++) {
+    for (let i = 0; i < 8; i++) await write();
+    let isOver = false;
+    const compacted = kv.compact(Buffer.from("P"), Buffer.from("Q")).then(() => {
+      isOver = true;
+    });
+    for (let i = 0; i < 100 && !isOver; i++) await write();
+    await compacted;
+  }
+  // For each piece: a round for older tables, one for the first capped ones, and one that finds nothing.
+  const rounds =
+    readFileSync(join(path, "LOG"), "latin1").split("Manual compaction at level-0").length - 1;
+  assert.ok(rounds >= 3 && rounds <= 4 * 3, `${rounds} rounds`);
 });
