@@ -76,7 +76,7 @@ async function measure(
     scenario: "keys",
     label: `${tasks} tasks a queue, worked off`,
     durability: durabilityText(context),
-    figures: { ...Object.fromEntries(medians), rssMiB: usage.stop().rssMax / MiB },
+    figures: { ...Object.fromEntries(medians), memoryMiB: usage.stop().rssMax / MiB },
     bars: [
       bar(
         "a key for each task to one key, claims of one task",

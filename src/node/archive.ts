@@ -8,6 +8,7 @@
 import { pipeline, Readable } from "node:stream";
 import { createGunzip } from "node:zlib";
 import { extract, type Pack, pack } from "tar-stream";
+import { ChunkPool, type Recycler } from "../base/chunk-pool.ts";
 import { limits } from "../base/limits.ts";
 import { StorageError } from "../storage/kv.ts";
 import type { StoreCopy, StoreFile } from "../storage/store-copy.ts";
@@ -36,31 +37,45 @@ export interface ArchiveHead {
  * also if it is given up.
  * @param copies - in the order of `head.shards`
  */
-export function writeArchive(head: ArchiveHead, copies: readonly StoreCopy[]): Readable {
+export function writeArchive(head: ArchiveHead, copies: readonly StoreCopy[]): Readable & Recycler {
   const archive = pack();
-  fill(archive, head, copies).catch((error: unknown) => archive.destroy(error as Error));
+  const pool = new ChunkPool(limits.snapshotChunkBytes);
+  fill(archive, head, copies, pool).catch((error: unknown) => archive.destroy(error as Error));
   archive.once("close", () => {
     for (const copy of copies) copy.close();
   });
-  return Readable.from(archive, { objectMode: false, highWaterMark: limits.snapshotChunkBytes });
+  const stream = Readable.from(archive, {
+    objectMode: false,
+    highWaterMark: limits.snapshotChunkBytes,
+  });
+  return Object.assign(stream, { recycle: (chunk: Buffer) => pool.recycle(chunk) });
 }
 
-async function fill(archive: Pack, head: ArchiveHead, copies: readonly StoreCopy[]): Promise<void> {
+async function fill(
+  archive: Pack,
+  head: ArchiveHead,
+  copies: readonly StoreCopy[],
+  pool: ChunkPool,
+): Promise<void> {
   const text = Buffer.from(`${JSON.stringify({ format, ...head }, null, 2)}\n`);
   await put(archive, headName, text.length, [text]);
   for (const [i, copy] of copies.entries()) {
     for (const file of copy.files) {
       const name = `shard-${head.shards[i]}/${file.name}`;
-      await put(archive, name, file.bytes, chunksOf(copy, file));
+      await put(archive, name, file.bytes, chunksOf(copy, file, pool));
     }
   }
   await put(archive, endName, 0, []);
   archive.finalize();
 }
 
-async function* chunksOf(copy: StoreCopy, file: StoreFile): AsyncGenerator<Buffer> {
+async function* chunksOf(
+  copy: StoreCopy,
+  file: StoreFile,
+  pool: ChunkPool,
+): AsyncGenerator<Buffer> {
   for (let at = 0; at < file.bytes; ) {
-    const bytes = await copy.read(file, at, limits.snapshotChunkBytes);
+    const bytes = await pool.fill((into) => copy.read(file, at, into.length, into));
     at += bytes.length;
     yield bytes;
   }

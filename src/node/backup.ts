@@ -1,5 +1,6 @@
 /** A backup of the shards that this node has, while they are in use. */
 import type { Readable } from "node:stream";
+import type { Recycler } from "../base/chunk-pool.ts";
 import type { Clock } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
 import type { Replica } from "../shard/replica.ts";
@@ -20,7 +21,7 @@ export interface BackupDeps {
  * change the copy. One at a time: while a copy is read, the disk keeps what the store has removed.
  * @throws QueueError no_leader, overloaded
  */
-export function createBackups(deps: BackupDeps): () => Promise<Readable> {
+export function createBackups(deps: BackupDeps): () => Promise<Readable & Recycler> {
   let isBusy = false;
   return async () => {
     if (isBusy) throw new QueueError("overloaded", "another backup of this node is under way");

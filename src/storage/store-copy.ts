@@ -13,8 +13,12 @@ export interface StoreFile {
 /** The store as it was when the copy was made. Later writes to the store do not change the copy. */
 export interface StoreCopy {
   readonly files: readonly StoreFile[];
-  /** Bytes of a file, from `at`; fewer at its end. @throws StorageError io */
-  read(file: StoreFile, at: number, size: number): Promise<Buffer>;
+  /**
+   * Bytes of a file, from `at`; fewer at its end.
+   * @param into - at least `size` bytes that the result may be a part of
+   * @throws StorageError io
+   */
+  read(file: StoreFile, at: number, size: number, into?: Buffer): Promise<Buffer>;
   /** Gives the copy up. */
   close(): void;
 }

@@ -11,6 +11,7 @@ import type { Dialect } from "../../api/schema.ts";
 import { toHttpError } from "../../api/wire-errors.ts";
 import type { Authenticator, Identity } from "../../auth/authenticator.ts";
 import type { SignIn } from "../../auth/sign-in.ts";
+import type { Recycler } from "../../base/chunk-pool.ts";
 import type { ClientRates } from "../../base/client-rates.ts";
 import type { Door } from "../../base/door.ts";
 import type { Clock, Logger, Metrics, Random, Timers } from "../../base/effects.ts";
@@ -65,7 +66,7 @@ export interface HttpDeps extends RoutedPorts {
   /** Changes of the cluster; null where the node runs alone. */
   readonly members: MembersAdmin | null;
   /** The shards of this node as an archive. @throws QueueError no_leader, overloaded */
-  readonly openBackup: () => Promise<Readable>;
+  readonly openBackup: () => Promise<Readable & Recycler>;
   readonly authenticator: Authenticator;
   /** Absent: clients may send as much as they can. */
   readonly rates?: ClientRates;

@@ -93,13 +93,13 @@ class LevelCopy implements StoreCopy {
     this.files = [...linked, ...small];
   }
 
-  read({ name, bytes }: StoreFile, at: number, size: number): Promise<Buffer> {
+  read({ name, bytes }: StoreFile, at: number, size: number, into?: Buffer): Promise<Buffer> {
     const length = Math.min(size, bytes - at);
     const held = this.inMemory.get(name);
     if (held) return Promise.resolve(held.subarray(at, at + length));
     const fd = this.fileOf(name);
     return new Promise((resolve, reject) => {
-      const out = Buffer.allocUnsafe(length);
+      const out = into?.subarray(0, length) ?? Buffer.allocUnsafe(length);
       readFd(fd, out, 0, length, at, (error, count) => {
         if (error === null && count === length) resolve(out);
         else reject(new StorageError("io", `${name}: ${error ?? `${count} of ${length} bytes`}`));

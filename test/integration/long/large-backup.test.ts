@@ -23,13 +23,8 @@ const createsAtOnce = 32;
 const nodeGrowthMbMax = 64;
 const commandMbMax = 256;
 const measureEveryMs = 50;
-/**
- * The store is filled without StoreCompactor, which stalls creates under this flood (bench/README.md, "A large
- * backup"). The nodes that are measured run unchanged.
- */
-const withoutCompactor = {
-  NODE_OPTIONS: `--import=${new URL("./without-compactor.mjs", import.meta.url)}`,
-};
+/** As `npm start` and the image have it. Garbage stays longer in a larger young generation. */
+const asDeployed = { NODE_OPTIONS: "--max-semi-space-size=64" };
 const directory = makeDirectory();
 let running: Server | null = null;
 
@@ -39,8 +34,8 @@ after(async () => {
 });
 
 /** Waits without a time limit, because a node checks its store first. */
-async function start(path: string, env: Env = {}): Promise<Server> {
-  const server = await launchServer(path, env);
+async function start(path: string): Promise<Server> {
+  const server = await launchServer(path, asDeployed);
   while (!(await fetch(`${server.url}/readyz`).catch(() => null))?.ok) {
     assert.equal(await Promise.race([server.ended, sleep(100)]), undefined);
   }
@@ -61,15 +56,20 @@ function payloadOf(number: number): Buffer {
   return payload;
 }
 
-async function fill(server: Server): Promise<void> {
+/** @returns ms of the slowest create */
+async function fill(server: Server): Promise<number> {
   const producer = createProducer({ endpoints: `127.0.0.1:${server.ports.grpc}` });
   let next = 0;
+  let slowestMs = 0;
   const create = async () => {
     for (let number = next++; number < tasks; number = next++) {
+      const fromMs = performance.now();
       await producer.enqueue(number % sampledIn === 0 ? "samples" : "bulk", payloadOf(number));
+      slowestMs = Math.max(slowestMs, performance.now() - fromMs);
     }
   };
   await Promise.all(Array.from({ length: createsAtOnce }, create)).finally(() => producer.close());
+  return Math.round(slowestMs);
 }
 
 /** 0 for a process that is ending. */
@@ -124,8 +124,8 @@ const title = `a backup of ${storeGb} GB takes at most ${nodeGrowthMbMax} MB mor
 test(title, { skip: process.platform !== "linux" && "needs /proc" }, async (t) => {
   const path = `${directory.path}/store`;
   const file = `${directory.path}/tasks.tar.gz`;
-  running = await start(path, withoutCompactor);
-  await fill(running);
+  running = await start(path);
+  t.diagnostic(`slowest create: ${await fill(running)} ms`);
   // A new process: memory that the creates have left free would hide what the backup takes.
   await stop();
   running = await start(path);

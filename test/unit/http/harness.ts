@@ -113,7 +113,8 @@ export class Harness {
         owners: scriptedOwners,
         members: this.members,
         clusterId: () => "c1",
-        openBackup: () => Promise.resolve(Readable.from(["an archive"])),
+        openBackup: async () =>
+          Object.assign(Readable.from(["an archive"]), { recycle: () => undefined }),
         authenticator: createAuthenticator({
           tokens: setup.tokens ?? [],
           open: setup.tokens === undefined,

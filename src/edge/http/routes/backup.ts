@@ -1,5 +1,8 @@
 /** GET /admin/backup: the shards of this node as an archive, while they are in use. */
+import type { OutgoingHttpHeaders } from "node:http";
+import type { Readable } from "node:stream";
 import { toQueueError } from "../../../api/wire-errors.ts";
+import type { Recycler } from "../../../base/chunk-pool.ts";
 import { type Call, isGone, sendError } from "../context.ts";
 import { get, type RouteSet } from "../routing.ts";
 import { refuseQuery } from "../validation.ts";
@@ -19,7 +22,7 @@ function backup({ context }: RouteSet, call: Call): void {
     (archive) => {
       audit(context, call, { name: "backup", queue: undefined }, {});
       if (isGone(reply)) archive.destroy();
-      else reply.code(200).header("content-type", "application/x-tar").send(archive);
+      else send(call, archive);
     },
     (thrown) => {
       const error = toQueueError(thrown);
@@ -27,4 +30,26 @@ function backup({ context }: RouteSet, call: Call): void {
       if (!isGone(reply)) sendError(context, call, error);
     },
   );
+}
+
+/** Writes chunk after chunk, and gives each one back when it has left. */
+function send({ request, reply }: Call, archive: Readable & Recycler): void {
+  const { raw } = reply.header("content-type", "application/x-tar").hijack();
+  raw.writeHead(200, reply.getHeaders() as OutgoingHttpHeaders);
+  raw.once("close", () => archive.destroy());
+  if (request.method === "HEAD") {
+    raw.end();
+    return;
+  }
+  // The client sees a connection that breaks before the end of the answer.
+  archive.on("error", () => raw.destroy());
+  archive.once("end", () => raw.end());
+  archive.on("data", (chunk: Buffer) => {
+    archive.pause();
+    raw.write(chunk, (error) => {
+      if (error) return;
+      archive.recycle(chunk);
+      archive.resume();
+    });
+  });
 }

@@ -1,0 +1,34 @@
+/**
+ * Memory for the chunks of a long stream. V8 frees dropped buffers only when 64 MiB of them have gathered, so a
+ * stream that makes a buffer for each chunk costs that much memory.
+ */
+
+export interface Recycler {
+  /** The reader needs a chunk no more: its memory may be overwritten. Chunks of other origin are ignored. */
+  recycle(chunk: Buffer): void;
+}
+
+export class ChunkPool implements Recycler {
+  private readonly blockBytes: number;
+  private readonly free: Buffer[] = [];
+  /** The block of each chunk that is in use. A chunk that never comes back is garbage like any other. */
+  private readonly lent = new WeakMap<Buffer, Buffer>();
+
+  constructor(blockBytes: number) {
+    this.blockBytes = blockBytes;
+  }
+
+  /** @param read - gets a block, and gives the chunk: a part of that block, or any other bytes */
+  async fill(read: (block: Buffer) => Promise<Buffer>): Promise<Buffer> {
+    const block = this.free.pop() ?? Buffer.allocUnsafeSlow(this.blockBytes);
+    const chunk = await read(block);
+    this.lent.set(chunk, block);
+    return chunk;
+  }
+
+  recycle(chunk: Buffer): void {
+    const block = this.lent.get(chunk);
+    this.lent.delete(chunk);
+    if (block !== undefined) this.free.push(block);
+  }
+}
