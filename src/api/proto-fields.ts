@@ -4,7 +4,7 @@ import {
   type TaskField,
   type TaskFields,
   taskFieldList,
-  taskFieldOf,
+  taskFieldOf, taskFields, type TaskFieldValue,
 } from "../base/task-fields.ts";
 import {
   doubleTag,
@@ -30,14 +30,21 @@ function byTag(message: Message): ReadonlyMap<number, TaskField> {
 
 /** Writes those fields of an object that are set; it may have others. */
 export function putTaskFields(writer: ByteWriter, message: Message, from: TaskFields): void {
-  for (const field of taskFieldList) {
-    const value = taskFieldOf(from, field);
-    if (value === undefined) continue;
-    const number = field[message];
-    if (typeof value === "string") putTextField(writer, number, value);
-    else if (typeof value === "number") putDoubleField(writer, number, value);
-    else for (const text of value) putTextField(writer, number, text);
+  for (const field of taskFieldList) putField(writer, field[message], taskFieldOf(from, field));
+}
+
+/** The same for a plain object without other properties. A task with one field costs one lookup, not twenty. */
+export function putOnlyTaskFields(writer: ByteWriter, message: Message, from: TaskFields): void {
+  for (const name of Object.keys(from) as (keyof TaskFields)[]) {
+    putField(writer, taskFields[name][message], from[name]);
   }
+}
+
+function putField(writer: ByteWriter, number: number, value: TaskFieldValue | undefined): void {
+  if (value === undefined) return;
+  if (typeof value === "string") putTextField(writer, number, value);
+  else if (typeof value === "number") putDoubleField(writer, number, value);
+  else for (const text of value) putTextField(writer, number, text);
 }
 
 /**

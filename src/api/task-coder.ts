@@ -11,7 +11,7 @@ import { decodeExtras, innerItems, itemIn } from "../base/task-extras.ts";
 import type { TaskFields } from "../base/task-fields.ts";
 import { decodeTaskResults, type TaskResult } from "../base/task-results.ts";
 import { taskStates } from "../base/task-state.ts";
-import { putTaskFields, readTaskField, taskFieldsByTag } from "./proto-fields.ts";
+import { putOnlyTaskFields, readTaskField, taskFieldsByTag } from "./proto-fields.ts";
 import { writeTaskIdAscii } from "./proto-task-id.ts";
 import { putTimestampField, readTimestamp } from "./proto-time.ts";
 import {
@@ -149,7 +149,7 @@ function putTask(writer: ByteWriter, grant: Grant, i: number, shared: Buffer): v
   writer.length = at + shared.length;
   const extras = grant.extras?.[i];
   if (!extras) return;
-  putTaskFields(writer, "task", decodeExtras(extras));
+  putOnlyTaskFields(writer, "task", decodeExtras(extras));
   const results = itemIn(extras, innerItems.results);
   if (results) putResults(writer, results);
 }

@@ -96,6 +96,13 @@ export class ByteWriter {
     this.length += value.length;
   }
 
+  /** The first `length` bytes of `source`, without a view where they are few. */
+  startOf(source: Uint8Array, length: number): void {
+    this.reserve(length);
+    if (length >= shortText) this.bytes(source.subarray(0, length));
+    else for (let i = 0; i < length; i++) this.buffer[this.length++] = source[i] as number;
+  }
+
   /** Length as a varint, then the bytes. */
   sized(value: Uint8Array): void {
     this.varint(value.length);

@@ -142,7 +142,8 @@ class TurnWalker implements QueueWalker {
 
   /** Whether the queue lacks a permit that all of its tasks need. */
   private isClosedIn({ gated }: ClaimPlan): boolean {
-    return gated !== null && this.gate.holdsOf(null).some((hold) => gated.lacking.has(hold));
+    if (gated === null || gated.lacking.size === 0) return false;
+    return this.gate.holdsOf(null).some((hold) => gated.lacking.has(hold));
   }
 
   private next(): Visit | null {

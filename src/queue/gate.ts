@@ -383,7 +383,8 @@ export class Gate implements QueueGate {
 
   /** Of what a task needs permits. @param lane - null = it has no key */
   holdsOf(lane: Lane | null): readonly Hold[] {
-    const own = this.breakers.size === 0 ? [] : [this.breakers.get(""), lane?.breaker];
+    if (this.breakers.size === 0 && !lane?.pools.length) return this.pools;
+    const own = [this.breakers.get(""), lane?.breaker];
     return [...this.pools, ...(lane?.pools ?? []), ...own.filter((one) => one !== undefined)];
   }
 

@@ -172,11 +172,10 @@ export class Gates {
   }
 
   /** The pools of which a run's tasks take permits. */
-  *poolsOf(run: Run): Iterable<Pool> {
-    const gate = this.byQueue.get(run.queue);
-    if (!gate) return;
-    yield* gate.pools;
-    yield* this.laneOf(run)?.pools ?? [];
+  poolsOf(run: Run): readonly Pool[] {
+    const ofQueue = this.byQueue.get(run.queue)?.pools ?? [];
+    const ofKey = this.laneOf(run)?.pools ?? [];
+    return ofKey.length === 0 ? ofQueue : [...ofQueue, ...ofKey];
   }
 
   /** Tasks of a run begin: they use permits of rates. */

@@ -107,6 +107,9 @@ export class Run {
   saved = false;
   /** Checkpoint generation that took it last: not evicted until that one is durable. */
   generation = 0;
+  /** A place, and where its record begins: the next claim goes on from there. No part of the state. */
+  recordPlace = 0;
+  recordAt = 0;
 
   constructor(fields: RunFields) {
     this.key = fields.key;
@@ -205,12 +208,12 @@ export class Run {
     return found;
   }
 
-  /** Tasks that belong to the retention row of this time. */
-  countRetained(due: number): number {
+  /** Tasks that belong to the retention row of this time. @param most - counting ends at this number */
+  countRetained(due: number, most = this.count): number {
     const { columns, count } = this;
     const dueAt = col.DUE * count;
     let found = 0;
-    for (let i = 0; i < count; i++) {
+    for (let i = 0; i < count && found < most; i++) {
       if (columns[dueAt + i] === due && (columns[i] as number) >= taskState.completed) found++;
     }
     return found;

@@ -5,8 +5,8 @@ import { settleOps } from "./command.ts";
 
 /** Appends items; those that follow each other with one operation, run and token share a group. */
 export class SettleGroupWriter {
-  private readonly out = new ByteWriter(1024);
-  private readonly items = new ByteWriter(1024);
+  private readonly out = new ByteWriter(128);
+  private readonly items = new ByteWriter(128);
   private readonly key = Buffer.alloc(16);
   private op = 0;
   private keyLength = 0;
@@ -51,11 +51,11 @@ export class SettleGroupWriter {
     const { out, items } = this;
     out.u8(this.op);
     out.u8(this.keyLength);
-    out.bytes(this.key.subarray(0, this.keyLength));
+    out.startOf(this.key, this.keyLength);
     out.varint(this.token);
     out.varint(this.groupCount);
     out.varint(items.length);
-    out.bytes(items.buffer.subarray(0, items.length));
+    out.startOf(items.buffer, items.length);
     items.reset();
     this.groupCount = 0;
   }

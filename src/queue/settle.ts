@@ -50,7 +50,8 @@ function repeatNeeds(
   reader: SettleGroupReader,
   needs: Need[] | null,
 ): Need[] | null {
-  if (reader.token === 0 || run.countState(taskState.leased) === run.live) return needs;
+  if (reader.token === 0) return needs;
+  if (reader.count === run.live && run.countState(taskState.leased) === run.live) return needs;
   let missing = needs;
   for (let i = 0; i < reader.count; i++) {
     reader.nextItem();

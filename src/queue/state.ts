@@ -383,11 +383,11 @@ export class State {
   }
 
   enterRetention(run: Run, due: number, count: number): void {
-    if (run.countRetained(due) === count) this.retention.add(this.overlay, due, run.key);
+    if (run.countRetained(due, count + 1) === count) this.retention.add(this.overlay, due, run.key);
   }
 
   leaveRetention(run: Run, due: number): void {
-    if (run.countRetained(due) === 0) this.retention.remove(this.overlay, due, run.key);
+    if (run.countRetained(due, 1) === 0) this.retention.remove(this.overlay, due, run.key);
   }
 
   /** Dead tasks entered the run; `count` of them just now. */

@@ -27,7 +27,7 @@ export function grantOf(
 /** @returns null if the records must be read */
 function grantInMemory(shard: ShardData, claimed: ClaimedTasks, workerId: string): Grant | null {
   const block = shard.records.inMemory(claimed.run);
-  return block ? withRecords(headOf(shard, claimed, workerId), claimed.places, block) : null;
+  return block ? withRecords(headOf(shard, claimed, workerId), claimed, block) : null;
 }
 
 /**
@@ -41,7 +41,7 @@ function grantFromStore(
 ): Promise<Grant | null> {
   const head = headOf(shard, claimed, workerId);
   return shard.records.read(claimed.run.key).then((block) => {
-    return block ? withRecords(head, claimed.places, block) : null;
+    return block ? withRecords(head, claimed, block) : null;
   });
 }
 
@@ -73,13 +73,14 @@ function headOf(shard: ShardData, claimed: ClaimedTasks, workerId: string): Gran
 }
 
 /** Walks the block once; `places` ascend within one claim of one ready row. */
-function withRecords(head: GrantHead, places: Uint8Array, block: Buffer): Grant {
+function withRecords(head: GrantHead, { run, places }: ClaimedTasks, block: Buffer): Grant {
   const { count } = head;
   const payloadFrom = new Uint32Array(count);
   const payloadTo = new Uint32Array(count);
   let extras: (Buffer | null)[] | null = null;
-  const cursor = new RecordCursor(block);
-  let place = -1;
+  const goesOn = run.recordPlace <= (places[0] as number);
+  const cursor = new RecordCursor(block, goesOn ? run.recordAt : 0);
+  let place = goesOn ? run.recordPlace - 1 : -1;
   for (let i = 0; i < count; i++) {
     while (place < (places[i] as number)) {
       cursor.next();
@@ -92,6 +93,8 @@ function withRecords(head: GrantHead, places: Uint8Array, block: Buffer): Grant 
     extras ??= new Array<Buffer | null>(count).fill(null);
     extras[i] = own;
   }
+  run.recordPlace = place + 1;
+  run.recordAt = cursor.at;
   // The fields are named one by one: spreading this many costs more than the rest of the function.
   return {
     tenant: head.tenant,
