@@ -16,10 +16,10 @@ interface Client {
 const schedules = 10_000;
 const setters = 32;
 /** From the first schedule to the first moment at which they are due. */
-const leadMs = 30_000;
-const everyMs = 10_000;
-/** Moments that are measured, once all schedules are set. */
-const moments = 3;
+const leadMs = 20_000;
+const everyMs = 5_000;
+/** Moments that are measured, once all schedules are set. With fewer, two garbage collections decide the p99. */
+const moments = 10;
 const restMs = 3_000;
 /** Clients that create one task after the other, and their pause between two. */
 const others = 4;
@@ -55,6 +55,7 @@ async function dueAtOnce(
   };
   const during = creates.filter(isDuring).map(({ tookMs }) => tookMs);
   const rest = creates.filter((create) => !isDuring(create)).map(({ tookMs }) => tookMs);
+  const first = creates.filter((create) => isDuring(create) && create.atMs < firstMs + everyMs);
   const took = [...lastMs].map(([dueMs, last]) => last - dueMs);
   const ratio = percentile(during, 0.99) / percentile(rest, 0.99);
   return {
@@ -68,6 +69,11 @@ async function dueAtOnce(
       createP50DuringMs: median(during),
       createP99OtherwiseMs: percentile(rest, 0.99),
       createP99DuringMs: percentile(during, 0.99),
+      // The node compiles the code of schedules then.
+      createP99FirstMomentMs: percentile(
+        first.map(({ tookMs }) => tookMs),
+        0.99,
+      ),
       createsDuring: during.length,
     },
     bars: [

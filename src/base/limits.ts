@@ -145,7 +145,7 @@ export const limits = {
    * A checkpoint is also due with this many rows that would not be spared by waiting, as those of schedules:
    * 10,000 of them at one moment are written in portions, and creates of clients wait for small ones only.
    */
-  checkpointLastingRows: 250,
+  checkpointLastingRows: 100,
   /** Memory of unsaved rows per shard, and of clean rows kept for reading. */
   overlayBytes: 8 * MiB,
   windowBytes: 32 * MiB,

@@ -13,10 +13,13 @@ export const scheduleLimits = {
   /** Tasks that a schedule remembers: the last ones. */
   scheduleRunsKept: 10,
   /**
-   * Tasks that schedules create in one step: 20 µs each, or 80 where each needs a run of its own. Creates of
-   * clients wait for a part of a step. Each step is written to the disk, so very small ones take long in all.
+   * Tasks that schedules create in one step: 15 µs each, or 80 where each needs a run of its own. Creates of
+   * clients wait for a step, so steps begin small. But each step is written to the disk, so small ones take long in
+   * all: from `scheduleCalmMs` after their time on, steps grow by a task for each ms.
    */
-  scheduleStepTasks: 75,
+  scheduleStepTasksMin: 20,
+  scheduleStepTasks: 200,
+  scheduleCalmMs: 700,
   /**
    * Next times that the leader works out in one step: 150 µs each, during which the event loop is
    * blocked.

@@ -29,6 +29,7 @@ export class ZoneCalendar implements Calendar {
   private readonly zones: ZoneRules;
   /** By text, the one that was used last at the end. */
   private readonly tables = new Map<string, Known>();
+  private lastText = "";
 
   constructor(zones: ZoneRules) {
     this.zones = zones;
@@ -89,6 +90,9 @@ export class ZoneCalendar implements Calendar {
 
   private tableOf(text: string): Known {
     let known = this.tables.get(text);
+    // Thousands of schedules may ask for the same table in a row.
+    if (known && text === this.lastText) return known;
+    this.lastText = text;
     if (known) this.tables.delete(text);
     else known = { table: this.build(text), after: Number.POSITIVE_INFINITY, next: 0 };
     this.tables.set(text, known);

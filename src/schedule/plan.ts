@@ -31,15 +31,16 @@ export function planMoves(schedules: Schedules, now: LeaderTime, calendar: Calen
   const moves: Move[] = [];
   const unknown: Schedule[] = [];
   const workedMax = calendar.worked + limits.scheduleStepTimes;
+  const tasksMax = stepTasks(wallMs - (due.first?.dueMs ?? wallMs));
   let tasks = 0;
   // They stay in their order until the command is applied, which may fail.
   for (const schedule of due.upTo(wallMs)) {
     const count = moves.length + unknown.length;
-    if (tasks >= limits.scheduleStepTasks || count >= limits.stepTasks) break;
+    if (tasks >= tasksMax || count >= limits.stepTasks) break;
     // The search for next times waits while tasks are due: those come first in the order.
     const isSearch = schedule.nextMs === unplanned || schedule.rules !== calendar.rules;
     if (isSearch && calendar.worked >= workedMax) break;
-    const room = limits.scheduleStepTasks - tasks;
+    const room = tasksMax - tasks;
     const move = planMove(schedule, { calendar, wallMs, room, workedMax });
     if (move) moves.push(move);
     else unknown.push(schedule);
@@ -47,6 +48,12 @@ export function planMoves(schedules: Schedules, now: LeaderTime, calendar: Calen
   }
   for (const schedule of unknown) due.set(schedule, wallMs + limits.scheduleRetryMs);
   return moves;
+}
+
+/** @param lateMs - since when the first schedule is due */
+function stepTasks(lateMs: number): number {
+  const more = Math.max(0, Math.floor(lateMs - limits.scheduleCalmMs));
+  return Math.min(limits.scheduleStepTasksMin + more, limits.scheduleStepTasks);
 }
 
 interface PlanContext {

@@ -55,7 +55,7 @@ export class TaskMaker {
     const { payloadFrom, payloadTo } = cursor;
     encodeTaskRecord(group.records, task, definition.record, payloadFrom, payloadTo);
     const run = { atMs, isAsked, key: group.key, place: group.count++, hasEnded: false };
-    schedule.runs = [...schedule.runs, run];
+    schedule.runs.push(run);
     return run;
   }
 
@@ -97,7 +97,7 @@ export class TaskMaker {
     this.finish();
     const { timeMs } = this.state.counters;
     const key = madeRunKey({ timeMs, ...this.at, made: this.made }).toString("latin1");
-    this.group = { definition, rules, records: new ByteWriter(4096), key, count: 0 };
+    this.group = { definition, rules, records: new ByteWriter(1024), key, count: 0 };
     return this.group;
   }
 

@@ -287,7 +287,8 @@ function encodeMove(out: ByteWriter, move: Move): void {
 function decodeMove(input: ByteReader): Move {
   const [tenant, name, revision] = [input.latin1(), input.latin1(), input.varint()];
   const [expectedMs, count] = [input.u48(), input.varint()];
-  const runs = Array.from({ length: Math.min(count, limits.stepTasks) }, () => input.u48());
+  const runs = new Array<number>(Math.min(count, limits.stepTasks));
+  for (let i = 0; i < runs.length; i++) runs[i] = input.u48();
   const [lastMs, nextMs, isMissed] = [input.u48(), input.u48(), input.u8() === 1];
   return { tenant, name, revision, expectedMs, runs, lastMs, nextMs, isMissed };
 }

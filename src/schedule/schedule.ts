@@ -245,7 +245,7 @@ export function readProgress(schedule: Schedule, input: ByteReader): void {
 /** Saves how far a schedule has come, and waits for its next time. */
 export function moved(state: State, schedule: Schedule): void {
   const kept = limits.scheduleRunsKept;
-  if (schedule.runs.length > kept) schedule.runs = schedule.runs.slice(-kept);
+  if (schedule.runs.length > kept) schedule.runs.splice(0, schedule.runs.length - kept);
   const key = progressPrefix + scheduleKey(schedule.definition);
   state.overlay.replace(key, encodeProgress(schedule));
   state.lastingRows++;
