@@ -17,6 +17,7 @@ import { must } from "../violation.ts";
 import { Candidates } from "./candidates.ts";
 import { Checks, sameRows, sameStates } from "./checks.ts";
 import { Producer, Reader, Worker } from "./clients.ts";
+import { playCopies } from "./copies.ts";
 import { Flows } from "./flows.ts";
 import { LevelWatch } from "./level-watch.ts";
 import { MemberOperator } from "./member-operator.ts";
@@ -25,13 +26,16 @@ import { Nemesis } from "./nemesis.ts";
 import { SimNet } from "./net.ts";
 import { Prober } from "./prober.ts";
 import { RaftWatch } from "./raft-watch.ts";
+import { playReplays } from "./replays.ts";
 import { RoleWatch } from "./role-watch.ts";
 import type { ClusterScenario } from "./scenario.ts";
+import { ScriptClient } from "./script-client.ts";
 import { SimNode } from "./sim-node.ts";
 import { StateWatch } from "./state-watch.ts";
 import { TaskHistories } from "./task-history.ts";
 import { Throttle } from "./throttle.ts";
 import { Ticker } from "./ticker.ts";
+import { playUniques } from "./uniques.ts";
 import { Upgrades } from "./upgrades.ts";
 
 const drainMs = 60_000;
@@ -192,6 +196,7 @@ export class ClusterSim {
     this.ticker.start();
     this.throttle.start();
     this.flows.start();
+    if (scenario.hasScripts) this.startScripts();
     this.nemesis.start();
     await this.until(
       "the faults' time",
@@ -218,6 +223,13 @@ export class ClusterSim {
     for (const node of nodes) node.stop();
     await this.until("all stop", () => nodes.every(({ state }) => state === "down"), drainMs);
     return this.report();
+  }
+
+  private startScripts(): void {
+    const scripts = { uniques: playUniques, copies: playCopies, replays: playReplays };
+    for (const [tenant, play] of Object.entries(scripts)) {
+      play(new ScriptClient(this, tenant)).catch((error: unknown) => this.fail(error));
+    }
   }
 
   /** Ends the faults; less than a majority may stay broken. */

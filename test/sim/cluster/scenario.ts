@@ -45,6 +45,11 @@ export interface ClusterScenario {
   readonly leavesSomeBroken: boolean;
   /** Durations of partitions; each partition picks one at random. */
   readonly holdsMs: readonly number[];
+  /**
+   * Whether clients play unique tasks, copies and replays: in every fourth seed. More clients change all events
+   * of a run, so each world uses a remainder that none of its earlier regression seeds has.
+   */
+  readonly hasScripts: boolean;
   readonly clientEveryMs: number;
   readonly readEveryMs: number;
   readonly leaseMs: number;
@@ -101,6 +106,7 @@ export function clusterScenario(seed: number): ClusterScenario {
     // Some of these are too short for the silence to be noticed.
     holdsMs: [100, 300, 900, 2_500],
     clientEveryMs: pick("clientEvery", [20, 60, 200]),
+    hasScripts: seed % 4 === 3,
     readEveryMs: 60,
     leaseMs: 2_000,
     claimWaitMs: 500,
@@ -159,6 +165,7 @@ export function longScenario(seed: number): ClusterScenario {
     faultEveryMs: pick("faultEvery", [5_000, 15_000, 60_000]),
     holdsMs: [900, 2_500, 12_000, 60_000],
     clientEveryMs: pick("clientEvery", [2_000, 8_000, 20_000]),
+    hasScripts: seed % 4 === 1,
     readEveryMs: 1_000,
     leaseMs: 15_000,
     claimWaitMs: 2_500,

@@ -1,0 +1,88 @@
+/**
+ * Unique tasks of a simulated cluster: a key is held for as long as its rule says, and no longer. Each round
+ * has a key of its own. The checks compare ids, since the outcome of a first try may be lost.
+ */
+import { shardOfTask } from "../../../src/base/task-id.ts";
+import { UniqueRouter, type UniqueRule } from "../../../src/router/uniques.ts";
+import { maskOf } from "../../../src/shard/reads.ts";
+import { must } from "../violation.ts";
+import type { ScriptClient } from "./script-client.ts";
+
+const queue = "q";
+const payload = { bytes: Buffer.from("1"), from: 0, to: 1 };
+/** Longer than all jumps of wall clocks in a run. */
+const longMs = 100 * 86_400_000;
+
+export function playUniques(client: ScriptClient): Promise<void> {
+  return client.repeat((round) => {
+    const script = client.random.pick([
+      holdUntilEnd,
+      holdUntilEnd,
+      holdForWindow,
+      postpone,
+      replace,
+    ]);
+    return script(client, `key-${round}`);
+  });
+}
+
+async function holdUntilEnd(client: ScriptClient, key: string): Promise<void> {
+  const first = await create(client, { key });
+  must(first.equals(await create(client, { key })), "one unended task per unique key", key);
+  await client.cancel(first);
+  const second = await create(client, { key });
+  must(!second.equals(first), "an ended task frees its unique key", key);
+  const { tenant, sim } = client;
+  const shard = shardOfTask(first, 0, sim.shardIds.length);
+  await client.submit(shard, {
+    kind: "purge",
+    tenant,
+    queue,
+    ids: first,
+    states: maskOf(["canceled"]),
+  });
+  const third = await create(client, { key });
+  must(third.equals(second), "a unique key stays held when an older task is removed", key);
+}
+
+async function holdForWindow(client: ScriptClient, key: string): Promise<void> {
+  const rule = { key, windowMs: longMs };
+  const first = await create(client, rule);
+  await client.cancel(first);
+  must(first.equals(await create(client, rule)), "one task per unique key and window", key);
+}
+
+async function postpone(client: ScriptClient, key: string): Promise<void> {
+  const rule = { key, scope: "waiting", onRepeat: "postpone", latestMs: longMs } as const;
+  const first = await create(client, rule, longMs);
+  must(
+    first.equals(await create(client, rule, 2 * longMs)),
+    "one waiting task per unique key",
+    key,
+  );
+  const { runAtMs, createdAtMs } = await client.read(first);
+  const delayMs = runAtMs - createdAtMs;
+  must(delayMs === longMs, "a unique task is put off to its latest time at most", key, delayMs);
+}
+
+async function replace(client: ScriptClient, key: string): Promise<void> {
+  const rule = { key, scope: "waiting", onRepeat: "replace" } as const;
+  const first = await create(client, rule);
+  const second = await create(client, rule);
+  const { state } = await client.read(first);
+  must(!second.equals(first) && state === "canceled", "a replaced task is canceled", key, state);
+}
+
+/** @returns the id of the task that holds the key */
+async function create(
+  client: ScriptClient,
+  given: Partial<UniqueRule> & Pick<UniqueRule, "key">,
+  delayMs = 0,
+): Promise<Buffer> {
+  const rule = { scope: "unended", windowMs: 0, onRepeat: "first", latestMs: 0, ...given } as const;
+  const task = { queue, priority: 0, maxAttempts: 1, delayMs, extras: null, payload };
+  const { taskId } = await client.call(({ routes }) => {
+    return new UniqueRouter({ routes, admit: () => undefined }).create(client.tenant, task, rule);
+  });
+  return taskId;
+}
