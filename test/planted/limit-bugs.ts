@@ -66,7 +66,6 @@ export const limitBugs: readonly Planted[] = [
     file: `${queue}/create.ts`,
     find: "  if (existing && command.requestHash !== null) return repeated(existing, command);\n",
     put: "  if (existing && command.requestHash !== null) {\n    passOn(state, existing, command, at as RunOrigin);\n    return repeated(existing, command);\n  }\n",
-    test: "test/queue/copies.test.ts",
   },
   {
     id: "L9",
@@ -74,7 +73,6 @@ export const limitBugs: readonly Planted[] = [
     file: `${queue}/create.ts`,
     find: "to.tag === null ? command : withTag(command.records, to.tag)",
     put: "to.tag === null || command.count > 1 ? command : withTag(command.records, to.tag)",
-    test: "test/queue/copies.test.ts",
   },
   {
     id: "L10",
@@ -136,7 +134,6 @@ export const limitBugs: readonly Planted[] = [
     file: `${queue}/key-share-family.ts`,
     find: "limit.keyShares.ledgers.set(key, new Ledger(row.loans));",
     put: "new Ledger(row.loans);",
-    test: "test/queue/shared-keys.test.ts",
   },
   {
     id: "L18",
@@ -145,5 +142,19 @@ export const limitBugs: readonly Planted[] = [
     find: "    if (isReturned && !isUsed) {\n",
     put: "    if (isReturned) {\n",
     test: "test/queue/shared-keys.test.ts",
+  },
+  {
+    id: "L19",
+    what: "a shard that has borrowed no permit of a key has all of them",
+    file: `${queue}/key-shares.ts`,
+    find: "(this.parts.get(key) ?? noPermits)",
+    put: "(this.parts.get(key) ?? total)",
+  },
+  {
+    id: "L20",
+    what: "the home shard of a key goes on using the permits that it has lent",
+    file: `${queue}/key-shares.ts`,
+    find: "    if (!ledger) return null;\n",
+    put: "    if (!ledger || ledger.loans.size > 0) return null;\n",
   },
 ];

@@ -122,12 +122,18 @@ export const queueBugs: readonly Planted[] = [
     world: "node",
   },
   {
-    test: "test/queue/replay.test.ts",
     id: "B75",
     what: "tasks that ended after the time are done again, too",
     file: `${queue}/redrive.ts`,
     find: "endedMs < command.fromMs || endedMs > command.toMs",
     put: "endedMs < command.fromMs",
+  },
+  {
+    id: "B75b",
+    what: "a task that ended in the first millisecond of the range is not done again",
+    file: `${queue}/redrive.ts`,
+    find: "endedMs < command.fromMs",
+    put: "endedMs <= command.fromMs",
   },
   {
     test: "test/queue/replay.test.ts",

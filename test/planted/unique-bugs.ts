@@ -1,12 +1,10 @@
 /** Bugs of unique tasks, as others had them: locks that outlive their tasks, and keys that lose them. */
 import type { Planted } from "./planted.ts";
 
-const test = "test/queue/unique.test.ts";
 const file = "src/unique/unique-family.ts";
 
 export const uniqueBugs: readonly Planted[] = [
   {
-    test,
     id: "K1",
     what: "a task that has ended still holds its key",
     file,
@@ -14,7 +12,6 @@ export const uniqueBugs: readonly Planted[] = [
     put: "const isOpen = was !== taskState.removed;",
   },
   {
-    test,
     id: "K2",
     what: "the removal of an old task frees the key that a new one holds",
     file,
@@ -22,7 +19,6 @@ export const uniqueBugs: readonly Planted[] = [
     put: "if (holder) state",
   },
   {
-    test,
     id: "K3",
     what: "a task can be put off for ever",
     file,

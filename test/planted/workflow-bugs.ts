@@ -13,7 +13,6 @@ export const workflowBugs: readonly Planted[] = [
     put: "  state.events.ended(run);\n",
   },
   {
-    test,
     id: "W2",
     what: "a task is released when one of those before it has ended",
     file: "src/workflow/workflow.ts",
@@ -35,5 +34,12 @@ export const workflowBugs: readonly Planted[] = [
     file: "src/queue/state.ts",
     find: "    if (run.rules !== null && run.rules.workflow !== null) return never;\n",
     put: "",
+  },
+  {
+    id: "W5",
+    what: "a failure cancels a task that was to run all the same",
+    file: "src/workflow/workflow.ts",
+    find: 'outcome !== taskState.completed && onFailure !== "run"',
+    put: "outcome !== taskState.completed",
   },
 ];
