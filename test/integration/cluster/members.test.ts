@@ -1,6 +1,7 @@
 /** Members join and leave while the cluster works (R18), and one node grows to three. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
+import { makeRules } from "../kept-rules.ts";
 import { addMember, removeMember, votersAre } from "./admin.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { Ledger } from "./ledger.ts";
@@ -35,6 +36,28 @@ test("a single node with data grows to three without a stop, and then one is los
   await ledger.progress();
   await first.start();
   await ledger.verify();
+});
+
+test("schedules, limits, queue settings, unique keys and workflows outlive a change from one node to three, and to another one", async () => {
+  cluster = await Cluster.start({ nodes: 1, shards: 2 });
+  await cluster.newestLevel();
+  let asked = cluster.node("n1");
+  const checkRules = await makeRules(() => asked.url);
+  for (const id of ["n2", "n3"]) {
+    const node = await cluster.prepare(id, { QUORUMQ_STORAGE_NUM_SHARDS: "2" });
+    await node.launch();
+    await addMember(asked, node);
+  }
+  asked = cluster.node("n3");
+  await asked.ready();
+  await votersAre(cluster, asked, ["n1", "n2", "n3"]);
+  for (const id of ["n1", "n2"]) await removeMember(asked, id);
+  await votersAre(cluster, asked, ["n3"]);
+  for (const shard of [0, 1]) {
+    await cluster.until("n3 leads", async () => (await cluster.leader(shard)) === asked || null);
+  }
+  for (const id of ["n1", "n2"]) await cluster.node(id).kill();
+  await checkRules();
 });
 
 test("a node that ran without Raft grows after one restart with it", async () => {

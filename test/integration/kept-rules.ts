@@ -1,0 +1,52 @@
+/** One of each thing that a store holds beside plain tasks, for tests that it is kept. */
+import assert from "node:assert/strict";
+
+/**
+ * Makes a schedule, a limit, settings of a queue, a unique task and a workflow.
+ * @param url - returns the address of the node to ask now
+ * @returns a check that all are unchanged; it completes the workflow, so it runs once
+ */
+export async function makeRules(url: () => string): Promise<() => Promise<void>> {
+  const call = (method: string, path: string, body?: object) => send(url(), method, path, body);
+  await call("PUT", "/schedules/yearly", { command: "report", payload: 1, cron: "0 0 1 1 *" });
+  await call("PUT", "/limits/api", { concurrency: 1 });
+  await call("PUT", "/queues/mail", { limits: ["api"], maxAttempts: 7 });
+  const unique = { command: "mail", payload: 1, uniqueKey: "one" };
+  const first = await call("POST", "/tasks/unique", unique);
+  const step = { command: "steps", payload: 1 };
+  const tasks = [
+    { ...step, name: "a" },
+    { ...step, name: "b", after: ["a"] },
+  ];
+  await call("POST", "/workflows", { key: "flow", tasks });
+  const paths = ["/schedules/yearly", "/limits/api", "/queues/mail", "/workflows/flow"];
+  const readAll = () => Promise.all(paths.map((path) => call("GET", path)));
+  const before = await readAll();
+  return async () => {
+    assert.deepEqual(await readAll(), before);
+    assert.equal((await call("POST", "/tasks/unique", unique))["id"], first["id"]);
+    for (const name of ["a", "b"]) {
+      // A settle is answered before the rows of its workflow are read from disk and the next task is ready.
+      const task = await call("POST", "/tasks/claim", { commands: ["steps"], waitSeconds: 5 });
+      assert.equal(task["step"], name);
+      const result = { status: "COMPLETED", result: 1, leaseToken: task["leaseToken"] };
+      await call("POST", `/tasks/${task["id"]}/result`, result);
+    }
+  };
+}
+
+async function send(
+  url: string,
+  method: string,
+  path: string,
+  body?: object,
+): Promise<Record<string, unknown>> {
+  const sent = body && {
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify(body),
+  };
+  const answer = await fetch(`${url}/v1${path}`, { method, ...sent });
+  const text = await answer.text();
+  assert.ok(answer.ok, `${path}: ${text}`);
+  return JSON.parse(text);
+}
