@@ -7,7 +7,7 @@ import type { Clock, Timers } from "../base/effects.ts";
 import { limits } from "../base/limits.ts";
 import { enterEntry, Applier as QueueApplier } from "../queue/apply.ts";
 import { EntryReader } from "../queue/command-codec.ts";
-import type { Command } from "../queue/families.ts";
+import type { Command, CommandResult } from "../queue/families.ts";
 import type { Need } from "../queue/needs.ts";
 import type { State } from "../queue/state.ts";
 import type { Entry } from "../raft/types.ts";
@@ -73,6 +73,8 @@ export class EntryApplier {
   private reader: EntryReader | null = null;
   private sinks: readonly CommandSink[] | null = null;
   private command: Command | null = null;
+  /** Answers the last command, once its follow-up is done. */
+  private heldAnswer: (() => void) | null = null;
   private running = false;
   private stopped = false;
   private held = false;
@@ -229,6 +231,8 @@ export class EntryApplier {
         if (waiting) return waiting;
         continue;
       }
+      this.heldAnswer?.();
+      this.heldAnswer = null;
       this.command ??= this.reader.next();
       if (!this.command) break;
       if (this.answersFirst(this.command)) return "yield";
@@ -242,13 +246,20 @@ export class EntryApplier {
       const place = this.reader.place - 1;
       const result = this.queue.apply(this.command, entry.index, place);
       this.command = null;
-      this.sinks?.[place]?.done(result);
+      this.answer(this.sinks?.[place], result);
       if (place % lookEvery === lookEvery - 1 && this.deps.clock.monotonicMs() > untilMs)
         return "yield";
     }
     this.reader = null;
     this.sinks = null;
     return null;
+  }
+
+  /** A worker that has settled a task of a workflow must find the next task ready, even if rows are loaded first. */
+  private answer(sink: CommandSink | undefined, result: CommandResult): void {
+    const waits = result.kind === "settled" && this.deps.state.followed.size > 0;
+    if (waits) this.heldAnswer = () => sink?.done(result);
+    else sink?.done(result);
   }
 
   /** Answers of clients leave before the node's own work begins: schedules, say, take some ms in each entry. */

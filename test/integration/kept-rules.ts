@@ -26,8 +26,8 @@ export async function makeRules(url: () => string): Promise<() => Promise<void>>
     assert.deepEqual(await readAll(), before);
     assert.equal((await call("POST", "/tasks/unique", unique))["id"], first["id"]);
     for (const name of ["a", "b"]) {
-      // A settle is answered before the rows of its workflow are read from disk and the next task is ready.
-      const task = await call("POST", "/tasks/claim", { commands: ["steps"], waitSeconds: 5 });
+      // No wait: the next task is ready with the answer, although its workflow must be read from disk.
+      const task = await call("POST", "/tasks/claim", { commands: ["steps"] });
       assert.equal(task["step"], name);
       const result = { status: "COMPLETED", result: 1, leaseToken: task["leaseToken"] };
       await call("POST", `/tasks/${task["id"]}/result`, result);
