@@ -7,15 +7,15 @@ const MiB = 1024 * KiB;
 
 export const sharingLimits = {
   /**
-   * Ms of work that clients have made large (base/turns.ts) in one turn of the event loop, and after
-   * which one of them lets the next one go on.
+   * Ms of work that clients have made large (base/turns.ts) in one turn of the event loop: while one of several tenants has
+   * such work, and while more have. A small request needs some four turns, and waits this long in each of them.
    */
+  turnStepMs: 0.2,
   turnMs: 1.5,
   /** The same while one tenant works alone. */
   turnAloneMs: 4,
   /** Turns with work of one tenant alone after which the others count as gone. */
-  sharedTurns: 256,
-  turnStepMs: 0.5,
+  sharedTurns: 1024,
   /** After a part of a shard's work that took longer, ms, the next part waits for another turn of the event loop. */
   turnPartMs: 4,
   /** Ms from the first small request of a turn of the event loop until the others wait (base/pace.ts). */

@@ -74,7 +74,8 @@ export class Turns {
   }
 
   private get turnMs(): number {
-    return this.isShared ? limits.turnMs : limits.turnAloneMs;
+    if (!this.isShared) return limits.turnAloneMs;
+    return this.shares.size > 1 ? limits.turnMs : limits.turnStepMs;
   }
 
   /**

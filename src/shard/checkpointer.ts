@@ -34,6 +34,8 @@ export interface CheckpointerDeps {
 
 /** Ready lists that are examined between two reads of the clock: 1 ms at most. */
 const evictLooks = 256;
+/** Ms after which no further lists are examined. */
+const evictMs = 0.5;
 
 export class Checkpointer {
   /** A checkpoint took much of this turn of the event loop: applying waits for the next turn. */
@@ -110,7 +112,7 @@ export class Checkpointer {
   private evictLists(): void {
     const { clock, state } = this.deps;
     const { windows } = state;
-    const untilMs = clock.monotonicMs() + limits.turnStepMs;
+    const untilMs = clock.monotonicMs() + evictMs;
     const isUrgent = () => windows.rows > 2 * limits.windowRows;
     do windows.evict(limits.windowRows, evictLooks);
     while (isUrgent() || (windows.isTight && clock.monotonicMs() < untilMs));

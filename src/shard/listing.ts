@@ -19,8 +19,8 @@ import { completeRead, findRun, headOf, readOutcome, readTask, type TaskRead } f
 import type { ShardData } from "./shard-data.ts";
 import { hasText } from "./task-text.ts";
 
-/** Rows of one window: some ms of work at the most, whatever their runs hold. */
-const windowRows = 256;
+/** Rows of one window: other requests wait for about a ms at the most, whatever its runs hold. */
+const windowRows = 128;
 /** What the read of an error costs, in bytes of records that take as long. */
 const outcomeBytes = 4096;
 /** A window is read anew when a checkpoint became durable meanwhile; once is usual. */

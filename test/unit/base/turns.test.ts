@@ -150,7 +150,7 @@ test("a tenant alone has longer turns, until another one works too", () => {
   assert.ok(turn() >= limits.turnAloneMs - 0.1);
   turns.note("b");
   assert.ok(!turns.isFree("a", {}));
-  assert.ok(turn() <= limits.turnMs + limits.turnStepMs + 0.1);
+  assert.ok(turn() <= 2 * limits.turnStepMs + 0.1);
   for (let i = 0; i < limits.sharedTurns; i++) turn();
   assert.ok(turn() >= limits.turnAloneMs - 0.1);
 });

@@ -68,7 +68,7 @@ function createOne(routes: RouteSet, body: CreateBody, call: Call): void {
 }
 
 /** Items of a batch that one step reads, or answers: some 200 µs. */
-const stepItems = 25;
+const stepItems = 16;
 
 /** An item of a batch: what was asked for, or why it was refused. */
 type Item = { readonly task: NewTask; readonly payload: RawJson } | QueueError;
