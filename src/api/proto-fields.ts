@@ -3,8 +3,10 @@ import type { ByteWriter } from "../base/bytes.ts";
 import {
   type TaskField,
   type TaskFields,
+  type TaskFieldValue,
   taskFieldList,
-  taskFieldOf, taskFields, type TaskFieldValue,
+  taskFieldOf,
+  taskFields,
 } from "../base/task-fields.ts";
 import {
   doubleTag,

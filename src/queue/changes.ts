@@ -52,9 +52,10 @@ export class Changes<Change> {
     }
   }
 
-  *[Symbol.iterator](): IterableIterator<[string, Change]> {
-    yield* this.plain;
-    for (const list of this.lists.values()) yield* list;
+  /** By a callback, because an iterator would make two objects for each change. */
+  forEach(visit: (change: Change, key: string) => void): void {
+    this.plain.forEach(visit);
+    for (const list of this.lists.values()) list.forEach(visit);
   }
 
   /** The maps that may hold keys of a range. */

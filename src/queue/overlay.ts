@@ -84,16 +84,16 @@ export class Overlay {
     this.active.forRange(gte, lt, (key, change) => visit(key, rowOf(change)));
   }
 
-  /** Starts a checkpoint: gives its changes; later ones go to the next. */
-  freeze(): Iterable<[string, Uint8Array | null]> {
+  /** Starts a checkpoint: later changes go to the next. @param visit - gets each change; null = removed */
+  freeze(visit: (key: string, value: Uint8Array | null) => void): void {
     const changes = this.active;
     assert(this.frozen === null || this.thawWaits, "one checkpoint at a time", changes.size);
     if (this.frozen === null) this.frozen = changes;
-    else for (const [key, change] of changes) this.frozen.set(key, change);
+    else changes.forEach((change, key) => void this.frozen?.set(key, change));
     this.thawWaits = false;
     this.active = new Changes();
     this.changeBytes = 0;
-    return changesOf(changes);
+    changes.forEach((change, key) => void visit(key, rowOf(change)));
   }
 
   /** The checkpoint is durable: from now on its rows are read from the store. */
@@ -125,20 +125,15 @@ export class Overlay {
     return this.frozen !== null;
   }
 
-  /** The rows under a prefix that the running checkpoint puts. */
-  *frozenPuts(prefix: string): Iterable<[string, Uint8Array]> {
-    if (!this.frozen) return;
-    for (const [key, change] of this.frozen) {
+  /** Calls back for each row under a prefix that the running checkpoint puts. */
+  forFrozenPuts(prefix: string, visit: (key: string, value: Uint8Array) => void): void {
+    this.frozen?.forEach((change, key) => {
       const value = rowOf(change);
-      if (value !== null && key.startsWith(prefix)) yield [key, value];
-    }
+      if (value !== null && key.startsWith(prefix)) visit(key, value);
+    });
   }
 }
 
 function rowOf(change: Change): Uint8Array | null {
   return change instanceof Over ? change.value : change;
-}
-
-function* changesOf(changes: Changes<Change>): Iterable<[string, Uint8Array | null]> {
-  for (const [key, change] of changes) yield [key, rowOf(change)];
 }

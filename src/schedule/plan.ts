@@ -81,7 +81,7 @@ function planMove(schedule: Schedule, context: PlanContext): Move | null {
 class Planner {
   private readonly schedule: Schedule;
   private readonly context: PlanContext;
-  private readonly runs: number[] = [];
+  private runs: number[] = [];
   private lastMs: number;
   private nextMs: number;
   private isMissed = false;
@@ -112,7 +112,9 @@ class Planner {
   /** The next time gets a task. */
   private take(): void {
     const { calendar, workedMax } = this.context;
-    this.runs.push(this.nextMs);
+    // Most moves have one run, and a push to an empty array reserves room for sixteen more.
+    if (this.runs.length === 0) this.runs = [this.nextMs];
+    else this.runs.push(this.nextMs);
     this.lastMs = this.nextMs;
     this.nextMs = calendar.worked < workedMax ? this.after(this.lastMs) : unplanned;
   }

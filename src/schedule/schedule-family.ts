@@ -185,7 +185,7 @@ const changeSchedule: CommandForm<ChangeScheduleCommand, ScheduleResult> = {
     if (action === "delete") {
       schedules.remove(schedule);
       state.overlay.remove(definitionPrefix + scheduleKey(schedule.definition));
-      state.overlay.remove(progressPrefix + scheduleKey(schedule.definition));
+      state.overlay.remove(schedule.progressKey);
       return answer(0);
     }
     const isPaused = action === "pause";
@@ -285,11 +285,15 @@ function encodeMove(out: ByteWriter, move: Move): void {
 }
 
 function decodeMove(input: ByteReader): Move {
-  const [tenant, name, revision] = [input.latin1(), input.latin1(), input.varint()];
-  const [expectedMs, count] = [input.u48(), input.varint()];
-  const runs = new Array<number>(Math.min(count, limits.stepTasks));
+  const tenant = input.latin1();
+  const name = input.latin1();
+  const revision = input.varint();
+  const expectedMs = input.u48();
+  const runs = new Array<number>(Math.min(input.varint(), limits.stepTasks));
   for (let i = 0; i < runs.length; i++) runs[i] = input.u48();
-  const [lastMs, nextMs, isMissed] = [input.u48(), input.u48(), input.u8() === 1];
+  const lastMs = input.u48();
+  const nextMs = input.u48();
+  const isMissed = input.u8() === 1;
   return { tenant, name, revision, expectedMs, runs, lastMs, nextMs, isMissed };
 }
 

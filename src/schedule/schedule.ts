@@ -59,6 +59,8 @@ export const unplanned = 1;
 
 export class Schedule implements Waiting {
   definition: Definition;
+  /** Of the row with its progress. Made once, because each run writes that row. */
+  readonly progressKey: string;
   /** Changes with what is set: a plan for what was set before is not carried out. */
   revision = 0;
   isPaused = false;
@@ -80,6 +82,7 @@ export class Schedule implements Waiting {
 
   constructor(definition: Definition) {
     this.definition = definition;
+    this.progressKey = progressPrefix + scheduleKey(definition);
   }
 }
 
@@ -246,8 +249,7 @@ export function readProgress(schedule: Schedule, input: ByteReader): void {
 export function moved(state: State, schedule: Schedule): void {
   const kept = limits.scheduleRunsKept;
   if (schedule.runs.length > kept) schedule.runs.splice(0, schedule.runs.length - kept);
-  const key = progressPrefix + scheduleKey(schedule.definition);
-  state.overlay.replace(key, encodeProgress(schedule));
+  state.overlay.replace(schedule.progressKey, encodeProgress(schedule));
   state.lastingRows++;
   schedulesOf(state).wait(schedule);
 }

@@ -36,10 +36,10 @@ export function putCheckpoint(
   const held = state.overlay.isFrozen ? state.savingRuns : [];
   state.savingRuns = held.length > 0 ? [...held, ...state.dirtyRuns] : state.dirtyRuns;
   state.gates.save();
-  for (const [key, value] of state.overlay.freeze()) {
+  state.overlay.freeze((key, value) => {
     if (value === null) batch.del(keyBytes(key));
     else batch.put(keyBytes(key), value);
-  }
+  });
   for (const run of state.dirtyRuns) {
     run.dirty = false;
     if (run.live === 0) continue;

@@ -194,9 +194,9 @@ export class Checkpointer {
     const { state, payloads } = this.deps;
     this.underWay = false;
     this.durableGeneration = generation;
-    for (const [key, records] of state.overlay.frozenPuts(prefixes.payload)) {
+    state.overlay.forFrozenPuts(prefixes.payload, (key, records) => {
       payloads.put(key.slice(1), asBuffer(records));
-    }
+    });
     state.overlay.thaw();
     if (!state.overlay.isFrozen) state.savingRuns = [];
     this.deps.saved();

@@ -12,10 +12,10 @@ import { State } from "../../../src/queue/state.ts";
 
 /** Writes the overlay into a Map, as a checkpoint does. */
 function save(overlay: Overlay, store: Map<string, Uint8Array>): void {
-  for (const [key, value] of overlay.freeze()) {
+  overlay.freeze((key, value) => {
     if (value === null) store.delete(key);
     else store.set(key, value);
-  }
+  });
   overlay.thaw();
 }
 
@@ -313,7 +313,7 @@ describe("overlay", () => {
             overlay.remove(key);
           } else if (kind === "freeze") {
             land();
-            batch = [...overlay.freeze()];
+            batch = freeze(overlay);
           } else if (kind === "land") {
             land();
           } else if (kind === "hold") {
@@ -342,7 +342,7 @@ describe("overlay", () => {
   it("shows rows that a checkpoint wrote while it was held", () => {
     const overlay = new Overlay();
     overlay.put("k", Buffer.from("v"));
-    overlay.freeze();
+    freeze(overlay);
     overlay.hold();
     overlay.thaw();
     assert.equal(Buffer.from(overlay.get("k") ?? []).toString(), "v");
@@ -354,14 +354,14 @@ describe("overlay", () => {
     const overlay = new Overlay();
     overlay.put("k", Buffer.from("v"));
     overlay.remove("k");
-    assert.deepEqual([...overlay.freeze()], []);
+    assert.deepEqual(freeze(overlay), []);
     assert.equal(overlay.bytes, 0);
   });
 
   it("allows one checkpoint at a time", () => {
     const overlay = new Overlay();
-    overlay.freeze();
-    assert.throws(() => overlay.freeze(), /one checkpoint at a time/);
+    freeze(overlay);
+    assert.throws(() => freeze(overlay), /one checkpoint at a time/);
   });
 });
 
@@ -380,3 +380,10 @@ it("ready lists that come and go, as those of keys do, leave no memory behind", 
   assert.ok(grownBytes < 2_000_000, `${grownBytes} bytes`);
   assert.equal(windows.rows, 0);
 });
+
+/** Starts a checkpoint. @returns its changes */
+function freeze(overlay: Overlay): [string, Uint8Array | null][] {
+  const changes: [string, Uint8Array | null][] = [];
+  overlay.freeze((key, value) => void changes.push([key, value]));
+  return changes;
+}
