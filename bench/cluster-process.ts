@@ -28,6 +28,8 @@ export interface Group {
 export interface ClusterOptions extends NodeOptions {
   /** Whether connections between nodes go through proxies, which `cutOff` needs. */
   readonly hasProxies?: boolean;
+  /** Whether each node has a shard of its own, without Raft. */
+  readonly isWithoutCopies?: boolean;
 }
 
 /** Proxies between the nodes, by the names of the dialling and the dialled node. */
@@ -94,17 +96,22 @@ export class ClusterProcess {
     const ways = options.hasProxies ? new Ways() : null;
     const peers = ways === null ? list(({ raft }) => `127.0.0.1:${raft}`) : await ways.open(places);
     for (const [i, place] of places.entries()) {
-      const env = {
+      const hashed = {
+        CLUSTER_ENABLED: "true",
+        CLUSTER_SELF_ID: `n${i + 1}`,
+        CLUSTER_NODES: peers,
+      };
+      const replicated = {
         RAFT_ENABLED: "true",
         RAFT_SELF_ID: `n${i + 1}`,
         RAFT_BOOTSTRAP: String(i === 0),
-        QUORUMQ_RAFT_SECRET: token,
         RAFT_BIND_ADDR: `127.0.0.1:${place.raft}`,
         RAFT_PEERS: peers,
         RAFT_PEER_HTTP_ADDRS: list(({ http }) => `http://127.0.0.1:${http}`),
         RAFT_PEER_GRPC_ADDRS: list(({ grpc }) => `127.0.0.1:${grpc}`),
-        ...options.env,
       };
+      const mode = options.isWithoutCopies ? hashed : replicated;
+      const env = { ...mode, QUORUMQ_RAFT_SECRET: token, ...options.env };
       nodes.push(await NodeProcess.prepare({ ...options, token, env, ports: place }));
     }
     const cluster = new ClusterProcess(nodes, ways);
