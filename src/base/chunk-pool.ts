@@ -18,12 +18,14 @@ export class ChunkPool implements Recycler {
     this.blockBytes = blockBytes;
   }
 
-  /** @param read - gets a block, and gives the chunk: a part of that block, or any other bytes */
-  async fill(read: (block: Buffer) => Promise<Buffer>): Promise<Buffer> {
-    const block = this.free.pop() ?? Buffer.allocUnsafeSlow(this.blockBytes);
-    const chunk = await read(block);
+  /** A block to read the next chunk into. */
+  take(): Buffer {
+    return this.free.pop() ?? Buffer.allocUnsafeSlow(this.blockBytes);
+  }
+
+  /** `block` is in use until `chunk` is recycled. */
+  lend(block: Buffer, chunk: Buffer): void {
     this.lent.set(chunk, block);
-    return chunk;
   }
 
   recycle(chunk: Buffer): void {

@@ -75,7 +75,9 @@ async function* chunksOf(
   pool: ChunkPool,
 ): AsyncGenerator<Buffer> {
   for (let at = 0; at < file.bytes; ) {
-    const bytes = await pool.fill((into) => copy.read(file, at, into.length, into));
+    const block = pool.take();
+    const bytes = await copy.read(file, at, block.length, block);
+    pool.lend(block, bytes);
     at += bytes.length;
     yield bytes;
   }

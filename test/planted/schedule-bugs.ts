@@ -8,8 +8,8 @@ export const scheduleBugs: readonly Planted[] = [
     id: "S1",
     what: "only the first runs of a schedule are stored: after a restart they are made again",
     file: `${schedule}/schedule.ts`,
-    find: "  state.overlay.replace(key, encodeProgress(schedule));\n",
-    put: "  if (schedule.made < 2) state.overlay.replace(key, encodeProgress(schedule));\n",
+    find: "  state.overlay.replace(schedule.progressKey, encodeProgress(schedule));\n",
+    put: "  if (schedule.made < 2) state.overlay.replace(schedule.progressKey, encodeProgress(schedule));\n",
   },
   {
     id: "S2",

@@ -43,7 +43,7 @@ function points(
 const sync = "await batch.write();";
 const told = "callers.length = 0;";
 const send = "const sent = link.send(message, clock.now(), this.deps.keptFrom());";
-const sinks = "this.sinks?.[place]?.done(result);";
+const sinks = "this.answer(this.sinks?.[place], result);";
 const cut = "this.deps.cutLog(batch, applied.index);";
 
 export const failpoints: readonly Failpoint[] = [

@@ -2,14 +2,19 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ChunkPool } from "../../../src/base/chunk-pool.ts";
 
-test("a chunk's memory is used again once, and only after the whole chunk came back", async () => {
+test("a chunk's memory is used again once, and only after the whole chunk came back", () => {
   const pool = new ChunkPool(8);
-  const next = () => pool.fill(async (block) => block.subarray(0, 4));
-  const first = await next();
+  const next = () => {
+    const block = pool.take();
+    const chunk = block.subarray(0, 4);
+    pool.lend(block, chunk);
+    return chunk;
+  };
+  const first = next();
   pool.recycle(first.subarray(0, 2));
-  assert.notEqual((await next()).buffer, first.buffer);
+  assert.notEqual(next().buffer, first.buffer);
   pool.recycle(first);
   pool.recycle(first);
-  assert.equal((await next()).buffer, first.buffer);
-  assert.notEqual((await next()).buffer, first.buffer);
+  assert.equal(next().buffer, first.buffer);
+  assert.notEqual(next().buffer, first.buffer);
 });

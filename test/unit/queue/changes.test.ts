@@ -29,7 +29,9 @@ test("behaves like a map, and ranges return the rows between their bounds", () =
         assert.equal(changes.get(one.key), model.get(one.key));
         assert.equal(changes.has(one.key), model.has(one.key));
       }
-      assert.deepEqual(new Map(changes), model);
+      const visited = new Map<string, number>();
+      changes.forEach((change, key) => void visited.set(key, change));
+      assert.deepEqual(visited, model);
       const list = readyPrefix(1, 1);
       for (const [from, to] of [
         [gte, lt],

@@ -226,21 +226,26 @@ describe("a schedule", () => {
     assert.deepEqual(world.times().length, 4, "what it missed is made up for");
   });
 
-  test("shares runs and steps with others that are due", () => {
-    const world = new World();
-    const many = { count: 10_000, ofTenant: 10_000, bytes: 1e9 };
-    const record = recordsOf([{ payload: "p", max: 3, delayMs: 0, runAtMs: 0 }]);
-    const how = { overlap: "allow", missed: "once", missedMs: 1e9, maxRuns: 0 } as const;
-    for (let i = 0; i < 1000; i++) {
-      const when = calendar.read({ cron: "0 13 * * *", timeZone: "Europe/Paris" });
-      const what = { tenant: "t", name: `s${i}`, when, shiftMs: 0, spreadMs: 0, ...how };
-      const definition = { ...what, queue: "q", priority: 0, record };
-      const command = { kind: "setSchedule", tenant: "t", definition, room: many } as const;
-      world.apply({ ...command, fromMs: at("11:00:00") });
-    }
-    world.lead("11:00:01");
-    assert.equal(world.lead("12:00:00"), 14, "75 tasks a step, and next times that are shared");
-    assert.equal(world.state.runs.size, 14);
-    assert.equal(world.times().length, 1000);
-  });
+  for (const [time, steps] of [
+    ["12:00:00", 50],
+    ["12:00:01", 5],
+  ] as const) {
+    test(`shares ${steps} steps with others that are due, when the leader comes at ${time}`, () => {
+      const world = new World();
+      const many = { count: 10_000, ofTenant: 10_000, bytes: 1e9 };
+      const record = recordsOf([{ payload: "p", max: 3, delayMs: 0, runAtMs: 0 }]);
+      const how = { overlap: "allow", missed: "once", missedMs: 1e9, maxRuns: 0 } as const;
+      for (let i = 0; i < 1000; i++) {
+        const when = calendar.read({ cron: "0 13 * * *", timeZone: "Europe/Paris" });
+        const what = { tenant: "t", name: `s${i}`, when, shiftMs: 0, spreadMs: 0, ...how };
+        const definition = { ...what, queue: "q", priority: 0, record };
+        const command = { kind: "setSchedule", tenant: "t", definition, room: many } as const;
+        world.apply({ ...command, fromMs: at("11:00:00") });
+      }
+      world.lead("11:00:01");
+      assert.equal(world.lead(time), steps, "20 tasks a step, and 200 when late");
+      assert.equal(world.state.runs.size, steps);
+      assert.equal(world.times().length, 1000);
+    });
+  }
 });
