@@ -43,7 +43,6 @@ import { createNodeFiles } from "../storage/node-files.ts";
 import { type Scrub, startScrub } from "../storage/scrub.ts";
 import { type DataDirectory, openDataDirectory } from "../storage/store-directory.ts";
 import { createBackups } from "./backup.ts";
-import { conditionOf } from "./condition.ts";
 import { type Config, ConfigError } from "./config.ts";
 import { isLoopbackOnly } from "./config-rules.ts";
 import { loadCredentials } from "./config-tokens.ts";
@@ -303,8 +302,8 @@ class QueueNode implements ManagedNode {
         this.sampler?.space(this.disk);
         return this.disk;
       },
-      setRoomy: (isRoomy) =>
-        this.network?.setCondition(conditionOf(isRoomy, this.fitness?.isFit)) ?? false,
+      isImpaired: () => this.fitness?.isFit === false,
+      setCondition: (condition) => this.network?.setCondition(condition) ?? false,
       setLevel: (level, othersLead) => this.router?.setSpaceLevel(level, othersLead),
     });
   }

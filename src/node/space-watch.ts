@@ -1,15 +1,18 @@
 /** Samples the free space of the data directory, and decides by it what the node still does. */
 import type { Effects, TimerHandle } from "../base/effects.ts";
 import type { FreeSpace, SpaceLevel } from "../storage/free-space.ts";
+import { type Condition, conditions } from "./condition.ts";
 
 const sampleMs = 1_000;
-/** Samples in a row with room before a node that had none leads again. */
+/** Samples in a row with room before a node that had none counts as fit: the room may go again. */
 const roomySamples = 10;
 
 export interface SpaceWatchDeps extends Pick<Effects, "logger" | "timers"> {
   readonly sample: () => FreeSpace;
-  /** @returns whether another node is fit to lead */
-  readonly setRoomy: (isRoomy: boolean) => boolean;
+  /** Whether the node has a fault other than its space. */
+  readonly isImpaired: () => boolean;
+  /** @returns whether another node may take over */
+  readonly setCondition: (condition: Condition) => boolean;
   readonly setLevel: (level: SpaceLevel, othersLead: boolean) => void;
 }
 
@@ -21,7 +24,9 @@ export function watchSpace(deps: SpaceWatchDeps): TimerHandle {
   const check = (): void => {
     const { level, freeBytes } = deps.sample();
     roomy = level === "ok" ? roomy + 1 : 0;
-    const othersLead = deps.setRoomy(roomy >= roomySamples);
+    const withRoom =
+      roomy < roomySamples || deps.isImpaired() ? conditions.impaired : conditions.fit;
+    const othersLead = deps.setCondition(level === "ok" ? withRoom : conditions.full);
     // Until another node leads this one still takes creates, and when it is elected for a moment.
     const takesAll = othersLead && level === "no_creates";
     deps.setLevel(takesAll ? "ok" : level, othersLead);

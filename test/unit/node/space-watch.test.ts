@@ -1,0 +1,28 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Logger } from "../../../src/base/effects.ts";
+import { type Condition, conditions } from "../../../src/node/condition.ts";
+import { watchSpace } from "../../../src/node/space-watch.ts";
+import type { SpaceLevel } from "../../../src/storage/free-space.ts";
+import { ManualEffects } from "../client/manual-effects.ts";
+
+test("a node that has room again can relieve a full one at once, and is fit after ten seconds", () => {
+  const effects = new ManualEffects();
+  const seen: Condition[] = [];
+  let level: SpaceLevel = "no_creates";
+  let isImpaired = false;
+  watchSpace({
+    timers: effects.timers,
+    logger: { warn: () => undefined } as unknown as Logger,
+    sample: () => ({ level, freeBytes: 0, reserveBytes: 0, totalBytes: 0 }),
+    isImpaired: () => isImpaired,
+    setCondition: (condition) => seen.push(condition) > 0,
+    setLevel: () => undefined,
+  });
+  level = "ok";
+  for (let i = 0; i < 10; i++) effects.advance(1000);
+  isImpaired = true;
+  effects.advance(1000);
+  const { full, impaired, fit } = conditions;
+  assert.deepEqual(seen, [full, ...new Array(9).fill(impaired), fit, impaired]);
+});
