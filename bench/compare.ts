@@ -159,7 +159,10 @@ for (let i = 0; i < slices; i++) {
   for (const side of turn) await side.slice();
 }
 const problems: string[] = [];
-for (const side of sides) problems.push(...(await side.finish()));
+for (const [i, side] of sides.entries()) {
+  const build = i === 0 ? "the other build" : "this build";
+  problems.push(...(await side.finish()).map((problem) => `${build}: ${problem}`));
+}
 const [other, own] = sides;
 for (const figure of ["rate", "cpuUs", "syncs"] as const) {
   const of = (side: Side) => median(side.slices.map((slice) => slice[figure]));
