@@ -72,15 +72,19 @@ test("results of one tenant fill the disk, and others go on", { skip: !isMounted
   }
   assert.ok(filled > 20 && filled < 1000, `${filled} results were taken`);
   // The store gives room back now and then, so something else holds the disk at each level.
-  await disk.leave(200);
-  const isFull = async () => (await creates()) === 507;
+  const isFull = async () => {
+    await disk.leaveAtMost(200);
+    return (await creates()) === 507;
+  };
   await until(isFull, "creates are refused");
   assert.equal((await settle(held[0], { ok: true }, bystander)).status, 200, "a short result");
   assert.equal((await claim("calm", 1, bystander)).length, 1, "claims go on");
 
-  await disk.leave(80);
   let next = filled;
-  const isLast = async () => (await settle(filling[++next], { ok: true }, attacker)).status === 507;
+  const isLast = async () => {
+    await disk.leaveAtMost(80);
+    return (await settle(filling[++next], { ok: true }, attacker)).status === 507;
+  };
   await until(isLast, "short results are refused");
   assert.equal((await settle(held[1], undefined, bystander)).status, 200, "without a result");
 

@@ -26,12 +26,17 @@ export class SmallDisk {
    * event loop meanwhile would count that time as a stall of the cluster.
    */
   async leave(freeMiB: number): Promise<void> {
-    const ballast = `${this.path}/ballast`;
-    await rm(ballast, { force: true });
+    await rm(`${this.path}/ballast`, { force: true });
+    await this.leaveAtMost(freeMiB);
+  }
+
+  /** Takes more room if more than `freeMiB` is free, and gives none back. */
+  async leaveAtMost(freeMiB: number): Promise<void> {
+    const target = [`of=${this.path}/ballast`, "oflag=append", "conv=notrunc"];
     const { bavail, bsize } = await statfs(this.path);
     const bytes = bavail * bsize - freeMiB * MiB;
     if (bytes <= 0) return;
-    const args = ["if=/dev/zero", `of=${ballast}`, "bs=1M", "iflag=count_bytes", `count=${bytes}`];
+    const args = ["if=/dev/zero", ...target, "bs=1M", "iflag=count_bytes", `count=${bytes}`];
     // dd fails if the node has written meanwhile: then the disk is as full as it gets.
     await once(spawn("dd", args, { stdio: "ignore" }), "close");
   }
