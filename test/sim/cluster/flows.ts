@@ -26,8 +26,8 @@ interface Step {
   readonly isCut: boolean;
   /** Somebody has asked to settle it: from then on it may have ended. */
   isAsked: boolean;
-  /** That was answered: it has ended. */
-  isSettled: boolean;
+  /** Lease token of the settle that was acknowledged; Infinity = none was. */
+  settledToken: number;
 }
 
 interface Held {
@@ -93,7 +93,14 @@ export class Flows {
         return edge.onFailure === "cancel" && (edge.step.fails || edge.step.isCut);
       });
       const fails = random.chance(0.1);
-      steps.push({ name: `s${i}`, after, fails, isCut, isAsked: false, isSettled: false });
+      steps.push({
+        name: `s${i}`,
+        after,
+        fails,
+        isCut,
+        isAsked: false,
+        settledToken: Number.POSITIVE_INFINITY,
+      });
     }
     return steps;
   }
@@ -149,7 +156,8 @@ export class Flows {
       const { workflow = "", step: name = "" } = decodeExtras(extras?.[i] ?? Buffer.alloc(6));
       const step = this.flows.get(workflow)?.get(name);
       must(step !== undefined, "tasks of workflows say which step they are", workflow, name);
-      must(!step.isSettled, "a settled task of a workflow is over", workflow, name);
+      // The answer to an older claim may arrive late, through a node that was paused.
+      must(token < step.settledToken, "a settled task of a workflow is over", workflow, name);
       must(!step.isCut, "what depends on a failed task does not start", workflow, name);
       const early = step.after.find((edge) => !edge.step.isAsked && !edge.step.isCut);
       must(!early, "a task waits for those before it", workflow, name, early?.step.name);
@@ -169,7 +177,9 @@ export class Flows {
           else batch.complete(id, 0, token, null);
         }
         batch.send(({ codes }) => {
-          for (const [i, { step }] of held.entries()) if (codes[i] === 0) step.isSettled = true;
+          for (const [i, { step, token }] of held.entries()) {
+            if (codes[i] === 0) step.settledToken = token;
+          }
           const lost = errorCodes.lease_lost.number;
           done(held.every((_, i) => codes[i] === 0 || codes[i] === lost));
         });
