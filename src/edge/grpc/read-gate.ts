@@ -5,9 +5,9 @@
  * so HTTP/2's own window fills and the client has to wait. Pausing the call itself would not do:
  * it reads 16 more messages of up to 8 MiB each. Messages are put together by our own assembler.
  */
-import type { Readable } from "node:stream";
 import {
   type Metadata,
+  type ServerDuplexStream,
   ServerInterceptingCall,
   type ServerInterceptingCallInterface,
   type ServerInterceptor,
@@ -24,6 +24,8 @@ import {
   type SessionSettings,
 } from "./connection-flow.ts";
 
+type Reader = Pick<ServerDuplexStream<unknown, Buffer>, "readableLength" | "emit">;
+
 export class ReadGate {
   private isOpen = true;
   private isWanted = false;
@@ -35,7 +37,7 @@ export class ReadGate {
   private readonly inner: Inner;
   private unsent: Buffer[] = [];
   private callbacks: (() => void)[] = [];
-  private reader: Readable | null = null;
+  private reader: Reader | null = null;
 
   constructor(call: ServerInterceptingCallInterface, flow: CallFlow, pace: Pace) {
     this.pace = pace;
@@ -67,7 +69,7 @@ export class ReadGate {
   };
 
   /** Lets messages go straight to the `data` listeners of the call's stream. */
-  readDirectly(reader: Readable): void {
+  readDirectly(reader: Reader): void {
     this.reader = reader;
   }
 
