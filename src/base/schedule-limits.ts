@@ -53,6 +53,8 @@ export const scheduleLimits = {
   taskKeys: 1_000_000,
   /** Queues and keys of a shard whose tasks have failed lately, and for which a breaker counts. */
   breakers: 100_000,
+  /** Queues whose breakers one round compares over all shards. The bound keeps a round's turn short. */
+  breakerRoundQueues: 200,
   /**
    * Maximum number of queues to which a queue copies its tasks. Each target adds one task per
    * create.

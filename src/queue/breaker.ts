@@ -21,6 +21,26 @@ const memoryMs = 3_600_000;
 /** How the lease of a task ended; `none`: its worker has not tried it, or has not come to an end. */
 export type Attempt = "success" | "failure" | "none";
 
+/**
+ * `resting` lasts until a task is tried. Only a queue with several shards has the last two phases, in which no task
+ * starts (router/breaker-keeper.ts). `held`: another shard rests or tries a task. `passing`: this shard had no task
+ * to try, and another shard is about to get the trial.
+ */
+export type BreakerPhase = "working" | "resting" | "trying" | "held" | "passing";
+
+/** A change of phase that the queue's other shards ask for. */
+export interface BreakerMove {
+  /** The phase and the end of the rest that the breaker must still have. */
+  readonly from: BreakerPhase;
+  readonly untilMs: number;
+  readonly to: Exclude<BreakerPhase, "trying">;
+  /** Length of the new rest, ms. */
+  readonly forMs: number;
+}
+
+/** What stands for the tried task in each phase. No task has such a lease token: tokens begin at 4,096. */
+const trialMarks = { working: 0, resting: 0, held: 1, passing: 2 } as const;
+
 /** What a queue's settings say of breakers. */
 export interface BreakerRule {
   /** Failures in a row; 0 = never mind. */
@@ -43,8 +63,10 @@ export class Breaker implements Waiting {
   failures = 0;
   /** Queue time at which the rest ends, or has ended; 0 = nothing rests. */
   untilMs = 0;
-  /** Lease token of the task that is tried; 0 = none is. */
+  /** Lease token of the task that is tried, or one of `trialMarks`. */
   trial = 0;
+  /** Queue times of a whole queue's failures, until the queue rests. Not stored, so `apply` must not read them. */
+  failuresMs: number[] = [];
   /** When a task has last said something. */
   changedMs = 0;
   /** Tasks that may start now. */
@@ -67,6 +89,23 @@ export class Breaker implements Waiting {
 
   get isClosed(): boolean {
     return this.free === 0;
+  }
+
+  get phase(): BreakerPhase {
+    if (this.trial === 0) return this.untilMs === 0 ? "working" : "resting";
+    if (this.trial === trialMarks.held) return "held";
+    return this.trial === trialMarks.passing ? "passing" : "trying";
+  }
+
+  /** @returns false if the breaker has changed since the move was planned */
+  maybeMove({ from, untilMs, to, forMs }: BreakerMove, nowMs: number): boolean {
+    if (this.phase !== from || this.untilMs !== untilMs) return false;
+    this.trial = trialMarks[to];
+    this.failures = to === "working" ? 0 : Math.max(1, this.failures);
+    this.untilMs = to === "working" ? 0 : nowMs + forMs;
+    this.changedMs = nowMs;
+    this.failuresMs = [];
+    return true;
   }
 
   /** As `Pool.fits`. */
@@ -107,6 +146,8 @@ export class Breaker implements Waiting {
       this.failures++;
       if (this.untilMs > 0 || this.failures >= rule.most) this.untilMs = nowMs + rule.restMs;
     }
+    if (attempt === "success" || this.untilMs > 0) this.failuresMs = [];
+    else if (this.key === "") this.failuresMs.push(nowMs);
     return true;
   }
 

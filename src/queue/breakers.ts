@@ -1,7 +1,7 @@
 /** The breakers of a shard (breaker.ts): where failures are counted, what opens again, and their rows. */
 import { ByteReader, ByteWriter } from "../base/bytes.ts";
 import { limits } from "../base/limits.ts";
-import { type Attempt, Breaker, type BreakerRule } from "./breaker.ts";
+import { type Attempt, Breaker, type BreakerMove, type BreakerRule } from "./breaker.ts";
 import { DueHeap } from "./due-heap.ts";
 import { type Gate, type GatesHost, keyOf } from "./gate.ts";
 import type { Run } from "./run.ts";
@@ -9,6 +9,11 @@ import type { Run } from "./run.ts";
 const scratch = new ByteWriter(32);
 
 export class Breakers {
+  /**
+   * For each queue with `breakerFailures`: the queue time of its last success, or since which this replica
+   * watches the queue. Not stored, so `apply` must not read the time.
+   */
+  readonly lastSuccessMs = new Map<Gate, number>();
   private readonly host: GatesHost;
   private readonly due = new DueHeap<Breaker>();
   /** Changed since the last `settle`. */
@@ -37,6 +42,9 @@ export class Breakers {
   /** The queue's settings have changed. */
   setRule(gate: Gate, rule: BreakerRule | null): void {
     gate.breakerRule = rule;
+    const { lastSuccessMs } = this;
+    if (mostOf(rule, "") === 0) lastSuccessMs.delete(gate);
+    else if (!lastSuccessMs.has(gate)) lastSuccessMs.set(gate, this.host.counters.timeMs);
     for (const breaker of [...gate.breakers.values()]) {
       if (mostOf(rule, breaker.key) === 0) this.drop(gate, breaker);
       this.changed.set(breaker, gate);
@@ -54,12 +62,24 @@ export class Breakers {
     for (const key of new Set(["", keyOf(run)])) {
       const most = mostOf(gate.breakerRule, key);
       if (most === 0) continue;
+      if (key === "" && attempt === "success")
+        this.lastSuccessMs.set(gate, this.host.counters.timeMs);
       const breaker = gate.breakers.get(key) ?? new Breaker(gate.queue, key);
       const rest = { most, restMs: gate.breakerRule?.restMs ?? 0 };
       if (!breaker.ended(attempt, leaseToken, this.host.counters.timeMs, rest)) continue;
       if (!gate.breakers.has(key) && !this.add(gate, breaker)) continue;
       this.changed.set(breaker, gate);
     }
+  }
+
+  /** Moves the breaker of a whole queue. @returns false if there is none, or as `Breaker.maybeMove` */
+  maybeMove(gate: Gate, move: BreakerMove): boolean {
+    if (mostOf(gate.breakerRule, "") === 0) return false;
+    const breaker = gate.breakers.get("") ?? new Breaker(gate.queue, "");
+    if (!breaker.maybeMove(move, this.host.counters.timeMs)) return false;
+    if (!gate.breakers.has("") && !this.add(gate, breaker)) return false;
+    this.changed.set(breaker, gate);
+    return true;
   }
 
   /** @returns false: it has nothing to say, or there are too many */

@@ -12,6 +12,7 @@ import { subscriptionFamily } from "../webhook/subscription-family.ts";
 import { webhookFamily } from "../webhook/webhook-family.ts";
 import { workflowFamily } from "../workflow/workflow-family.ts";
 import { adminFamily } from "./admin.ts";
+import { breakerFamily } from "./breaker-family.ts";
 import { closedQueuesFamily } from "./closed-queues.ts";
 import {
   type ClaimCommand,
@@ -60,6 +61,7 @@ const all = [
   setPriorityFamily,
   shareFamily,
   keyShareFamily,
+  breakerFamily,
   forgetQueuesFamily,
   timeAnchorFamily,
   electionFamily,

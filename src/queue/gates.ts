@@ -39,7 +39,7 @@ export class Gates {
   private readonly byQueue = new Map<Queue, Gate>();
   private readonly laneIds = new Set<number>();
   private readonly due = new DueHeap<Pool>();
-  private readonly breakers: Breakers;
+  readonly breakers: Breakers;
   /** Changed since the last `settle`. */
   private readonly pools = new Set<Pool>();
   private readonly lanes = new Set<Lane>();

@@ -3,30 +3,15 @@
  * this node leads. Each round reads what all shards have, use and want, and offers the resulting
  * commands. Any of them may be lost, late or repeated: the next round sees what has come of it.
  */
-import type { Clock, Timers } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
 import { fnvModOfText } from "../base/fnv1a64.ts";
 import { permitsOf, restMsOf } from "../base/limit-rules.ts";
-import { limits } from "../base/limits.ts";
 import type { Command } from "../queue/families.ts";
 import type { ShareView } from "../queue/limit-views.ts";
 import { isSame, Ledger, maxOf, type Permits, partsOf, type ShareNote } from "../queue/shares.ts";
+import { BreakerKeeper } from "./breaker-keeper.ts";
 import { keyOffers } from "./key-lender.ts";
-import type { ShardRoutes } from "./shard-routes.ts";
-
-export interface LimitLenderDeps {
-  readonly routes: ShardRoutes;
-  readonly clock: Clock;
-  readonly timers: Timers;
-}
-
-/** With thousands of limits a round takes long: then the next one waits this many times as long, … */
-const partOfTime = 10;
-/**
- * … but no longer than this, ms. A round may also have waited for a node that has died, and until the next one no
- * permit moves: tasks waited for a minute.
- */
-const pauseMostMs = 2_000;
+import { offer, type RoundsDeps, startRounds } from "./rounds.ts";
 
 /** The limits of a shard by tenant and name; null = the shard did not answer. */
 type Seen = ReadonlyMap<string, ShareView> | null;
@@ -35,28 +20,14 @@ export interface LimitLender {
   stop(): void;
 }
 
-export function startLimitLender(deps: LimitLenderDeps): LimitLender {
-  const lender = new Lender(deps);
-  let isOver = false;
-  const round = () => {
-    if (isOver) return;
-    const fromMs = deps.clock.monotonicMs();
-    lender.round().then(
-      (isBusy) => {
-        const tookMs = deps.clock.monotonicMs() - fromMs;
-        const leastMs = isBusy ? limits.lendMs : limits.lendIdleMs;
-        deps.timers.after(Math.max(leastMs, Math.min(partOfTime * tookMs, pauseMostMs)), round);
-      },
-      (error: unknown) => {
-        if (!(error instanceof QueueError)) throw error;
-        deps.timers.after(limits.lendIdleMs, round);
-      },
-    );
-  };
-  if (deps.routes.shardCount > 1) deps.timers.after(limits.lendIdleMs, round);
+/** Starts the lender, and the keeper of breakers beside it. */
+export function startLimitLender(deps: RoundsDeps): LimitLender {
+  const all = [new Lender(deps), new BreakerKeeper(deps.routes)].map((work) =>
+    startRounds(deps, work),
+  );
   return {
     stop: () => {
-      isOver = true;
+      for (const rounds of all) rounds.stop();
     },
   };
 }
@@ -67,9 +38,9 @@ export function homeOfLimit(tenant: string, name: string, shards: number): numbe
 }
 
 export class Lender {
-  private readonly deps: LimitLenderDeps;
+  private readonly deps: RoundsDeps;
 
-  constructor(deps: LimitLenderDeps) {
+  constructor(deps: RoundsDeps) {
     this.deps = deps;
   }
 
@@ -186,16 +157,8 @@ export class Lender {
   }
 
   /** Whatever comes of it: the next round looks again. */
-  private offer(shard: number, command: Command): Promise<void> {
-    return new Promise((resolve, reject) => {
-      try {
-        const target = this.deps.routes.target(shard, true);
-        target.submit(command, 0, { done: () => resolve(), failed: () => resolve() });
-      } catch (error) {
-        if (error instanceof QueueError) resolve();
-        else reject(error as Error);
-      }
-    });
+  private async offer(shard: number, command: Command): Promise<void> {
+    await offer(this.deps.routes, shard, command);
   }
 }
 

@@ -1,10 +1,12 @@
 /** Reads of a shard on another node, and their answers, as bytes (remote-look.ts). */
+
 import { unreachable } from "../base/assert.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import { limits } from "../base/limits.ts";
 import { taskStates } from "../base/task-state.ts";
 import type { ElectionQuestion, NoticeQuestion } from "../election/views.ts";
 import type { GroupName, GroupPage, MemberNames } from "../ownership/views.ts";
+import type { BreakerQuestion } from "../queue/breaker-family.ts";
 import type { LimitQuestion } from "../queue/limit-views.ts";
 import type { InsightQuestion } from "../shard/insights.ts";
 import type { MoreFilter, Scan, ScanBounds, TaskFilter, TaskRef } from "../shard/listing.ts";
@@ -40,7 +42,7 @@ export type Look =
   | { readonly kind: "shares" }
   | { readonly kind: "subscriptions" };
 
-export type AnyInsight = InsightQuestion | StoryQuestion | GlanceQuestion;
+export type AnyInsight = InsightQuestion | StoryQuestion | GlanceQuestion | BreakerQuestion;
 
 const lookKinds = [
   "scan",

@@ -2,7 +2,7 @@
 import type { Scan, TaskRef } from "../shard/listing.ts";
 import type { QueueRests } from "../shard/queue-counts.ts";
 
-/** Each shard counts failures for itself, and has keys of its own. */
+/** The latest end of a rest counts. Each shard has keys of its own. */
 export function joinRests(all: readonly QueueRests[]): QueueRests {
   return {
     pausedUntilMs: Math.max(...all.map((one) => one.pausedUntilMs)),

@@ -2,10 +2,12 @@
  * Reads of shards that have their only replica on another node, and answers to such reads by other
  * nodes.
  */
+
 import { unreachable } from "../base/assert.ts";
 import { QueueError } from "../base/errors.ts";
 import type { ElectionView, NoticeView } from "../election/views.ts";
 import type { GroupSummary, GroupView } from "../ownership/views.ts";
+import type { BreakerView } from "../queue/breaker-family.ts";
 import type { LimitView, ShareView } from "../queue/limit-views.ts";
 import type { TenantTotals, Workers } from "../shard/insights.ts";
 import type { TaskRead } from "../shard/reads.ts";
@@ -57,6 +59,7 @@ export function lookThere(remote: RemoteShard): ShardReads {
       ask({ kind: "retained", tenant, from, bounds }, decodeRetained),
     limits: (question) => ask({ kind: "limits", question }, decodeJson<LimitView[]>),
     shares: () => ask({ kind: "shares" }, decodeJson<ShareView[]>),
+    breakers: (question) => ask({ kind: "insight", question }, decodeJson<(BreakerView | null)[]>),
     subscriptions: () => ask({ kind: "subscriptions" }, decodeJson<Subscription[]>),
     elections: (question) => ask({ kind: "elections", question }, decodeJson<ElectionView[]>),
     notices: (question) => ask({ kind: "notices", question }, decodeJson<NoticeView[]>),
@@ -131,6 +134,7 @@ function withoutLedgers(view: ShareView): ShareView {
 }
 
 function insightOf(look: ShardReads, question: AnyInsight): Promise<unknown> {
+  if (question.about === "breakers") return look.breakers(question);
   if (question.about === "story") return look.story(question);
   if (question.about === "glance") return look.glance(question);
   return question.about === "totals" ? look.totals(question) : look.workers(question);

@@ -2,6 +2,7 @@
  * A shard as the router and the node see it: what it can be asked, what it is given, how it is set
  * up, and what it reports. Everything else of src/shard/shard.ts is closed to other folders.
  */
+
 import type { ShardId, StoreId } from "../base/brand.ts";
 import type { Calendar } from "../base/calendar.ts";
 import type { Clock, Logger, Random, Timers } from "../base/effects.ts";
@@ -23,6 +24,7 @@ import type {
   MemberStats,
 } from "../ownership/views.ts";
 import type { Activities } from "../queue/activity.ts";
+import type { BreakerQuestion, BreakerView } from "../queue/breaker-family.ts";
 import type { ClaimedTasks, Settings } from "../queue/command.ts";
 import type { Command } from "../queue/families.ts";
 import type { LimitQuestion, LimitView, ShareView } from "../queue/limit-views.ts";
@@ -148,6 +150,8 @@ export interface ShardReads {
   limits(question: LimitQuestion): Promise<readonly LimitView[]>;
   /** What the shard has of limits that it shares with others, of all tenants. */
   shares(): Promise<readonly ShareView[]>;
+  /** The shard's parts of the breakers of whole queues, of all tenants. */
+  breakers(question: BreakerQuestion): Promise<readonly (BreakerView | null)[]>;
   /** The subscriptions of all tenants. */
   subscriptions(): Promise<readonly Subscription[]>;
   elections(question: ElectionQuestion): Promise<readonly ElectionView[]>;

@@ -1,7 +1,9 @@
 /** Reads of many tasks, or of a queue, on the replica here (router/remote-look.ts asks other nodes). */
+
 import { writeTaskId } from "../base/task-id.ts";
 import { viewElections, viewNotices } from "../election/views.ts";
 import { memberVersions, viewGroup, viewGroups } from "../ownership/views.ts";
+import { viewBreakers } from "../queue/breaker-family.ts";
 import { viewLimits, viewShares } from "../queue/limit-views.ts";
 import type { State } from "../queue/state.ts";
 import { encodedDefinition, encodeProgress, schedulesOf } from "../schedule/schedule.ts";
@@ -34,6 +36,7 @@ export function createShardReads(shard: ShardData, { barrier, turn }: ShardReads
       findRetained(shard, tenant, from, bounds, (runKey, place) => idOf(shard, runKey, place)),
     limits: async (question) => viewLimits(shard.state, question),
     shares: async () => viewShares(shard.state),
+    breakers: async (question) => viewBreakers(shard.state, question, shard.now()),
     subscriptions: async () => viewSubscriptions(shard.state),
     elections: async (question) => viewElections(shard.state, question),
     notices: async (question) => viewNotices(shard.state, question),

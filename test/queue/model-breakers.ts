@@ -1,5 +1,8 @@
 /** What breakers mean, for the naive model: failures in a row, a rest, one task that is tried. */
+import { errorCodes } from "../../src/base/errors.ts";
+import type { BreakerMove } from "../../src/queue/breaker.ts";
 import type { ModelQueue, ModelTask } from "./model-task.ts";
+import type { Outcome } from "./ops.ts";
 
 export type Attempt = "success" | "failure" | "none";
 
@@ -13,7 +16,7 @@ interface Count {
   failures: number;
   /** 0 = nothing rests. */
   until: number;
-  trial: number;
+  trial: number | "held" | "passing";
   changed: number;
 }
 
@@ -38,6 +41,34 @@ export class ModelBreakers {
       const isOld = trial === 0 && Math.max(until, changed) + hourMs <= now;
       if (isOld || !queue || mostOf(queue, key) === 0) this.counts.delete(name);
     }
+  }
+
+  /** The phase of a whole queue's breaker, as a move must name it. */
+  private seen(queue: ModelQueue): Pick<BreakerMove, "from" | "untilMs"> {
+    const { until: untilMs = 0, trial = 0 } = this.counts.get(`${queue.id} `) ?? {};
+    if (trial === 0) return { from: untilMs > 0 ? "resting" : "working", untilMs };
+    return { from: typeof trial === "number" ? "trying" : trial, untilMs };
+  }
+
+  move(
+    queue: ModelQueue | undefined,
+    { from, untilMs, to, forMs }: BreakerMove,
+    now: number,
+  ): Outcome {
+    const seen = queue && mostOf(queue, "") > 0 ? this.seen(queue) : null;
+    if (seen?.from !== from || seen.untilMs !== untilMs) {
+      return { kind: "limitSet", code: errorCodes.not_found.number };
+    }
+    const name = `${queue?.id} `;
+    if (to === "working") this.counts.delete(name);
+    else
+      this.counts.set(name, {
+        failures: 1,
+        until: now + forMs,
+        trial: to === "resting" ? 0 : to,
+        changed: now,
+      });
+    return { kind: "limitSet", code: 0 };
   }
 
   claimed({ run: { queue, rules }, token }: ModelTask, now: number): void {

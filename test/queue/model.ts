@@ -121,6 +121,8 @@ export class Model {
       case "lendPermits":
       case "openLimits":
         return this.limits.apply(op, (index + this.tokenOffset) * 4096 + place);
+      case "moveBreaker":
+        return this.limits.breakers.move(this.find(op.tenant, op.queue), op, this.now);
       case "configure":
         this.settings = op.settings;
         return { kind: "done" };

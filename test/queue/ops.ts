@@ -7,6 +7,7 @@ import type { QueueSettings } from "../../src/base/queue-settings.ts";
 import { encodeExtras } from "../../src/base/task-extras.ts";
 import type { TaskFields } from "../../src/base/task-fields.ts";
 import { taskIdBytes, writeTaskId } from "../../src/base/task-id.ts";
+import type { MoveBreakerCommand } from "../../src/queue/breaker-family.ts";
 import type { Settings } from "../../src/queue/command.ts";
 import type { PassLettersCommand } from "../../src/queue/dead-letter-family.ts";
 import type { Command, CommandResult } from "../../src/queue/families.ts";
@@ -229,6 +230,7 @@ export type Op =
   | PassLettersCommand
   | SubscribeCommand
   | EndSubscriptionsCommand
+  | MoveBreakerCommand
   | LendKeysCommand
   | SetKeyPartsCommand
   | { readonly kind: "raiseTokens" }

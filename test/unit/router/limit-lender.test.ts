@@ -22,7 +22,8 @@ test("permits move again soon after a look that waited for a dead node", async (
       },
     },
   });
-  timers.shift()?.callback();
+  const [lenderTimer] = timers.splice(0);
+  lenderTimer?.callback();
   while (timers.length === 0) await new Promise((resolve) => setImmediate(resolve));
   assert.equal(timers[0]?.ms, 2_000);
   lender.stop();
