@@ -1,6 +1,7 @@
 /**
  * A queue under a limit that all shards share, and workers that take its tasks. Whatever happens to leaders,
  * lines and disks, no more of its tasks are leased at a time than the limit says, and all come to their turn.
+ * Some tasks fail, and trip the queue's breaker: no shard may stay held.
  */
 import { QueueError } from "../../../src/base/errors.ts";
 import { encodeExtras } from "../../../src/base/task-extras.ts";
@@ -43,7 +44,7 @@ export class Throttle {
   start(): void {
     const shards = this.sim.shardIds.length;
     if (shards === 1) return;
-    const settings = { limits: [name] };
+    const settings = { limits: [name], breakerFailures: 2, breakerSeconds: 0.3 };
     const commands = this.sim.shardIds.map((shard) => {
       return { shard, command: { kind: "setQueue", tenant, queue, settings } as const };
     });
@@ -184,7 +185,11 @@ export class Throttle {
           }
           const batch = router.settleBatch(tenant, worker);
           for (const { ids, count, leaseToken } of outcome.grants) {
-            for (let i = 0; i < count; i++) batch.complete(ids, 16 * i, leaseToken, null);
+            for (let i = 0; i < count; i++) {
+              const fails = !this.sim.draining && this.random.chance(0.25);
+              if (fails) batch.fail(ids, 16 * i, leaseToken, Buffer.from("down"), null);
+              else batch.complete(ids, 16 * i, leaseToken, null);
+            }
           }
           // At the end of the run, too: every request is answered.
           const workUs = 1_000 * this.random.between(0, 100);
