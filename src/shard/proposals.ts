@@ -62,6 +62,21 @@ export class Proposals {
     for (const sink of sinks) sink.failed(error);
   }
 
+  /**
+   * An entry of this term was applied. Terms in a log only grow, so no open proposal of an earlier term will be
+   * committed. `take` alone would miss some:
+   * 1. Node A is elected and proposes a higher feature level, before it serves.
+   * 2. Node B is elected. Its empty first entry replaces the proposal, and `take` sees no empty entries.
+   * 3. A is elected again. A would wait for the old proposal for ever, and lead without serving.
+   */
+  failBefore(term: number): void {
+    for (const [index, proposal] of this.byIndex) {
+      if (proposal.term >= term) continue;
+      this.forget(index, proposal);
+      this.failReplaced(proposal);
+    }
+  }
+
   /** Gives up waiting for entries of these terms. */
   failUpTo(term: number, text: string): void {
     for (const [index, proposal] of this.byIndex) {

@@ -410,6 +410,7 @@ export class LiveShard implements Shard, ShardData {
     this.applier.add(message.entries, () => {
       const last = message.entries[message.entries.length - 1];
       for (const response of message.responses) this.consensus.loop.deliver(response);
+      if (last) this.proposals.failBefore(last.term);
       if (last && last.term === this.consensus.raft.term) this.startServing();
       this.consensus.loop.pump();
     });

@@ -80,3 +80,12 @@ test("bytes count until they are applied; those of earlier terms no longer count
   proposals.take(entry(7, 4));
   assert.equal(proposals.weight, 0);
 });
+
+test("an applied entry of a later term ends all earlier proposals, at any index", () => {
+  const proposals = new Proposals();
+  const [before, now] = [sink(), sink()];
+  proposals.add({ index: 9, term: 2 }, proposal(before));
+  proposals.add({ index: 6, term: 4 }, proposal(now));
+  proposals.failBefore(4);
+  assert.deepEqual([before.told, now.told, proposals.size], [["no_leader"], [], 1]);
+});
