@@ -17,6 +17,7 @@ export const scenarioNames = [
   "shards",
   "steady",
   "tls",
+  "plain",
 ] as const;
 
 export type ScenarioName = (typeof scenarioNames)[number];

@@ -6,7 +6,6 @@
  */
 import { buildLoad } from "./load-build.ts";
 import { describeMachine } from "./measure/machine.ts";
-import type { Measurement } from "./measurement.ts";
 import { type BenchOptions, parseOptions, type ScenarioName, usage } from "./options.ts";
 import { linesOf, machineLine, writeResults } from "./report.ts";
 import { backlog } from "./scenarios/backlog.ts";
@@ -17,6 +16,7 @@ import { http } from "./scenarios/http.ts";
 import { idle } from "./scenarios/idle.ts";
 import { keys } from "./scenarios/keys.ts";
 import { latency } from "./scenarios/latency.ts";
+import { plain } from "./scenarios/plain.ts";
 import { queues } from "./scenarios/queues.ts";
 import { retention } from "./scenarios/retention.ts";
 import type { Scenario } from "./scenarios/scenario.ts";
@@ -25,7 +25,7 @@ import { shards } from "./scenarios/shards.ts";
 import { steady } from "./scenarios/steady.ts";
 import { tls } from "./scenarios/tls.ts";
 
-const scenarios: Readonly<Record<ScenarioName, Scenario>> = {
+const scenarios: Readonly<Record<Exclude<ScenarioName, "plain">, Scenario>> = {
   cycle,
   single,
   http,
@@ -47,8 +47,12 @@ async function bench(options: BenchOptions): Promise<void> {
   buildLoad();
   const machine = describeMachine(options.folder);
   console.log(machineLine(machine));
-  const measurements: Measurement[] = [];
+  const measurements: object[] = [];
   for (const name of options.scenarios) {
+    if (name === "plain") {
+      measurements.push(...(await plain({ options, machine })));
+      continue;
+    }
     for await (const measurement of scenarios[name]({ options, machine })) {
       measurements.push(measurement);
       for (const line of linesOf(measurement)) console.log(line);

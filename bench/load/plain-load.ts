@@ -29,7 +29,12 @@ export interface PlainPlan {
   readonly lateSeconds: number;
 }
 
-/** Tasks a second, by phase: `add 1`, `bulk 100`, `work 50`; and ms, where the name says so: `late p50 ms`. */
+/** Only makes tasks and leaves them waiting, so that the server's memory can be measured. */
+export interface FillPlan extends Pick<PlainPlan, "target"> {
+  readonly waiting: number;
+}
+
+/** Tasks a second, by phase: `add 1`, `bulk 100`, `work 50`; and ms or MB, where the name says so: `late p50 ms`. */
 export type PlainRates = Readonly<Record<string, number>>;
 
 /** The two clients, as their documents say that they are used. */
@@ -205,6 +210,18 @@ async function run(plan: PlainPlan): Promise<PlainRates> {
   return rates;
 }
 
+/** By single calls, 64 in flight: they throw when a task is refused, so all tasks exist afterwards. */
+async function fill({ target, waiting }: FillPlan): Promise<PlainRates> {
+  const system = await connect(target);
+  let made = 0;
+  const loop = async () => {
+    while (made < waiting) await system.add(made++);
+  };
+  await Promise.all(Array.from({ length: 64 }, loop));
+  await system.close();
+  return {};
+}
+
 /** A thousand tasks a second, each with a delay of one second: how long after its time each of them starts. */
 async function lateness(system: System, concurrency: number, seconds: number): Promise<PlainRates> {
   const delaySeconds = 1;
@@ -267,7 +284,7 @@ process.on("disconnect", () => process.exit(1));
 const [crewTarget] = process.argv.slice(2);
 if (crewTarget !== undefined) await serveCrew(JSON.parse(crewTarget));
 else {
-  const [plan] = (await once(process, "message")) as [PlainPlan];
-  const rates = await run(plan);
+  const [plan] = (await once(process, "message")) as [PlainPlan | FillPlan];
+  const rates = await ("waiting" in plan ? fill(plan) : run(plan));
   process.send?.(rates, () => process.exit(0));
 }
