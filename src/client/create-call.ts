@@ -36,6 +36,9 @@ export abstract class CreateCall {
   isOver = false;
   /** Some of its tasks have idempotency keys. */
   isKeyed = false;
+  /** Its neighbours in `OpenCalls`. */
+  older: CreateCall | null = null;
+  newer: CreateCall | null = null;
 
   constructor(deadlineMs: number) {
     this.deadlineMs = deadlineMs;

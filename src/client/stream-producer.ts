@@ -32,6 +32,7 @@ import { enqueueStream, onlyOutcome } from "./enqueue-stream.ts";
 import { errorOfAck, QuorumQError } from "./errors.ts";
 import type { ConnectionEvents } from "./events.ts";
 import { type ClientLogger, tellSomebody } from "./logger.ts";
+import { OpenCalls } from "./open-calls.ts";
 import type { EnqueueOptions, Producer, ProducerOptions } from "./producer-options.ts";
 import { createProducerStream, type ProducerStream } from "./producer-stream.ts";
 import { type SendSpan, SendSpans } from "./send-spans.ts";
@@ -47,7 +48,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
   private readonly stream: ProducerStream;
   private readonly timeoutMs: number;
   private readonly spans: SendSpans | null;
-  private readonly calls = new Set<CreateCall>();
+  private readonly calls = new OpenCalls();
   private readonly waiting = new WaitingParts();
   /** By queue. */
   private readonly plainOptions = new Map<string, EncodedOptions>();
@@ -159,7 +160,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
    * those with keys, whose tasks may be there since another call.
    */
   passOver(): void {
-    for (const call of [...this.calls]) {
+    for (const call of this.calls.all()) {
       if (call.isKeyed) continue;
       const error = timeoutOf(call, this.stream.trouble);
       if (error.code === "timeout") this.failCall(call, error);
@@ -285,7 +286,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
         this.refuseFrame(frame, outcome.error);
         break;
       case "refused":
-        for (const call of [...this.calls]) this.failCall(call, outcome.error);
+        for (const call of this.calls.all()) this.failCall(call, outcome.error);
         break;
     }
     this.schedulePump();
@@ -354,7 +355,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
     const nowMs = this.effects.clock.monotonicMs();
     let earliest = Number.POSITIVE_INFINITY;
     let isStalled = false;
-    for (const call of [...this.calls]) {
+    for (const call of this.calls.all()) {
       if (call.deadlineMs > nowMs) {
         earliest = Math.min(earliest, call.deadlineMs);
         continue;

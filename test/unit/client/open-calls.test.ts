@@ -1,0 +1,25 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { CreateOne } from "../../../src/client/create-call.ts";
+import { OpenCalls } from "../../../src/client/open-calls.ts";
+
+const ignore = (): void => undefined;
+
+test("open calls keep their order whichever of them ends, and however often", () => {
+  for (const order of ["012", "021", "102", "120", "201", "210"]) {
+    const calls = [0, 1, 2].map((deadlineMs) => new CreateOne(deadlineMs, ignore, ignore));
+    const open = new OpenCalls();
+    const left = new Set(calls);
+    for (const call of calls) open.add(call);
+    for (const place of order) {
+      const call = calls[Number(place)] as CreateOne;
+      open.delete(call);
+      open.delete(call);
+      left.delete(call);
+      assert.deepEqual(open.all(), [...left]);
+      assert.equal(open.size, left.size);
+    }
+    for (const call of calls) open.add(call);
+    assert.deepEqual(open.all(), calls);
+  }
+});
