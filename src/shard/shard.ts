@@ -488,12 +488,12 @@ export class LiveShard implements Shard, ShardData {
   /** Its store or its state cannot be trusted any more: nothing is answered from now on. */
   fail(error: unknown): void {
     if (this.closed) return;
-    this.closed = true;
     this.stop();
     this.deps.onFatal(error);
   }
 
   private stop(): void {
+    this.closed = true;
     const { applier, checkpointer, timekeeper, writer, fence, consensus } = this;
     for (const part of [applier, checkpointer, timekeeper, writer, fence, consensus]) part.stop();
   }
@@ -505,7 +505,6 @@ export class LiveShard implements Shard, ShardData {
   async abandon(): Promise<void> {
     if (this.closed) return;
     this.stopServing();
-    this.closed = true;
     this.stop();
     this.proposals.failAll("the replica starts anew");
     await this.deps.commit.drain();
@@ -520,7 +519,6 @@ export class LiveShard implements Shard, ShardData {
     if (this.closed) return;
     this.stopServing();
     await this.writer.drain();
-    this.closed = true;
     this.stop();
     this.proposals.failAll("the node stopped");
     this.deps.commit.add(
