@@ -32,7 +32,7 @@ const rows = {
       "shard/(shard-port|grants|insights|listing|proposer|queue-counts|reads|retained|stories|task-text)\\.ts$",
       "transport/transport\\.ts$",
       ...featureFolders,
-      "queue/(command|command-codec|families|key-shares|key-views|limit-views|named|shares|task-record|settle-groups)\\.ts$",
+      "queue/(breaker-family|command|command-codec|families|key-shares|key-views|limit-views|named|shares|task-record|settle-groups)\\.ts$",
     ],
     core: ["buffer", "crypto"],
     npm: [],

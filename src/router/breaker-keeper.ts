@@ -10,8 +10,7 @@
  * the next keeper can go on after any command.
  */
 import { QueueError } from "../base/errors.ts";
-import type { BreakerMove } from "../queue/breaker.ts";
-import type { BreakerQuestion, BreakerView } from "../queue/breaker-family.ts";
+import type { BreakerQuestion, BreakerView, MoveBreakerCommand } from "../queue/breaker-family.ts";
 import { offer } from "./rounds.ts";
 import type { ShardRoutes } from "./shard-routes.ts";
 
@@ -20,7 +19,7 @@ interface Part extends BreakerView {
   readonly shard: number;
 }
 
-interface Step extends Pick<BreakerMove, "to" | "forMs"> {
+interface Step extends Pick<MoveBreakerCommand, "to" | "forMs"> {
   readonly part: Part;
 }
 
