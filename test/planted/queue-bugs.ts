@@ -25,6 +25,13 @@ export const queueBugs: readonly Planted[] = [
     file: `${shard}/proposals.ts`,
     find: "      if (proposal.term > term) continue;\n",
     put: "      if (proposal.term >= term) continue;\n",
+    also: [
+      {
+        file: `${shard}/shard.ts`,
+        find: "this.proposals.failBefore(last.term);",
+        put: "this.proposals.failBefore(0);",
+      },
+    ],
   },
   {
     id: "B56",
