@@ -30,6 +30,12 @@ export interface Random {
   unit(): number;
 }
 
+/** The garbage collector. */
+export interface Collector {
+  /** A collection would be short now, and there is time for it. May be ignored. */
+  suggest(): void;
+}
+
 export type LogFields = Readonly<Record<string, string | number | boolean | undefined>>;
 
 export interface Logger {

@@ -5,7 +5,7 @@
  * SIGTERM, SIGINT: stop in order, exit 0; while starting, as soon as the start is done. A second
  * one ends the process at once. SIGHUP: read the tokens and the nodes' secrets again.
  */
-import type { Effects, Logger } from "../base/effects.ts";
+import type { Collector, Effects, Logger } from "../base/effects.ts";
 import { limits } from "../base/limits.ts";
 import type { WorkTracer } from "../base/work-tracer.ts";
 import type { MetricsRegistry } from "../platform/metrics.ts";
@@ -27,6 +27,8 @@ export interface NodeEffects extends Effects {
   readonly metrics: MetricsRegistry;
   /** Makes spans of the work on tasks; absent or null = tracing is off. */
   readonly tracer?: WorkTracer | null;
+  /** Absent: V8 alone decides when to collect. */
+  readonly collector?: Collector;
   /** For the tokens: read before anything is written, and on SIGHUP. */
   readonly configFiles: ConfigFiles;
   /** The configuration as it is now, for the secrets in it. @throws ConfigError */

@@ -65,6 +65,7 @@ export function openReplica(
       peers,
       levels,
       calendar,
+      collector: effects.collector,
       onFatal,
       replaced,
     },

@@ -1,5 +1,6 @@
 /** `quorumq serve`: from the command line to a running node. */
 import { resolve } from "node:path";
+import { openCollector } from "../platform/collector.ts";
 import { tuneEngine } from "../platform/engine.ts";
 import { createLogger } from "../platform/logger.ts";
 import { createMetrics } from "../platform/metrics.ts";
@@ -61,9 +62,11 @@ export async function serve(
   tuneEngine();
   readSourceMaps();
 
+  const timers = createTimers();
   const effects: NodeEffects = {
     clock,
-    timers: createTimers(),
+    timers,
+    collector: openCollector(clock, timers),
     random: createRandom(),
     logger: createLogger(config.log),
     metrics: createMetrics(),

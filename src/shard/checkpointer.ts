@@ -5,10 +5,11 @@
  */
 import type { LogIndex } from "../base/brand.ts";
 import { ByteWriter } from "../base/bytes.ts";
-import type { Clock, TimerHandle, Timers } from "../base/effects.ts";
+import type { Clock, Collector, TimerHandle, Timers } from "../base/effects.ts";
 import { limits } from "../base/limits.ts";
 import { prefixes } from "../queue/keys.ts";
 import type { State } from "../queue/state.ts";
+import { schedulesOf } from "../schedule/schedule.ts";
 import type { KvBatch } from "../storage/kv.ts";
 import { type AppliedPoint, evictRuns, putCheckpoint } from "./checkpoint.ts";
 import type { PayloadCache } from "./payload-cache.ts";
@@ -17,6 +18,7 @@ export interface CheckpointerDeps {
   readonly state: State;
   readonly clock: Clock;
   readonly timers: Timers;
+  readonly collector?: Collector | undefined;
   readonly payloads: PayloadCache;
   /** The applied index, if the state stands at an entry's boundary; else null. */
   readonly boundary: () => AppliedPoint | null;
@@ -36,6 +38,8 @@ export interface CheckpointerDeps {
 const evictLooks = 256;
 /** Ms after which no further lists are examined. */
 const evictMs = 0.5;
+/** Early garbage collections cost throughput. They pay only where so many schedules can be due at once. */
+const manySchedules = 1000;
 
 export class Checkpointer {
   /** A checkpoint took much of this turn of the event loop: applying waits for the next turn. */
@@ -170,6 +174,7 @@ export class Checkpointer {
     const { state, clock, timers } = this.deps;
     const fromMs = clock.monotonicMs();
     const ops = this.unsavedOps;
+    const isSmall = ops < limits.checkpointOpsMin && this.unsavedBytes < limits.checkpointBytes;
     const generation = this.generation++;
     this.underWay = true;
     this.firstChangeMs = -1;
@@ -187,7 +192,11 @@ export class Checkpointer {
         this.fillsTurn = false;
       });
     }
-    return () => this.durable(generation);
+    return () => {
+      this.durable(generation);
+      // Its rows are garbage now. Large checkpoints mean full load, where rare collections cost least.
+      if (isSmall && schedulesOf(state).size >= manySchedules) this.deps.collector?.suggest();
+    };
   }
 
   private durable(generation: number): void {

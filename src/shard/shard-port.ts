@@ -5,7 +5,7 @@
 
 import type { ShardId, StoreId } from "../base/brand.ts";
 import type { Calendar } from "../base/calendar.ts";
-import type { Clock, Logger, Random, Timers } from "../base/effects.ts";
+import type { Clock, Collector, Logger, Random, Timers } from "../base/effects.ts";
 import type { QueueError } from "../base/errors.ts";
 import type { Grant } from "../base/grant.ts";
 import type { TenantBounds } from "../base/sharing-limits.ts";
@@ -224,6 +224,7 @@ export interface ShardDeps {
   readonly levels?: LevelPort;
   /** For what runs by clock and calendar; absent: nothing does while this replica leads. */
   readonly calendar?: Calendar | undefined;
+  readonly collector?: Collector | undefined;
   /** Called once with the first error of the store or of the state: the node must end. */
   readonly onFatal: (error: unknown) => void;
 }

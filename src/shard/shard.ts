@@ -221,12 +221,12 @@ export class LiveShard implements Shard, ShardData {
       state,
       clock: deps.clock,
       timers: deps.timers,
+      collector: deps.collector,
       payloads: this.records.cache,
       boundary: () => (this.applier.isBetweenEntries ? this.applier.applied : null),
       cutLog: (batch, applied) => {
         const { logKeepBytes: keep = limits.logKeepBytes } = options;
-        const { consensus } = this;
-        this.log.cut(batch, applied, consensus.neededFrom(), consensus.keptBytes(keep));
+        this.log.cut(batch, applied, this.consensus.neededFrom(), this.consensus.keptBytes(keep));
       },
       saved: () => this.log.checkpointSaved(),
       resume: () => this.applier.resume(),

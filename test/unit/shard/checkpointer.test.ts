@@ -4,6 +4,7 @@ import { limits } from "../../../src/base/limits.ts";
 import { Tenant } from "../../../src/queue/queue.ts";
 import type { Run } from "../../../src/queue/run.ts";
 import { State } from "../../../src/queue/state.ts";
+import { schedulesOf } from "../../../src/schedule/schedule.ts";
 import { Checkpointer } from "../../../src/shard/checkpointer.ts";
 import { PayloadCache } from "../../../src/shard/payload-cache.ts";
 import type { KvBatch } from "../../../src/storage/kv.ts";
@@ -13,6 +14,7 @@ let nowMs: number;
 let rowMs: number;
 let turns: (() => void)[];
 let written: number;
+let suggested: number;
 let state: State;
 let checkpointer: Checkpointer;
 
@@ -21,6 +23,7 @@ beforeEach(() => {
   rowMs = 0;
   turns = [];
   written = 0;
+  suggested = 0;
   state = new State(true);
   for (const name of ["a", "b"]) state.tenants.set(name, new Tenant(name));
   const takeTime = () => {
@@ -34,6 +37,7 @@ beforeEach(() => {
       soon: (callback) => turns.push(callback),
       after: () => ({ cancel: () => undefined }),
     },
+    collector: { suggest: () => suggested++ },
     payloads: new PayloadCache(1),
     boundary: () => ({ index: 1, term: 1 }),
     cutLog: () => undefined,
@@ -77,6 +81,19 @@ test("rows that stay are saved in small portions", () => {
   state.lastingRows++;
   change(1);
   assert.deepEqual([written, state.lastingRows], [1, 0]);
+});
+
+test("only a small checkpoint beside many schedules suggests a garbage collection", () => {
+  state.lastingRows = limits.checkpointLastingRows;
+  change(1);
+  schedulesOf(state).size = 10_000;
+  change(limits.checkpointOps);
+  state.dirtyBytes = limits.checkpointBytes;
+  change(1);
+  assert.deepEqual([written, suggested], [3, 0]);
+  state.lastingRows = limits.checkpointLastingRows;
+  change(1);
+  assert.deepEqual([written, suggested], [4, 1]);
 });
 
 test("a checkpoint that takes long fills its turn of the event loop", () => {

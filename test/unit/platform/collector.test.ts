@@ -1,0 +1,43 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { GCProfiler } from "node:v8";
+import {
+  createCollector,
+  openYoungGeneration,
+  portionBytes,
+  restFactor,
+} from "../../../src/platform/collector.ts";
+
+test("a collection needs a whole portion, and a rest after the one before", () => {
+  const tookMs = 2;
+  let [nowMs, used, collections] = [0, portionBytes - 1, 0];
+  const collect = () => {
+    collections++;
+    nowMs += tookMs;
+  };
+  const collector = createCollector(
+    { usedBytes: () => used, collect },
+    { monotonicMs: () => nowMs, wallMs: () => 0 },
+    { soon: (callback) => callback(), after: () => assert.fail("an idle process sets no timer") },
+  );
+  collector.suggest();
+  assert.equal(collections, 0);
+  used++;
+  collector.suggest();
+  assert.equal(collections, 1);
+  nowMs += restFactor * tookMs - 1;
+  collector.suggest();
+  assert.equal(collections, 1);
+  nowMs++;
+  collector.suggest();
+  assert.equal(collections, 2);
+});
+
+test("this release of Node collects the young generation alone when asked", () => {
+  const young = openYoungGeneration();
+  assert.ok(young.usedBytes() > 0);
+  const profiler = new GCProfiler();
+  profiler.start();
+  young.collect();
+  assert.equal(profiler.stop().statistics[0]?.gcType, "Scavenge");
+});
