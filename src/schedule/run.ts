@@ -54,7 +54,7 @@ export class TaskMaker {
     const task = { maxAttempts: cursor.maxAttempts, delayMs: 0, runAtMs: 0, extras };
     const { payloadFrom, payloadTo } = cursor;
     encodeTaskRecord(group.records, task, definition.record, payloadFrom, payloadTo);
-    const run = { atMs, isAsked, key: group.key, place: group.count++, hasEnded: false };
+    const run = { atMs, isAsked, key: group.key, place: group.count++, isDone: false };
     schedule.runs.push(run);
     return run;
   }
@@ -116,20 +116,25 @@ export class TaskMaker {
 /** The runs that must be in memory to know which of them are still going; null = all are. */
 export function goingNeeds(state: State, schedule: Schedule): Need[] | null {
   const needs = schedule.runs
-    .filter(({ key, hasEnded }) => !hasEnded && !state.run(key) && !state.isKnownAbsent(key))
+    .filter(({ key, isDone }) => !isDone && !state.run(key) && !state.isKnownAbsent(key))
     .map(({ key }): Need => ({ kind: "run", key }));
   return needs.length > 0 ? needs : null;
 }
 
 /** Whether the task of a run has not ended; its run is in memory, or gone. */
-export function isGoing(state: State, { key, place, hasEnded }: ScheduleRun): boolean {
-  if (hasEnded) return false;
+export function isGoing(state: State, { key, place, isDone }: ScheduleRun): boolean {
+  if (isDone) return false;
   const was = state.run(key)?.get(col.STATE, place) ?? taskState.removed;
   return was !== taskState.removed && !isEnded(was);
+}
+
+/** Notes a task that need not be read again. A task that ended in another way may come back by a redrive. */
+export function noteDone(state: State, run: ScheduleRun): void {
+  const was = state.run(run.key)?.get(col.STATE, run.place) ?? taskState.removed;
+  if (was === taskState.removed || was === taskState.completed) run.isDone = true;
 }
 
 export function cancelRun(state: State, { definition }: Schedule, run: ScheduleRun): void {
   const { tenant } = definition;
   cancel(state, { tenant, key: Buffer.from(run.key, "latin1"), place: run.place });
-  run.hasEnded = true;
 }

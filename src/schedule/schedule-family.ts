@@ -18,7 +18,7 @@ import {
 import type { Need } from "../queue/needs.ts";
 import type { State } from "../queue/state.ts";
 import { type Move, planMoves } from "./plan.ts";
-import { cancelRun, goingNeeds, isGoing, TaskMaker } from "./run.ts";
+import { cancelRun, goingNeeds, isGoing, noteDone, TaskMaker } from "./run.ts";
 import {
   type Definition,
   decodeDefinition,
@@ -356,7 +356,7 @@ function mayRun(state: State, schedule: Schedule, maker: TaskMaker): "run" | "sk
   if (overlap === "allow") return "run";
   maker.finish();
   const going = schedule.runs.filter((run) => isGoing(state, run));
-  for (const run of schedule.runs) run.hasEnded = !going.includes(run);
+  for (const run of schedule.runs) noteDone(state, run);
   if (going.length === 0) return "run";
   if (overlap !== "cancel") return overlap;
   for (const run of going) cancelRun(state, schedule, run);
@@ -380,7 +380,7 @@ const duty: Duty<MoveSchedulesCommand> = {
     }
     for (let first = due.first; first.isHeld && first.dueMs <= wallMs; first = due.first) {
       // Whether the run before has ended can be seen without a command, if it is in memory.
-      if (goingNeeds(state, first) || !first.runs.some((run) => isGoing(state, run))) break;
+      if (!first.runs.some((run) => isGoing(state, run))) break;
       due.set(first, wallMs + limits.scheduleHeldMs);
     }
     return due.first.dueMs - wallMs;

@@ -49,8 +49,8 @@ export interface ScheduleRun {
   /** Run key, latin1, and place in the run. */
   readonly key: string;
   readonly place: number;
-  /** Whether it is known to have ended. */
-  hasEnded: boolean;
+  /** The task was seen completed or removed, and is not read again. */
+  isDone: boolean;
 }
 
 /** Values of `nextMs` that are no times. */
@@ -218,9 +218,9 @@ export function encodeProgress(schedule: Schedule): Buffer {
   out.latin1(schedule.rules);
   out.varint(schedule.made);
   out.u8(schedule.runs.length);
-  for (const { atMs, isAsked, hasEnded, key, place } of schedule.runs) {
+  for (const { atMs, isAsked, isDone, key, place } of schedule.runs) {
     out.u48(atMs);
-    out.u8((isAsked ? 1 : 0) | (hasEnded ? 2 : 0));
+    out.u8((isAsked ? 1 : 0) | (isDone ? 2 : 0));
     out.latin1(key);
     out.u8(place);
   }
@@ -240,7 +240,7 @@ export function readProgress(schedule: Schedule, input: ByteReader): void {
   const count = input.u8();
   schedule.runs = Array.from({ length: count }, () => {
     const [atMs, bits] = [input.u48(), input.u8()];
-    const mark = { isAsked: (bits & 1) !== 0, hasEnded: (bits & 2) !== 0 };
+    const mark = { isAsked: (bits & 1) !== 0, isDone: (bits & 2) !== 0 };
     return { atMs, ...mark, key: input.latin1(), place: input.u8() };
   });
 }

@@ -6,6 +6,7 @@ import { ByteWriter } from "../../src/base/bytes.ts";
 import { errorCodes } from "../../src/base/errors.ts";
 import { encodeExtras } from "../../src/base/task-extras.ts";
 import { madeRunKey } from "../../src/base/task-id.ts";
+import { taskState } from "../../src/queue/run.ts";
 import { encodeTaskRecord, RecordCursor } from "../../src/queue/task-record.ts";
 import type { Definition } from "../../src/schedule/schedule.ts";
 import type {
@@ -28,7 +29,7 @@ export interface ModelSchedule {
 export interface ScheduleWorld {
   readonly now: number;
   makeTask(definition: Definition, task: TaskName): void;
-  isGoing(task: TaskName): boolean;
+  stateOf(task: TaskName): number;
   cancelTask(tenant: string, task: TaskName): void;
 }
 
@@ -41,6 +42,8 @@ const answer = (code: number): ScheduleOutcome => ({
 
 export class ModelSchedules {
   readonly all = new Map<string, ModelSchedule>();
+  /** Tasks that their schedule has seen completed: a replay does not make them count again. */
+  private readonly done = new WeakSet<TaskName>();
   private readonly world: ScheduleWorld;
 
   constructor(world: ScheduleWorld) {
@@ -90,7 +93,7 @@ export class ModelSchedules {
     for (const atMs of move.runs) {
       const { overlap, maxRuns } = schedule.definition;
       if (overlap !== "allow") ids.close();
-      const going = schedule.tasks.filter((task) => this.world.isGoing(task));
+      const going = overlap === "allow" ? [] : schedule.tasks.filter((task) => this.isGoing(task));
       if (going.length > 0 && overlap === "skip") continue;
       if (going.length > 0 && overlap === "wait") {
         schedule.next = atMs;
@@ -105,6 +108,12 @@ export class ModelSchedules {
         return;
       }
     }
+  }
+
+  private isGoing(task: TaskName): boolean {
+    const state = this.world.stateOf(task);
+    if (state === taskState.completed) this.done.add(task);
+    return state <= taskState.leased && !this.done.has(task);
   }
 
   private make(schedule: ModelSchedule, ids: RunIds): TaskName {

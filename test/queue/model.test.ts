@@ -152,3 +152,15 @@ function property(name: string, options: EngineOptions, runs: number): void {
 property("agrees with the model when nothing stays in memory", tiny, 1000);
 property("agrees with the model when some runs stay in memory", some, 700);
 property("agrees with the model when all stays in memory", plenty, 500);
+
+it("counts a schedule's task as going again after a redrive", async () => {
+  const step = { a: 0, b: 0, c: 0, d: 0, dt: 0, event: "none", joined: false } as const;
+  await new Pair(plenty).play([
+    { ...step, action: 36, b: 5, c: 183 },
+    { ...step, action: 38, c: 126 },
+    { ...step, action: 0 },
+    { ...step, action: 32, a: 33, b: 138, joined: true },
+    { ...step, action: 38, c: 29 },
+    { ...step, action: 0 },
+  ]);
+});

@@ -163,8 +163,8 @@ export class Model {
     }
   }
 
-  isGoing(name: TaskName): boolean {
-    return (this.task(name)?.state ?? canceled) <= leased;
+  stateOf(name: TaskName): number {
+    return this.task(name)?.state ?? canceled;
   }
 
   cancelTask(tenant: string, task: TaskName): void {
