@@ -225,7 +225,8 @@ describe("missing or damaged files", () => {
   test("a log file with a damaged middle: the log ends at the gap", async () => {
     const path = hurt((_, store) => {
       const log = filesOf(store, /\.log$/)[0] as string;
-      flip(log, statSync(log).size / 2);
+      // The last write may be a checkpoint that fills half of the log. Damage there counts as a torn write.
+      flip(log, statSync(log).size / 8);
     });
     assert.equal(await starts(path), 74);
     const { found, text } = await comesBack(path);
