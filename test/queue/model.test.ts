@@ -164,3 +164,12 @@ it("counts a schedule's task as going again after a redrive", async () => {
     { ...step, action: 0 },
   ]);
 });
+
+it("counts a redriven task that its schedule has already seen as ended", async () => {
+  const step = { a: 0, b: 0, c: 0, d: 0, dt: 0, event: "none", joined: false } as const;
+  const setWithOverlapCancel = { ...step, action: 36, b: 5, c: 183 };
+  const runTwice = { ...step, action: 38, c: 126 };
+  const runOnce = { ...step, action: 38, c: 29 };
+  const redriveFirst = { ...step, action: 32, a: 33, b: 138 };
+  await new Pair(plenty).play([setWithOverlapCancel, runTwice, runOnce, redriveFirst, runOnce]);
+});
