@@ -2,7 +2,7 @@
 import { signal } from "@preact/signals";
 import { CircleHelp, LogOut, Search, WifiOff } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { useEffect } from "preact/hooks";
+import { useLayoutEffect } from "preact/hooks";
 import { hasToken, identity, link, may, signIn, signOut } from "./api.ts";
 import { ApiError } from "./api-error.ts";
 import { Jump, openJump } from "./jump.tsx";
@@ -221,7 +221,8 @@ export function showKeys(): void {
 
 function Page() {
   const [page = "", name] = place.value.path;
-  useEffect(() => {
+  // Before the next key arrives: an effect after the next picture would take the focus from somebody who types on.
+  useLayoutEffect(() => {
     // screen readers then read the name of the new page
     document.querySelector<HTMLElement>("h1")?.focus({ preventScroll: true });
     // on a narrow screen the menu is a line that is longer than the screen

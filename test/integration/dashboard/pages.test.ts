@@ -296,7 +296,7 @@ describe("dashboard", () => {
     await page.getByRole("heading", { name: "Overview" }).waitFor();
     await page.keyboard.press("g");
     await page.keyboard.press("q");
-    await page.getByRole("heading", { name: "Queues" }).waitFor();
+    await page.getByRole("heading", { name: "Queues", exact: true }).waitFor();
     await page.keyboard.press("/");
     await page.keyboard.type("keys");
     await page.waitForURL(/text=keys/u);
