@@ -5,11 +5,12 @@
  * off before LevelDB reads the log.
  *
  * Only the last write of a log can be torn, since each is synced before the next one begins. Whatever has a
- * valid record behind it is damage, and stays. So does the check of what was acknowledged (fence-file.ts):
- * it finds a last write that had been synced and is gone.
+ * valid record behind it is damage, and is refused here: LevelDB takes a wrong length in the last block for the
+ * end of the log, without a message. A last write that had been synced and is gone is found by fence-file.ts.
  */
 import { crc32c } from "../../base/crc32c.ts";
 import { type Files, replaceFileSync } from "../files.ts";
+import { StorageError } from "../kv.ts";
 import { maskCrc } from "./table-check.ts";
 
 const blockBytes = 32 * 1024;
@@ -17,28 +18,55 @@ const blockBytes = 32 * 1024;
 const headerBytes = 7;
 const types = { whole: 1, first: 2, middle: 3, last: 4 } as const;
 
+/** The first write of a log that is not whole. */
+export interface LogFault {
+  /** Where the write begins. */
+  readonly at: number;
+  /** No valid write follows. */
+  readonly isTorn: boolean;
+}
+
 /**
  * To be called before a store is opened that must exist.
- * @returns names of the files that were cut
- * @throws StorageError io
+ * @throws StorageError corrupt: a log is damaged before its last write, and nothing was cut; io
  */
-export function cutTornWrites(files: Files, path: string): readonly string[] {
-  const names = files.listSync(path);
+export function cutTornWrites(files: Files, path: string): void {
+  const faults = storeFaults(files, path);
+  const [damage] = damagesAmong(path, faults);
+  if (damage !== undefined) throw new StorageError("corrupt", damage);
+  for (const [name, { at }] of faults) {
+    replaceFileSync(files, path, name, files.readSync(`${path}/${name}`, 0, at));
+  }
+}
+
+/** A line for each log of a store that is damaged before its last write. @throws StorageError io */
+export function logDamages(files: Files, path: string): readonly string[] {
+  return damagesAmong(path, storeFaults(files, path));
+}
+
+function damagesAmong(path: string, faults: ReadonlyMap<string, LogFault>): readonly string[] {
+  return [...faults]
+    .filter(([, { isTorn }]) => !isTorn)
+    .map(([name, { at }]) => `${path}/${name}: the write at byte ${at} is damaged`);
+}
+
+/** By the name of the file. The MANIFEST has the form of a log too. */
+function storeFaults(files: Files, path: string): ReadonlyMap<string, LogFault> {
+  const names = files.existsSync(path) ? files.listSync(path) : [];
   const logs = names.filter((name) => /^\d+\.log$/.test(name));
   const newest = logs.sort((a, b) => Number.parseInt(b, 10) - Number.parseInt(a, 10))[0];
   const manifest = names.includes("CURRENT")
     ? files.readSync(`${path}/CURRENT`, 0, 64).toString("latin1").trimEnd()
     : "";
-  const cut: string[] = [];
-  for (const name of [newest, manifest]) {
-    if (name === undefined || !names.includes(name)) continue;
-    const bytes = files.readSync(`${path}/${name}`, 0, files.sizeSync(`${path}/${name}`));
-    const end = tornFrom(bytes);
-    if (end === null) continue;
-    replaceFileSync(files, path, name, bytes.subarray(0, end));
-    cut.push(name);
+  const faults = new Map<string, LogFault>();
+  for (const name of names.includes(manifest) ? [...logs, manifest] : logs) {
+    const file = `${path}/${name}`;
+    const fault = logFault(files.readSync(file, 0, files.sizeSync(file)));
+    // An older log was synced to its end before the next log began.
+    const mayBeTorn = name === newest || name === manifest;
+    if (fault) faults.set(name, { at: fault.at, isTorn: fault.isTorn && mayBeTorn });
   }
-  return cut;
+  return faults;
 }
 
 interface Fragment {
@@ -47,14 +75,9 @@ interface Fragment {
   readonly type: number;
 }
 
-/**
- * Where the log's last write begins, if that write is torn; null = the write is whole, or valid
- * data follows.
- */
-export function tornFrom(log: Buffer): number | null {
+/** @returns null if all writes are whole */
+export function logFault(log: Buffer): LogFault | null {
   let writeAt = 0;
-  let fragments: Fragment[] = [];
-  let lastWhole: readonly Fragment[] = [];
   let at = 0;
   while (at < log.length) {
     const fragment = fragmentAt(log, at);
@@ -62,21 +85,13 @@ export function tornFrom(log: Buffer): number | null {
       at += blockBytes - (at % blockBytes);
       continue;
     }
-    if (fragment === null) {
-      // LevelDB itself passes over zeros between writes
-      const isEnd = fragments.length === 0 && isZero(log, at);
-      return isEnd || hasWriteBehind(log, at) ? null : writeAt;
-    }
-    fragments.push(fragment);
+    // A length counts only with its checksum: a wrong one would lead past valid writes.
+    if (fragment === null || !hasChecksum(log, fragment)) break;
     at = fragment.end;
-    if (fragment.type !== types.whole && fragment.type !== types.last) continue;
-    lastWhole = fragments;
-    fragments = [];
-    writeAt = at;
+    if (fragment.type === types.whole || fragment.type === types.last) writeAt = at;
   }
-  if (fragments.length > 0) return writeAt;
-  const isValid = lastWhole.every((fragment) => hasChecksum(log, fragment));
-  return isValid ? null : (lastWhole[0]?.at ?? null);
+  // LevelDB itself passes over zeros behind the last write.
+  return isZero(log, writeAt) ? null : { at: writeAt, isTorn: !hasWriteBehind(log, at) };
 }
 
 function fragmentAt(log: Buffer, at: number): Fragment | "padding" | null {

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { createLevelEngine } from "../../../../src/storage/level/level-engine.ts";
 import { createLevelKv } from "../../../../src/storage/level/level-kv.ts";
-import { tornFrom } from "../../../../src/storage/level/torn-write.ts";
+import { logFault } from "../../../../src/storage/level/torn-write.ts";
 import { createNodeFiles } from "../../../../src/storage/node-files.ts";
 import { code } from "../../../contract/kv-suite.ts";
 
@@ -73,7 +73,7 @@ describe("the last write of a log was not synced", () => {
 });
 
 test("a whole log stays as it is", async () => {
-  assert.equal(tornFrom(log), null);
+  assert.equal(logFault(log), null);
   assert.deepEqual(await rowsAfter((bytes) => bytes), [...all, "b"]);
 });
 
@@ -82,4 +82,27 @@ test("damage with valid writes behind it is refused", async () => {
     const damaged = rowsAfter((bytes) => bytes.fill(0, at, at + 350));
     await assert.rejects(damaged, code("corrupt"));
   }
+});
+
+test("no flipped bit before the last write passes for a torn write", () => {
+  const writeBytes = before20.length / 20;
+  for (let bit = 0; bit < 8 * writeBytes; bit++) {
+    const damaged = Buffer.from(before20);
+    const at = 17 * writeBytes + (bit >> 3);
+    damaged[at] = (damaged[at] as number) ^ (1 << (bit & 7));
+    assert.deepEqual(logFault(damaged), { at: 17 * writeBytes, isTorn: false }, `bit ${bit}`);
+  }
+});
+
+test("a length that leads past the end of the log is refused, and salvage names the log", async () => {
+  const damaged = Buffer.from(before20);
+  damaged.writeUInt16LE(20_000, before20.length / 2 + 4);
+  const path = mkdtempSync(join(root, "try-"));
+  cpSync(join(root, "cut"), path, { recursive: true });
+  writeFileSync(join(path, name), damaged);
+  const engine = createLevelEngine(createNodeFiles());
+  await assert.rejects(engine.open(path, { createIfMissing: false }), code("corrupt"));
+  const salvage = await engine.salvage(path, `${path}-copy`);
+  await salvage.close();
+  assert.match(salvage.damages.join(), /\.log: the write at byte \d+ is damaged/u);
 });
