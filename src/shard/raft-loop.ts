@@ -15,6 +15,7 @@ import {
   type StorageAppendMessage,
   type StorageApplyMessage,
 } from "../raft/types.ts";
+import { CommitNotices } from "./commit-notices.ts";
 import type { LeaderClock } from "./leader-clock.ts";
 import type { GroupLink } from "./peer-link.ts";
 import type { ReplicaMessage } from "./replica-frames.ts";
@@ -25,6 +26,7 @@ export interface RaftLoopDeps {
   readonly link: GroupLink | null;
   readonly clock: LeaderClock;
   readonly timers: Timers;
+  readonly monotonicMs: () => number;
   readonly random: Random;
   /** First index that this replica keeps, for its followers to keep too. */
   readonly keptFrom: () => number;
@@ -45,11 +47,13 @@ export class RaftLoop {
   /** First index that the leader keeps; followers do not cut what it may have to send again. */
   leaderKeptFrom = Number.POSITIVE_INFINITY;
   private readonly deps: RaftLoopDeps;
+  private readonly notices: CommitNotices;
   private state: "idle" | "pumping" | "again" | "stopped" = "idle";
   private quickTimer: TimerHandle | null = null;
 
   constructor(deps: RaftLoopDeps) {
     this.deps = deps;
+    this.notices = new CommitNotices({ ...deps, send: (message) => this.send(message) });
   }
 
   /** Carries out all that is to be done. Calls from inside of it are taken up by the outer one. */
@@ -81,7 +85,7 @@ export class RaftLoop {
       if (message.kind === "storageAppend") deps.persist(message);
       else if (message.kind === "storageApply") deps.apply(message);
       else if (message.kind === "snapshot") deps.snapshotWanted(message.to);
-      else this.send(message as NetworkMessage);
+      else this.notices.send(message as NetworkMessage);
     }
     for (const read of ready.readStates) deps.readAnswered(read);
   }
@@ -142,6 +146,7 @@ export class RaftLoop {
 
   stop(): void {
     this.state = "stopped";
+    this.notices.stop();
     this.quickTimer?.cancel();
   }
 }
