@@ -14,6 +14,7 @@ import type { Entry } from "../raft/types.ts";
 import type { Kv } from "../storage/kv.ts";
 import type { AppliedPoint } from "./checkpoint.ts";
 import { loadNeeds, type ReadAhead } from "./loader.ts";
+import { failSinks } from "./proposals.ts";
 import type { CommandSink } from "./proposer.ts";
 
 /**
@@ -125,6 +126,15 @@ export class EntryApplier {
 
   stop(): void {
     this.stopped = true;
+  }
+
+  /** After `stop` within an entry: answers the callers of that entry, who would otherwise wait for ever. */
+  failAll(text: string): void {
+    const { sinks, reader, command, heldAnswer } = this;
+    this.sinks = null;
+    if (!sinks || !reader) return;
+    heldAnswer?.();
+    failSinks(sinks.slice(command ? reader.place - 1 : reader.place), text);
   }
 
   /**

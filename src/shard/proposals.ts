@@ -94,7 +94,8 @@ export class Proposals {
   }
 }
 
-function failSinks(sinks: readonly CommandSink[], text: string): void {
+/** Tells callers that the outcome of their commands is unknown. */
+export function failSinks(sinks: readonly CommandSink[], text: string): void {
   const error = new QueueError("unknown_outcome", text);
   for (const sink of sinks) sink.failed(error);
 }

@@ -506,7 +506,7 @@ export class LiveShard implements Shard, ShardData {
     if (this.closed) return;
     this.stopServing();
     this.stop();
-    this.proposals.failAll("the replica starts anew");
+    for (const open of [this.applier, this.proposals]) open.failAll("the replica starts anew");
     await this.deps.commit.drain();
     await this.closeFiles();
   }
@@ -520,7 +520,7 @@ export class LiveShard implements Shard, ShardData {
     this.stopServing();
     await this.writer.drain();
     this.stop();
-    this.proposals.failAll("the node stopped");
+    for (const open of [this.applier, this.proposals]) open.failAll("the node stopped");
     this.deps.commit.add(
       (batch) => {
         // Entries may have been acknowledged since the held ones were written.

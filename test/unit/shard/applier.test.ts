@@ -84,10 +84,14 @@ test("a checkpoint and a long part of applying never share a turn of the event l
   assert.equal(turns.length, 1, "applying goes on in the turn after it");
 });
 
-test("answers of clients leave before the node's own work of the same entry begins", async () => {
+/** An applier that has answered the client of an entry, and waits for a turn for the node's own commands. */
+async function withinEntry() {
   const turns: (() => void)[] = [];
   const log: string[] = [];
-  const sink = (name: string) => ({ done: () => log.push(name), failed: assert.ifError });
+  const sink = (name: string) => ({
+    done: () => log.push(name),
+    failed: ({ code }: { readonly code: string }) => log.push(code),
+  });
   const applier = new EntryApplier(
     {
       state: new State(true),
@@ -109,7 +113,20 @@ test("answers of clients leave before the node's own work of the same entry begi
   for (let i = 0; i < 2; i++) writer.add({ kind: "expire", limit: 1 });
   applier.add([{ ...entry(2, "normal"), data: writer.finish() }], () => undefined);
   await Promise.resolve();
+  return { applier, log, turns };
+}
+
+test("answers of clients leave before the node's own work of the same entry begins", async () => {
+  const { log, turns } = await withinEntry();
   assert.deepEqual(log, ["client"]);
   turns.shift()?.();
   assert.deepEqual(log, ["client", "own", "own"]);
+});
+
+test("a replica that stops within an entry answers each of its commands once", async () => {
+  const { applier, log, turns } = await withinEntry();
+  applier.stop();
+  applier.failAll("the replica starts anew");
+  turns.shift()?.();
+  assert.deepEqual(log, ["client", "unknown_outcome", "unknown_outcome"]);
 });
