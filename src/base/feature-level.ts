@@ -12,11 +12,12 @@
  * first: the forms of the first release, which announces no level.
  * grown: rows and entries that carry versions and can grow.
  * second: what the second release adds: each new kind of command, row and field of it.
+ * journal: the newest entries of a store may be in its journal alone, which earlier builds would overlook.
  */
-export const featureLevels = { first: 1, grown: 2, second: 3 } as const;
+export const featureLevels = { first: 1, grown: 2, second: 3, journal: 4 } as const;
 
 /** The newest level that this build reads and writes. */
-export const newestFeatureLevel = 3;
+export const newestFeatureLevel = 4;
 
 /** What a node announces to the others. */
 export interface NodeLevels {

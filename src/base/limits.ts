@@ -163,6 +163,9 @@ export const limits = {
    */
   writeBufferBytes: 32 * MiB,
   writeBufferBytesMin: 1 * MiB,
+  /** Journals of a node's shards together, and of each at least: room for the entries between two checkpoints. */
+  journalBytes: 2 * MiB,
+  journalBytesMin: 128 * KiB,
   /** Table files a store keeps open, each of them mapped: 64 is the least that LevelDB takes. */
   openTables: 64,
   /**

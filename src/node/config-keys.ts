@@ -101,6 +101,11 @@ export const configKeys = {
     "always: fsync before any acknowledgement; interval: within storage.intervalMs after it",
   ),
   "storage.intervalMs": key(integer(1, 10_000), 100, "ms between syncs with durability interval"),
+  "storage.inlineWrites": key(
+    boolean(),
+    true,
+    "the main thread writes the journal itself while the disk is fast; false: always the thread pool",
+  ),
   "raft.enabled": key(boolean(), false, "replicate every shard over raft.peers", {
     aliases: ["RAFT_ENABLED"],
   }),

@@ -3,12 +3,10 @@ import { createReadStream } from "node:fs";
 import { generationPath, readCurrent } from "../storage/current-file.ts";
 import type { Files } from "../storage/files.ts";
 import { readHeader } from "../storage/header-file.ts";
+import { isStoreFile } from "../storage/store-copy.ts";
 import type { ArchivedFile } from "./archive.ts";
 import { ConfigError } from "./config.ts";
 import type { RestoreSource } from "./restore.ts";
-
-/** What a store needs; its own log of what it did is left behind. */
-const storeFile = /^(\d+\.(ldb|sst|log)|MANIFEST-\d+|CURRENT)$/;
 
 /** Only reads the directory. @throws ConfigError: no data directory; StorageError */
 export function readDataDirectory(files: Files, root: string): RestoreSource {
@@ -35,7 +33,7 @@ async function* filesOf(
     const path = `${root}/shard-${shard}`;
     const store = generationPath(path, readCurrent(files, path));
     for (const name of files.listSync(store)) {
-      if (!storeFile.test(name)) continue;
+      if (!isStoreFile(name)) continue;
       const chunks = createReadStream(`${store}/${name}`) as AsyncIterable<Buffer>;
       yield { shard, file: { name, bytes: files.sizeSync(`${store}/${name}`) }, chunks };
     }

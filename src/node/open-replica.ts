@@ -1,6 +1,7 @@
 /** Opens one replica of a shard on this node's real disk. */
 import type { Calendar } from "../base/calendar.ts";
 import { limits } from "../base/limits.ts";
+import { eventLoopIdleMs } from "../platform/system.ts";
 import type { Settings } from "../queue/command.ts";
 import type { LevelPort } from "../shard/level-keeper.ts";
 import type { LogStart } from "../shard/log-store.ts";
@@ -12,6 +13,8 @@ import type { StorageEngine } from "../storage/engine.ts";
 import type { Files } from "../storage/files.ts";
 import { sampleFreeSpace } from "../storage/free-space.ts";
 import { createGroupCommit } from "../storage/group-commit.ts";
+import { InlineWrites } from "../storage/inline-writes.ts";
+import type { JournalOptions } from "../storage/journal.ts";
 import type { Kv } from "../storage/kv.ts";
 import { checkAtStart } from "../storage/scrub.ts";
 import type { ShardDirectory } from "../storage/store-directory.ts";
@@ -85,6 +88,7 @@ async function openChecked(deps: OpenReplicaDeps, path: string): Promise<Kv> {
       limits.writeBufferBytesMin,
       Math.floor(limits.writeBufferBytes / config.storage.numShards),
     ),
+    journal: journalOptions(deps),
     upkeep: {
       clock,
       timers,
@@ -93,6 +97,18 @@ async function openChecked(deps: OpenReplicaDeps, path: string): Promise<Kv> {
       isTight: () => sampleFreeSpace(deps.files, config.storage.path).level !== "ok",
     },
   });
+}
+
+function journalOptions({ config, effects }: OpenReplicaDeps): JournalOptions {
+  const { numShards, inlineWrites } = config.storage;
+  const { clock, random } = effects;
+  // While a sync stalls, heartbeats to other nodes and the writes of other shards must go on.
+  const maySync = numShards === 1 && !config.raft.enabled && config.cluster.nodes.length === 0;
+  return {
+    bytes: Math.max(limits.journalBytesMin, Math.floor(limits.journalBytes / numShards)),
+    random,
+    inline: inlineWrites ? new InlineWrites({ clock, idleMs: eventLoopIdleMs, maySync }) : null,
+  };
 }
 
 function shardOptions(

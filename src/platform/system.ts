@@ -66,3 +66,8 @@ export function cpuMs(): number {
   const { user, system } = process.cpuUsage();
   return (user + system) / 1000;
 }
+
+/** Ms that this thread's event loop has spent waiting for events, in all. */
+export function eventLoopIdleMs(): number {
+  return performance.nodeTiming.idleTime;
+}

@@ -177,6 +177,11 @@ class HeldOps {
     this.ops.push({ key, value });
   }
 
+  /** A journal would spare these rare writes nothing. */
+  putBrief(key: Buffer, value: Buffer): void {
+    this.put(key, value);
+  }
+
   del(key: Uint8Array): void {
     this.ops.push({ key, value: null });
   }

@@ -6,6 +6,7 @@
 import { assert } from "../base/assert.ts";
 import { type LogIndex, type Term, toLogIndex, toTerm } from "../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
+import { featureLevels } from "../base/feature-level.ts";
 import { keyBytes, prefixes, u64Text } from "../queue/keys.ts";
 import { readMembership, writeMembership } from "../raft/conf-change-codec.ts";
 import {
@@ -53,7 +54,14 @@ interface CutMark {
   readonly bytes: number;
 }
 
+type LogBatch = Pick<KvBatch, "put" | "putBrief" | "del">;
+
 export class LogStore implements LogReader {
+  /**
+   * Feature level of the newest checkpoint that is durable before any later batch. A build that reads no journal
+   * refuses the store by that checkpoint, so entries may go to the journal only behind it.
+   */
+  storedLevel: number = featureLevels.first;
   private readonly kv: Kv;
   private cutIndex: number;
   private cutTerm: number;
@@ -188,10 +196,10 @@ export class LogStore implements LogReader {
    * with them, so that after a restart the replica knows which entries were committed, and with
    * them which membership is in force.
    */
-  append(batch: Pick<KvBatch, "put" | "del">, entries: readonly Entry[], commit: LogIndex): void {
+  append(batch: LogBatch, entries: readonly Entry[], commit: LogIndex): void {
     const first = entries[0];
     if (!first) return;
-    batch.put(commitKey, keyBytes(u64Text(commit)));
+    this.put(batch, commitKey, keyBytes(u64Text(commit)));
     const last = this.lastIndex();
     assert(first.index <= last + 1 && first.index > this.cutIndex, "append", first.index, last);
     for (let i = (entries[entries.length - 1] as Entry).index + 1; i <= last; i++) {
@@ -207,11 +215,16 @@ export class LogStore implements LogReader {
       }
     }
     for (const entry of entries) {
-      batch.put(entryKey(entry.index), encodeEntry(entry));
+      this.put(batch, entryKey(entry.index), encodeEntry(entry));
       this.entriesInMemory.push(entry);
       this.bytesInMemory += entry.data.length;
       this.totalBytes += entry.data.length;
     }
+  }
+
+  private put(batch: LogBatch, key: Buffer, row: Buffer): void {
+    if (this.storedLevel >= featureLevels.journal) batch.putBrief(key, row);
+    else batch.put(key, row);
   }
 
   /**

@@ -41,6 +41,7 @@ export async function recover(
   const { state, applied } = await readState(kv, first, undefined, home);
   if (first.cutIndex > 0 && !(await readLogStart(kv))) await putFounding(kv, state, first);
   const log = await LogStore.open(kv, vote.load(), applied.index, first);
+  log.storedLevel = state.counters.featureLevel;
   const last = log.lastIndex();
   const synced = fence.load();
   if (!holdsFence(synced, log.term(last), last)) {

@@ -226,6 +226,7 @@ export class LiveShard implements Shard, ShardData {
       boundary: () => (this.applier.isBetweenEntries ? this.applier.applied : null),
       cutLog: (batch, applied) => {
         const { logKeepBytes: keep = limits.logKeepBytes } = options;
+        this.log.storedLevel = state.counters.featureLevel;
         this.log.cut(batch, applied, this.consensus.neededFrom(), this.consensus.keptBytes(keep));
       },
       saved: () => this.log.checkpointSaved(),

@@ -1,7 +1,7 @@
 /** The three frames by which one replica gives another its whole state (replica-frames.ts). */
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import { limits } from "../base/limits.ts";
-import type { StoreFile } from "../storage/store-copy.ts";
+import { isStoreFile, type StoreFile } from "../storage/store-copy.ts";
 import type { AppliedPoint } from "./checkpoint.ts";
 
 /** "This is the state at that index, in these files." */
@@ -64,7 +64,7 @@ export function decodeOffer(body: Buffer): SnapshotOffer {
 
 /** Names come from another node: nothing else may ever be written. */
 function isStoreFileName(name: string): boolean {
-  return /^(\d{1,20}\.(ldb|sst|log)|MANIFEST-\d{1,20}|CURRENT|rows)$/.test(name);
+  return isStoreFile(name) || name === "rows";
 }
 
 export function encodeChunk(chunk: SnapshotChunk): Buffer[] {

@@ -6,6 +6,7 @@
  * LevelDB in node/storage-engine.ts.
  */
 import type { Clock, Logger, Timers } from "../base/effects.ts";
+import type { JournalOptions } from "./journal.ts";
 import type { Kv } from "./kv.ts";
 import type { StoreCopier } from "./store-copy.ts";
 
@@ -19,6 +20,8 @@ export interface OpenOptions {
   readonly writeBufferBytes?: number;
   /** For a store that stays open: the engine keeps its disk use level until the store is closed. */
   readonly upkeep?: Upkeep;
+  /** Lets brief rows go through a journal. A journal that the store has is replayed in any case. */
+  readonly journal?: JournalOptions;
 }
 
 export interface Upkeep {

@@ -26,6 +26,8 @@ export interface SlotFileHandle {
    * @throws StorageError io
    */
   write(at: number, bytes: Uint8Array): Promise<void>;
+  /** The same, but the calling thread hands the bytes to the system. Only the sync runs elsewhere. */
+  writeAtOnce(at: number, bytes: Uint8Array): Promise<void>;
   writeSync(at: number, bytes: Uint8Array): void;
   closeSync(): void;
 }

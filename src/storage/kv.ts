@@ -57,6 +57,12 @@ export interface KvBatch {
   put(key: Uint8Array, value: Uint8Array): void;
   /** The same for a row that releases without feature levels must not read: they refuse the store. */
   putUpgraded(key: Uint8Array, value: Uint8Array): void;
+  /**
+   * The same for a row that is soon replaced or deleted, as the rows of the Raft log are. A store with a journal
+   * writes a batch of such rows faster (journaled-kv.ts). The store may keep both buffers, so they must not change.
+   * No range may cover the row until the store is opened again.
+   */
+  putBrief(key: Buffer, value: Buffer): void;
   del(key: Uint8Array): void;
   /** Operations and bytes taken so far. */
   readonly ops: number;

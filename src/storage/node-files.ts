@@ -74,12 +74,23 @@ class NodeSlotFile implements SlotFileHandle {
           reject(storageError(this.#path, error ?? `${written} of ${bytes.length} bytes written`));
           return;
         }
-        // The file keeps its size, so its data is all there is to sync.
-        fdatasync(this.#fd, (failed) => {
-          if (failed === null || failed === undefined) resolve();
-          else reject(storageError(this.#path, failed));
-        });
+        this.#sync(resolve, reject);
       });
+    });
+  }
+
+  writeAtOnce(at: number, bytes: Uint8Array): Promise<void> {
+    return new Promise((resolve, reject) => {
+      attempt(this.#path, () => writeFully(this.#fd, bytes, at));
+      this.#sync(resolve, reject);
+    });
+  }
+
+  /** The file keeps its size, so its data is all there is to sync. */
+  #sync(resolve: () => void, reject: (error: StorageError) => void): void {
+    fdatasync(this.#fd, (failed) => {
+      if (failed === null || failed === undefined) resolve();
+      else reject(storageError(this.#path, failed));
     });
   }
 

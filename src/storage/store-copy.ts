@@ -5,6 +5,11 @@
  * Two implementations, level/level-store-copy.ts and the simulator's.
  */
 
+/** Whether a store needs a file of this name. No such name leads out of the store's directory. */
+export function isStoreFile(name: string): boolean {
+  return /^(\d{1,20}\.(ldb|sst|log)|MANIFEST-\d{1,20}|CURRENT|JOURNAL)$/.test(name);
+}
+
 export interface StoreFile {
   readonly name: string;
   readonly bytes: number;

@@ -13,6 +13,27 @@ export const storageBugs: readonly Planted[] = [
     world: "node",
   },
   {
+    id: "J1",
+    what: "the journal starts again although the store lacks its rows",
+    file: "src/storage/journaled-kv.ts",
+    find: "batch.joinedWith(this.#rows)",
+    put: "batch.joinedWith(new Map())",
+  },
+  {
+    id: "J2",
+    what: "a write to the journal is acknowledged before its sync",
+    file: "src/storage/journaled-kv.ts",
+    find: "        if (this.#lastWrite) await this.#lastWrite;\n",
+    put: "        this.#lastWrite?.catch(() => undefined);\n",
+  },
+  {
+    id: "J3",
+    what: "a start replays all but the newest row of the journal",
+    file: "src/storage/journal.ts",
+    find: "of rows) batch.put(key, value);",
+    put: "of rows.slice(0, -1)) batch.put(key, value);",
+  },
+  {
     id: "B27",
     what: "a canceled transfer of a state still installs the state",
     file: `${shard}/snapshot-receiver.ts`,

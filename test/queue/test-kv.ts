@@ -79,6 +79,10 @@ export class TestBatch implements KvBatch {
     this.bytes += key.length + value.length;
   }
 
+  putBrief(key: Buffer, value: Buffer): void {
+    this.put(key, value);
+  }
+
   putUpgraded(key: Uint8Array, value: Uint8Array): void {
     this.put(key, value);
   }

@@ -120,6 +120,10 @@ class MemorySlotFile implements SlotFileHandle {
     });
   }
 
+  writeAtOnce(at: number, bytes: Uint8Array): Promise<void> {
+    return this.write(at, bytes);
+  }
+
   writeSync(at: number, bytes: Uint8Array): void {
     this.#assertOpen();
     this.#put(at, Buffer.from(bytes));

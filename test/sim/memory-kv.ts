@@ -200,6 +200,10 @@ class MemoryBatch implements KvBatch {
     this.#putAs(recordVersions.first, key, value);
   }
 
+  putBrief(key: Buffer, value: Buffer): void {
+    this.put(key, value);
+  }
+
   putUpgraded(key: Uint8Array, value: Uint8Array): void {
     this.#putAs(recordVersions.upgraded, key, value);
   }

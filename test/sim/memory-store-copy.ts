@@ -1,8 +1,11 @@
-/** The StoreCopier port on a virtual disk: all rows of a store as one file. */
+/** The StoreCopier port on a virtual disk: the journal and all rows of a store as one file. */
 import { assert } from "../../src/base/assert.ts";
 import { ByteReader, ByteWriter } from "../../src/base/bytes.ts";
+import { journalBytes } from "../../src/storage/journal.ts";
+import { journalName } from "../../src/storage/journal-format.ts";
 import type { StoreCopier, StoreInstall } from "../../src/storage/store-copy.ts";
-import { newDirectory, type VirtualDisk } from "./virtual-disk.ts";
+import { createMemoryFiles } from "./memory-files.ts";
+import { newDirectory, newFile, type VirtualDisk } from "./virtual-disk.ts";
 import type { StoredOp } from "./virtual-store.ts";
 
 const name = "rows";
@@ -12,6 +15,7 @@ export function createMemoryStoreCopier(disk: VirtualDisk): StoreCopier {
     copy(path) {
       const { rows } = disk.store(path);
       const out = new ByteWriter(1024);
+      out.sized(journalBytes(createMemoryFiles(disk), path));
       for (let i = 0; i < rows.size; i++) {
         const key = rows.keyAt(i);
         out.latin1(key);
@@ -49,6 +53,10 @@ class MemoryInstall implements StoreInstall {
   async finish(): Promise<void> {
     assert(this.disk.epoch === this.epoch, "no write after a crash", this.path);
     const input = new ByteReader(Buffer.concat(this.parts));
+    const journal = newFile(Buffer.from(input.sized()));
+    const { entries, durable } = this.disk.directory(this.path);
+    if (journal.data.length > 0)
+      for (const names of [entries, durable]) names.set(journalName, journal);
     const batch: StoredOp[] = [];
     while (input.left > 0) batch.push({ key: input.latin1(), record: Buffer.from(input.sized()) });
     const store = this.disk.makeStore(this.path);

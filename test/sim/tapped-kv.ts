@@ -67,13 +67,22 @@ class TappedBatch implements KvBatch {
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
+    this.report(key, value);
+    this.batch.put(key, value);
+  }
+
+  putBrief(key: Buffer, value: Buffer): void {
+    this.report(key, value);
+    this.batch.putBrief(key, value);
+  }
+
+  private report(key: Uint8Array, value: Uint8Array): void {
     if (key[0] === logPrefix) {
       const index = readU64(Buffer.from(key).toString("latin1"), 1);
       const row = { index, row: Buffer.from(value) };
       this.tap.adding(row);
       this.rows.push(row);
     }
-    this.batch.put(key, value);
   }
 
   putUpgraded(key: Uint8Array, value: Uint8Array): void {

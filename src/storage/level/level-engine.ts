@@ -1,6 +1,8 @@
 /** LevelDB as a storage engine. */
 import type { OpenOptions, StorageEngine } from "../engine.ts";
 import type { Files } from "../files.ts";
+import { replayJournal } from "../journal.ts";
+import { withJournal } from "../journaled-kv.ts";
 import type { Kv } from "../kv.ts";
 import { createLevelKv } from "./level-kv.ts";
 import { createLevelStoreCopier } from "./level-store-copy.ts";
@@ -21,15 +23,16 @@ export function createLevelEngine(files: Files): StorageEngine {
 }
 
 async function openStore(files: Files, path: string, options: OpenOptions): Promise<Kv> {
-  const { upkeep, ...rest } = options;
-  if (!options.createIfMissing && files.existsSync(path)) cutTornWrites(files, path);
+  const { upkeep, journal, ...rest } = options;
+  if (!options.createIfMissing) cutTornWrites(files, path);
   const kv = await createLevelKv(path, rest);
   try {
     if (!options.createIfMissing) checkStoreLog(files, path);
+    await replayJournal(files, path, kv);
   } catch (error) {
     await kv.close();
     throw error;
   }
   if (upkeep) kv.keepCompact(new StoreCompactor({ kv, ...upkeep }));
-  return kv;
+  return journal ? withJournal(files, path, kv, journal) : kv;
 }

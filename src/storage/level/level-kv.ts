@@ -23,7 +23,7 @@ import { directoryBytes } from "../node-files.ts";
 import { readRecord, recordOverhead, recordVersions, writeRecord } from "../record.ts";
 import type { CompactableStore, StoreCompactor } from "./store-compactor.ts";
 
-export interface LevelKvOptions extends Omit<OpenOptions, "upkeep"> {
+export interface LevelKvOptions extends Omit<OpenOptions, "upkeep" | "journal"> {
   /**
    * Called for each record that fails its check, which then counts as not there. Only to get out of a
    * damaged store what is whole: without it such a record fails the store.
@@ -296,6 +296,10 @@ class LevelBatch implements KvBatch {
 
   put(key: Uint8Array, value: Uint8Array): void {
     this.#putAs(recordVersions.first, key, value);
+  }
+
+  putBrief(key: Buffer, value: Buffer): void {
+    this.put(key, value);
   }
 
   putUpgraded(key: Uint8Array, value: Uint8Array): void {

@@ -14,8 +14,16 @@ import {
 } from "node:fs";
 import { assert } from "../../base/assert.ts";
 import type { Files } from "../files.ts";
+import { journalBytes } from "../journal.ts";
+import { journalName } from "../journal-format.ts";
 import { StorageError } from "../kv.ts";
-import type { StoreCopier, StoreCopy, StoreFile, StoreInstall } from "../store-copy.ts";
+import {
+  isStoreFile,
+  type StoreCopier,
+  type StoreCopy,
+  type StoreFile,
+  type StoreInstall,
+} from "../store-copy.ts";
 import { type StoreFiles, storeFiles } from "./manifest.ts";
 
 /** The MANIFEST changes when a compaction ends meanwhile; they last longer than linking does. */
@@ -37,7 +45,7 @@ function copyStore(files: Files, path: string, links: string): StoreCopy {
     const found = storeFiles(files, path);
     const linked = tryLink(files, path, links, found);
     if (linked && isUnchanged(files, path, found))
-      return new LevelCopy(files, links, found, linked);
+      return new LevelCopy(files, links, heldFiles(files, path, found), linked);
   }
   files.removeSync(links);
   throw new StorageError("io", `${path}: its files change too fast to be copied`);
@@ -75,6 +83,16 @@ function isUnchanged(files: Files, path: string, found: StoreFiles): boolean {
   return current === found.manifest && size === found.manifestBytes.length;
 }
 
+/** The files that change in place, which a link would not preserve. */
+function heldFiles(files: Files, path: string, found: StoreFiles): ReadonlyMap<string, Buffer> {
+  const held = new Map([
+    [found.manifest, found.manifestBytes],
+    ["CURRENT", Buffer.from(`${found.manifest}\n`)],
+  ]);
+  const journal = journalBytes(files, path);
+  return journal.length === 0 ? held : held.set(journalName, journal);
+}
+
 class LevelCopy implements StoreCopy {
   readonly files: readonly StoreFile[];
   private readonly inMemory: ReadonlyMap<string, Buffer>;
@@ -82,13 +100,15 @@ class LevelCopy implements StoreCopy {
   private readonly links: string;
   private open: { readonly name: string; readonly fd: number } | null = null;
 
-  constructor(store: Files, links: string, found: StoreFiles, linked: readonly StoreFile[]) {
+  constructor(
+    store: Files,
+    links: string,
+    inMemory: ReadonlyMap<string, Buffer>,
+    linked: readonly StoreFile[],
+  ) {
     this.store = store;
     this.links = links;
-    this.inMemory = new Map([
-      [found.manifest, found.manifestBytes],
-      ["CURRENT", Buffer.from(`${found.manifest}\n`)],
-    ]);
+    this.inMemory = inMemory;
     const small = [...this.inMemory].map(([name, { length }]) => ({ name, bytes: length }));
     this.files = [...linked, ...small];
   }
@@ -154,7 +174,7 @@ class LevelInstall implements StoreInstall {
   private async fileOf(name: string): Promise<{ readonly fd: number; at: number }> {
     if (this.open?.name === name) return this.open;
     // The name comes from another node.
-    assert(/^(\d+\.(ldb|sst|log)|MANIFEST-\d+|CURRENT)$/.test(name), "a store's file", name);
+    assert(isStoreFile(name), "a store's file", name);
     assert(!this.written.has(name), "a file's bytes come together", name);
     this.written.add(name);
     await this.closeFile();

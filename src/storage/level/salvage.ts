@@ -7,6 +7,7 @@ import { crc32c } from "../../base/crc32c.ts";
 import { limits } from "../../base/limits.ts";
 import type { BadRecord, Salvage } from "../engine.ts";
 import type { Files } from "../files.ts";
+import { replayJournal } from "../journal.ts";
 import { type Kv, StorageError } from "../kv.ts";
 import { readRecord } from "../record.ts";
 import { createLevelKv, repairLevel } from "./level-kv.ts";
@@ -14,6 +15,7 @@ import { type StoreFiles, storeFiles } from "./manifest.ts";
 import { checkStoreLog } from "./store-log.ts";
 import { footerBytes as tableBytesMin } from "./table-check.ts";
 import { rescueTable, type TableEntry, tableEntries } from "./table-rescue.ts";
+import { logDamages } from "./torn-write.ts";
 
 /** Bad records listed at most; a store with more has little that is whole. */
 const badMax = 100_000;
@@ -35,6 +37,7 @@ export async function salvageStore(files: Files, path: string, copyPath: string)
   };
   try {
     await work.putBack(kv);
+    await replayJournal(files, path, kv, (damage) => work.damages.push(damage));
   } catch (error) {
     await close();
     throw error;
@@ -60,6 +63,7 @@ class Salvager {
 
   /** As its MANIFEST says, if that can be read; else what LevelDB makes of all files. */
   async open(): Promise<Kv> {
+    this.damages.push(...logDamages(this.files, this.path));
     const named = this.filesInForce();
     if (named) {
       this.copyNamed(named);

@@ -6,6 +6,8 @@ import {
   entryKey,
   logStartKey,
 } from "../../../src/shard/log-store.ts";
+import { journalBytes } from "../../../src/storage/journal.ts";
+import { decodeMark, markKey, readJournal } from "../../../src/storage/journal-format.ts";
 import { readRecord } from "../../../src/storage/record.ts";
 import { createVoteFile, type Vote } from "../../../src/storage/vote-file.ts";
 import { createMemoryFiles } from "../memory-files.ts";
@@ -16,14 +18,19 @@ import { root, type SimNode } from "./sim-node.ts";
  * any term
  */
 export function isStored(node: SimNode, shard: ShardId, index: number, term?: number): boolean {
-  const { rows } = node.disk.store(node.storePath(shard));
-  const record = rows.get(entryKey(index).toString("latin1"));
-  if (record) {
-    const { term: found } = decodeEntry(index, readRecord(entryKey(index), record));
-    return term === undefined || term === found;
-  }
-  const start = rows.get(logStartKey.toString("latin1"));
-  return !!start && decodeLogStart(readRecord(logStartKey, start)).cutIndex >= index;
+  const path = node.storePath(shard);
+  const { rows } = node.disk.store(path);
+  const stored = (key: Buffer) => {
+    const record = rows.get(key.toString("latin1"));
+    return record && readRecord(key, record);
+  };
+  const file = journalBytes(createMemoryFiles(node.disk), path);
+  const journal = readJournal(file, decodeMark(stored(markKey))).rows;
+  const key = entryKey(index);
+  const entry = journal.findLast((row) => row.key.equals(key))?.value ?? stored(key);
+  if (entry) return term === undefined || term === decodeEntry(index, entry).term;
+  const start = stored(logStartKey);
+  return !!start && decodeLogStart(start).cutIndex >= index;
 }
 
 export function storedVote(node: SimNode, shard: ShardId): Vote {

@@ -41,7 +41,7 @@ import { Stream } from "../random.ts";
 import { readAll } from "../read-all.ts";
 import { type CrashKind, VirtualDisk } from "../virtual-disk.ts";
 import type { ClusterSim } from "./cluster-sim.ts";
-import { handOver, metrics, openAlive, quiet } from "./process-parts.ts";
+import { handOver, journaled, metrics, openAlive, quiet } from "./process-parts.ts";
 import type { SimTransport } from "./sim-transport.ts";
 import { simCalendar } from "./ticker.ts";
 
@@ -326,7 +326,7 @@ export class SimNode {
     const kv = await openAlive(life, disk, path, { createIfMissing: false });
     checkStoreLog(createMemoryFiles(disk), path);
     if (this.isDamaged) await readAll(kv);
-    return kv;
+    return journaled(life, disk, { path, kv, random: this.random.source });
   }
 
   /** The process ends itself because of an error. */
