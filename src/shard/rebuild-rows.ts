@@ -6,6 +6,7 @@ import { DecodeError } from "../base/bytes.ts";
 import { LaterReleaseError } from "../base/later-release.ts";
 import { type FamilySet, families } from "../queue/families.ts";
 import { keyBytes, prefixes } from "../queue/keys.ts";
+import { markKey } from "../storage/journal-format.ts";
 import type { Kv } from "../storage/kv.ts";
 import { forEachRow, stateKey } from "./checkpoint.ts";
 import { commitKey, logStartKey } from "./log-store.ts";
@@ -19,7 +20,9 @@ export interface OtherRowsReport {
   readonly unknownRows: number;
 }
 
-const metaKeys = [stateKey, logStartKey, commitKey, cleanKey].map((key) => key.toString("latin1"));
+const metaKeys = [stateKey, logStartKey, commitKey, cleanKey, markKey].map((key) =>
+  key.toString("latin1"),
+);
 
 export async function rebuildOtherRows(
   source: Kv,

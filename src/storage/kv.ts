@@ -3,7 +3,7 @@
  * LevelDB does unreliably: snapshots, long iterators, clear() and writes without a sync.
  *
  * Two implementations, level/level-kv.ts and test/sim/memory-kv.ts, under one contract suite
- * (test/contract/kv-suite.ts).
+ * (test/contract/kv-suite.ts). journaled-kv.ts puts a journal in front of either.
  *
  * Every record is stored as: codec version (u8), the value, CRC32C (u32 BE) over key, version and
  * value. The implementation adds and checks both; a record that fails makes the read throw

@@ -4,10 +4,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
 import { ClassicLevel } from "classic-level";
+import type { StorageEngine } from "../../../../src/storage/engine.ts";
+import { createLevelEngine } from "../../../../src/storage/level/level-engine.ts";
 import { createLevelKv } from "../../../../src/storage/level/level-kv.ts";
+import { createNodeFiles } from "../../../../src/storage/node-files.ts";
 import { type KvHarness, runKvSuite } from "../../../contract/kv-suite.ts";
+import { createSeededRandom } from "../../../sim/seeded-random.ts";
 
-async function createHarness(): Promise<KvHarness> {
+async function createHarness(open: StorageEngine["open"]): Promise<KvHarness> {
   const directory = await mkdtemp(join(tmpdir(), "quorumq-kv-"));
   const path = join(directory, "db");
 
@@ -25,14 +29,20 @@ async function createHarness(): Promise<KvHarness> {
   }
 
   return {
-    open: (options) => createLevelKv(path, options ?? { createIfMissing: true }),
+    open: (options) => open(path, options ?? { createIfMissing: true }),
     putRaw: (key, record) => raw((level) => level.put(key, record)),
     getRaw: (key) => raw(async (level) => (await level.get(key)) as Buffer),
     end: () => rm(directory, { recursive: true, force: true }),
   };
 }
 
-runKvSuite("LevelDB", createHarness);
+const engine = createLevelEngine(createNodeFiles());
+const journal = { bytes: 4096, random: createSeededRandom(1), inline: null };
+
+runKvSuite("LevelDB", () => createHarness(createLevelKv));
+runKvSuite("LevelDB with a journal", () =>
+  createHarness((path, options) => engine.open(path, { ...options, journal })),
+);
 
 test("a compaction keeps every row, also during writes", async () => {
   const directory = await mkdtemp(join(tmpdir(), "quorumq-kv-"));
