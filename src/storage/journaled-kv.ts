@@ -19,10 +19,11 @@ export function withJournal(files: Files, path: string, store: Kv, options: Jour
 }
 
 class JournaledKv implements Kv {
-  readonly store: Kv;
+  readonly #store: Kv;
   /** 1 for each first byte that a brief row's key has had. Other keys pass without a look-up. */
-  readonly briefPrefixes = new Uint8Array(256);
+  readonly #briefPrefixes = new Uint8Array(256);
   readonly #openJournal: () => Journal;
+  readonly #host: BatchHost;
   #journal: Journal | null = null;
   /** Durable rows that the store lacks, by key. The journal's size bounds them. */
   #rows = new Map<string, KvRow>();
@@ -31,22 +32,23 @@ class JournaledKv implements Kv {
   #lastWrite: Promise<void> | undefined;
 
   constructor(store: Kv, openJournal: () => Journal) {
-    this.store = store;
+    this.#store = store;
     this.#openJournal = openJournal;
-  }
-
-  mayBeBrief(key: Uint8Array): boolean {
-    return this.briefPrefixes[key[0] ?? 0] === 1;
+    this.#host = {
+      store,
+      briefPrefixes: this.#briefPrefixes,
+      write: (batch) => this.#write(batch),
+    };
   }
 
   #held(key: Uint8Array): Buffer | undefined {
-    return this.mayBeBrief(key) ? this.#rows.get(textOf(key))?.value : undefined;
+    return mayBeBrief(this.#briefPrefixes, key) ? this.#rows.get(textOf(key))?.value : undefined;
   }
 
   getSync(key: Uint8Array): Buffer | undefined {
     this.#assertUsable();
     try {
-      return this.#held(key) ?? this.store.getSync(key);
+      return this.#held(key) ?? this.#store.getSync(key);
     } catch (error) {
       return this.#fail(error);
     }
@@ -54,33 +56,33 @@ class JournaledKv implements Kv {
 
   async get(key: Uint8Array): Promise<Buffer | undefined> {
     this.#assertUsable();
-    return this.#held(key) ?? this.store.get(key).catch(this.#fail);
+    return this.#held(key) ?? this.#store.get(key).catch(this.#fail);
   }
 
   async getMany(keys: readonly Uint8Array[]): Promise<(Buffer | undefined)[]> {
     this.#assertUsable();
     const held = keys.map((key) => this.#held(key));
-    const stored = await this.store.getMany(keys).catch(this.#fail);
+    const stored = await this.#store.getMany(keys).catch(this.#fail);
     return stored.map((value, i) => held[i] ?? value);
   }
 
   async range(range: KvRange): Promise<KvRow[]> {
     this.#assertUsable();
     const { gte, lt } = range;
-    if (this.briefPrefixes.subarray(gte[0] ?? 0, (lt[0] ?? 0) + 1).includes(1)) {
+    if (this.#briefPrefixes.subarray(gte[0] ?? 0, (lt[0] ?? 0) + 1).includes(1)) {
       for (const { key } of this.#rows.values()) {
         assert(key.compare(gte) < 0 || key.compare(lt) >= 0, "no brief row in a range", key[0]);
       }
     }
-    return this.store.range(range).catch(this.#fail);
+    return this.#store.range(range).catch(this.#fail);
   }
 
   batch(): KvBatch {
     this.#assertUsable();
-    return new JournaledBatch(this);
+    return new JournaledBatch(this.#host);
   }
 
-  async write(batch: JournaledBatch): Promise<void> {
+  async #write(batch: JournaledBatch): Promise<void> {
     this.#assertUsable();
     assert(!this.#isWriting, "one write in flight per store", batch.ops);
     const { briefRows, briefBytes } = batch;
@@ -109,7 +111,7 @@ class JournaledKv implements Kv {
     this.#refusal = new StorageError("closed", "the store is closed");
     // The caller of the write gets its error.
     await Promise.allSettled([this.#lastWrite]);
-    await this.store.close();
+    await this.#store.close();
     this.#journal?.close();
   }
 
@@ -124,16 +126,22 @@ class JournaledKv implements Kv {
   };
 }
 
+interface BatchHost {
+  readonly store: Kv;
+  readonly briefPrefixes: Uint8Array;
+  write(batch: JournaledBatch): Promise<void>;
+}
+
 class JournaledBatch implements KvBatch {
   readonly briefRows: KvRow[] = [];
   briefBytes = 0;
-  readonly #kv: JournaledKv;
+  readonly #kv: BatchHost;
   /** The other operations, from the first one on. */
   #lasting: KvBatch | null = null;
   /** Keys of these that brief rows may have too, each with the number of this batch's brief rows before it. */
   #replaced: Map<string, number> | null = null;
 
-  constructor(kv: JournaledKv) {
+  constructor(kv: BatchHost) {
     this.#kv = kv;
   }
 
@@ -168,7 +176,7 @@ class JournaledBatch implements KvBatch {
   }
 
   #replacing(key: Uint8Array): KvBatch {
-    if (this.#kv.mayBeBrief(key)) {
+    if (mayBeBrief(this.#kv.briefPrefixes, key)) {
       this.#replaced ??= new Map();
       this.#replaced.set(textOf(key), this.briefRows.length);
     }
@@ -195,6 +203,10 @@ class JournaledBatch implements KvBatch {
   async discard(): Promise<void> {
     await this.#lasting?.discard();
   }
+}
+
+function mayBeBrief(briefPrefixes: Uint8Array, key: Uint8Array): boolean {
+  return briefPrefixes[key[0] ?? 0] === 1;
 }
 
 function textOf(key: Uint8Array): string {
