@@ -1,6 +1,7 @@
 /**
  * `npm run bench:compare -- <dist folder of another build> [cycle|single|http] [slices]`: how fast this build is, compared
- * with another one. Flags as `npm run bench`; `--nodes 3` compares clusters.
+ * with another one. Flags as `npm run bench`; `--nodes 3` compares clusters. Both loads use this build's client;
+ * with `--own-clients` each load uses the client of its own build.
  *
  * Both builds run all the time, each with a load of its own, and one load works while the other one is paused. A
  * machine whose speed changes from minute to minute slows both alike, so their ratio is good to some 3 %.
@@ -61,11 +62,13 @@ async function startSystem(dist: URL, count: number, folder: string): Promise<Sy
 class Side {
   readonly slices: Slice[] = [];
   private readonly system: System;
+  private readonly client: URL;
   private loadPid = 0;
   private readonly over = new AbortController();
   private result: Promise<readonly string[]> = Promise.resolve([]);
 
-  constructor(system: System) {
+  constructor(system: System, client: URL) {
+    this.client = client;
     this.system = system;
   }
 
@@ -76,6 +79,7 @@ class Side {
     const load = runLoad(planOf(leader.target, shape), {
       serverPid: leader.pid,
       execArgv: [],
+      dist: this.client,
       started: (pid) => {
         this.loadPid = pid;
       },
@@ -130,6 +134,7 @@ function parse() {
     allowPositionals: true,
     options: {
       nodes: { type: "string", default: "1" },
+      "own-clients": { type: "boolean", default: false },
       data: { type: "string", default: "/var/tmp" },
     },
   });
@@ -137,20 +142,21 @@ function parse() {
   const planOf = plans[work];
   if (other === undefined || planOf === undefined) {
     console.error(
-      "usage: npm run bench:compare -- <dist folder> [cycle|single|http] [slices] [--nodes 3]",
+      "usage: npm run bench:compare -- <dist folder> [cycle|single|http] [slices] [--nodes 3] [--own-clients]",
     );
     process.exit(64);
   }
   const dist = pathToFileURL(`${other}/`);
   const count = { slices: Number(slices), nodes: Number(values.nodes) };
-  return { dist, work, planOf, data: values.data, ...count };
+  const client = values["own-clients"] ? dist : distFolder;
+  return { dist, client, work, planOf, data: values.data, ...count };
 }
 
-const { dist, work, planOf, slices, nodes, data } = parse();
+const { dist, client, work, planOf, slices, nodes, data } = parse();
 buildLoad();
 const sides = [
-  new Side(await startSystem(dist, nodes, data)),
-  new Side(await startSystem(distFolder, nodes, data)),
+  new Side(await startSystem(dist, nodes, data), client),
+  new Side(await startSystem(distFolder, nodes, data), distFolder),
 ] as const;
 for (const side of sides) await side.warmUp(planOf);
 for (let i = 0; i < slices; i++) {

@@ -19,6 +19,8 @@ export interface RunOptions {
   readonly serverPid: number;
   /** Flags of Node for the load process. */
   readonly execArgv: readonly string[];
+  /** The build whose client makes the load; default: the measured one. */
+  readonly dist?: URL;
   /** Called with the id of the load's process when that has started. */
   readonly started?: (pid: number) => void;
   /** Called when the measured period begins. */
@@ -34,7 +36,7 @@ export function runLoad(plan: LoadPlan, options: RunOptions): Promise<LoadOutcom
   const child = fork(loadEntry, [], {
     // without this process's flags for TypeScript, because the load is plain JavaScript
     execArgv: [...options.execArgv],
-    env: { ...process.env, QUORUMQ_BENCH_DIST: fileURLToPath(distFolder) },
+    env: { ...process.env, QUORUMQ_BENCH_DIST: fileURLToPath(options.dist ?? distFolder) },
     serialization: "json",
   });
   const { pid } = child;

@@ -1,5 +1,5 @@
 /**
- * What a log of our own in front of LevelDB would save: time and CPU of one small durable write, in three ways.
+ * What a journal in front of LevelDB can save: time and CPU of one small durable write, in three ways.
  *
  *   npx tsx bench/micro/log-write.ts [folder on a real disk]
  */
