@@ -18,7 +18,7 @@ const rows = {
   calendar: { src: ["base/"], core: [], npm: ["croner", "rrule"] },
   raft: { src: ["base/"], core: [], npm: [] },
   queue: { src: ["base/", "storage/kv.ts", ...featureFolders], core: [], npm: [] },
-  storage: { src: ["base/"], core: ["fs", "fs/promises", "path"], npm: ["classic-level"] },
+  storage: { src: ["base/"], core: ["fs", "fs/promises", "path", "zlib"], npm: ["classic-level"] },
   transport: { src: ["base/"], core: ["net", "tls", "crypto"], npm: [] },
   shard: {
     src: ["base/", "raft/", "queue/", "storage/", "transport/", ...featureFolders],
