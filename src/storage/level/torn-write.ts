@@ -53,7 +53,10 @@ function damagesAmong(path: string, faults: ReadonlyMap<string, LogFault>): read
 /** By the name of the file. The MANIFEST has the form of a log too. */
 function storeFaults(files: Files, path: string): ReadonlyMap<string, LogFault> {
   const names = files.existsSync(path) ? files.listSync(path) : [];
-  const logs = names.filter((name) => /^\d+\.log$/.test(name));
+  // On a full disk a compaction may begin a new log behind a torn write. That log stays empty.
+  const logs = names.filter(
+    (name) => /^\d+\.log$/.test(name) && files.sizeSync(`${path}/${name}`) > 0,
+  );
   const newest = logs.sort((a, b) => Number.parseInt(b, 10) - Number.parseInt(a, 10))[0];
   const manifest = names.includes("CURRENT")
     ? files.readSync(`${path}/CURRENT`, 0, 64).toString("latin1").trimEnd()
@@ -62,7 +65,7 @@ function storeFaults(files: Files, path: string): ReadonlyMap<string, LogFault> 
   for (const name of names.includes(manifest) ? [...logs, manifest] : logs) {
     const file = `${path}/${name}`;
     const fault = logFault(files.readSync(file, 0, files.sizeSync(file)));
-    // An older log was synced to its end before the next log began.
+    // An older log was synced to its end before the next log got a write.
     const mayBeTorn = name === newest || name === manifest;
     if (fault) faults.set(name, { at: fault.at, isTorn: fault.isTorn && mayBeTorn });
   }

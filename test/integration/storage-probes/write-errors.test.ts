@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { closeSync, openSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, describe, it } from "node:test";
+import { createLevelEngine } from "../../../src/storage/level/level-engine.ts";
 import { createLevelKv } from "../../../src/storage/level/level-kv.ts";
 import { checkStoreLog } from "../../../src/storage/level/store-log.ts";
 import { createNodeFiles } from "../../../src/storage/node-files.ts";
@@ -72,6 +73,37 @@ describe("write errors", () => {
     assert.ok(acked.size > 200);
     rmSync(join(target, "filler"));
     await checkAfter(join(target, "db"), acked);
+  });
+
+  it("ENOSPC beside a compaction: the store opens again once there is room", async (t) => {
+    const target = join(makeDirectory(cleanup), "full");
+    if (!mount(cleanup, target, "-t", "tmpfs", "-o", "size=3m", "none")) {
+      return t.skip("cannot mount a tmpfs here");
+    }
+    const [path, filler] = [join(target, "db"), join(target, "filler")];
+    const key = Buffer.from("k");
+    const open = () => createLevelEngine(createNodeFiles()).open(path, { createIfMissing: false });
+    for (let round = 0; round < 50; round++) {
+      const kv = await createLevelKv(path, { createIfMissing: round === 0 });
+      const write = (value: Buffer) => {
+        const batch = kv.batch();
+        batch.put(key, value);
+        return batch.write();
+      };
+      await write(Buffer.of(round));
+      fill(filler);
+      // A compaction begins a new log, even behind a write that has failed halfway.
+      await Promise.allSettled([write(Buffer.alloc(20_000, 1)), kv.compact(key, Buffer.from("z"))]);
+      await kv.close();
+      await open().then(
+        (early) => early.close(),
+        () => undefined,
+      );
+      rmSync(filler);
+      const again = await open();
+      assert.deepEqual(again.getSync(key), Buffer.of(round));
+      await again.close();
+    }
   });
 
   it("fsync: after the first failure nothing is acknowledged", async (t) => {
