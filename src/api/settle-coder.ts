@@ -179,7 +179,7 @@ export class SettleFrame {
   private readResultField(reader: WireReader, tag: number): void {
     switch (tag) {
       case statusTag: {
-        const text = reader.text();
+        const text = reader.name();
         this.status = text === "COMPLETED" || text === "FAILED" ? text : "other";
         return;
       }
