@@ -350,7 +350,12 @@ export class Waiters implements WaiterOwner {
     }
     Promise.all(grants)
       .then((all) => this.deliver(waiter, all.filter(isGrant)))
-      .catch((cause: unknown) => shard.fail(cause));
+      .catch((cause: unknown) => {
+        shard.fail(cause);
+        // The node goes on if only this replica was replaced. The leases run out.
+        const error = new QueueError("unknown_outcome", "the claimed tasks could not be read");
+        if (waiter.state === "claiming") this.finish(waiter, { kind: "failed", error });
+      });
   }
 
   private deliver(waiter: Waiter, grants: readonly Grant[]): void {

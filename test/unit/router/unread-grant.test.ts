@@ -1,0 +1,22 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { CommandResult } from "../../../src/queue/families.ts";
+import type { ClaimOutcome, ClaimRequest } from "../../../src/router/router.ts";
+import { Waiter } from "../../../src/router/waiter.ts";
+import { Waiters } from "../../../src/router/waiters.ts";
+import { StorageError } from "../../../src/storage/kv.ts";
+
+test("a claim is answered when its replica is replaced before the payloads are read", async () => {
+  const waiters = new Waiters({} as ConstructorParameters<typeof Waiters>[0]);
+  // A replica that is closed already ignores the failure.
+  const source = {
+    grant: () => Promise.reject(new StorageError("closed", "the store is closed")),
+    fail: () => undefined,
+  };
+  const outcome = await new Promise<ClaimOutcome>((resolve) => {
+    const waiter = new Waiter(waiters, { count: 1 } as ClaimRequest, resolve);
+    Object.assign(waiter, { source, queue: { openTotal: 0 }, state: "claiming" });
+    waiter.sink.done({ kind: "claimed", count: 1, grants: [{}] } as unknown as CommandResult);
+  });
+  assert.equal(outcome.kind === "failed" && outcome.error.code, "unknown_outcome");
+});
