@@ -13,6 +13,7 @@
 import { isUtf8 } from "node:buffer";
 import { QueueError } from "../base/errors.ts";
 import { limits } from "../base/limits.ts";
+import { recentName } from "../base/recent-names.ts";
 import {
   closeBrace,
   closeBracket,
@@ -213,7 +214,9 @@ export class JsonReader extends JsonScanner {
       this.refuse("is not allowed as a key");
     }
     const from = this.pathFrom[this.depth] as number;
-    return this.decode(from, this.pathTo[this.depth] as number, this.key.isEscaped);
+    const to = this.pathTo[this.depth] as number;
+    const { isEscaped } = this.key;
+    return (isEscaped ? null : recentName(this.bytes, from, to)) ?? this.decode(from, to, isEscaped);
   }
 
   private text(): string {

@@ -49,9 +49,8 @@ class Body {
   private readonly gatherer: Gatherer;
   /** The body, if it came in one piece. */
   private only: Buffer | null = null;
-  private readonly onData = (chunk: Buffer): void => this.take(chunk);
-  private readonly onEnd = (): void => this.end();
-  private readonly onGone = (): void => this.leave();
+  /** Later events are ignored, which costs less than removing the listeners. */
+  private isOver = false;
 
   constructor(request: FastifyRequest, { pool, budget, pace }: Shared, done: Done) {
     this.request = request;
@@ -69,10 +68,10 @@ class Body {
       return;
     }
     const { raw } = this.request;
-    raw.on("data", this.onData);
-    raw.on("end", this.onEnd);
-    raw.on("error", this.onGone);
-    raw.on("close", this.onGone);
+    raw.on("data", (chunk: Buffer) => this.take(chunk));
+    raw.on("end", () => this.end());
+    // Follows every error too. Node emits no error on a request that has no listener for errors.
+    raw.on("close", () => this.leave());
   }
 
   /** Too much is on its way, and most of it is here. */
@@ -82,11 +81,12 @@ class Body {
   }
 
   private take(chunk: Buffer): void {
+    if (this.isOver) return;
     const { gatherer } = this;
     if (gatherer.length + chunk.length > this.bytesMax) {
       this.refuse(this.tooLarge());
     } else if (chunk.length === this.announced) {
-      this.only = Buffer.from(chunk);
+      this.only = chunk.buffer.byteLength === chunk.length ? chunk : Buffer.from(chunk);
     } else {
       gatherer.add(chunk, 0, chunk.length);
       this.budget.hold(this, gatherer.heldBytes);
@@ -94,6 +94,7 @@ class Body {
   }
 
   private end(): void {
+    if (this.isOver) return;
     const body = this.only ?? this.gatherer.finish();
     this.leave();
     this.pace.run(() => this.done(null, body));
@@ -109,11 +110,8 @@ class Body {
   }
 
   private leave(): void {
-    const { raw } = this.request;
-    raw.off("data", this.onData);
-    raw.off("end", this.onEnd);
-    raw.off("error", this.onGone);
-    raw.off("close", this.onGone);
+    if (this.isOver) return;
+    this.isOver = true;
     this.gatherer.drop();
     this.budget.hold(this, 0);
   }

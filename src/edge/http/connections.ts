@@ -57,7 +57,7 @@ export class Connections {
     if (socket.writableEnded) return false;
     taken.add(response);
     if (this.isClosing) announceEnd(taken);
-    response.once("close", () => {
+    response.on("close", () => {
       taken.delete(response);
       if (!this.isClosing) return;
       if (taken.size === 0) void this.end(socket);

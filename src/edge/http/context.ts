@@ -178,7 +178,6 @@ declare module "fastify" {
   interface FastifyRequest {
     /** Who asks; set before the body is read on every route that wants a token. */
     identity: Identity | null;
-    startedMs: number;
     /** How long the request asked to wait: that long it is not slow. */
     waitMs: number;
     /** When the link ends that stands for a token, ms since 1970; 0 = there is none. */

@@ -66,7 +66,7 @@ class Line {
 
   private start(request: IncomingMessage, response: ServerResponse): void {
     this.isBusy = true;
-    response.once("close", this.onClose);
+    response.on("close", this.onClose);
     this.deps.pace.run(() => {
       if (!request.socket.destroyed) this.deps.handle(request, response);
     });

@@ -13,9 +13,7 @@ const hostForm = /^(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::\d{1,5})
 const watched = new Set(["/healthz", "/livez", "/readyz", "/health", "/metrics"]);
 
 export function guardRequests(app: FastifyInstance, context: HttpContext): void {
-  const { clock } = context.deps;
   app.addHook("onRequest", (request, reply, done) => {
-    request.startedMs = clock.monotonicMs();
     markAnswer(request, reply);
     if (context.isDraining && !watched.has(request.url.replace(/\?.*$/su, ""))) {
       reply.header("connection", "close");

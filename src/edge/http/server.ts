@@ -147,15 +147,14 @@ function createApp(context: HttpContext, connections: Connections): FastifyInsta
     frameworkErrors: (error, request, reply) => answerThrown(context, error, request, reply),
   });
   app.decorateRequest("identity", null);
-  app.decorateRequest("startedMs", 0);
   app.decorateRequest("waitMs", 0);
   app.decorateRequest("linkUntilMs", 0);
   readBodies(app, context.options.bodyBytes, context.pace);
   handleErrors(app, context);
   handleUnknown(app, context);
+  watchRequests(app, context);
   guardRequests(app, context);
   allowOrigins(app, context.options.corsOrigins);
-  watchRequests(app, context);
   addDashboard(app, context);
   addSignIn(app, context);
   addOpenApiRoute(app, context.options.version);
