@@ -12,6 +12,22 @@ const eraDays = 146_097;
  * @param ms - ms since 1970, 0 .. end of the year 9999
  */
 export function formatTime(ms: number): string {
+  const second = Math.floor(ms / 1000);
+  const slot = second & (recentSeconds.length - 1);
+  let recent = recentSeconds[slot];
+  if (recent?.second !== second) {
+    recent = { second, text: formatSecond(second * 1000) };
+    recentSeconds[slot] = recent;
+  }
+  const fraction = Math.floor(ms - second * 1000);
+  return `${recent.text}${fraction < 10 ? "00" : fraction < 100 ? "0" : ""}${fraction}Z`;
+}
+
+/** Most times of answers lie in a few seconds: now, and the ends of leases. The cache never changes a result. */
+const recentSeconds = new Array<{ readonly second: number; readonly text: string } | null>(16).fill(null);
+
+/** Writes `2026-03-05T08:09:10.` */
+function formatSecond(ms: number): string {
   const days = Math.floor(ms / dayMs);
   const inDay = ms - days * dayMs;
   // Years count from March, so that the leap day is the last one.
@@ -34,10 +50,9 @@ export function formatTime(ms: number): string {
   const hour = Math.floor(inDay / 3_600_000);
   const minute = Math.floor(inDay / 60_000) % 60;
   const second = Math.floor(inDay / 1000) % 60;
-  const fraction = Math.floor(inDay % 1000);
   const date = `${year < 1000 ? String(year).padStart(4, "0") : year}-${two(month)}-${two(day)}`;
-  const millis = fraction < 10 ? `00${fraction}` : fraction < 100 ? `0${fraction}` : fraction;
-  return `${date}T${two(hour)}:${two(minute)}:${two(second)}.${millis}Z`;
+  // Joined, because `+` would leave a tree of pieces that each answer has to walk again.
+  return [date, "T", two(hour), ":", two(minute), ":", two(second), "."].join("");
 }
 
 function two(value: number): string {

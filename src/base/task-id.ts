@@ -19,9 +19,9 @@ import { type Fnv64, fnvByte, fnvBytes, fnvModWith, fnvStart } from "./fnv1a64.t
 export const taskIdBytes = 16;
 export const runKeyBytes = 14;
 
-const hexPairs: readonly string[] = Array.from({ length: 256 }, (_, i) =>
-  i.toString(16).padStart(2, "0"),
-);
+const hexDigits = Array.from("0123456789abcdef", (digit) => digit.charCodeAt(0));
+/** Character codes of the id that is being written. */
+const idCodes = new Array<number>(36).fill(45);
 const nibbles = buildNibbles();
 
 function buildNibbles(): Uint8Array {
@@ -35,12 +35,13 @@ function buildNibbles(): Uint8Array {
 
 /** Writes the text of the id at `bytes[at..at+16)`: 36 characters, lower case. */
 export function formatTaskId(bytes: Uint8Array, at = 0): string {
-  let text = "";
-  for (let i = 0; i < 16; i++) {
-    if (i === 4 || i === 6 || i === 8 || i === 10) text += "-";
-    text += hexPairs[bytes[at + i] as number];
+  for (let i = 0, place = 0; i < 16; i++) {
+    if (i === 4 || i === 6 || i === 8 || i === 10) place++;
+    const byte = bytes[at + i] as number;
+    idCodes[place++] = hexDigits[byte >> 4] as number;
+    idCodes[place++] = hexDigits[byte & 15] as number;
   }
-  return text;
+  return String.fromCharCode(...idCodes);
 }
 
 /**
