@@ -42,7 +42,7 @@ export function encodeTaskRecord(
   if (task.extras) out.sized(task.extras);
   out.reserve(size);
   if (size > 0) {
-    if (size < 32)
+    if (size < 96)
       for (let i = 0; i < size; i++) out.buffer[out.length + i] = bytes[from + i] as number;
     else out.buffer.set(bytes.subarray(from, to), out.length);
     out.length += size;

@@ -213,7 +213,7 @@ export class RaftLog {
 
   /** These entries were handed out; more wait until enough of them are applied. */
   acceptApplying(entries: readonly Entry[], allowUnstable: boolean): void {
-    const last = entries[entries.length - 1];
+    const last = entries.at(-1);
     if (last === undefined) return;
     assert(last.index <= this.committed, "only committed entries apply", last.index);
     this.applying = last.index;

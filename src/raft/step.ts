@@ -227,7 +227,7 @@ function handleStored(core: Core, message: StorageAppendResponse): void {
 }
 
 function handleApplied(core: Core, message: StorageApplyResponse): void {
-  const last = message.entries[message.entries.length - 1];
+  const last = message.entries.at(-1);
   if (last === undefined) return;
   appliedTo(core, last.index, entriesSize(message.entries));
   releaseUncommitted(core, payloadsSize(message.entries));

@@ -65,7 +65,7 @@ export class AppendWriter {
     if (hardState) this.commit = hardState.commit;
     const saved = this.deps.vote.load();
     const votes = hardState && (hardState.term !== saved.term || hardState.vote !== saved.vote);
-    const last = entries[entries.length - 1] ?? null;
+    const last = entries.at(-1) ?? null;
     const pending: Pending = { entriesDone: !last, voteDone: !votes, responses, last };
     this.pending.push(pending);
     if (votes) {
