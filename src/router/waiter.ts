@@ -26,6 +26,8 @@ export class Waiter implements ClaimHandle {
    * answer.
    */
   lastTry = false;
+  /** How often it has waited for reports of other nodes. */
+  asks = 0;
   canceled = false;
   source: WorkSource | null = null;
   queue: WorkQueue | null = null;

@@ -44,6 +44,8 @@ export interface WaiterDeps {
 const awayEvery = 16;
 /** … and all claims do while the other node has more than this many times as much ready. */
 const awayFactor = 4;
+/** A claim that does not wait asks the other nodes at most this often. */
+const asksMax = 3;
 const goldenRatio = 0.618_033_988_749_895;
 
 export class Waiters implements WaiterOwner {
@@ -51,6 +53,8 @@ export class Waiters implements WaiterOwner {
   private readonly lists = new WaitLists<Waiter>();
   /** Tasks asked for by claims on their way, by the queue that they were sent for. */
   private readonly asked = new Map<WorkQueue, number>();
+  /** Why claims may not wait any more; null = they may. */
+  private stopped: QueueError | null = null;
   private order = 0;
   private turn = 0;
   /** Claims that could go to a shard led here or to another one. */
@@ -71,27 +75,38 @@ export class Waiters implements WaiterOwner {
     waiter.order = this.order++;
     waiter.sinceMs = this.deps.nowMs();
     waiter.lastTry = request.waitMs <= 0;
-    const found = this.findWork(request, waiter.lastTry);
-    if (found) {
-      this.send(waiter, found, waiter.sinceMs);
-    } else if (waiter.lastTry) {
-      const { elsewhere, timers } = this.deps;
-      if (elsewhere) elsewhere.ask(request.tenant, request.queues, () => this.tryNow(waiter));
-      else timers.soon(() => this.finish(waiter, { kind: "empty" }));
-    } else if (!this.lists.hasRoom(waiter)) {
-      const error = new QueueError("overloaded", "too many claims are waiting");
-      this.deps.timers.soon(() => this.finish(waiter, { kind: "failed", error }));
-    } else {
-      this.wait(waiter);
-    }
+    // Without reports a claim would take any task here before a more urgent one elsewhere.
+    if (this.deps.elsewhere?.keepWatching(request.tenant, request.queues) === false)
+      this.ask(waiter);
+    else this.serve(waiter, waiter.sinceMs);
     return waiter;
   }
 
-  /** Serves a claim that does not wait, once other nodes have reported their work. */
-  private tryNow(waiter: Waiter): void {
-    const found = waiter.canceled ? null : this.findWork(waiter.request, true);
-    if (found) this.send(waiter, found);
-    else this.finish(waiter, { kind: "empty" });
+  /** Serves the claim once the other nodes have reported their work. */
+  private ask(waiter: Waiter): void {
+    const { tenant, queues } = waiter.request;
+    waiter.state = "claiming";
+    waiter.asks++;
+    this.deps.elsewhere?.ask(tenant, queues, () => {
+      if (waiter.canceled) waiter.state = "over";
+      else this.serve(waiter, this.deps.nowMs());
+    });
+  }
+
+  private serve(waiter: Waiter, nowMs: number): void {
+    const { elsewhere, timers } = this.deps;
+    const found = this.findWork(waiter.request, waiter.lastTry);
+    if (found) {
+      this.send(waiter, found, nowMs);
+    } else if (waiter.lastTry) {
+      if (elsewhere && waiter.asks === 0) this.ask(waiter);
+      else timers.soon(() => this.finish(waiter, { kind: "empty" }));
+    } else if (!this.lists.hasRoom(waiter)) {
+      const error = new QueueError("overloaded", "too many claims are waiting");
+      timers.soon(() => this.finish(waiter, { kind: "failed", error }));
+    } else {
+      this.wait(waiter);
+    }
   }
 
   private setTimer(waiter: Waiter): void {
@@ -197,6 +212,10 @@ export class Waiters implements WaiterOwner {
   }
 
   private wait(waiter: Waiter): void {
+    if (this.stopped) {
+      this.finish(waiter, { kind: "failed", error: this.stopped });
+      return;
+    }
     const { tenant, queues } = waiter.request;
     waiter.state = "waiting";
     this.lists.add(waiter);
@@ -304,6 +323,8 @@ export class Waiters implements WaiterOwner {
     };
     source.whenApplied(outcome.index, seen);
     if (outcome.grants.length > 0) this.deliver(waiter, outcome.grants);
+    // No report follows when the other node's own workers take its tasks. Other shards may have work all the while.
+    else if (queue.isTold && (!waiter.lastTry || waiter.asks < asksMax)) this.ask(waiter);
     else this.goOn(waiter);
   }
 
@@ -402,6 +423,12 @@ export class Waiters implements WaiterOwner {
     waiter.timer?.cancel();
     waiter.timer = null;
     if (waiter.state === "waiting") this.leaveLists(waiter);
+  }
+
+  /** Ends every waiting claim with this error, and every claim under way that comes back without tasks. */
+  stop(error: QueueError): void {
+    this.stopped = error;
+    this.failAll(error);
   }
 
   /** Ends every waiting claim with this error. */

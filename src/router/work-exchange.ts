@@ -50,6 +50,10 @@ export class WorkExchange implements Elsewhere, OwnerReceiver {
     this.watcher.unwatch(tenant, queues);
   }
 
+  keepWatching(tenant: string, queues: readonly string[] | null): boolean {
+    return this.watcher.keepWatching(tenant, queues);
+  }
+
   ask(tenant: string, queues: readonly string[] | null, done: () => void): void {
     this.watcher.ask(tenant, queues, done);
   }

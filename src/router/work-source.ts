@@ -34,6 +34,8 @@ export interface Elsewhere {
    */
   watch(tenant: string, queues: readonly string[] | null): void;
   unwatch(tenant: string, queues: readonly string[] | null): void;
+  /** A claim for these queues has come: their reports go on. @returns false if some queue is not watched */
+  keepWatching(tenant: string, queues: readonly string[] | null): boolean;
   /**
    * Asks what there is now; the sources are up to date when it calls back, never inside the call.
    */

@@ -1,6 +1,6 @@
 /**
  * Finds work in shards without a replica here. It informs the nodes that have them for which queues
- * claims wait here, and keeps their reports. A queue is watched a little longer than claims wait
+ * claims come here, and keeps their reports. A queue is watched a little longer than claims come
  * for it, so that a worker that polls again and again finds a report.
  */
 import type { StoreId } from "../base/brand.ts";
@@ -100,6 +100,16 @@ export class WorkWatch {
     this.sweepLater();
   }
 
+  keepWatching(tenant: string, queues: readonly string[] | null): boolean {
+    const nowMs = this.deps.clock.monotonicMs();
+    for (const queue of queues ?? [anyQueue]) {
+      const watch = this.watches.get(keyOf(tenant, queue));
+      if (watch) watch.idleSinceMs = nowMs;
+      else if (this.watches.size < limits.watchedQueues) return false;
+    }
+    return true;
+  }
+
   /** Begins to watch a queue that is not; null if there are too many. */
   private obtain(tenant: string, queue: string): Watch | null {
     const key = keyOf(tenant, queue);
@@ -118,10 +128,6 @@ export class WorkWatch {
   }
 
   ask(tenant: string, queues: readonly string[] | null, done: () => void): void {
-    if (this.owners.size === 0) {
-      this.deps.timers.soon(done);
-      return;
-    }
     this.nextAsk ??= { watched: new Map(), callbacks: [], owners: new Set(), timer: null };
     for (const queue of queues ?? [anyQueue]) {
       if (this.obtain(tenant, queue))
