@@ -49,6 +49,8 @@ async function main(): Promise<void> {
   if (argv[0] === "backup" && argv[1] === "verify") {
     return (await import("./node/restore-command.ts")).runRestore([...argv.slice(2), "--check"]);
   }
+  // Started by `serve`, not by people.
+  if (argv[0] === "serve-shard") return (await import("./node/serve.ts")).runShardProcess();
   // The command's flags belong to the configuration, so no other parser reads them.
   if (named !== undefined) return named.run(argv.slice(1));
   const { runCli } = await import("./cli/main.ts");

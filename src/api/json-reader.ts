@@ -216,7 +216,9 @@ export class JsonReader extends JsonScanner {
     const from = this.pathFrom[this.depth] as number;
     const to = this.pathTo[this.depth] as number;
     const { isEscaped } = this.key;
-    return (isEscaped ? null : recentName(this.bytes, from, to)) ?? this.decode(from, to, isEscaped);
+    return (
+      (isEscaped ? null : recentName(this.bytes, from, to)) ?? this.decode(from, to, isEscaped)
+    );
   }
 
   private text(): string {

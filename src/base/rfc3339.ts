@@ -24,7 +24,9 @@ export function formatTime(ms: number): string {
 }
 
 /** Most times of answers lie in a few seconds: now, and the ends of leases. The cache never changes a result. */
-const recentSeconds = new Array<{ readonly second: number; readonly text: string } | null>(16).fill(null);
+const recentSeconds = new Array<{ readonly second: number; readonly text: string } | null>(16).fill(
+  null,
+);
 
 /** Writes `2026-03-05T08:09:10.` */
 function formatSecond(ms: number): string {

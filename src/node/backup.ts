@@ -8,8 +8,11 @@ import { StorageError } from "../storage/kv.ts";
 import type { StoreCopy } from "../storage/store-copy.ts";
 import { type ArchiveHead, writeArchive } from "./archive.ts";
 
+/** A replica of this process, or one that another process of the node has. */
+export type BackedUpShard = Pick<Replica, "id" | "copyStore">;
+
 export interface BackupDeps {
-  readonly replicas: () => readonly Replica[];
+  readonly replicas: () => readonly BackedUpShard[];
   readonly clock: Clock;
   readonly nodeId: string;
   readonly release: string;
@@ -45,7 +48,7 @@ export function createBackups(deps: BackupDeps): () => Promise<Readable & Recycl
   };
 }
 
-function headOf(deps: BackupDeps, replicas: readonly Replica[]): ArchiveHead {
+function headOf(deps: BackupDeps, replicas: readonly BackedUpShard[]): ArchiveHead {
   const { clock, nodeId, release, shardCount } = deps;
   const shards = replicas.map(({ id }) => id);
   return { release, nodeId, madeAtMs: clock.wallMs(), shardCount, shards };

@@ -106,6 +106,11 @@ export const configKeys = {
     true,
     "the main thread writes the journal itself while the disk is fast; false: always the thread pool",
   ),
+  threads: key(
+    choice("one", "auto", "shards"),
+    "one",
+    "one: one process; shards: a process for each shard of a node that runs alone; auto: shards, if each gets a core",
+  ),
   "raft.enabled": key(boolean(), false, "replicate every shard over raft.peers", {
     aliases: ["RAFT_ENABLED"],
   }),

@@ -57,6 +57,9 @@ function modeRules(config: Config): readonly string[] {
   if (storage.durability === "interval" && raft.enabled && raft.peers.length > 1) {
     broken.push("storage.durability: interval is only for a group of one voter");
   }
+  if (config.threads === "shards" && (raft.enabled || cluster.enabled)) {
+    broken.push("threads: shards is only for a node that runs alone; set one or auto");
+  }
   if (config.rejoin && !raft.enabled) {
     broken.push("rejoin: only for a member of a cluster with raft.enabled");
   }

@@ -24,8 +24,22 @@ const takenByDev = "; with --dev it will do, for a trial";
 /** Errors of bind(2) that the configuration can mend. */
 const listenErrors = new Set(["EADDRINUSE", "EADDRNOTAVAIL", "EACCES", "ENOTFOUND", "EAI_AGAIN"]);
 
+/** The process of a shard has ended without being asked to. If it could, it has said why. */
+export class ShardProcessError extends Error {
+  override readonly name = "ShardProcessError";
+  readonly exitCode: number;
+
+  /** @param end - its exit code, or the signal that killed it */
+  constructor(shard: number, end: number | string | null) {
+    const isExit = typeof end === "number";
+    super(`the process of shard ${shard} ${isExit ? "ended with code" : "was killed by"} ${end}`);
+    this.exitCode = isExit && end !== exitCodes.ok ? end : exitCodes.software;
+  }
+}
+
 /** The exit code for an error that ends the process. */
 export function exitCodeOf(error: unknown): number {
+  if (error instanceof ShardProcessError) return error.exitCode;
   if (error instanceof ConfigError || error instanceof LaterReleaseError) return exitCodes.config;
   if (error instanceof StorageError) {
     switch (error.code) {
@@ -61,6 +75,7 @@ const diskAdvice = 'help: "quorumq doctor", with the settings of this node, chec
  */
 export function describeError(error: unknown, withAdvice = true): readonly string[] {
   if (error instanceof ConfigError) return error.problems;
+  if (error instanceof ShardProcessError) return [error.message];
   if (!(error instanceof Error)) return [String(error)];
   if (exitCodeOf(error) === exitCodes.software) return (error.stack ?? error.message).split("\n");
   if ("syscall" in error && "port" in error) return [error.message, listenAdvice];

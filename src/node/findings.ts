@@ -106,6 +106,18 @@ export function findLostLeases(tenant: string, queue: string, lately: number): F
   return [{ kind: "lost_leases", about: `${tenant}/${queue}`, text }];
 }
 
+/** The findings of a node's processes. What several of them have found is named once. */
+export function joinFindings(
+  sources: readonly { readonly findings: readonly Finding[] }[],
+): Finding[] {
+  const all = sources.flatMap(({ findings }) => findings);
+  return [...new Map(all.map((finding) => [keyOf(finding), finding])).values()];
+}
+
+function keyOf({ kind, about }: Finding): string {
+  return `${kind} ${about}`;
+}
+
 /** Looks in a row at which something must be found to count, and missing to be over. */
 const looks = 6;
 
@@ -121,7 +133,6 @@ export class LastingFindings {
   look(found: readonly Finding[]): { begun: readonly Finding[]; over: readonly Finding[] } {
     const begun: Finding[] = [];
     const over: Finding[] = [];
-    const keyOf = ({ kind, about }: Finding) => `${kind} ${about}`;
     const now = new Map(found.map((finding) => [keyOf(finding), finding]));
     for (const [key, finding] of now) {
       if (!this.seen.has(key)) this.seen.set(key, { finding, times: 0, counts: false });

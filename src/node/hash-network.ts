@@ -93,7 +93,7 @@ interface OwnersDeps {
 }
 
 /** The nodes that can be reached, and what they say. */
-class Owners implements NodeReceiver {
+export class Owners implements NodeReceiver {
   private readonly deps: OwnersDeps;
   private readonly places: readonly ShardPlace[];
   private readonly own: number;

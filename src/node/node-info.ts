@@ -21,7 +21,9 @@ export function nodeInfoOf({ nodeId, network, ownId, router, admin }: NodeInfoDe
     clusterId: () => publicId(network?.clusterId() ?? ownId),
     nodes: () =>
       admin.clusterNodes().nodes.map(({ id, grpc: grpcAddr, http: httpAddr, shardsLed }) => {
-        return { id, grpcAddr, httpAddr, shardsLed };
+        // Clients make ids for the shards named here. A shard of another process would cost their tasks a hop.
+        const isHere = (shard: number) => network !== null || router.routes.replica(shard) !== null;
+        return { id, grpcAddr, httpAddr, shardsLed: shardsLed.filter(isHere) };
       }),
     onChange(listener) {
       const stops = [router.onLeadership(listener), network?.onPeers(listener)];

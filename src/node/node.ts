@@ -1,6 +1,6 @@
 /**
  * Wires one node from its configuration and the effects it is given: store → shards → router →
- * edges. Nothing else builds objects.
+ * edges. With a process for each shard (processes/part.ts), each process wires its own part.
  *
  * Start: directory, stores, replay, election, then the listeners. Stop: no new work, waiting
  * callers answered, edges closed, shards closed with a last checkpoint, directory released.
@@ -14,24 +14,18 @@ import type { Finding } from "../base/finding.ts";
 import { limits } from "../base/limits.ts";
 import { ZoneCalendar } from "../calendar/calendar.ts";
 import { createGrpcServer, type GrpcServer } from "../edge/grpc/server.ts";
-import type { HttpOptions } from "../edge/http/context.ts";
-import { createMetricsServer, type MetricsServer } from "../edge/http/metrics-server.ts";
-import { createHttpServer, type HttpServer } from "../edge/http/server.ts";
 import { createOutbound } from "../platform/outbound.ts";
 import { type ProcessMetrics, startProcessMetrics } from "../platform/process-metrics.ts";
-import { shareRendering } from "../platform/shared-rendering.ts";
 import { cpuMs } from "../platform/system.ts";
 import type { Admin } from "../router/admin.ts";
 import type { NodeDescription } from "../router/admin-router.ts";
-import { type History, startHistory } from "../router/history.ts";
+import { createHistory, type History } from "../router/history.ts";
 import { type Lease, LeaseHolders } from "../router/lease-holders.ts";
 import { type LimitLender, startLimitLender } from "../router/limit-lender.ts";
-import { LiveNews } from "../router/live.ts";
 import { OverviewRouter } from "../router/overview.ts";
 import type { PeerRequest } from "../router/peer-calls.ts";
 import { callKinds } from "../router/remote-codec.ts";
 import { ShardRouter } from "../router/shard-router.ts";
-import { StoryRouter } from "../router/stories.ts";
 import type { LogStart } from "../shard/log-store.ts";
 import type { Replica } from "../shard/replica.ts";
 import type { Shard } from "../shard/shard-port.ts";
@@ -42,15 +36,17 @@ import { StorageError } from "../storage/kv.ts";
 import { createNodeFiles } from "../storage/node-files.ts";
 import { type Scrub, startScrub } from "../storage/scrub.ts";
 import { type DataDirectory, openDataDirectory } from "../storage/store-directory.ts";
-import { createBackups } from "./backup.ts";
 import { type Config, ConfigError } from "./config.ts";
 import { isLoopbackOnly } from "./config-rules.ts";
 import { loadCredentials } from "./config-tokens.ts";
 import { describeNode } from "./description.ts";
+import { grpcOptions } from "./edge-options.ts";
 import { levelsAlone } from "./feature-levels.ts";
+import { joinFindings } from "./findings.ts";
 import { Fitness } from "./fitness.ts";
 import { hashLayout, nodeIdOf, recordedNodes, shardCountOf } from "./hash-layout.ts";
 import { createHashNetwork } from "./hash-network.ts";
+import { HttpEdge } from "./http-edge.ts";
 import { createJsonReader } from "./json-reader.ts";
 import type { ManagedNode, NodeEffects } from "./lifecycle.ts";
 import { createNetwork, type Network, storedCluster } from "./network.ts";
@@ -64,22 +60,26 @@ import {
 } from "./node-metrics.ts";
 import { createNodeTls, type NodeTls } from "./node-tls.ts";
 import { openReplica } from "./open-replica.ts";
-import { createPages } from "./pages.ts";
 import { tellClock } from "./peer-clocks.ts";
 import { createPorts } from "./ports.ts";
+import type { ProcessPart, ShardStatus } from "./processes/part.ts";
 import { startRates } from "./rates.ts";
 import { noteDamage, putAwayDamaged } from "./rejoin.ts";
 import { noteRelease, withRelease } from "./release-file.ts";
 import { watchSpace } from "./space-watch.ts";
 import { createStorageEngine } from "./storage-engine.ts";
-import { ownSecretsOf } from "./webhooks/secrets.ts";
 import { startWebhooks, type Webhooks } from "./webhooks/start.ts";
 import { readZoneRules } from "./zone-rules-file.ts";
 
 const drainPollMs = 5;
 
-export function createNode(config: Config, effects: NodeEffects): ManagedNode {
-  return new QueueNode(config, effects);
+/** @param part - null = this process runs the whole node */
+export function createNode(
+  config: Config,
+  effects: NodeEffects,
+  part: ProcessPart | null = null,
+): ManagedNode {
+  return new QueueNode(config, effects, part);
 }
 
 /** What nodes prove to each other: the newest first. */
@@ -90,6 +90,7 @@ function raftSecretsOf({ secret, previousSecret }: Config["raft"]): readonly [st
 class QueueNode implements ManagedNode {
   private readonly config: Config;
   private readonly effects: NodeEffects;
+  private readonly part: ProcessPart | null;
   /** SIGHUP replaces them. */
   private raftSecrets: Config["raft"];
   private readonly files = createNodeFiles();
@@ -102,9 +103,8 @@ class QueueNode implements ManagedNode {
   private authenticator: Authenticator | null = null;
   private directory: DataDirectory | null = null;
   private router: ShardRouter | null = null;
-  private http: HttpServer | null = null;
+  private httpEdge: HttpEdge | null = null;
   private grpc: GrpcServer | null = null;
-  private metricsServer: MetricsServer | null = null;
   private processMetrics: ProcessMetrics | null = null;
   private sampler: ShardSampler | null = null;
   private lender: LimitLender | null = null;
@@ -120,7 +120,8 @@ class QueueNode implements ManagedNode {
   private opening: Promise<void> = Promise.resolve();
   private stopped = false;
 
-  constructor(config: Config, effects: NodeEffects) {
+  constructor(config: Config, effects: NodeEffects, part: ProcessPart | null) {
+    this.part = part;
     this.config = config;
     this.raftSecrets = config.raft;
     this.effects = effects;
@@ -135,6 +136,15 @@ class QueueNode implements ManagedNode {
     return nodeIdOf(this.config);
   }
 
+  /** Whether this process listens, and speaks for the node: all do but shard processes. */
+  private get isFront(): boolean {
+    return this.part?.others !== null;
+  }
+
+  private otherStatuses(): readonly ShardStatus[] {
+    return this.part?.others?.statuses() ?? [];
+  }
+
   async start(): Promise<void> {
     const { path } = this.config.storage;
     try {
@@ -142,7 +152,7 @@ class QueueNode implements ManagedNode {
     } catch (error) {
       throw withRelease(this.files, path, error);
     }
-    noteRelease(this.files, path);
+    if (this.isFront) noteRelease(this.files, path);
   }
 
   private async open(): Promise<void> {
@@ -156,9 +166,11 @@ class QueueNode implements ManagedNode {
       producerAsWorker: config.auth.allowProducerAsWorker,
     });
     if (config.rejoin) await putAwayDamaged({ files, engine }, config, logger);
-    this.directory = await this.openDirectory();
+    const openDirectory = () => this.openDirectory();
+    this.directory = await (this.part?.openDirectory(openDirectory) ?? openDirectory());
     const self = describeNode(this.config, this.calendar.rules);
     this.network = this.createNetwork(this.directory, self);
+    const cluster = (this.network ?? this.part?.link)?.view;
     this.router = new ShardRouter({
       shards: this.shards,
       clock,
@@ -166,7 +178,8 @@ class QueueNode implements ManagedNode {
       nodeId: this.nodeId,
       metrics: createRouterMetrics(effects.metrics, effects.tracer),
       tenants: this.config.tenants,
-      ...(this.network && { cluster: this.network.view }),
+      ...(cluster && { cluster }),
+      otherProcesses: () => this.otherStatuses(),
       otherRequests: (request) => this.asked(request),
     });
     this.processMetrics = startProcessMetrics(effects.metrics);
@@ -181,7 +194,8 @@ class QueueNode implements ManagedNode {
     else await this.openReplicas(null);
     await this.listen(this.router, this.authenticator, self);
     const ms = Math.round(clock.monotonicMs() - startedMs);
-    logger.info("node serves", { node: this.nodeId, ms, shards: this.shards.length });
+    if (this.isFront)
+      logger.info("node serves", { node: this.nodeId, ms, shards: this.shards.length });
   }
 
   /** By another node. */
@@ -234,6 +248,7 @@ class QueueNode implements ManagedNode {
           files,
           engine,
           peers: network?.link ?? null,
+          shardsHere: directory?.shards.length ?? 0,
           calendar: this.calendar,
           levels: network?.levels ?? levelsAlone(this.nodeId, ownLevels(config.featureLevelMax)),
           onFatal: (error) => this.fatal(error),
@@ -308,87 +323,68 @@ class QueueNode implements ManagedNode {
     });
   }
 
-  /** Nodes that belong together share a secret; a lone one has the random id that was made with its store. */
-  private cursorSecret(): string {
-    const { raft, cluster } = this.config;
-    const isAlone = !raft.enabled && !cluster.enabled;
-    return isAlone ? (this.directory?.identity.clusterId ?? "") : raft.secret;
-  }
-
   private async listen(
     router: ShardRouter,
     authenticator: Authenticator,
     self: NodeDescription,
   ): Promise<void> {
-    const { config, effects, network, tls } = this;
-    const { clock, timers, random, logger, metrics } = effects;
-    const renderMetrics = shareRendering(clock, () => metrics.render());
+    const { config, effects, network, tls, part, calendar } = this;
+    const { clock, timers, logger, metrics } = effects;
+    const others = part?.others;
+    const otherGroups = () => this.otherStatuses().flatMap(({ groups }) => groups);
     const ports = createPorts(router, {
       clock,
       timers,
-      calendar: this.calendar,
+      calendar,
       self,
       config,
       network,
+      otherGroups,
     });
-    const findings = () => this.sampler?.findings ?? [];
+    const findings = () =>
+      joinFindings([this.sampler ?? { findings: [] }, ...this.otherStatuses()]);
     const rates = startRates(config, effects, router);
     const common = { authenticator, rates, clock, timers, logger };
     const { overview, holders } = this.startAnswerers(router, ports.admin, findings);
-    this.history = startHistory(router.routes, overview, effects);
-    const stories = new StoryRouter(router.routes);
-    this.lender = startLimitLender({ routes: router.routes, clock, timers });
+    const { routes } = router;
+    const workElsewhere = others?.work.bind(others);
+    const history = createHistory({ routes, clock, timers, workElsewhere }, overview);
     const ownId = this.directory?.identity.clusterId ?? "";
     const node = nodeInfoOf({ nodeId: this.nodeId, network, ownId, router, admin: ports.admin });
-    this.http = createHttpServer(
-      {
-        ...ports,
-        overview,
-        holders,
-        history: this.history,
-        stories,
-        live: new LiveNews({ ...ports, routes: router.routes, stories, clock, timers, random }),
-        elections: router.elections,
-        owners: router.owners,
-        clusterId: node.clusterId,
-        members: network?.members ?? null,
-        openBackup: this.backups(router, self),
-        ...common,
-        random,
-        metrics,
-        renderMetrics,
-        findings,
-        webhookSecrets: ownSecretsOf(config, clock),
-        door: tls?.http,
-        ...createPages(config, authenticator, effects),
-      },
-      this.httpOptions(self),
+    const grpc = createGrpcServer(
+      { ...common, router, node, door: tls?.grpc, deal: others?.deal.bind(others) },
+      grpcOptions(config, this.isFront),
     );
-    const streamDeps = { ...common, router, node, door: tls?.grpc };
-    this.grpc = createGrpcServer(streamDeps, {
-      addresses: config.grpc.addr,
-      payloadBytes: config.limits.payloadBytes,
-      defaultMaxAttempts: config.defaults.maxAttempts,
-      defaultLeaseMs: config.defaults.leaseSeconds * 1000,
-      slowMs: config.http.slowMs,
+    this.grpc = grpc;
+    await part?.join({
+      replica: this.replicas[0] as Replica,
+      router,
+      grpc,
+      status: () => ({ ...router.health(), ...ports.admin.raftStatus(), findings: findings() }),
+      work: () => history.workSince(),
     });
+    this.lender = startLimitLender({ routes, clock, timers });
     tellNode(metrics, this.nodeId, self.version);
     this.webhooks = startWebhooks({ ...ports, router }, config, effects, self.version);
-    showStreams(metrics, this.grpc);
-    const http = await this.http.listen();
-    const grpc = await this.grpc.listen();
-    const addresses: Record<string, string> = {
-      http: `${http.host}:${http.port}`,
-      grpc: grpc.join(","),
-    };
-    const { addr } = config.metrics;
-    if (addr) {
-      const scrapeDeps = { random, clock, timers, renderMetrics, door: tls?.metrics };
-      this.metricsServer = createMetricsServer(scrapeDeps, addr);
-      const bound = await this.metricsServer.listen();
-      addresses["metrics"] = `${bound.host}:${bound.port}`;
+    showStreams(metrics, grpc);
+    if (!this.isFront) {
+      await grpc.listen();
+      return;
     }
-    logger.info("node listens", { version: self.version, ...addresses });
+    this.history = history;
+    history.wait();
+    const replicas = () => [...this.replicas, ...(others?.shards ?? [])];
+    const parts = { ...ports, ...common, overview, holders, history, findings };
+    this.httpEdge = new HttpEdge(
+      { ...parts, router, clusterId: node.clusterId, members: network?.members ?? null },
+      { config, effects, self, tls, replicas, storeClusterId: ownId },
+    );
+    const addresses = await this.httpEdge.listen();
+    logger.info("node listens", {
+      version: self.version,
+      ...addresses,
+      grpc: (await grpc.listen()).join(","),
+    });
   }
 
   private startAnswerers(router: ShardRouter, admin: Admin, findings: () => readonly Finding[]) {
@@ -397,37 +393,17 @@ class QueueNode implements ManagedNode {
     const health = () => router.health();
     const overview = new OverviewRouter({ ...deps, admin, health, disk: () => this.disk });
     const ofStream = (lease: Lease) => this.grpc?.originOf(lease) ?? null;
-    const holders = new LeaseHolders({ ...deps, ofStream });
+    const holders = new LeaseHolders({
+      ...deps,
+      peers: () => this.part?.link.peers() ?? peers(),
+      ofStream,
+    });
     this.answerers.set(callKinds.node, overview).set(callKinds.holder, holders);
     if (this.config.raft.enabled) {
       this.fitness = new Fitness({ ...deps, cpuMs });
       this.answerers.set(callKinds.findings, this.fitness);
     }
     return { overview, holders };
-  }
-
-  private httpOptions({ version }: NodeDescription): HttpOptions {
-    const { http, limits: bytes, defaults } = this.config;
-    return {
-      ...http,
-      nodeId: this.nodeId,
-      version,
-      cursorSecret: this.cursorSecret(),
-      payloadBytes: bytes.payloadBytes,
-      bodyBytes: bytes.bodyBytes,
-      maxAttemptsDefault: defaults.maxAttempts,
-      leaseSecondsDefault: defaults.leaseSeconds,
-    };
-  }
-
-  private backups(router: ShardRouter, { version }: NodeDescription) {
-    return createBackups({
-      replicas: () => this.replicas,
-      clock: this.effects.clock,
-      nodeId: this.nodeId,
-      release: version,
-      shardCount: router.shardCount,
-    });
   }
 
   async reloadTokens(): Promise<void> {
@@ -444,14 +420,10 @@ class QueueNode implements ManagedNode {
     await this.network?.handOver();
     const called = this.webhooks?.stop();
     this.router?.drain();
-    this.http?.drain();
-    await Promise.all([
-      called,
-      this.closeGrpc(),
-      this.http?.close(limits.drainMs),
-      this.metricsServer?.close(),
-    ]);
+    this.httpEdge?.drain();
+    await Promise.all([called, this.closeGrpc(), this.httpEdge?.close()]);
     await this.settleDown();
+    await this.part?.leave();
     // What came back to it meanwhile.
     await this.network?.handOver();
     this.stopped = true;
@@ -485,7 +457,8 @@ class QueueNode implements ManagedNode {
   private async settleDown(): Promise<void> {
     const { clock, timers } = this.effects;
     const until = clock.monotonicMs() + limits.drainMs;
-    while (this.shards.some((shard) => shard?.isIdle === false) && clock.monotonicMs() < until) {
+    const isBusy = () => [...this.shards, this.part?.link].some((one) => one?.isIdle === false);
+    while (isBusy() && clock.monotonicMs() < until) {
       await new Promise<void>((resolve) => timers.after(drainPollMs, resolve));
     }
   }

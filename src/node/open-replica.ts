@@ -29,6 +29,8 @@ export interface OpenReplicaDeps {
   readonly engine: StorageEngine;
   readonly peers: PeerLink | null;
   readonly levels: LevelPort;
+  /** Shards that this process runs. */
+  readonly shardsHere: number;
   /** undefined: nothing that goes by calendar happens. */
   readonly calendar: Calendar | undefined;
   readonly onFatal: (error: unknown) => void;
@@ -99,11 +101,11 @@ async function openChecked(deps: OpenReplicaDeps, path: string): Promise<Kv> {
   });
 }
 
-function journalOptions({ config, effects }: OpenReplicaDeps): JournalOptions {
+function journalOptions({ config, effects, shardsHere }: OpenReplicaDeps): JournalOptions {
   const { numShards, inlineWrites } = config.storage;
   const { clock, random } = effects;
   // While a sync stalls, heartbeats to other nodes and the writes of other shards must go on.
-  const maySync = numShards === 1 && !config.raft.enabled && config.cluster.nodes.length === 0;
+  const maySync = shardsHere === 1 && !config.raft.enabled && config.cluster.nodes.length === 0;
   return {
     bytes: Math.max(limits.journalBytesMin, Math.floor(limits.journalBytes / numShards)),
     random,

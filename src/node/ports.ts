@@ -3,6 +3,7 @@
 import type { Calendar } from "../base/calendar.ts";
 import type { Clock, Timers } from "../base/effects.ts";
 import type { RoutedPorts } from "../edge/http/context.ts";
+import type { RaftGroup } from "../router/admin.ts";
 import { AdminRouter, type NodeDescription } from "../router/admin-router.ts";
 import { forwardingRouter } from "../router/forwarding.ts";
 import { LimitRouter } from "../router/limits.ts";
@@ -24,6 +25,8 @@ export interface PortsDeps {
   readonly self: NodeDescription;
   readonly config: Pick<Config, "tenants" | "webhooks">;
   readonly network: Network | null;
+  /** The shards that other processes of this node run. */
+  readonly otherGroups: () => readonly RaftGroup[];
 }
 
 export interface Ports extends RoutedPorts {
@@ -52,6 +55,7 @@ function portsOf(router: ShardRouter, deps: PortsDeps): RoutedPorts & Pick<Ports
       self,
       admit: (shard, tenant, newQueue) => router.admitAction(shard, tenant, newQueue),
       tenants: config.tenants,
+      otherGroups: deps.otherGroups,
       peers: () => network?.transport.peers() ?? [],
       ...(network?.places && { places: network.places }),
     }),

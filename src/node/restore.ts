@@ -223,7 +223,8 @@ class Restore {
     const levels = levelsAlone(identity.nodeId, ownLevels(config.featureLevelMax));
     const directory = openShardDirectory(files, place, shard, identity);
     const { visit = () => Promise.resolve() } = this.deps;
-    return releaseLeases({ config, effects, files, engine, levels }, directory, timeMs, visit);
+    const deps = { config, effects, files, engine, levels, shardsHere: this.shards.length };
+    return releaseLeases(deps, directory, timeMs, visit);
   }
 
   private bringIntoForce(): void {

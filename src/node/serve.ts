@@ -1,20 +1,20 @@
 /** `quorumq serve`: from the command line to a running node. */
 import { resolve } from "node:path";
-import { openCollector } from "../platform/collector.ts";
-import { tuneEngine } from "../platform/engine.ts";
-import { createLogger } from "../platform/logger.ts";
-import { createMetrics } from "../platform/metrics.ts";
-import { createClock, createRandom, createTimers } from "../platform/system.ts";
+import { createClock } from "../platform/system.ts";
 import type { Config } from "./config.ts";
 import { ConfigError, parseConfig } from "./config.ts";
 import { describeKeys } from "./config-print.ts";
 import { describeError, exitCodeOf } from "./exit-code.ts";
-import type { NodeEffects } from "./lifecycle.ts";
 import { createLifecycle } from "./lifecycle.ts";
 import { createNode } from "./node.ts";
+import { createNodeEffects } from "./node-effects.ts";
 import { checkMachine, readMachine } from "./preflight.ts";
+import { Front } from "./processes/front.ts";
+import { hasShardProcesses } from "./processes/part.ts";
 import { createSystemFiles } from "./system-files.ts";
 import { openTelemetry, withTelemetry } from "./telemetry.ts";
+
+export { runShardProcess } from "./processes/shard-process.ts";
 
 const usage = `quorumq serve [--config <file>] [--<key> <value> ...]
 
@@ -53,38 +53,23 @@ export async function serve(
   notices: readonly string[],
   readConfig: () => Config,
 ): Promise<void> {
-  const clock = createClock();
   const machine = checkMachine(
-    readMachine(config.storage.path, clock.wallMs()),
+    readMachine(config.storage.path, createClock().wallMs()),
     config.storage.path,
   );
   if (machine.refused.length > 0) throw new ConfigError(machine.refused);
-  tuneEngine();
-  readSourceMaps();
-
-  const timers = createTimers();
-  const effects: NodeEffects = {
-    clock,
-    timers,
-    collector: openCollector(clock, timers),
-    random: createRandom(),
-    logger: createLogger(config.log),
-    metrics: createMetrics(),
-    configFiles: createSystemFiles(),
-    readConfig,
-  };
-  for (const warning of [...notices, ...machine.warned]) effects.logger.warn(warning);
+  const own = { ...createNodeEffects(config), readConfig };
+  for (const warning of [...notices, ...machine.warned]) own.logger.warn(warning);
+  const front = hasShardProcesses(config) ? new Front(config, own) : null;
+  if (config.threads !== "one") {
+    const processes = front === null ? 1 : config.storage.numShards;
+    own.logger.info("threads chosen", { threads: config.threads, processes });
+  }
+  const effects = { ...own, metrics: front?.metrics ?? own.metrics };
   const telemetry = await openTelemetry(config, effects);
-  const node = createNode(config, { ...effects, tracer: telemetry?.tracer ?? null });
-  await createLifecycle(withTelemetry(node, telemetry), effects, process).run();
-}
-
-/**
- * With --enable-source-maps Node reads the program's map when a stack is read for the first time,
- * which takes 70 ms. Later that would be a client's broken stream, and all others would wait.
- */
-function readSourceMaps(): string {
-  return new Error("for its stack").stack ?? "";
+  const node = createNode(config, { ...effects, tracer: telemetry?.tracer ?? null }, front);
+  const managed = withTelemetry(front?.manage(node) ?? node, telemetry);
+  await createLifecycle(managed, effects, process).run();
 }
 
 /** Messages and locks name the whole path, wherever the process was started. */

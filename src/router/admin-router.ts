@@ -32,6 +32,7 @@ import type {
   PurgeChoice,
   QueuePage,
   QueueView,
+  RaftGroup,
   RaftStatus,
   RedriveChoice,
   Redriven,
@@ -69,6 +70,8 @@ export interface AdminRouterDeps {
   readonly peers: () => readonly PeerState[];
   /** Where the shards lie in the hash-routed mode, by number; absent in others. */
   readonly places?: readonly ShardPlace[];
+  /** The shards that other processes of this node run. */
+  readonly otherGroups?: () => readonly RaftGroup[];
 }
 
 const circleText = "deadLetterQueue: dead letters would come back to this queue";
@@ -227,6 +230,7 @@ export class AdminRouter implements Admin {
     for (const place of places) {
       if (place.nodeId !== self.id) groups.push(groupElsewhere(place, look));
     }
+    groups.push(...(this.deps.otherGroups?.() ?? []));
     groups.sort((a, b) => a.shard - b.shard);
     return { enabled: self.raftEnabled, groups };
   }
@@ -234,7 +238,9 @@ export class AdminRouter implements Admin {
   clusterNodes(): ClusterNodes {
     const { routes, places } = this.deps;
     const look = this.clusterLook();
-    return places ? nodesOfPlaces(places, look) : nodesOf(routes.replicas(), look);
+    if (places) return nodesOfPlaces(places, look);
+    const alsoLed = this.deps.otherGroups?.().map(({ shard }) => shard);
+    return nodesOf(routes.replicas(), look, alsoLed);
   }
 
   private clusterLook(): Look {

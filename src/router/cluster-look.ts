@@ -84,7 +84,12 @@ function contactOf({ peers, now }: Look, id: StoreId): number {
   return peer ? Math.max(0, Math.round(now - peer.lastContactMs)) : 0;
 }
 
-export function nodesOf(shards: readonly Shard[], look: Look): ClusterNodes {
+/** @param alsoLed - shards of this node that its other processes run */
+export function nodesOf(
+  shards: readonly Shard[],
+  look: Look,
+  alsoLed: readonly number[] = [],
+): ClusterNodes {
   const { self, peers } = look;
   const led = new Map<StoreId, number[]>();
   for (const shard of shards) {
@@ -103,7 +108,7 @@ export function nodesOf(shards: readonly Shard[], look: Look): ClusterNodes {
       version: self.version,
       timeZones: self.timeZones,
       featureLevel: self.levels.reads,
-      ...ledBy(own === undefined ? [] : (led.get(own) ?? [])),
+      ...ledBy(own === undefined ? [] : [...(led.get(own) ?? []), ...alsoLed]),
     },
   ];
   const known = new Map(

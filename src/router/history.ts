@@ -53,7 +53,8 @@ interface Series {
   usedStep: number;
 }
 
-interface Work {
+/** What a queue did between two looks, and the tasks that it has. */
+export interface QueueWork {
   readonly tenant: string;
   readonly queue: string;
   created: number;
@@ -65,6 +66,8 @@ interface Work {
 export interface HistoryDeps {
   readonly routes: Pick<ShardRoutes, "replicas">;
   readonly totals: (tenant: string) => Promise<TenantTotals>;
+  /** `workSince` of the node's other processes. */
+  readonly workElsewhere?: (() => Promise<readonly QueueWork[]>) | undefined;
   readonly clock: Clock;
   readonly timers: Timers;
 }
@@ -105,7 +108,7 @@ export class History implements HistoryPort {
   }
 
   /** Takes a sample after this time, and then one in each step. */
-  wait(ms: number): void {
+  wait(ms = stepMs): void {
     if (this.isStopped) return;
     const { clock, timers } = this.deps;
     this.timer = timers.after(ms, () => {
@@ -147,8 +150,9 @@ export class History implements HistoryPort {
   }
 
   /** What the queues did since the last look. */
-  private async workSince(): Promise<readonly Work[]> {
-    const found = new Map<string, Work>();
+  async workSince(): Promise<readonly QueueWork[]> {
+    const found = new Map<string, QueueWork>();
+    for (const work of (await this.deps.workElsewhere?.()) ?? []) addWork(found, work);
     let looked = 0;
     for (const shard of this.deps.routes.replicas()) {
       for (const activity of shard.stats().activities.all()) {
@@ -157,28 +161,27 @@ export class History implements HistoryPort {
         if (++looked % limits.queuesPerTurn === 0) {
           await new Promise<void>((resolve) => this.deps.timers.soon(resolve));
         }
-        const none = { created: 0, settled: 0, ready: 0, leased: 0 };
-        const own = { tenant: tenant.name, queue, ...none };
-        const name = nameOf(own);
-        const work = found.get(name) ?? own;
-        found.set(name, work);
         const created = activity.count("created");
         const settled = activity.count("completed") + activity.count("failed");
         const before = this.counted.get(activity) ?? { created: 0, settled: 0 };
         this.counted.set(activity, { created, settled });
-        work.created += created - before.created;
-        work.settled += settled - before.settled;
-        work.ready += readyTotal;
-        work.leased += leased;
+        addWork(found, {
+          tenant: tenant.name,
+          queue,
+          created: created - before.created,
+          settled: settled - before.settled,
+          ready: readyTotal,
+          leased,
+        });
       }
     }
     return [...found.values()];
   }
 
   /** Queues that have samples already, then the busiest of the others. */
-  private async chosen(work: readonly Work[]): Promise<readonly Work[]> {
-    const known: Work[] = [];
-    let others: Work[] = [];
+  private async chosen(work: readonly QueueWork[]): Promise<readonly QueueWork[]> {
+    const known: QueueWork[] = [];
+    let others: QueueWork[] = [];
     for (const [i, one] of work.entries()) {
       if ((i + 1) % limits.queuesPerTurn === 0) {
         await new Promise<void>((resolve) => this.deps.timers.soon(resolve));
@@ -191,7 +194,7 @@ export class History implements HistoryPort {
   }
 
   /** Tenants that have samples already, and busy ones: one more than there is room for, to replace an idle one. */
-  private tenantsOf(work: readonly Work[]): readonly string[] {
+  private tenantsOf(work: readonly QueueWork[]): readonly string[] {
     const names = new Set(this.tenants.keys());
     for (const one of work) {
       const most = eventsOf(one) > 0 ? tenantsMost + 1 : tenantsMost;
@@ -218,21 +221,26 @@ export class History implements HistoryPort {
   }
 }
 
-export function startHistory(
-  routes: HistoryDeps["routes"],
+/** Takes no samples before `wait`. */
+export function createHistory(
+  deps: Omit<HistoryDeps, "totals">,
   overview: OverviewRouter,
-  { clock, timers }: { readonly clock: Clock; readonly timers: Timers },
 ): History {
-  const totals = (tenant: string) => overview.totals(tenant, null);
-  const history = new History({ routes, totals, clock, timers });
-  history.wait(stepMs);
-  return history;
+  return new History({ ...deps, totals: (tenant) => overview.totals(tenant, null) });
 }
 
-const eventsOf = ({ created, settled }: Work): number => created + settled;
-const nameOf = ({ tenant, queue }: Work): string => `${tenant}\0${queue}`;
+function addWork(all: Map<string, QueueWork>, work: QueueWork): void {
+  const known = all.get(nameOf(work));
+  if (known === undefined) all.set(nameOf(work), work);
+  else
+    for (const name of ["created", "settled", "ready", "leased"] as const)
+      known[name] += work[name];
+}
 
-function busiestOf(work: readonly Work[]): Work[] {
+const eventsOf = ({ created, settled }: QueueWork): number => created + settled;
+const nameOf = ({ tenant, queue }: QueueWork): string => `${tenant}\0${queue}`;
+
+function busiestOf(work: readonly QueueWork[]): QueueWork[] {
   return [...work].sort((a, b) => eventsOf(b) - eventsOf(a)).slice(0, queuesMost);
 }
 

@@ -65,6 +65,8 @@ export interface RouterDeps {
   readonly cluster?: ClusterView;
   /** Requests of other nodes that are not about tasks. */
   readonly otherRequests?: (request: PeerRequest) => void;
+  /** The health of the shards that other processes of this node run. */
+  readonly otherProcesses?: () => readonly Pick<RouterHealth, "reason" | "shards">[];
 }
 
 /** How much the disk still takes (storage/free-space.ts). */
@@ -479,12 +481,16 @@ export class ShardRouter implements Router, ShardListener {
   // Health and end
 
   health(): RouterHealth {
-    const shards = this.routes.replicas().map((shard) => {
+    const shards = this.routes.replicas().map((shard): RouterHealth["shards"][number] => {
       const { role, term, commit, applied } = shard.stats();
       const leaderId = this.leaderName(shard);
       return { shard: shard.id, role, term, leaderId, commit, applied, lag: commit - applied };
     });
-    const reason = this.notReady();
+    let reason = this.notReady();
+    for (const other of this.deps.otherProcesses?.() ?? []) {
+      shards.push(...other.shards);
+      reason ||= other.reason;
+    }
     return { ready: reason === "", reason, isLeader: this.routes.leadsAny, shards };
   }
 
@@ -509,7 +515,7 @@ export class ShardRouter implements Router, ShardListener {
   drain(): void {
     this.draining = true;
     this.exchange?.stop();
-    this.waiters.failAll(draining());
+    this.waiters.stop(draining());
     this.reads.wakeAll();
   }
 }

@@ -67,7 +67,7 @@ export interface TcpTransportOptions {
 export function createTcpTransport(
   deps: TcpTransportDeps,
   options: TcpTransportOptions,
-): Transport {
+): Transport & { /** On which it listens; 0 before `start`. */ readonly port: number } {
   return new TcpTransport(deps, options);
 }
 
@@ -117,6 +117,10 @@ class TcpTransport implements Transport {
       objection: (peer, isMeant) => this.objection(peer, isMeant),
     };
     this.peerDeps = this.createPeerDeps();
+  }
+
+  get port(): number {
+    return this.sockets?.port ?? 0;
   }
 
   async start(listener: TransportListener): Promise<void> {

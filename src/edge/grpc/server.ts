@@ -27,6 +27,8 @@ import { WorkerStream } from "./worker-stream.ts";
 export interface GrpcServerDeps extends Omit<StreamDeps, "rules" | "slowMs" | "logs"> {
   /** Absent: plain text. */
   readonly door?: Door<Socket> | undefined;
+  /** Is offered each connection before anything is read. @returns true if another process serves it */
+  readonly deal?: ((socket: Socket) => boolean) | undefined;
 }
 
 export interface GrpcServerOptions {
@@ -47,6 +49,10 @@ export interface GrpcServer {
   originOf(lease: Lease): Origin | null;
   /** @returns the bound addresses, host:port, in the order of the options */
   listen(): Promise<readonly string[]>;
+  /** Serves a connection that another process has accepted. Only after `listen`. */
+  adopt(socket: Socket): void;
+  /** Tells the worker of a task that another process has canceled, if the worker's stream is here. */
+  tellCancel(notice: CancelNotice): void;
   /**
    * No new streams; waiting Readys are void, outstanding creates and settles are answered, and
    * streams end with UNAVAILABLE, those of workers that hold leases when they hold none.
@@ -65,6 +71,8 @@ class StreamServer implements GrpcServer {
   private readonly deps: StreamDeps;
   private readonly options: GrpcServerOptions;
   private readonly door: Door<Socket>;
+  private readonly deal: GrpcServerDeps["deal"];
+  private enter: (socket: Socket) => void = (socket) => void socket.destroy();
   private readonly streams: StreamSet;
   private readonly gates: ReadGates;
   private readonly grpcServer: grpc.Server;
@@ -85,6 +93,7 @@ class StreamServer implements GrpcServer {
     const rules = { payloadBytes, maxAttempts: defaultMaxAttempts, leaseMs: defaultLeaseMs };
     this.deps = { ...deps, rules, slowMs, logs: createEdgeLogs(deps) };
     this.door = deps.door ?? ((ready) => ready);
+    this.deal = deps.deal;
     this.options = options;
     this.gates = createReadGates(deps.router.pace);
     // It would write what clients send to standard error, past our log and without a bound.
@@ -106,18 +115,19 @@ class StreamServer implements GrpcServer {
     const injector = this.grpcServer.createConnectionInjector(
       grpc.ServerCredentials.createInsecure(),
     );
+    this.enter = this.door(
+      (socket) =>
+        this.deps.router.pace.run(() => {
+          if (!socket.destroyed) injector.injectConnection(socket);
+        }),
+      (address, why) => this.deps.logs.refusals.note("connection refused", { address, why }),
+    );
+    const { deal } = this;
     const bound: string[] = [];
     for (const address of this.options.addresses) {
-      const enter = this.door(
-        (socket) =>
-          this.deps.router.pace.run(() => {
-            if (!socket.destroyed) injector.injectConnection(socket);
-          }),
-        (address, why) => this.deps.logs.refusals.note("connection refused", { address, why }),
-      );
-      const listener = createServer({ noDelay: true }, (socket) => {
-        this.track(socket);
-        enter(socket);
+      const options = { noDelay: true, pauseOnConnect: deal !== undefined };
+      const listener = createServer(options, (socket) => {
+        if (!deal?.(socket)) this.adopt(socket);
       });
       listener.maxConnections = limits.grpcConnections;
       bound.push(await listenOn(listener, address));
@@ -129,12 +139,27 @@ class StreamServer implements GrpcServer {
     }
     const { router, node } = this.deps;
     this.endings.push(
-      router.onCancel((notice: CancelNotice) => this.streams.tellCancel(notice)),
+      router.onCancel((notice) => this.tellCancel(notice)),
       node.onChange(() => this.streams.tellCluster(node.nodes())),
     );
     this.streams.watch(() => this.updateHealth());
     this.updateHealth();
     return bound;
+  }
+
+  adopt(socket: Socket): void {
+    if (this.sockets.size >= limits.grpcConnections) {
+      socket.destroy();
+      return;
+    }
+    this.track(socket);
+    // A socket that was accepted paused begins to read, and keeps what comes.
+    socket.read(0);
+    this.enter(socket);
+  }
+
+  tellCancel(notice: CancelNotice): void {
+    this.streams.tellCancel(notice);
   }
 
   drain(): Promise<void> {
@@ -148,6 +173,7 @@ class StreamServer implements GrpcServer {
     this.updateHealth();
     for (const end of this.endings) end();
     this.endings = [];
+    this.enter = (socket) => void socket.destroy();
     this.streams.close();
     const closed = this.listeners.map((listener) => closeListener(listener));
     this.listeners = [];

@@ -1,0 +1,36 @@
+/** The settings of the edges, from the node's configuration. */
+import type { GrpcServerOptions } from "../edge/grpc/server.ts";
+import type { HttpOptions } from "../edge/http/context.ts";
+import type { NodeDescription } from "../router/cluster-look.ts";
+import type { Config } from "./config.ts";
+
+/** @param storeClusterId - the random id that was made with the node's store */
+export function httpOptions(
+  { http, limits, defaults, raft, cluster }: Config,
+  { id, version }: NodeDescription,
+  storeClusterId: string,
+): HttpOptions {
+  const isAlone = !raft.enabled && !cluster.enabled;
+  return {
+    ...http,
+    nodeId: id,
+    version,
+    // Nodes that belong together share a secret.
+    cursorSecret: isAlone ? storeClusterId : raft.secret,
+    payloadBytes: limits.payloadBytes,
+    bodyBytes: limits.bodyBytes,
+    maxAttemptsDefault: defaults.maxAttempts,
+    leaseSecondsDefault: defaults.leaseSeconds,
+  };
+}
+
+/** @param listens - false: another process accepts the connections */
+export function grpcOptions(config: Config, listens: boolean): GrpcServerOptions {
+  return {
+    addresses: listens ? config.grpc.addr : [],
+    payloadBytes: config.limits.payloadBytes,
+    defaultMaxAttempts: config.defaults.maxAttempts,
+    defaultLeaseMs: config.defaults.leaseSeconds * 1000,
+    slowMs: config.http.slowMs,
+  };
+}

@@ -1,0 +1,84 @@
+/** Wires a node's HTTP listeners: the API with the dashboard, and the port for metrics. */
+import { limits } from "../base/limits.ts";
+import type { HttpDeps } from "../edge/http/context.ts";
+import { createMetricsServer, type MetricsServer } from "../edge/http/metrics-server.ts";
+import { createHttpServer, type HttpAddress, type HttpServer } from "../edge/http/server.ts";
+import { shareRendering } from "../platform/shared-rendering.ts";
+import type { NodeDescription } from "../router/cluster-look.ts";
+import { LiveNews } from "../router/live.ts";
+import type { ShardRouter } from "../router/shard-router.ts";
+import { StoryRouter } from "../router/stories.ts";
+import { type BackedUpShard, createBackups } from "./backup.ts";
+import type { Config } from "./config.ts";
+import { httpOptions } from "./edge-options.ts";
+import type { NodeEffects } from "./lifecycle.ts";
+import type { NodeTls } from "./node-tls.ts";
+import { createPages } from "./pages.ts";
+import { ownSecretsOf } from "./webhooks/secrets.ts";
+
+/** What only HTTP needs is made here. */
+type MadeHere = "stories" | "live" | "elections" | "owners" | "openBackup" | "renderMetrics";
+
+export interface HttpEdgeParts extends Omit<HttpDeps, MadeHere | "random" | "metrics"> {
+  readonly router: ShardRouter;
+}
+
+export interface HttpEdgeNode {
+  readonly config: Config;
+  readonly effects: NodeEffects;
+  readonly self: NodeDescription;
+  readonly tls: NodeTls | null;
+  readonly replicas: () => readonly BackedUpShard[];
+  /** The random id that was made with the node's store. */
+  readonly storeClusterId: string;
+}
+
+export class HttpEdge {
+  private readonly api: HttpServer;
+  private readonly scrapes: MetricsServer | null;
+
+  constructor(parts: HttpEdgeParts, node: HttpEdgeNode) {
+    const { config, effects, self, tls, replicas } = node;
+    const { clock, timers, random, metrics } = effects;
+    const { routes, shardCount, elections, owners } = parts.router;
+    const renderMetrics = shareRendering(clock, () => metrics.render());
+    const stories = new StoryRouter(routes);
+    const backedUp = { replicas, clock, nodeId: self.id, release: self.version, shardCount };
+    this.api = createHttpServer(
+      {
+        ...parts,
+        stories,
+        live: new LiveNews({ ...parts, routes, stories, random }),
+        elections,
+        owners,
+        openBackup: createBackups(backedUp),
+        random,
+        metrics,
+        renderMetrics,
+        webhookSecrets: ownSecretsOf(config, clock),
+        door: tls?.http,
+        ...createPages(config, parts.authenticator, effects),
+      },
+      httpOptions(config, self, node.storeClusterId),
+    );
+    const { addr } = config.metrics;
+    const scrapeDeps = { random, clock, timers, renderMetrics, door: tls?.metrics };
+    this.scrapes = addr && createMetricsServer(scrapeDeps, addr);
+  }
+
+  /** @returns the bound addresses, host:port */
+  async listen(): Promise<{ readonly http: string; readonly metrics?: string }> {
+    const textOf = ({ host, port }: HttpAddress) => `${host}:${port}`;
+    const http = textOf(await this.api.listen());
+    return this.scrapes ? { http, metrics: textOf(await this.scrapes.listen()) } : { http };
+  }
+
+  /** New requests of clients are refused from now on. */
+  drain(): void {
+    this.api.drain();
+  }
+
+  async close(): Promise<void> {
+    await Promise.all([this.api.close(limits.drainMs), this.scrapes?.close()]);
+  }
+}

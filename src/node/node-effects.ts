@@ -1,0 +1,34 @@
+/** The real world for a process that runs a node, or one shard of a node. */
+import { openCollector } from "../platform/collector.ts";
+import { tuneEngine } from "../platform/engine.ts";
+import { createLogger } from "../platform/logger.ts";
+import { createMetrics } from "../platform/metrics.ts";
+import { createClock, createRandom, createTimers } from "../platform/system.ts";
+import type { Config } from "./config.ts";
+import type { NodeEffects } from "./lifecycle.ts";
+import { createSystemFiles } from "./system-files.ts";
+
+/** Prepares V8 too, so it is called once in a process. */
+export function createNodeEffects(config: Config): NodeEffects {
+  tuneEngine();
+  readSourceMaps();
+  const clock = createClock();
+  const timers = createTimers();
+  return {
+    clock,
+    timers,
+    collector: openCollector(clock, timers),
+    random: createRandom(),
+    logger: createLogger(config.log),
+    metrics: createMetrics(),
+    configFiles: createSystemFiles(),
+  };
+}
+
+/**
+ * With --enable-source-maps Node reads the program's map when a stack is read for the first time,
+ * which takes 70 ms. Later that would be a client's broken stream, and all others would wait.
+ */
+function readSourceMaps(): string {
+  return new Error("for its stack").stack ?? "";
+}

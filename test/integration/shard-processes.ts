@@ -1,0 +1,74 @@
+/** A node with a process for each of three shards, and a way to reach each of its processes. */
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { type ConnectOptions, createProducer, type Producer } from "../../src/client/index.ts";
+import { type Env, freePort, freePorts, type Server, startServer } from "./process.ts";
+
+export const shards = 3;
+export const withProcesses = {
+  QUORUMQ_THREADS: "shards",
+  QUORUMQ_STORAGE_NUM_SHARDS: String(shards),
+} as const;
+const patienceMs = 20_000;
+
+export interface SpreadNode extends Server {
+  /** The SDK shares one connection for each spelling of an address. So these lead to different processes. */
+  readonly endpoints: readonly [string, string, string];
+  /** Starts the node again on the same ports, with the same data. */
+  again(env?: Env): Promise<SpreadNode>;
+}
+
+export async function startSpread(path: string, env: Env = {}): Promise<SpreadNode> {
+  const ports = await freePorts();
+  const second = `127.0.0.1:${await freePort()}`;
+  const endpoints = [`127.0.0.1:${ports.grpc}`, `localhost:${ports.grpc}`, second] as const;
+  const again = async (more: Env = {}): Promise<SpreadNode> => {
+    const all = { ...withProcesses, WORKER_STREAM_ADDR: second, ...env, ...more };
+    return { ...(await startServer(path, all, ports)), endpoints, again };
+  };
+  return again();
+}
+
+/** A connected producer at each process: those of shard 1 and shard 2, then the front. Each has made one task. */
+export async function producersOf(
+  node: SpreadNode,
+  options: Partial<ConnectOptions> = {},
+): Promise<[Producer, Producer, Producer]> {
+  const producers = node.endpoints.map((endpoints) => createProducer({ endpoints, ...options }));
+  for (const producer of producers) await producer.enqueue("first", 0);
+  return producers as [Producer, Producer, Producer];
+}
+
+export function childrenOf({ pid }: Server): number[] {
+  const text = readFileSync(`/proc/${pid}/task/${pid}/children`, "latin1");
+  return text.split(" ").filter(Boolean).map(Number);
+}
+
+/** A process that has ended may stay in the list until its new parent collects it. */
+export function runs(pid: number): boolean {
+  try {
+    return !/\) Z /.test(readFileSync(`/proc/${pid}/stat`, "latin1"));
+  } catch {
+    return false;
+  }
+}
+
+/** @returns the answer's JSON; null for 204. A redirect fails. */
+export async function call<T>(node: Server, path: string, body?: unknown): Promise<T> {
+  const sent = { method: "POST", headers: { "content-type": "application/json" } };
+  const answer = await fetch(`${node.url}${path}`, {
+    ...(body !== undefined && { ...sent, body: JSON.stringify(body) }),
+    redirect: "manual",
+  });
+  const text = await answer.text();
+  assert.ok(answer.ok, `${path}: ${answer.status} ${text}`);
+  return JSON.parse(text || "null") as T;
+}
+
+export async function until(what: string, holds: () => unknown): Promise<void> {
+  const end = performance.now() + patienceMs;
+  while (!(await holds())) {
+    if (performance.now() > end) throw new Error(`waited in vain: ${what}`);
+    await new Promise((resolve) => setTimeout(resolve, 20));
+  }
+}

@@ -1,0 +1,306 @@
+/** A node with a process for each shard is one node to clients and operators. */
+import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
+import { afterEach, beforeEach, test } from "node:test";
+import {
+  createProducer,
+  createWorker,
+  type Producer,
+  type WorkerOptions,
+} from "../../src/client/index.ts";
+import { makeRules } from "./kept-rules.ts";
+import { launchServer, makeDirectory, runQuorumq, startServer } from "./process.ts";
+import {
+  call,
+  childrenOf,
+  producersOf,
+  runs,
+  type SpreadNode,
+  shards,
+  startSpread,
+  until,
+  withProcesses,
+} from "./shard-processes.ts";
+
+let directory: ReturnType<typeof makeDirectory>;
+let node: SpreadNode;
+let closers: (() => Promise<unknown>)[];
+
+beforeEach(() => {
+  directory = makeDirectory();
+  closers = [];
+});
+afterEach(async () => {
+  await Promise.all(closers.map((close) => close()));
+  node.signal("SIGKILL");
+  await node.ended;
+  directory.remove();
+});
+
+async function start(): Promise<[Producer, Producer, Producer]> {
+  node = await startSpread(`${directory.path}/data`);
+  const producers = await producersOf(node);
+  closers.push(...producers.map((producer) => () => producer.close()));
+  return producers;
+}
+
+async function work(endpoints: string, options: WorkerOptions): Promise<void> {
+  const worker = createWorker({ endpoints }, options);
+  closers.push(() => worker.stop({ graceSeconds: 0 }));
+  await worker.start();
+}
+
+const readyIn = async (server: Pick<SpreadNode, "url">, queue: string) =>
+  (await call<{ ready: number }>(server as SpreadNode, `/v1/admin/queues/${queue}`)).ready;
+
+test("connections go to all processes, and status, health and metrics show one node", async () => {
+  await start();
+  assert.equal(childrenOf(node).length, shards - 1);
+  const metrics = await (await fetch(`${node.url}/metrics`)).text();
+  const lines = (start: string) => metrics.split("\n").filter((line) => line.startsWith(start));
+  assert.deepEqual(
+    lines("quorumq_queue_tasks").filter((line) => line.includes('state="ready"')),
+    [0, 1, 2].map(
+      (i) => `quorumq_queue_tasks{shard="${i}",tenant="default",queue="first",state="ready"} 1`,
+    ),
+  );
+  assert.deepEqual(lines('quorumq_tasks_total{op="create"}'), [
+    'quorumq_tasks_total{op="create"} 3',
+  ]);
+  assert.match(lines('quorumq_grpc_streams{service="producer"}').join(), /^\S+ 3$/);
+  assert.match(lines("quorumq_node_info").join(), /^\S+ 1$/);
+  assert.deepEqual(lines("quorumq_peer_connected"), ['quorumq_peer_connected{peer="node1"} 1']);
+  assert.equal(lines("# TYPE quorumq_raft_term").length, 1);
+
+  const { nodes } = await call<{ nodes: { id: string; shards_led: number[] }[] }>(
+    node,
+    "/cluster/nodes",
+  );
+  assert.deepEqual(
+    nodes.map(({ id, shards_led }) => [id, shards_led]),
+    [["node1", [0, 1, 2]]],
+  );
+  const health = await call<{ shards: { shard: number; role: string }[] }>(node, "/health");
+  assert.deepEqual(
+    health.shards.map(({ shard, role }) => `${shard} ${role}`),
+    ["0 leader", "1 leader", "2 leader"],
+  );
+  const status = await runQuorumq(["status"], { QUORUMQ_HTTP: node.url });
+  assert.equal(status.code, 0, status.stdout + status.stderr);
+  assert.doesNotMatch(status.stdout, /shard-\d/);
+});
+
+test("HTTP reaches the tasks of every process without a redirect, by priority", async () => {
+  const producers = await start();
+  const ids: string[] = [];
+  for (const [i, producer] of producers.entries()) {
+    ids.push((await producer.enqueue("mail", i, { priority: 9 - i })).id);
+  }
+  for (const id of ids) {
+    await call(node, `/v1/tasks/${id}?consistency=leader`);
+    const task = await call<{ id: string; leaseToken: string }>(node, "/v1/tasks/claim", {
+      commands: ["mail"],
+    });
+    assert.equal(task.id, id);
+    await call(node, `/v1/tasks/${id}/result`, {
+      status: "COMPLETED",
+      leaseToken: task.leaseToken,
+    });
+  }
+});
+
+test("a claim that follows an old report to an empty shard gets the tasks of another shard", async () => {
+  const [first, , front] = await start();
+  const claim = (body = {}) =>
+    call<{ payload: string } | null>(node, "/v1/tasks/claim", { commands: ["mail"], ...body });
+  assert.equal(await claim(), null);
+  for (const body of [{}, { waitSeconds: 20 }]) {
+    // The front hears of an urgent task in shard 1, but not that the task is canceled.
+    const { id } = await first.enqueue("mail", "urgent", { priority: 9 });
+    await call(node, `/v1/tasks/${id}/cancel`, {});
+    await front.enqueue("mail", "plain");
+    assert.equal((await claim(body))?.payload, "plain");
+  }
+});
+
+test("a worker gets the tasks of all processes once, within a limit, and hears of a cancel", async () => {
+  const producers = await start();
+  for (const [path, body] of [
+    ["limits/two", { concurrency: 2 }],
+    ["queues/mail", { limits: ["two"] }],
+  ] as const) {
+    const put = { method: "PUT", headers: { "content-type": "application/json" } };
+    assert.ok((await fetch(`${node.url}/v1/${path}`, { ...put, body: JSON.stringify(body) })).ok);
+  }
+  const seen: string[] = [];
+  let [running, most] = [0, 0];
+  for (const endpoints of node.endpoints) {
+    await work(endpoints, {
+      queues: ["mail"],
+      handler: async ({ id }) => {
+        most = Math.max(most, ++running);
+        await call(node, `/v1/tasks/${id}`);
+        running--;
+        seen.push(id);
+      },
+    });
+  }
+  const payloads = Array.from({ length: 30 }, (_, i) => i);
+  await Promise.all(producers.map((producer) => producer.enqueueMany("mail", payloads)));
+  await until("all tasks", () => seen.length >= 90);
+  assert.equal(new Set(seen).size, seen.length);
+  assert.ok(most <= 2, `${most} at a time`);
+
+  // Tasks of the front and of shard 2, held at the process of shard 1.
+  const signals = new Map<string, AbortSignal>();
+  await work(node.endpoints[0], {
+    queues: ["long"],
+    handler: ({ id }, { signal }) => {
+      signals.set(id, signal);
+      return new Promise((resolve) => signal.addEventListener("abort", () => resolve(null)));
+    },
+  });
+  for (const producer of producers.slice(1)) {
+    const { id } = await producer.enqueue("long", 1);
+    await until("the task runs", () => signals.has(id));
+    const { worker } = await call<{ worker: { address: string } }>(node, `/v1/tasks/${id}/worker`);
+    assert.equal(worker.address, "127.0.0.1");
+    await call(node, `/v1/tasks/${id}/cancel`, {});
+    await until("the handler is told", () => signals.get(id)?.aborted);
+    assert.equal(signals.get(id)?.reason.code, "canceled");
+  }
+});
+
+test("one process and several can take turns on a directory, and a backup has all shards", async () => {
+  for (const producer of await start()) await producer.close();
+  const check = await makeRules(() => node.url);
+  const file = `${directory.path}/backup.tar.gz`;
+  const saved = await runQuorumq(["backup", file], { QUORUMQ_HTTP: node.url });
+  assert.equal(saved.code, 0, saved.stderr);
+  for (const threads of ["one", "shards"]) {
+    node.signal("SIGTERM");
+    assert.equal((await node.ended).code, 0);
+    node = await node.again({ QUORUMQ_THREADS: threads });
+    assert.equal(await readyIn(node, "first"), shards);
+  }
+  await check();
+
+  const path = `${directory.path}/restored`;
+  const env = { ...withProcesses, QUORUMQ_STORAGE_PATH: path, QUORUMQ_DEV: "true" };
+  const restored = await runQuorumq(["restore", file], env);
+  assert.equal(restored.code, 0, restored.stderr);
+  const copy = await startServer(path, withProcesses);
+  closers.push(() => {
+    copy.signal("SIGKILL");
+    return copy.ended;
+  });
+  assert.equal(await readyIn(copy, "first"), shards);
+});
+
+test("the node ends as a whole, whichever process is killed or stopped, and loses nothing", async () => {
+  const producers = await start();
+  const created = new Set<string>();
+  const completed = new Set<string>();
+  const cameAgain: string[] = [];
+  let isOver = false;
+  const producing = producers.map(async (producer) => {
+    while (!isOver) created.add((await producer.enqueue("load", created.size)).id);
+  });
+  const worker = createWorker(
+    { endpoints: node.endpoints[0] },
+    {
+      queues: ["load"],
+      leaseSeconds: 1,
+      handler: ({ id }) => void (completed.has(id) && cameAgain.push(id)),
+    },
+  );
+  worker.on("completed", ({ task }) => completed.add(task.id)).on("error", () => undefined);
+  closers.push(() => worker.stop({ graceSeconds: 0 }));
+  await worker.start();
+  const ends = [
+    { pids: () => [node.pid], signal: "SIGKILL", code: "SIGKILL" },
+    { pids: () => childrenOf(node).slice(1), signal: "SIGKILL", code: 70 },
+    // as Ctrl-C and systemd do
+    { pids: () => [...childrenOf(node), node.pid], signal: "SIGTERM", code: 0 },
+  ] as const;
+  for (const { pids, signal, code } of ends) {
+    const before = completed.size;
+    await until("work goes on", () => completed.size > before + 100);
+    const children = childrenOf(node);
+    for (const pid of pids()) process.kill(pid, signal);
+    const ended = await node.ended;
+    assert.equal(ended.code, code, ended.stdout);
+    if (code === 70) assert.match(ended.stdout, /the process of shard 2 was killed by SIGKILL/);
+    await until("no process is left", () => !children.some(runs));
+    node = await node.again();
+  }
+  isOver = true;
+  await Promise.all(producing);
+  // The answer to a result may have been lost with its process.
+  for (const id of created) {
+    if (completed.has(id)) continue;
+    const { task } = await call<{ task: { state: string } }>(
+      node,
+      `/v1/tasks/${id}/result?waitSeconds=20`,
+    );
+    assert.equal(task.state, "completed");
+  }
+  assert.deepEqual(cameAgain, []);
+});
+
+test("a process that hangs makes the node unready and gets no connections, until it goes on", async () => {
+  await start();
+  const [hanging] = childrenOf(node) as [number];
+  const readiness = async () => (await fetch(`${node.url}/readyz`)).text();
+  process.kill(hanging, "SIGSTOP");
+  try {
+    await until("unready", async () =>
+      /the process of shard 1 does not answer/.test(await readiness()),
+    );
+    assert.match(await (await fetch(`${node.url}/metrics`)).text(), /quorumq_raft_term\{shard="2"/);
+    const producer = createProducer({
+      endpoints: node.endpoints[2].replace("127.0.0.1", "localhost"),
+    });
+    closers.push(() => producer.close());
+    await producer.enqueue("meanwhile", 1, { timeoutMs: 1_500 });
+  } finally {
+    process.kill(hanging, "SIGCONT");
+  }
+  await until("ready", async () => /"ready"/.test(await readiness()));
+});
+
+test("a damaged store of another process stops the start, with that process's reason and exit code", async () => {
+  for (const producer of await start()) await producer.close();
+  node.signal("SIGTERM");
+  await node.ended;
+  const path = `${directory.path}/data`;
+  writeFileSync(`${path}/shard-2/vote`, "damaged");
+  const { code, stderr } = await (await launchServer(path, withProcesses)).ended;
+  assert.equal(code, 74);
+  assert.match(stderr, /shard-2\/vote[\s\S]*the process of shard 2 ended with code 74/);
+});
+
+test("every process speaks TLS, and takes new tokens at SIGHUP", async () => {
+  const certs = `${directory.path}/certs`;
+  assert.equal((await runQuorumq(["certs", "--out", certs, "node1"])).code, 0);
+  const tokens = `${directory.path}/tokens.yaml`;
+  const allow = (token: string) =>
+    writeFileSync(tokens, `- {token: ${token}, subject: a, roles: [producer]}\n`, { mode: 0o600 });
+  const [before, after] = ["a", "b"].map((letter) => `${letter}3f9c2d71e08b4a65`.repeat(2)) as [
+    string,
+    string,
+  ];
+  allow(before);
+  node = await startSpread(`${directory.path}/data`, {
+    QUORUMQ_AUTH_TOKENS_FILE: tokens,
+    // The check of readiness speaks plain text.
+    QUORUMQ_TLS_MODE: "optional",
+    QUORUMQ_TLS_CERT: `${certs}/node1.pem`,
+    QUORUMQ_TLS_KEY: `${certs}/node1-key.pem`,
+  });
+  allow(after);
+  node.signal("SIGHUP");
+  await until("the tokens are read", () => node.output.stdout.includes("tokens read again"));
+  const tls = { ca: readFileSync(`${certs}/ca.pem`) };
+  for (const producer of await producersOf(node, { tls, token: after })) await producer.close();
+});

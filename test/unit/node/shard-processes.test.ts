@@ -1,0 +1,66 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { ConfigError, parseConfig } from "../../../src/node/config.ts";
+import { hasShardProcesses } from "../../../src/node/processes/part.ts";
+import { createSystemFiles } from "../../../src/node/system-files.ts";
+import { mergeExpositions } from "../../../src/platform/merge-expositions.ts";
+import { createMetrics } from "../../../src/platform/metrics.ts";
+
+const withRaft = "--raft.enabled --raft.selfId a --raft.peers a=127.0.0.1:7000";
+
+function configOf(flags: string) {
+  return parseConfig({ argv: flags.split(" "), env: {}, files: createSystemFiles() }).config;
+}
+
+test("auto gives each shard a process only if each gets a core, and the node runs alone", () => {
+  const cases = [
+    ["--storage.numShards 4", 8, false],
+    ["--threads auto --storage.numShards 4", 4, true],
+    ["--threads auto --storage.numShards 4", 3, false],
+    ["--threads auto --storage.numShards 2", 1, false],
+    ["--threads auto", 8, false],
+    [`--threads auto --storage.numShards 4 ${withRaft}`, 8, false],
+    ["--threads shards --storage.numShards 4", 1, true],
+  ] as const;
+  for (const [flags, cores, expected] of cases) {
+    assert.equal(hasShardProcesses(configOf(flags), cores), expected, `${flags} on ${cores}`);
+  }
+});
+
+test("a member of a cluster cannot be made to run a process for each shard", () => {
+  assert.throws(
+    () => configOf(`--threads shards ${withRaft}`),
+    (error) => error instanceof ConfigError && /^threads: .* alone/.test(error.problems.join()),
+  );
+});
+
+test("the metrics of processes add up, except for gauges that describe the node", async () => {
+  const texts = [1, 2].map((i) => {
+    const metrics = createMetrics();
+    metrics.counter("done_total", "Done", { op: "a b" }).add(i);
+    metrics.gauge("delay", "Delay").set(i);
+    metrics.gauge("streams", "Streams").set(i);
+    metrics.histogram("took", "Took", [1]).observe(i);
+    metrics.gaugeFrom("term", "Term", () => [{ value: 7, labels: { shard: String(i) } }]);
+    return metrics.render();
+  });
+  const lines = (await mergeExpositions(await Promise.all(texts), new Set(["streams"]))).split(
+    "\n",
+  );
+  assert.deepEqual(
+    lines.filter((line) => !line.startsWith("#")),
+    [
+      'done_total{op="a b"} 3',
+      "delay 2",
+      "streams 3",
+      'took_bucket{le="1"} 1',
+      'took_bucket{le="+Inf"} 2',
+      "took_sum 3",
+      "took_count 2",
+      'term{shard="1"} 7',
+      'term{shard="2"} 7',
+      "",
+    ],
+  );
+  assert.equal(lines.filter((line) => line.startsWith("#")).length, 10);
+});
