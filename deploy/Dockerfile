@@ -35,5 +35,5 @@ STOPSIGNAL SIGTERM
 # By the shell: a process of Node for each check would cost more than an idle node.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 \
   CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/${QUORUMQ_HTTP_PORT:-${PORT:-8080}} && printf 'GET /readyz HTTP/1.1\\r\\nHost: localhost\\r\\nConnection: close\\r\\n\\r\\n' >&3 && read -r _ code _ <&3 && [ \"$code\" = 200 ]"]
-ENTRYPOINT ["node", "--enable-source-maps", "--max-semi-space-size=64", "dist/main.cjs"]
+ENTRYPOINT ["node", "--enable-source-maps", "--max-semi-space-size=64", "--v8-pool-size=0", "dist/main.cjs"]
 CMD ["serve"]

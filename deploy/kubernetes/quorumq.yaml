@@ -150,7 +150,7 @@ spec:
           # Pod 0 is the founder. The setting has no effect once the cluster exists.
           command: ["/bin/sh", "-c"]
           args:
-            - 'case "$RAFT_SELF_ID" in *-0) export RAFT_BOOTSTRAP=true ;; esac; exec node --enable-source-maps --max-semi-space-size=64 dist/main.cjs serve'
+            - 'case "$RAFT_SELF_ID" in *-0) export RAFT_BOOTSTRAP=true ;; esac; exec node --enable-source-maps --max-semi-space-size=64 --v8-pool-size=0 dist/main.cjs serve'
           # A busy node may answer late: only one that is silent for a minute is replaced.
           livenessProbe:
             httpGet: { path: /livez, port: http }
