@@ -1,7 +1,8 @@
 /**
  * `npm run bench:compare -- <dist folder of another build> [cycle|single|http] [slices]`: how fast this build is, compared
  * with another one. Flags as `npm run bench`; `--nodes 3` compares clusters. Both loads use this build's client;
- * with `--own-clients` each load uses the client of its own build.
+ * with `--own-clients` each load uses the client of its own build. `--threads 2` gives this build two shards, each with
+ * a process, and gives both builds two loads.
  *
  * Both builds run all the time, each with a load of its own, and one load works while the other one is paused. A
  * machine whose speed changes from minute to minute slows both alike, so their ratio is good to some 3 %.
@@ -51,8 +52,8 @@ interface System {
   stop(): Promise<void>;
 }
 
-async function startSystem(dist: URL, count: number, folder: string): Promise<System> {
-  const options = { folder, dist, env: {}, execArgv: [] };
+async function startSystem(dist: URL, count: number, folder: string, env = {}): Promise<System> {
+  const options = { folder, dist, env, execArgv: [] };
   if (count > 1) return ClusterProcess.start(options, count);
   const node = await NodeProcess.start(options);
   return { nodes: [node], leader: async () => node, stop: () => node.stop() };
@@ -63,44 +64,49 @@ class Side {
   readonly slices: Slice[] = [];
   private readonly system: System;
   private readonly client: URL;
-  private loadPid = 0;
+  private readonly loadPids: number[] = [];
   private readonly over = new AbortController();
-  private result: Promise<readonly string[]> = Promise.resolve([]);
+  private readonly results: Promise<readonly string[]>[] = [];
 
   constructor(system: System, client: URL) {
     this.client = client;
     this.system = system;
   }
 
-  /** Starts the load and pauses it after the warm-up. */
-  async warmUp(planOf: PlanOf): Promise<void> {
+  /** Starts the loads, each with a queue of its own, and pauses them after the warm-up. */
+  async warmUp(planOf: PlanOf, loads: number): Promise<void> {
     const shape = { warmupMs: 0, measureMs: endlessMs, payloadBytes: 14 };
     const leader = await this.system.leader();
-    const load = runLoad(planOf(leader.target, shape), {
-      serverPid: leader.pid,
-      execArgv: [],
-      dist: this.client,
-      started: (pid) => {
-        this.loadPid = pid;
-      },
-      stop: this.over.signal,
-    });
-    this.result = load.then(ledgerProblems);
-    // reported by `finish`
-    this.result.catch(() => undefined);
+    for (let i = 0; i < loads; i++) {
+      const plan = { ...planOf(leader.target, shape), queue: `bench${i}` };
+      const result = runLoad(plan, {
+        serverPid: leader.pid,
+        execArgv: [],
+        dist: this.client,
+        started: (pid) => this.loadPids.push(pid),
+        stop: this.over.signal,
+      }).then(ledgerProblems);
+      // reported by `finish`
+      result.catch(() => undefined);
+      this.results.push(result);
+    }
     await sleep(warmupMs);
-    process.kill(this.loadPid, "SIGSTOP");
+    this.signalLoads("SIGSTOP");
+  }
+
+  private signalLoads(signal: "SIGSTOP" | "SIGCONT"): void {
+    for (const pid of this.loadPids) process.kill(pid, signal);
   }
 
   async slice(): Promise<void> {
     // only a leader counts tasks, and another node may lead since the last slice
     const leader = await this.system.leader();
-    process.kill(this.loadPid, "SIGCONT");
+    this.signalLoads("SIGCONT");
     await sleep(settleMs);
     const before = await this.look(leader);
     await sleep(sliceMs);
     const after = await this.look(leader);
-    process.kill(this.loadPid, "SIGSTOP");
+    this.signalLoads("SIGSTOP");
     const cycles = after.cycles - before.cycles;
     this.slices.push({
       rate: (cycles * 1000) / (after.atMs - before.atMs),
@@ -111,9 +117,9 @@ class Side {
 
   /** @returns what went wrong: tasks that were lost or came twice */
   async finish(): Promise<readonly string[]> {
-    process.kill(this.loadPid, "SIGCONT");
+    this.signalLoads("SIGCONT");
     this.over.abort();
-    const problems = await this.result;
+    const problems = (await Promise.all(this.results)).flat();
     await this.system.stop();
     return problems;
   }
@@ -123,7 +129,9 @@ class Side {
     return {
       cycles: metricSum(metrics, "quorumq_tasks_total", { op: "settle" }),
       syncs: metricSum(metrics, "quorumq_commit_sync_seconds_count"),
-      cpuMs: this.system.nodes.reduce((sum, { pid }) => sum + cpuMs(pid), 0),
+      cpuMs: this.system.nodes
+        .flatMap(({ pids }) => pids)
+        .reduce((sum, pid) => sum + cpuMs(pid), 0),
       atMs: performance.now(),
     };
   }
@@ -135,6 +143,7 @@ function parse() {
     options: {
       nodes: { type: "string", default: "1" },
       "own-clients": { type: "boolean", default: false },
+      threads: { type: "string", default: "1" },
       data: { type: "string", default: "/var/tmp" },
     },
   });
@@ -142,23 +151,28 @@ function parse() {
   const planOf = plans[work];
   if (other === undefined || planOf === undefined) {
     console.error(
-      "usage: npm run bench:compare -- <dist folder> [cycle|single|http] [slices] [--nodes 3] [--own-clients]",
+      "usage: npm run bench:compare -- <dist folder> [cycle|single|http] [slices] [--nodes 3] [--own-clients] [--threads 2]",
     );
     process.exit(64);
   }
   const dist = pathToFileURL(`${other}/`);
-  const count = { slices: Number(slices), nodes: Number(values.nodes) };
+  const count = {
+    slices: Number(slices),
+    nodes: Number(values.nodes),
+    threads: Number(values.threads),
+  };
   const client = values["own-clients"] ? dist : distFolder;
   return { dist, client, work, planOf, data: values.data, ...count };
 }
 
-const { dist, client, work, planOf, slices, nodes, data } = parse();
+const { dist, client, work, planOf, slices, nodes, threads, data } = parse();
+const spread = { QUORUMQ_STORAGE_NUM_SHARDS: String(threads), QUORUMQ_THREADS: "shards" };
 buildLoad();
 const sides = [
   new Side(await startSystem(dist, nodes, data), client),
-  new Side(await startSystem(distFolder, nodes, data), distFolder),
+  new Side(await startSystem(distFolder, nodes, data, threads > 1 ? spread : {}), distFolder),
 ] as const;
-for (const side of sides) await side.warmUp(planOf);
+for (const side of sides) await side.warmUp(planOf, threads);
 for (let i = 0; i < slices; i++) {
   // each side goes first every other time
   const turn = i % 2 === 0 ? sides : sides.toReversed();

@@ -4,7 +4,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { randomBytes } from "node:crypto";
 import { once } from "node:events";
-import { mkdtempSync, readdirSync, rmSync, statSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { freePort } from "./free-port.ts";
@@ -82,6 +82,12 @@ export class NodeProcess {
     return pid;
   }
 
+  /** The node's process, and those of its shards. */
+  get pids(): readonly number[] {
+    const children = readFileSync(`/proc/${this.pid}/task/${this.pid}/children`, "latin1");
+    return [this.pid, ...children.split(" ").filter(Boolean).map(Number)];
+  }
+
   /** @param body - JSON. @throws Error unless the node takes the request */
   async put(path: string, body: string): Promise<void> {
     const { token, http } = this.target;
@@ -101,7 +107,7 @@ export class NodeProcess {
     const from = performance.now();
     const child = spawn(
       process.execPath,
-      [...flagsOfStart(), ...this.options.execArgv, entry, "serve"],
+      [...flagsOfStart(this.options.dist), ...this.options.execArgv, entry, "serve"],
       {
         env: { PATH: process.env["PATH"] ?? "", ...this.settings },
         stdio: ["ignore", "ignore", "pipe"],

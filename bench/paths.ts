@@ -13,9 +13,9 @@ export const distFolder =
     ? new URL("dist/", packageFolder)
     : pathToFileURL(`${process.env["QUORUMQ_BENCH_DIST"]}/`);
 
-/** Flags of Node with which `npm start` starts a node. */
-export function flagsOfStart(): readonly string[] {
-  const text = readFileSync(new URL("package.json", packageFolder), "utf8");
+/** Flags of Node with which `npm start` starts a node of this build. */
+export function flagsOfStart(dist = distFolder): readonly string[] {
+  const text = readFileSync(new URL("../package.json", dist), "utf8");
   const { start } = (JSON.parse(text) as { scripts: { start: string } }).scripts;
   return start.split(" ").filter((word) => word.startsWith("--"));
 }
