@@ -145,9 +145,9 @@ export class Waiters implements WaiterOwner {
       else away = found;
     }
     const first = here && away ? this.choose(here, away) : (here ?? away);
-    const chosen = first && keyed ? this.chooseByKeys(first, keyed) : first;
-    if (chosen) this.turn = (sources.indexOf(chosen.source) + 1) % sources.length;
-    return chosen;
+    if (!first) return null;
+    this.turn = (sources.indexOf(first.source) + 1) % sources.length;
+    return keyed ? this.chooseByKeys(first, keyed) : first;
   }
 
   /**
@@ -168,12 +168,14 @@ export class Waiters implements WaiterOwner {
    */
   private chooseByKeys(first: Found, keyed: readonly Found[]): Found {
     const equal = keyed.filter(({ priority }) => priority === first.priority);
-    if (!first.queue.keyCount || equal.length < 2) return first;
-    const sum = equal.reduce((all, { queue }) => all + (queue.keyCount ?? 0), 0);
+    // Tasks without a key are one key.
+    if (!first.queue.keyCount) equal.push(first);
+    if (equal.length < 2) return first;
+    const sum = equal.reduce((all, { queue }) => all + (queue.keyCount || 1), 0);
     this.keyTurns = (this.keyTurns + goldenRatio) % 1;
     let left = this.keyTurns * sum;
     for (const found of equal) {
-      left -= found.queue.keyCount ?? 0;
+      left -= found.queue.keyCount || 1;
       if (left < 0) return found;
     }
     return first;

@@ -3,7 +3,8 @@
  * as frames of the node on the bulk channel, in their order with the answers of claims.
  *
  *   watch   varint ask (0: none), added queues, dropped queues
- *   work    answered asks, then per queue its name and ten counts of ready tasks
+ *   work    answered asks, then per queue its name and ten counts of ready tasks, then per queue its
+ *           keys that take turns. Older nodes neither send nor read the last part.
  *
  * A queue is its tenant and its name, "" for any; lists have their length as a varint first.
  */
@@ -69,6 +70,7 @@ export function encodeWork({ answered, works }: WorkFrame): Buffer {
     out.latin1(queue);
     for (const count of ready) out.varint(count);
   }
+  for (const { keyCount = 0 } of works) out.varint(keyCount);
   return out.finish();
 }
 
@@ -80,7 +82,8 @@ export function decodeWork(body: Buffer): WorkFrame {
     const { tenant, queue } = readQueue(input);
     return { tenant, queue, ready: Array.from({ length: priorities }, () => input.varint()) };
   });
-  return { answered, works };
+  if (input.left === 0) return { answered, works };
+  return { answered, works: works.map((work) => ({ ...work, keyCount: input.varint() })) };
 }
 
 /** @param bytes - that one item takes at the least */

@@ -51,6 +51,8 @@ export interface ToldWork {
   readonly queue: string;
   /** Ten numbers. */
   readonly ready: readonly number[];
+  /** As of `WorkQueue`. */
+  readonly keyCount?: number;
 }
 
 class ToldQueue implements WorkQueue {
@@ -60,6 +62,7 @@ class ToldQueue implements WorkQueue {
   readonly tenant: ToldTenant;
   open: readonly number[] = [];
   openTotal = 0;
+  keyCount = 0;
 
   constructor(tenant: ToldTenant, name: string) {
     this.tenant = tenant;
@@ -104,13 +107,14 @@ export class ToldShard {
     return found;
   }
 
-  private note({ tenant: tenantName, queue: name, ready }: ToldWork): WorkQueue {
+  private note({ tenant: tenantName, queue: name, ready, keyCount = 0 }: ToldWork): WorkQueue {
     const { tenants } = this;
     const tenant = tenants.get(tenantName) ?? new ToldTenant(tenantName);
     tenants.set(tenantName, tenant);
     const queue = tenant.queues.get(name) ?? new ToldQueue(tenant, name);
     tenant.queues.set(name, queue);
     queue.open = ready;
+    queue.keyCount = keyCount;
     queue.openTotal = ready.reduce((sum, count) => sum + count, 0);
     if (name !== anyQueue) return queue;
     for (const [priority, list] of tenant.claimable.entries()) {

@@ -168,7 +168,7 @@ export class WorkTeller {
     const named = tenant?.queues.get(queue);
     if (named) this.addReady(ready, named);
     else if (tenant && queue === anyQueue) this.addAny(ready, tenant);
-    return { tenant: tenantName, queue, ready };
+    return { tenant: tenantName, queue, ready, keyCount: named?.keyCount ?? 0 };
   }
 
   private addAny(ready: number[], tenant: TenantQueues): void {

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import { afterEach, beforeEach, test } from "node:test";
+import { homeOfKey } from "../../src/base/key-home.ts";
 import {
   createProducer,
   createWorker,
@@ -48,6 +49,11 @@ async function work(endpoints: string, options: WorkerOptions): Promise<void> {
   const worker = createWorker({ endpoints }, options);
   closers.push(() => worker.stop({ graceSeconds: 0 }));
   await worker.start();
+}
+
+/** A key whose tasks the SDK puts into this shard. */
+function keyIn(shard: number): string {
+  return [..."abcdefgh"].find((key) => homeOfKey(key, shards) === shard) as string;
 }
 
 const readyIn = async (server: Pick<SpreadNode, "url">, queue: string) =>
@@ -120,6 +126,24 @@ test("a claim that follows an old report to an empty shard gets the tasks of ano
     await call(node, `/v1/tasks/${id}/cancel`, {});
     await front.enqueue("mail", "plain");
     assert.equal((await claim(body))?.payload, "plain");
+  }
+});
+
+test("a key of another process gets its turns beside a backlog here, with a key or without", async () => {
+  const [first, , front] = await start();
+  const numbers = (length: number) => Array.from({ length }, (_, i) => i);
+  for (const [queue, options] of [
+    ["keyed", { key: keyIn(0) }],
+    ["mixed", {}],
+  ] as const) {
+    await front.enqueueMany(queue, numbers(200), options);
+    await first.enqueueMany(queue, numbers(10), { key: keyIn(1) });
+    let turns = 0;
+    for (const _ of numbers(30)) {
+      const { key } = await call<{ key?: string }>(node, "/v1/tasks/claim", { commands: [queue] });
+      if (key === keyIn(1)) turns++;
+    }
+    assert.equal(turns, 10, queue);
   }
 });
 
