@@ -12,6 +12,8 @@ import { createSystemFiles } from "./system-files.ts";
 export function createNodeEffects(config: Config): NodeEffects {
   tuneEngine();
   readSourceMaps();
+  // A log collector that has gone away must not end the node.
+  process.stdout.on("error", () => undefined);
   const clock = createClock();
   const timers = createTimers();
   return {

@@ -246,3 +246,13 @@ function speak(bytes: string, onContinue?: () => Promise<string>): Promise<strin
     socket.on("error", reject);
   });
 }
+
+test("a node whose log nobody reads any more goes on, and stops in order", async () => {
+  const lone = await startServer(join(directory.path, "unread"));
+  lone.closeOutput();
+  // The node logs the reload.
+  lone.signal("SIGHUP");
+  assert.equal((await fetch(`${lone.url}/readyz`)).status, 200);
+  lone.signal("SIGTERM");
+  assert.equal((await lone.ended).code, 0);
+});

@@ -124,6 +124,8 @@ export interface Server {
   /** The output so far. */
   readonly output: { readonly stdout: string; readonly stderr: string };
   signal(name: NodeJS.Signals): void;
+  /** Closes the reading end of its standard output. */
+  closeOutput(): void;
   /** Resolves when the process has ended, by itself or by a signal. */
   readonly ended: Promise<Ended>;
 }
@@ -152,7 +154,8 @@ export async function launchServer(
   const { child, ended, output } = spawnQuorumq(["serve"], settings, undefined, script);
   const url = `http://127.0.0.1:${ports.http}`;
   const signal = (name: NodeJS.Signals) => void child.kill(name);
-  return { url, ports, pid: child.pid ?? 0, output, signal, ended };
+  const closeOutput = () => void child.stdout?.destroy();
+  return { url, ports, pid: child.pid ?? 0, output, signal, closeOutput, ended };
 }
 
 /** Waits until /readyz answers 200. @throws if the server ends before, or takes too long */
