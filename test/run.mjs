@@ -32,7 +32,7 @@ const unitConcurrency = 2;
 const integrationConcurrency = 1;
 /** Integration tests that measure none: what a command prints, what a document says, what a package holds. */
 const untimed =
-  /\/(cli|dashboard|recover)\/|\/(config|deploy|examples|guides|languages|object-store|operations|package|readme|reference|rights|secrets|storage-probes)\b/;
+  /\/(cli|dashboard|recover)\/|\/(config|deploy|examples|guides|languages|object-store|operations|package|readme|reference|rights|secrets|storage-probes|threads)\b/;
 /**
  * The longest tests. The short form runs one of the three groups, which the commit chooses, so
  * that a few commits in a row see all of them.

@@ -374,7 +374,8 @@ class QueueNode implements ManagedNode {
     this.history = history;
     history.wait();
     const replicas = () => [...this.replicas, ...(others?.shards ?? [])];
-    const parts = { ...ports, ...common, overview, holders, history, findings };
+    const isAlive = () => others?.areAlive ?? true;
+    const parts = { ...ports, ...common, overview, holders, history, findings, isAlive };
     this.httpEdge = new HttpEdge(
       { ...parts, router, clusterId: node.clusterId, members: network?.members ?? null },
       { config, effects, self, tls, replicas, storeClusterId: ownId },

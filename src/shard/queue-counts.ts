@@ -19,6 +19,8 @@ export interface QueueState {
   /** The part of these that a claim may get: no limit and no key holds them back. */
   readonly open: readonly number[];
   readonly openTotal: number;
+  /** Keys that take turns now; 0 = none. */
+  readonly keyCount: number;
   readonly delayed: number;
   readonly leased: number;
   readonly dead: number;

@@ -1,6 +1,8 @@
 /** A node with a process for each shard is one node to clients and operators. */
 import assert from "node:assert/strict";
+import { execFileSync, spawnSync } from "node:child_process";
 import { readFileSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
 import { afterEach, beforeEach, test } from "node:test";
 import { homeOfKey } from "../../src/base/key-home.ts";
 import {
@@ -276,12 +278,15 @@ test("a process that hangs makes the node unready and gets no connections, until
   await start();
   const [hanging] = childrenOf(node) as [number];
   const readiness = async () => (await fetch(`${node.url}/readyz`)).text();
+  const metrics = async () => (await fetch(`${node.url}/metrics`)).text();
+  await metrics();
   process.kill(hanging, "SIGSTOP");
   try {
     await until("unready", async () =>
       /the process of shard 1 does not answer/.test(await readiness()),
     );
-    assert.match(await (await fetch(`${node.url}/metrics`)).text(), /quorumq_raft_term\{shard="2"/);
+    assert.equal((await fetch(`${node.url}/livez`)).status, 503);
+    assert.match(await metrics(), /^quorumq_tasks_total\{op="create"\} 3$/m, "no counter falls");
     const producer = createProducer({
       endpoints: node.endpoints[2].replace("127.0.0.1", "localhost"),
     });
@@ -291,6 +296,35 @@ test("a process that hangs makes the node unready and gets no connections, until
     process.kill(hanging, "SIGCONT");
   }
   await until("ready", async () => /"ready"/.test(await readiness()));
+});
+
+test("a process that hangs does not outlive its node", async () => {
+  node = await startSpread(`${directory.path}/data`);
+  const children = childrenOf(node);
+  process.kill(children[0] as number, "SIGSTOP");
+  node.signal("SIGTERM");
+  await until("the stop has begun", () => node.output.stdout.includes("stopping"));
+  node.signal("SIGTERM");
+  await until("no process is left", () => !children.some(runs));
+});
+
+test("a process that has run out of files for a while gets connections again", async (t) => {
+  node = await startSpread(`${directory.path}/data`);
+  if (spawnSync("prlimit", ["--version"]).status !== 0) return t.skip("no prlimit here");
+  const [child] = childrenOf(node);
+  const limitFiles = (most: number) =>
+    execFileSync("prlimit", [`--pid=${child}`, `--nofile=${most}:`]);
+  limitFiles(3);
+  // Each third one is lost on its way to that process.
+  for (let i = 0; i < 900; i++) {
+    const socket = connect(node.ports.grpc, "127.0.0.1").on("error", () => undefined);
+    await new Promise((resolve) => socket.once("data", resolve).once("close", resolve));
+    socket.destroy();
+  }
+  limitFiles(1024);
+  for (const producer of await producersOf(node)) await producer.close();
+  const metrics = await (await fetch(`${node.url}/metrics`)).text();
+  assert.match(metrics, /^quorumq_queue_tasks\{shard="1".*"ready"\} 1$/m);
 });
 
 test("a damaged store of another process stops the start, with that process's reason and exit code", async () => {

@@ -84,6 +84,8 @@ export interface HttpDeps extends RoutedPorts {
   readonly door?: Door<Socket> | undefined;
   /** Prometheus' text, for one scrape. */
   readonly renderMetrics: () => Promise<string>;
+  /** Whether the node's other processes answer; absent: it has none. */
+  readonly isAlive?: () => boolean;
   /** What is wrong though the node serves. */
   readonly findings: () => readonly Finding[];
   /** Absent: the node serves no pages. */

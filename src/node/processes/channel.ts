@@ -77,6 +77,7 @@ export class Channel<Theirs extends Handlers<Theirs>, Own extends Handlers<Own>>
   private readonly handlers: Own;
   private readonly waiting = new Map<number, Waiting>();
   private lastId = 0;
+  private unsent = 0;
 
   constructor(end: ChannelEnd, handlers: Own) {
     this.end = end;
@@ -84,24 +85,37 @@ export class Channel<Theirs extends Handlers<Theirs>, Own extends Handlers<Own>>
     end.on("message", (message, socket) => void this.receive(message, socket));
   }
 
-  /** Questions without an answer. */
-  get unanswered(): number {
-    return this.waiting.size;
+  /** Questions without an answer, and messages that have not left. */
+  get backlog(): number {
+    return this.waiting.size + this.unsent;
   }
 
   /** @throws QueueError overloaded, with the other side's reason */
   ask<Name extends keyof Theirs & string>(
     name: Name,
     body?: Parameters<Theirs[Name]>[0],
-    socket?: Socket,
   ): Promise<Awaited<ReturnType<Theirs[Name]>>> {
     const id = ++this.lastId;
-    this.send({ kind: "ask", id, name, body }, socket);
+    this.send({ kind: "ask", id, name, body });
     return new Promise((resolve, reject) => this.waiting.set(id, { resolve, reject }));
   }
 
+  /** As `ask`, without waiting for the answer. Node drops a message whose socket the other side has no room for. */
+  tell<Name extends keyof Theirs & string>(
+    name: Name,
+    body?: Parameters<Theirs[Name]>[0],
+    socket?: Socket,
+  ): void {
+    this.send({ kind: "ask", id: 0, name, body }, socket);
+  }
+
   private send(message: Message, socket?: Socket): void {
+    let hasLeft = false;
+    this.unsent++;
+    // Node calls back once more for each time that it sends a socket again.
     this.end.send(message, socket, (error) => {
+      if (!hasLeft) this.unsent--;
+      hasLeft = true;
       if (error) socket?.destroy();
     });
   }
@@ -117,7 +131,7 @@ export class Channel<Theirs extends Handlers<Theirs>, Own extends Handlers<Own>>
     }
     try {
       const body = await this.handlers[message.name as keyof Own](message.body as never, socket);
-      this.send({ kind: "answer", id, body });
+      if (id !== 0) this.send({ kind: "answer", id, body });
     } catch (error) {
       // Anything else is a bug, and ends the process.
       if (!(error instanceof QueueError || error instanceof StorageError)) throw error;

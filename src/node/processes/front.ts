@@ -48,6 +48,8 @@ export class Front implements ProcessPart, ShardProcesses {
   private drained: Promise<unknown> | null = null;
   private timer: TimerHandle | null = null;
   private dealt = 0;
+  /** The processes whose silence the log has named. */
+  private readonly silent = new Set<ShardChild>();
 
   constructor(config: Config, effects: NodeEffects) {
     this.config = config;
@@ -98,11 +100,17 @@ export class Front implements ProcessPart, ShardProcesses {
   async leave(): Promise<void> {
     await this.drained;
     this.timer?.cancel();
+    // for the last report over OTLP
+    await this.refreshMetrics();
     await Promise.all([this.link.stop(), ...this.shards.map((child) => child.close())]);
   }
 
   statuses(): readonly ShardStatus[] {
     return this.shards.map(({ status }) => status);
+  }
+
+  get areAlive(): boolean {
+    return !this.shards.some(({ hangs }) => hangs);
   }
 
   async work(): Promise<readonly QueueWork[]> {
@@ -117,23 +125,35 @@ export class Front implements ProcessPart, ShardProcesses {
 
   private refreshStatuses(): Promise<unknown> {
     this.timer = this.effects.timers.after(statusEveryMs, () => void this.refreshStatuses());
+    for (const child of this.shards) this.logSilence(child);
     return Promise.all(this.shards.map((child) => child.refreshStatus()));
+  }
+
+  private logSilence(child: ShardChild): void {
+    const { logger } = this.effects;
+    if (!child.hangs) {
+      if (this.silent.delete(child)) logger.info("a process answers again", { shard: child.id });
+    } else if (!this.silent.has(child)) {
+      this.silent.add(child);
+      logger.warn(child.status.reason, { shard: child.id });
+    }
   }
 
   /** The worker that holds a canceled task may be connected to any process. @param from - null = the front */
   private passOn(notice: CancelNotice, from: ShardChild | null): void {
     if (from !== null) this.own?.grpc.tellCancel(notice);
     for (const child of this.shards) {
-      if (child !== from && child.isReachable) void child.channel.ask("canceled", notice);
+      if (child !== from && child.isReachable) child.channel.tell("canceled", notice);
     }
   }
 
   private async render(): Promise<string> {
-    const [own, others] = await Promise.all([
-      this.effects.metrics.render(),
-      this.askAll(({ channel }) => channel.ask("metrics")),
-    ]);
-    return mergeExpositions([own, ...others], summedGauges);
+    const [own] = await Promise.all([this.effects.metrics.render(), this.refreshMetrics()]);
+    return mergeExpositions([own, ...this.shards.map(({ metrics }) => metrics)], summedGauges);
+  }
+
+  private refreshMetrics(): Promise<unknown> {
+    return this.askAll((child) => child.refreshMetrics());
   }
 
   /** @returns the answers that come within `limits.nodeReportMs`, in the order of the shards */

@@ -3,9 +3,8 @@
  * a cluster without copies do, over loopback. Clients know one address only, so everything is passed on.
  */
 import { toStoreId } from "../../base/brand.ts";
-import type { Effects, Random } from "../../base/effects.ts";
+import type { Effects, Logger, Random } from "../../base/effects.ts";
 import { ownLevels } from "../../base/feature-level.ts";
-import { limits } from "../../base/limits.ts";
 import type { ShardPlace } from "../../router/cluster-look.ts";
 import { PeerCalls } from "../../router/peer-calls.ts";
 import type { ClusterView } from "../../router/shard-routes.ts";
@@ -17,6 +16,8 @@ import { Owners } from "../hash-network.ts";
 import { packageVersion } from "../package-version.ts";
 
 const host = "127.0.0.1";
+/** After this silence no more requests go to a process, ms. Longer than between nodes: a busy machine is the likely cause. */
+const silenceMs = 5_000;
 
 /** Keeps other programs of the machine out. New at each start, and known to the node's processes alone. */
 export interface LinkKey {
@@ -44,7 +45,9 @@ export class ProcessLink {
   private readonly link: PeerLink;
 
   constructor(effects: Effects, config: Config, shard: number, key: LinkKey) {
-    const { timers, random, logger } = effects;
+    const { timers, random } = effects;
+    // Operators know nothing of these connections.
+    const logger: Logger = Object.create(effects.logger, { info: { value: effects.logger.debug } });
     const transport = createTcpTransport(effects, {
       identity: {
         ...placeOf(shard),
@@ -55,8 +58,7 @@ export class ProcessLink {
       },
       listen: { host, port: 0 },
       secrets: () => [key.secret],
-      // The end of a process is noticed by its channel. Silence means a busy machine.
-      silenceMs: limits.peerStallMs,
+      silenceMs,
     });
     const places = Array.from({ length: config.storage.numShards }, (_, i) => placeOf(i));
     this.shard = shard;

@@ -47,6 +47,8 @@ export interface OwnPart {
 export interface ShardProcesses {
   /** At most a second old. */
   statuses(): readonly ShardStatus[];
+  /** Whether all of them answer. */
+  readonly areAlive: boolean;
   /** As `OwnPart.work`, of those that answer. */
   work(): Promise<readonly QueueWork[]>;
   readonly shards: readonly BackedUpShard[];

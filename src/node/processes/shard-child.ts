@@ -13,12 +13,14 @@ import type { ShardStatus } from "./part.ts";
 const command = "serve-shard";
 /** A process that has not answered a question about its status for this long counts as hanging, ms. */
 const silentMs = 3_000;
-/** A process with more open questions gets no further ones that can be spared. Bounds what waits for a process that hangs. */
-const unansweredMax = 256;
+/** A process with a longer backlog gets no connections, cancels or scrapes. Bounds what waits for one that hangs. */
+const backlogMax = 256;
 
 export class ShardChild implements BackedUpShard {
   readonly id: ShardId;
   readonly channel: Channel<ToShard, ToFront>;
+  /** The metrics as the process gave them last. They stand in while it is silent, so that no counter falls. */
+  metrics = "";
   private readonly clock: Clock;
   private readonly ended: Promise<void>;
   private last: ShardStatus = { reason: "", shards: [], groups: [], findings: [] };
@@ -32,7 +34,11 @@ export class ShardChild implements BackedUpShard {
     const child = fork(process.argv[1] as string, [command, String(id)], {
       serialization: "advanced",
       stdio: ["ignore", "inherit", "inherit", "ipc"],
+      // Ctrl-C would kill a process that has not loaded its handlers yet.
+      detached: true,
     });
+    // A process that hangs would not notice the front's end, and would keep its store locked.
+    process.once("exit", () => child.kill("SIGKILL"));
     this.id = id;
     this.clock = clock;
     this.channel = new Channel(child, handlers);
@@ -51,10 +57,10 @@ export class ShardChild implements BackedUpShard {
 
   /** Whether the process answers, and has room for a question. */
   get isReachable(): boolean {
-    return !this.hangs && this.channel.unanswered < unansweredMax;
+    return !this.isClosing && !this.hangs && this.channel.backlog < backlogMax;
   }
 
-  private get hangs(): boolean {
+  get hangs(): boolean {
     return this.askedMs !== null && this.clock.monotonicMs() - this.askedMs > silentMs;
   }
 
@@ -65,12 +71,16 @@ export class ShardChild implements BackedUpShard {
     this.askedMs = null;
   }
 
+  async refreshMetrics(): Promise<void> {
+    this.metrics = await this.channel.ask("metrics");
+  }
+
   /** @returns false if the process cannot take the connection now */
   offer(socket: Socket): boolean {
     if (!this.isReachable) return false;
     // The socket is open here until it has been sent.
     socket.on("error", () => socket.destroy());
-    void this.channel.ask("connection", null, socket);
+    this.channel.tell("connection", null, socket);
     return true;
   }
 
@@ -79,14 +89,14 @@ export class ShardChild implements BackedUpShard {
     return {
       files: await channel.ask("copy"),
       read: (file, at, size) => channel.ask("readCopy", { file, at, size }),
-      close: () => void channel.ask("closeCopy"),
+      close: () => channel.tell("closeCopy"),
     };
   }
 
   /** Resolves when the process has closed its shard and has ended. */
   close(): Promise<void> {
     this.isClosing = true;
-    void this.channel.ask("close");
+    this.channel.tell("close");
     return this.ended;
   }
 }

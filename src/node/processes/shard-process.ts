@@ -25,7 +25,7 @@ export function runShardProcess(): void {
     console.error('quorumq: only "quorumq serve" starts the process of a shard');
     process.exit(exitCodes.usage);
   }
-  // Ctrl-C and systemd signal all processes at once. The front stops them in order.
+  // Service managers may signal all processes at once. The front stops them in order.
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => undefined);
   // The lock of the directory has ended with the front. An exit in order would still wait for the store's threads.
   const crash = () => process.kill(process.pid, "SIGKILL");
@@ -90,7 +90,7 @@ class ShardProcess implements ToShard {
       openDirectory: () => Promise.resolve(directory),
       join: async (own) => {
         this.joined = own;
-        own.router.onCancel((notice) => void channel.ask("canceled", notice));
+        own.router.onCancel((notice) => channel.tell("canceled", notice));
         steps.listens.reach(await link.listen());
         await link.connect(await steps.knowsPorts.reached);
       },

@@ -11,7 +11,10 @@ import { authenticate, whenKnown } from "../routing.ts";
 export function addHealthRoutes(app: FastifyInstance, context: HttpContext): void {
   const { router, clock, renderMetrics } = context.deps;
 
-  app.get("/livez", (_request, reply) => sendJson(reply, 200, '{"status":"ok"}'));
+  app.get("/livez", (_request, reply) => {
+    if (context.deps.isAlive?.() === false) sendJson(reply, 503, '{"status":"unavailable"}');
+    else sendJson(reply, 200, '{"status":"ok"}');
+  });
 
   app.get("/healthz", (_request, reply) => {
     const isReady = router.health().ready && !context.isDraining;
