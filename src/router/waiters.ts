@@ -171,6 +171,9 @@ export class Waiters implements WaiterOwner {
     // Tasks without a key are one key.
     if (!first.queue.keyCount) equal.push(first);
     if (equal.length < 2) return first;
+    // The search starts at another shard each time, but the spread is even only over a fixed order.
+    const sources = this.deps.sources();
+    equal.sort((a, b) => sources.indexOf(a.source) - sources.indexOf(b.source));
     const sum = equal.reduce((all, { queue }) => all + (queue.keyCount || 1), 0);
     this.keyTurns = (this.keyTurns + goldenRatio) % 1;
     let left = this.keyTurns * sum;
