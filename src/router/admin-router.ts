@@ -236,11 +236,10 @@ export class AdminRouter implements Admin {
   }
 
   clusterNodes(): ClusterNodes {
-    const { routes, places } = this.deps;
-    const look = this.clusterLook();
-    if (places) return nodesOfPlaces(places, look);
-    const alsoLed = this.deps.otherGroups?.().map(({ shard }) => shard);
-    return nodesOf(routes.replicas(), look, alsoLed);
+    const { routes, places, otherGroups } = this.deps;
+    if (places) return nodesOfPlaces(places, this.clusterLook());
+    const alsoLed = otherGroups?.().map(({ shard }) => shard);
+    return nodesOf(routes.replicas(), this.clusterLook(), alsoLed);
   }
 
   private clusterLook(): Look {

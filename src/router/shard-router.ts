@@ -40,6 +40,7 @@ import type {
   SettleBatch,
   TaskView,
 } from "./router.ts";
+import { healthOf, leaderName } from "./router-health.ts";
 import { type RouterMetrics, silentRouterMetrics } from "./router-metrics.ts";
 import { SettleBatchBuilder } from "./settle-batch.ts";
 import { QueueFinder } from "./settle-guard.ts";
@@ -71,9 +72,6 @@ export interface RouterDeps {
 
 /** How much the disk still takes (storage/free-space.ts). */
 export type SpaceLevel = "ok" | "no_creates" | "drain_only" | "last" | "stop";
-
-/** A replica this many entries behind what is committed has not caught up. */
-const lagMax = 1_000;
 
 export class ShardRouter implements Router, ShardListener {
   readonly shardCount: number;
@@ -460,7 +458,7 @@ export class ShardRouter implements Router, ShardListener {
 
   leadership(shard: Shard): void {
     for (const listener of this.leadershipListeners) listener();
-    if (this.leaderName(shard) !== "") this.caughtUp.has(shard);
+    if (leaderName(this.deps, shard) !== "") this.caughtUp.has(shard);
     const claimable = this.claimable();
     if (claimable.length === 0) this.waiters.failAll(this.routes.notLeader(shard.id));
     if (!claimable.includes(shard)) return;
@@ -481,35 +479,9 @@ export class ShardRouter implements Router, ShardListener {
   // Health and end
 
   health(): RouterHealth {
-    const shards = this.routes.replicas().map((shard): RouterHealth["shards"][number] => {
-      const { role, term, commit, applied } = shard.stats();
-      const leaderId = this.leaderName(shard);
-      return { shard: shard.id, role, term, leaderId, commit, applied, lag: commit - applied };
-    });
-    let reason = this.notReady();
-    for (const other of this.deps.otherProcesses?.() ?? []) {
-      shards.push(...other.shards);
-      reason ||= other.reason;
-    }
-    return { ready: reason === "", reason, isLeader: this.routes.leadsAny, shards };
-  }
-
-  private leaderName(shard: Shard): string {
-    if (shard.leads) return this.deps.nodeId;
-    return this.deps.cluster?.leaderOf(shard.id)?.hint.leaderId ?? "";
-  }
-
-  private notReady(): string {
-    if (this.draining) return "the node drains";
-    if (this.spaceLevel === "stop") return "the disk is full";
-    if (this.routes.replicas().length === 0) return "the node belongs to no cluster yet";
-    for (const shard of this.routes.replicas()) {
-      if (this.leaderName(shard) === "") return `shard ${shard.id} has no leader`;
-      const { commit, applied } = shard.stats();
-      if (!this.caughtUp.has(shard) || commit - applied > lagMax)
-        return `shard ${shard.id} has not caught up`;
-    }
-    return "";
+    const { deps, routes, caughtUp } = this;
+    const diskFull = this.spaceLevel === "stop" ? "the disk is full" : "";
+    return healthOf({ ...deps, routes, caughtUp }, this.draining ? "the node drains" : diskFull);
   }
 
   drain(): void {
