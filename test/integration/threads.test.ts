@@ -305,7 +305,12 @@ test("a process that hangs does not outlive its node", async () => {
   node.signal("SIGTERM");
   await until("the stop has begun", () => node.output.stdout.includes("stopping"));
   node.signal("SIGTERM");
-  await until("no process is left", () => !children.some(runs));
+  try {
+    await until("no process is left", () => !children.some(runs));
+  } finally {
+    // A process that is left would keep the node's output open, and this test from ending.
+    for (const pid of children.filter(runs)) process.kill(pid, "SIGKILL");
+  }
 });
 
 test("a process that has run out of files for a while gets connections again", async (t) => {
