@@ -20,8 +20,8 @@ export const taskIdBytes = 16;
 export const runKeyBytes = 14;
 
 const hexDigits = Array.from("0123456789abcdef", (digit) => digit.charCodeAt(0));
-/** Character codes of the id that is being written. */
-const idCodes = new Array<number>(36).fill(45);
+/** Character codes of the id that is being written. The four dashes stay in place. */
+const idCodes = new Array<number>(36).fill("-".charCodeAt(0));
 const nibbles = buildNibbles();
 
 function buildNibbles(): Uint8Array {
