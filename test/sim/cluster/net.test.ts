@@ -1,19 +1,28 @@
+import assert from "node:assert/strict";
+import { it } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
 import { firstLevels } from "../../../src/base/feature-level.ts";
+import {
+  ClusterNode,
+  clusterIds,
+  type NodeNames,
+  type TransportHarness,
+} from "../../contract/transport-node.ts";
 import { runTransportSuite } from "../../contract/transport-suite.ts";
 import { MachineClock, ProcessTime, VirtualTime } from "../clock.ts";
 import { Stream } from "../random.ts";
 import { must } from "../violation.ts";
 import { SimNet } from "./net.ts";
+import type { SimTransport } from "./sim-transport.ts";
 
-runTransportSuite("simulated", () => {
+function createHarness() {
   const time = new VirtualTime();
   const profile = { minUs: 100, meanUs: 300, bytesPerUs: 100, silenceUs: 600_000 };
   const net = new SimNet(time, new Stream(1, "net"), { ...profile, datagrams: null });
   const silences: [string, string][] = [];
   const addressOf = (nodeId: string) => ({ nodeId, raft: nodeId, http: "", grpc: "" });
   return {
-    create({ nodeId, storeId, clusterId }) {
+    create({ nodeId, storeId, clusterId }: NodeNames): SimTransport {
       const life = new ProcessTime(new MachineClock(time, 1_800_000_000_000, 1));
       const address = { ...addressOf(nodeId), http: `http://${nodeId}`, grpc: nodeId };
       const program = { version: "test", levels: firstLevels };
@@ -34,5 +43,26 @@ runTransportSuite("simulated", () => {
       for (const [from, to] of silences.splice(0)) net.heal(from, to);
     },
     end: async () => undefined,
+  } satisfies TransportHarness;
+}
+
+runTransportSuite("simulated", createHarness);
+
+it("a process that ended during its start does not keep its successor from being dialled", async () => {
+  const harness = createHarness();
+  const start = async (nodeId: string, storeId: number, peer: string, alive = true) => {
+    const names = { nodeId, storeId, clusterId: clusterIds.one };
+    const transport = harness.create(names);
+    const node = new ClusterNode(names, transport);
+    transport.life.alive = alive;
+    transport.setPeers([harness.address(peer)]);
+    await node.start();
+    return node;
   };
+  const ended = await start("b", 2, "a", false);
+  // Only one node of a pair dials at a time, and the node that starts first is first in every round.
+  const other = await start("a", 1, "b");
+  const successor = await start("b", 2, "a");
+  await harness.settle(() => other.sees(successor) && successor.sees(other));
+  assert.deepEqual(ended.events, []);
 });

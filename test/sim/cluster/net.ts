@@ -93,6 +93,8 @@ export class SimNet {
   // Connecting
 
   started(transport: SimTransport): void {
+    // The code of a process that ended during its start still runs, but nobody can reach the process.
+    if (!transport.isRunning) return;
     this.running.add(transport);
     this.redial(transport);
   }
