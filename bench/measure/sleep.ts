@@ -1,6 +1,6 @@
-/** Resolves after `ms`. */
+/** Resolves after `ms`; a paused process may ask for a time that is over. */
 export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => {
-    setTimeout(resolve, ms);
+    setTimeout(resolve, Math.max(0, ms));
   });
 }
