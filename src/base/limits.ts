@@ -256,6 +256,8 @@ export const limits = {
   httpPipelinedWaiting: 32,
   /** Ms for which a connection with more is held unread before it is refused. */
   httpPipelinedHoldMs: 1_000,
+  /** Answers that are sent together at most: about a millisecond, which then counts towards the turn that made them. */
+  httpAnswersTogether: 64,
   /**
    * Bytes of bodies that are coming in, those that come in one piece apart: three of the largest.
    * When there are more the longest one is refused.

@@ -68,6 +68,11 @@ class Body {
       return;
     }
     const { raw } = this.request;
+    // Most bodies are here already, and need none of a stream's events.
+    if (raw.complete && this.announced > 0 && raw.readableLength === this.announced) {
+      this.done(null, withOwnMemory(raw.read() as Buffer));
+      return;
+    }
     raw.on("data", (chunk: Buffer) => this.take(chunk));
     raw.on("end", () => this.end());
     // Follows every error too. Node emits no error on a request that has no listener for errors.
@@ -86,7 +91,7 @@ class Body {
     if (gatherer.length + chunk.length > this.bytesMax) {
       this.refuse(this.tooLarge());
     } else if (chunk.length === this.announced) {
-      this.only = chunk.buffer.byteLength === chunk.length ? chunk : Buffer.from(chunk);
+      this.only = withOwnMemory(chunk);
     } else {
       gatherer.add(chunk, 0, chunk.length);
       this.budget.hold(this, gatherer.heldBytes);
@@ -115,4 +120,9 @@ class Body {
     this.gatherer.drop();
     this.budget.hold(this, 0);
   }
+}
+
+/** A part of a larger buffer is copied, so that the larger buffer is not kept. */
+function withOwnMemory(chunk: Buffer): Buffer {
+  return chunk.buffer.byteLength === chunk.length ? chunk : Buffer.from(chunk);
 }

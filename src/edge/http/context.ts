@@ -37,6 +37,7 @@ import type { SubscriptionsPort } from "../../router/subscriptions.ts";
 import { FewAtOnce } from "../../router/turn-of.ts";
 import type { UniquesPort } from "../../router/uniques.ts";
 import type { WorkflowsPort } from "../../router/workflows.ts";
+import { Answers, jsonType } from "./answers.ts";
 import type { DashboardFiles } from "./dashboard-files.ts";
 
 /** Ports that answer with a redirect where another node leads. */
@@ -134,6 +135,7 @@ export interface HttpContext {
   readonly logs: EdgeLogs;
   readonly startedMs: number;
   readonly pace: Pace;
+  readonly answers: Answers;
   /** Large batches in work. */
   readonly batches: FewAtOnce;
   /** Reads that wait for a result; ended when the node drains. */
@@ -155,6 +157,7 @@ export function createHttpContext(deps: HttpDeps, options: HttpOptions): HttpCon
     logs: createEdgeLogs(deps),
     startedMs: deps.clock.monotonicMs(),
     pace: deps.router.pace,
+    answers: new Answers(),
     batches: new FewAtOnce(limits.batchesPerTenant),
     waits: new Set(),
     isDraining: false,
@@ -186,8 +189,6 @@ declare module "fastify" {
     linkUntilMs: number;
   }
 }
-
-const jsonType = "application/json; charset=utf-8";
 
 /** Answers with a JSON text. */
 export function sendJson(reply: FastifyReply, status: number, text: string | Buffer): void {

@@ -67,9 +67,15 @@ class Line {
   private start(request: IncomingMessage, response: ServerResponse): void {
     this.isBusy = true;
     response.on("close", this.onClose);
-    this.deps.pace.run(() => {
-      if (!request.socket.destroyed) this.deps.handle(request, response);
-    });
+    const { pace, handle } = this.deps;
+    const work = () => {
+      if (!request.socket.destroyed) handle(request, response);
+    };
+    // Posts begin when all connections have been read: their short bodies are whole by then, and the same code runs
+    // many times without a system call in between. Other requests begin at once, because Node drops the answer to a
+    // client that has ended its side of the connection, as some health checks do.
+    if (request.method === "POST") pace.later(work);
+    else pace.run(work);
   }
 
   private left(): void {

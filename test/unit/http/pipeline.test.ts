@@ -137,3 +137,39 @@ test("5.1-08 the server stops reading the connection of a flood", hasEnd, async 
   socket.destroy();
   server.close();
 });
+
+test("a post begins with its whole body, and a read begins at once", hasEnd, async () => {
+  const wereWhole: boolean[] = [];
+  const server = createServer(
+    inTurn({
+      handle: (request, response) => {
+        wereWhole.push(request.complete);
+        response.end();
+      },
+      refuse: () => undefined,
+      pace: new Pace({ clock: createClock(), timers: createTimers() }, () => 60_000),
+    }),
+  );
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  const { port } = server.address() as AddressInfo;
+  const read = "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+  for (const request of [createsOf(1), read]) {
+    const socket = connect(port, "127.0.0.1");
+    socket.write(request);
+    await readAll(socket);
+  }
+  server.close();
+  assert.deepEqual(wereWhole, [true, false]);
+});
+
+test("a post is carried out although its client does not wait for the answer", hasEnd, async () => {
+  const node = await startHttp();
+  const claimed = new Promise((resolve) => {
+    node.router.onClaim = resolve;
+  });
+  const socket = await node.connect();
+  const head = "POST /v1/tasks/claim HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\n";
+  socket.end(`${head}Content-Length: 2\r\n\r\n{}`);
+  await claimed;
+  assert.equal(node.router.claims.length, 1);
+});

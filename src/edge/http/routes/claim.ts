@@ -5,14 +5,7 @@ import { QueueError } from "../../../base/errors.ts";
 import { KiB, limits } from "../../../base/limits.ts";
 import { formatTaskId } from "../../../base/task-id.ts";
 import type { ClaimOutcome, Grant } from "../../../router/router.ts";
-import {
-  type Call,
-  type HttpContext,
-  isGone,
-  originOfCall,
-  sendError,
-  sendJson,
-} from "../context.ts";
+import { type Call, type HttpContext, isGone, originOfCall, sendError } from "../context.ts";
 import { post, type RouteSet } from "../routing.ts";
 import type { TaskJson } from "../task-json.ts";
 import { clamped, closedQueue, waitMsOf } from "./fields.ts";
@@ -116,7 +109,7 @@ function answer(routes: RouteSet, call: Call, form: "one" | "many", outcome: Cla
     if (!done) return false;
     noteHolder(context, call, outcome.grants);
     const [first = ""] = tasks;
-    sendJson(reply, 200, form === "one" ? first : `{"tasks":[${tasks.join()}]}`);
+    context.answers.sendJson(reply, 200, form === "one" ? first : `{"tasks":[${tasks.join()}]}`);
     return true;
   };
   // Most answers are short: they need no turn of their own.

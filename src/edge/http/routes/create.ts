@@ -55,7 +55,8 @@ function createOne(routes: RouteSet, body: CreateBody, call: Call): void {
     if (error !== undefined) {
       sendError(context, call, error);
     } else if (results.duplicates[0] === 0) {
-      sendJson(call.reply, 202, json.created(createdTask(tenant, task, payload, results, 0)));
+      const text = json.created(createdTask(tenant, task, payload, results, 0));
+      context.answers.sendJson(call.reply, 202, text);
     } else {
       taskAsItIs(context, tenant, results, 0).then(
         (view) => sendJson(call.reply, 202, json.task(view, true)),

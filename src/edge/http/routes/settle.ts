@@ -5,7 +5,7 @@ import type { Scope } from "../../../auth/authenticator.ts";
 import { QueueError } from "../../../base/errors.ts";
 import { limits } from "../../../base/limits.ts";
 import type { SettleBatch, SettleResults } from "../../../router/router.ts";
-import { type Call, originOfCall, sendError, sendJson } from "../context.ts";
+import { type Call, originOfCall, sendError } from "../context.ts";
 import { post, type RouteSet, singleBodyBytes } from "../routing.ts";
 import { outOfRule } from "../validation.ts";
 import { delayMsOf, leaseTokenOf, requestedId, taskIdOf } from "./fields.ts";
@@ -105,7 +105,7 @@ function settleRoute<T extends Type.TObject<{ workerId: Type.TOptional<Type.TStr
       batch.send((results) => {
         const error = results.error(0);
         if (error !== undefined) sendError(context, call, error);
-        else sendJson(call.reply, 200, route.answer(results, body, call));
+        else context.answers.sendJson(call.reply, 200, route.answer(results, body, call));
       });
     },
   });
