@@ -8,7 +8,8 @@ export const queueBugs: readonly Planted[] = [
     file: "src/edge/http/context.ts",
     find: "writes?.errorFor(failure) ?? failure;",
     put: "writes ? failure : failure;",
-    test: "test/unit/http/unknown-outcome.test.ts",
+    test: "test/integration/cluster/hashed.test.ts",
+    testName: "a purge that fails in one shard",
   },
   {
     id: "ID1",

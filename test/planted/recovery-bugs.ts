@@ -29,7 +29,7 @@ export const recoveryBugs: readonly Planted[] = [
     find: "  historyLost: revokeAll,\n",
     put: "",
     test,
-    testName: "each restore of one backup",
+    testName: "a resource that was released after the backup",
   },
   {
     id: "RS4",

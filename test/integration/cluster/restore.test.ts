@@ -132,6 +132,26 @@ test("each restore of one backup raises the tokens, and revokes the resources", 
   assert.match((await restore(node)).stderr, /warning: .*tokens are higher .*--min-token/);
 });
 
+test("a resource that was released after the backup is not owned after a restore", async () => {
+  cluster = await Cluster.start({ nodes: 1, shards: 1 });
+  const [node] = cluster.nodes as [ClusterNode];
+  type Owned = { resource: string; token: string };
+  const renew = async () => {
+    const members = [{ group: "g", member: "m", ttlSeconds: 2, resources: ["r"] }];
+    type Renewed = { members: [{ resources?: Owned[] }] };
+    return (await call<Renewed>(node, "/v1/owners/renew", { members })).members[0].resources?.[0];
+  };
+  const release = ({ resource, token }: Owned) =>
+    call(node, "/v1/owners/release", { group: "g", member: "m", resources: [{ resource, token }] });
+  const owned = await cluster.until("a resource", async () => (await renew()) ?? null);
+  await backUp(node);
+  await release(owned);
+  await restore(node);
+  await node.start();
+  assert.notEqual((await renew())?.token, owned.token);
+  assert.deepEqual(await release(owned), { released: 0 });
+});
+
 test("a restore releases the leases of tasks that were created separately", async () => {
   cluster = await Cluster.start({ nodes: 1, shards: 1 });
   const [node] = cluster.nodes as [ClusterNode];
