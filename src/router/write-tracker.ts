@@ -1,7 +1,7 @@
 /**
  * Tracks the writes of one request. A request often continues after a write: it reads the result,
- * or writes to further shards. If such a step fails, its error would tell the client that nothing
- * has happened, so it is replaced with `unknown_outcome`.
+ * or writes to further shards. If such a step fails, its error would imply that nothing has
+ * happened, so it is replaced with `unknown_outcome`.
  */
 import { QueueError } from "../base/errors.ts";
 import type { CommandResult } from "../queue/registry.ts";
@@ -11,9 +11,6 @@ import type { ShardTarget } from "./remote/remote-shard.ts";
 export class WriteTracker {
   /** The number of commands that have had an effect, or may still have one. */
   private possible = 0;
-  /** The number of commands that have no outcome yet. */
-  private pending = 0;
-  private readonly idleWaiters: (() => void)[] = [];
   private readonly applied = new Set<ShardTarget | null>();
 
   /**
@@ -27,37 +24,17 @@ export class WriteTracker {
     hasEffect: (result: CommandResult) => boolean,
   ): CommandCallback {
     this.possible++;
-    this.pending++;
     return {
       done: (result) => {
         this.applied.add(target);
         if (!hasEffect(result)) this.possible--;
-        this.endOne();
         callback.done(result);
       },
       failed: (error) => {
         if (error.code !== "unknown_outcome") this.possible--;
-        this.endOne();
         callback.failed(error);
       },
     };
-  }
-
-  private endOne(): void {
-    if (--this.pending === 0) for (const resolve of this.idleWaiters.splice(0)) resolve();
-  }
-
-  /**
-   * Returns whether to await `idle` before calling `errorFor`. Commands that were submitted beside
-   * one that failed with `upgrading` are about to be rejected too, but count as writes until then.
-   */
-  isUndecided(error: QueueError): boolean {
-    return error.code === "upgrading" && this.pending > 0;
-  }
-
-  /** Resolves when the last pending command has its outcome. Requires that one is pending. */
-  idle(): Promise<void> {
-    return new Promise((resolve) => this.idleWaiters.push(resolve));
   }
 
   /**

@@ -110,7 +110,6 @@ export async function audited<T>(
     return result;
   } catch (thrown) {
     const error = toQueueError(thrown);
-    while (call.writes?.isUndecided(error)) await call.writes.idle();
     audit(call, action, { ...target, code: (call.writes?.errorFor(error) ?? error).code });
     throw thrown;
   }

@@ -161,8 +161,6 @@ export async function runHandler(
       );
   } catch (thrown) {
     const error = toQueueError(thrown);
-    // A step that is still running may submit another command meanwhile.
-    while (call.writes?.isUndecided(error)) await call.writes.idle();
     if (error.code === "internal" || !isDisconnected(reply)) sendError(call.context, call, error);
   }
 }
