@@ -168,7 +168,7 @@ const bad: Readonly<Record<Violation["rule"], Situations>> = {
   "a restore returns to its backup": {
     "a later task survives": (h) => h.restore().create(a, 12_000).done(a, 21_000),
   },
-  "every task finishes as its clients were told": {
+  "every task finishes as reported to its clients": {
     "still ready": (h) => h.list(a, "ready"),
     "completed by a rejected request": (h) =>
       h.claim(a, 0).settle(100, { outcome: "rejected" }).list(a),

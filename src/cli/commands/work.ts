@@ -112,7 +112,7 @@ class WorkRun {
   private readonly ended: Promise<unknown>;
   private readonly ending = new AbortController();
   private readonly signaled = new AbortController();
-  /** Whether the commands were told to end at once. */
+  /** Whether the commands have been sent a signal to exit. */
   private isInterrupted = false;
   private running = 0;
   /** The number of failed attempts that have not been reported yet. */

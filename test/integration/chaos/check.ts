@@ -213,7 +213,7 @@ const finalRules = {
     }
   },
 
-  *"every task finishes as its clients were told"(facts, listed) {
+  *"every task finishes as reported to its clients"(facts, listed) {
     for (const { state, ...name } of listed) {
       const task = facts.task(name);
       const requests = { completed: facts.completions(task), canceled: task.cancels };

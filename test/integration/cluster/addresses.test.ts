@@ -38,7 +38,7 @@ async function get<T>(node: ClusterNode, path: string): Promise<T> {
   return (await (await fetch(`${node.url}${path}`)).json()) as T;
 }
 
-test("all nodes move, two swap their addresses, and one moves without the others being told", async () => {
+test("all nodes move, two swap their addresses, and one moves while the others keep their settings", async () => {
   cluster = await Cluster.start({ shards: 2 });
   const [a, b, c, d] = [await freePort(), await freePort(), await freePort(), await freePort()];
   await restartAllAt([a, b, c]);

@@ -6,7 +6,7 @@ import { createWorker } from "../../../src/client/index.ts";
 import { startServer } from "./harness.ts";
 
 for (const code of ["issuer_unavailable", "overloaded", "draining"] as const) {
-  test(`the SDK tells ${code} from the other errors with the status UNAVAILABLE`, async (t) => {
+  test(`the SDK distinguishes ${code} from the other errors with the status UNAVAILABLE`, async (t) => {
     const server = await startServer();
     server.authenticator.prepare = () => Promise.reject(new QueueError(code, "not now"));
     const connect = { endpoints: server.address, token: "worker" };
