@@ -16,11 +16,20 @@
  *   ignore.
  * - rules: ordered queues, and the corrected interactions of workflows, limits, schedules and unique
  *   tasks. Below this level, commands keep the effect that they have on earlier builds.
+ * - admission: rights and quotas that are enforced while a command is applied, and idle keys that
+ *   are stored only on disk.
  */
-export const featureLevels = { first: 1, versioned: 2, second: 3, journal: 4, rules: 5 } as const;
+export const featureLevels = {
+  first: 1,
+  versioned: 2,
+  second: 3,
+  journal: 4,
+  rules: 5,
+  admission: 6,
+} as const;
 
 /** The newest level that this build reads and writes. */
-export const newestFeatureLevel = 5;
+export const newestFeatureLevel = 6;
 
 /** Returns whether a shard's state has reached a level. */
 export function hasLevel(
