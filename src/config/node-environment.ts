@@ -1,5 +1,6 @@
 /** The interface between a process and the node that it runs. */
 
+import type { MachineLimits } from "../base/constants/budget.ts";
 import type { Effects, GarbageCollector } from "../base/effects.ts";
 import type { TaskTracer } from "../base/task-tracer.ts";
 import type { MetricsRegistry } from "../platform/metrics.ts";
@@ -22,6 +23,8 @@ export interface NodeEffects extends Effects {
   readonly tracer?: TaskTracer | null;
   /** If absent, V8 alone decides when to collect garbage. */
   readonly collector?: GarbageCollector;
+  /** If absent, the node assumes `largeMachine`. */
+  readonly machine?: MachineLimits;
   /** Reads the token files, before anything is written and again on SIGHUP. */
   readonly configFiles: ConfigFiles;
   /**

@@ -1,6 +1,7 @@
 /** What a feature contributes to a node. node/features.ts lists all features. */
 
 import type { Calendar } from "../base/calendar.ts";
+import type { NodeBudget } from "../base/constants/budget.ts";
 import type { Effects } from "../base/effects.ts";
 import type { HealthWarning } from "../base/health-warning.ts";
 import type { Config, ConfigFiles } from "../config/config.ts";
@@ -23,6 +24,8 @@ export interface FeatureContext extends Pick<Effects, "clock" | "timers" | "logg
   readonly admin: Admin;
   readonly calendar: Calendar;
   readonly config: Config;
+  /** The bounds that this machine sets. Commands must not read them. */
+  readonly budget: NodeBudget;
   readonly self: NodeDescription;
 }
 

@@ -3,6 +3,7 @@ import type { NodeEffects } from "../config/node-environment.ts";
 import { createSystemFiles } from "../config/system-files.ts";
 import { openCollector } from "../platform/gc.ts";
 import { createLogger } from "../platform/logger.ts";
+import { readMachineLimits } from "../platform/machine-limits.ts";
 import { createMetrics } from "../platform/metrics.ts";
 import { createClock, createRandom, createTimers } from "../platform/system.ts";
 import { tuneEngine } from "../platform/v8.ts";
@@ -25,6 +26,7 @@ export function createNodeEffects(config: Config): NodeEffects {
     random: createRandom(),
     logger: createLogger(config.log),
     metrics: createMetrics(),
+    machine: readMachineLimits(),
     configFiles: createSystemFiles(),
   };
 }

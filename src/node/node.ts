@@ -11,6 +11,7 @@ import { type Authenticator, createAuthenticator } from "../auth/authenticator.t
 import { assert } from "../base/assert.ts";
 import { toShardId } from "../base/brand.ts";
 import type { Calendar } from "../base/calendar.ts";
+import type { NodeBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
 import type { TimerHandle } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
@@ -27,6 +28,7 @@ import {
 import { createHashNetwork } from "../cluster/hash-network.ts";
 import { LeaderHealth } from "../cluster/leader-health.ts";
 import { createNetwork, type Network, storedCluster } from "../cluster/network.ts";
+import { budgetOf } from "../cluster/node-budget.ts";
 import { describeNode } from "../cluster/node-description.ts";
 import { nodeInfoOf } from "../cluster/node-info.ts";
 import { PeerClocks, replyWithClock } from "../cluster/peer-clocks.ts";
@@ -91,6 +93,7 @@ function raftSecretsOf({ secret, previousSecret }: Config["raft"]): readonly [st
 export class QueueNode implements ManagedNode {
   private readonly config: Config;
   private readonly effects: NodeEffects;
+  private readonly budget: NodeBudget;
   private readonly role: ProcessRole | null;
   /** Replaced on SIGHUP. */
   private raftSecrets: Config["raft"];
@@ -126,6 +129,7 @@ export class QueueNode implements ManagedNode {
     this.config = config;
     this.raftSecrets = config.raft;
     this.effects = effects;
+    this.budget = budgetOf(config, effects.machine);
     this.tls = createNodeTls(config, effects);
     const [calendar] = features.flatMap(
       (one) => one.createCalendar?.(config, effects.configFiles) ?? [],
@@ -183,6 +187,7 @@ export class QueueNode implements ManagedNode {
       nodeId: this.nodeId,
       metrics: createRouterMetrics(effects.metrics, effects.tracer),
       tenants: this.config.tenants,
+      nodeBudget: this.budget,
       queries: featureQueries,
       ...(cluster && { cluster }),
       suspension: () => this.network?.splitBrain?.suspension() ?? "",
@@ -345,7 +350,7 @@ export class QueueNode implements ManagedNode {
     const { clock, timers, logger, metrics } = effects;
     const others = part?.others;
     const otherGroups = () => this.otherStatuses().flatMap(({ groups }) => groups);
-    const base = { clock, timers, logger, metrics, calendar, self, config };
+    const base = { clock, timers, logger, metrics, calendar, self, config, budget: this.budget };
     const ports = createPorts(router, { ...base, network, otherGroups });
     const context = { ...base, router, admin: ports.admin, shards: new ShardClient(router) };
     for (const feature of features) feature.registerMetrics?.(context);

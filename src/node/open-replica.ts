@@ -1,6 +1,8 @@
 /** Opens one replica of a shard on this node's disk. */
+
 import type { Calendar } from "../base/calendar.ts";
 import { constants } from "../base/constants/index.ts";
+import { budgetOf } from "../cluster/node-budget.ts";
 import type { Config } from "../config/config.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
 import { createCommitMetrics } from "../monitoring/node-metrics.ts";
@@ -66,7 +68,10 @@ export function openReplica(
   });
   return Replica.open(
     { ...effects, ...deps, registry: moduleRegistry, stores, copier: engine, hooks: shardHooks },
-    shardOptions(config, directory, bootstrap),
+    {
+      ...shardOptions(config, directory, bootstrap),
+      budget: budgetOf(config, effects.machine).shard,
+    },
   );
 }
 
@@ -77,11 +82,7 @@ async function openChecked(deps: OpenReplicaDeps, path: string): Promise<Kv> {
   await checkAtStart(engine, path, constants.startCheckBytes / config.storage.numShards, pause);
   return engine.open(path, {
     createIfMissing: false,
-    // The shards divide the memory that a single one would use.
-    writeBufferBytes: Math.max(
-      constants.writeBufferBytesMin,
-      Math.floor(constants.writeBufferBytes / config.storage.numShards),
-    ),
+    writeBufferBytes: budgetOf(config, effects.machine).shard.writeBufferBytes,
     journal: journalOptions(deps),
     compaction: {
       clock,

@@ -7,6 +7,7 @@
  * scoped to a tenant, to whom the tasks of other tenants do not exist. Each callback runs exactly
  * once, never synchronously, and must not throw.
  */
+import type { NodeBudget } from "../base/constants/budget.ts";
 import type { QueueError } from "../base/errors.ts";
 import type { FairScheduler, WorkStep } from "../base/fair-scheduler.ts";
 import type { RequestBudget } from "../base/request-budget.ts";
@@ -209,6 +210,8 @@ export interface Router {
   readonly scheduler: FairScheduler;
   /** The event-loop budget for the small requests of all clients. */
   readonly budget: RequestBudget;
+  /** The bounds that this machine sets for connections and buffers. */
+  readonly nodeBudget: NodeBudget;
   /** A feature level that all members support (base/feature-level.ts). */
   readonly featureLevel: number;
   /**

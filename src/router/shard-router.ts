@@ -4,6 +4,7 @@
  * shard that this node leads.
  */
 
+import { defaultBudget, type NodeBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import type { Effects, TimerHandle } from "../base/effects.ts";
@@ -72,6 +73,8 @@ export interface RouterDeps extends Pick<Effects, "clock" | "timers"> {
   readonly queries?: readonly Query[];
   /** Defaults to `defaultTenantQuotas`. */
   readonly tenants?: TenantQuotas;
+  /** Defaults to `defaultBudget`. */
+  readonly nodeBudget?: NodeBudget;
   /** Absent on a standalone node. */
   readonly cluster?: ClusterView;
   /** Handles peer requests that concern the node instead of a shard. */
@@ -91,6 +94,7 @@ export class ShardRouter implements Router, ShardListener {
   readonly idempotentIds: IdempotentIds;
   readonly scheduler: FairScheduler;
   readonly budget: RequestBudget;
+  readonly nodeBudget: NodeBudget;
   readonly watches: TopicWatches;
   /** The writes of the request that this view serves (`trackingRouter`), or null. */
   readonly writes: WriteTracker | null = null;
@@ -120,6 +124,7 @@ export class ShardRouter implements Router, ShardListener {
   constructor(deps: RouterDeps) {
     const { clock, timers } = deps;
     this.deps = deps;
+    this.nodeBudget = deps.nodeBudget ?? defaultBudget;
     this.scheduler = new FairScheduler({ clock, timers });
     this.budget = new RequestBudget(deps, () =>
       this.scheduler.isShared ? constants.requestBudgetMs : constants.requestBudgetSingleTenantMs,

@@ -1,5 +1,3 @@
-/** Reads the immutable task records of blocks, from memory if possible and else from the store. */
-import { constants } from "../base/constants/index.ts";
 import { Slab } from "../base/slab.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
 import { keyBytes, prefixes } from "../queue/state/keys.ts";
@@ -7,11 +5,12 @@ import type { State } from "../queue/state/state.ts";
 import type { Kv } from "../storage/kv.ts";
 
 export class RecordReader {
-  readonly cache = new PayloadCache(constants.payloadCacheBytes);
+  readonly cache: PayloadCache;
   private readonly state: State;
   private readonly kv: Kv;
 
-  constructor(state: State, kv: Kv) {
+  constructor(state: State, kv: Kv, cacheBytes: number) {
+    this.cache = new PayloadCache(cacheBytes);
     this.state = state;
     this.kv = kv;
   }

@@ -5,6 +5,7 @@
 
 import type { ShardId, StoreId } from "../base/brand.ts";
 import type { Calendar } from "../base/calendar.ts";
+import type { ShardBudget } from "../base/constants/budget.ts";
 import type { TenantQuotas } from "../base/constants/tenancy.ts";
 import type { Effects, GarbageCollector } from "../base/effects.ts";
 import type { QueueError } from "../base/errors.ts";
@@ -206,6 +207,8 @@ export interface ShardOptions {
   readonly readAhead?: ReadAhead;
   /** Limits each tenant's pending commands. Defaults to `defaultTenantQuotas`. */
   readonly tenants?: TenantQuotas;
+  /** Defaults to that of `defaultBudget`. */
+  readonly budget?: ShardBudget;
   /**
    * The bytes of log kept below the checkpoint for followers. Defaults to `constants.logKeepBytes`.
    */

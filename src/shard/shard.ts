@@ -8,6 +8,7 @@
  */
 
 import type { ShardId } from "../base/brand.ts";
+import { defaultBudget, type ShardBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
 import { QueueError } from "../base/errors.ts";
 import { featureLevels, hasLevel } from "../base/feature-level.ts";
@@ -69,6 +70,7 @@ export class LiveShard implements Shard, ShardData {
   readonly state: State;
   readonly kv: Kv;
   readonly records: RecordReader;
+  private readonly budget: ShardBudget;
   private readonly deps: ShardDeps;
   private readonly options: ShardOptions;
   private readonly log: LogStore;
@@ -108,10 +110,11 @@ export class LiveShard implements Shard, ShardData {
     this.shardCount = options.shardCount;
     this.deps = deps;
     this.options = options;
+    this.budget = options.budget ?? defaultBudget.shard;
     this.state = state;
     this.kv = deps.kv;
     this.log = log;
-    this.records = new RecordReader(state, deps.kv);
+    this.records = new RecordReader(state, deps.kv, this.budget.payloadCacheBytes);
     this.proposer = new Proposer(
       deps.registry,
       createBlockKeySource(deps.random),

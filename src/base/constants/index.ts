@@ -289,6 +289,8 @@ export const constants = {
   /** Room for the longest token, and as much again for the URL and the other headers. */
   httpHeaderBytes: 32 * KiB,
   httpHeaders: 100,
+  /** Client connections of a process, over HTTP and gRPC; about 20 KiB of memory each. */
+  connections: 30_000,
   httpConnections: 20_000,
   /** Requests after which a connection is closed, which rebalances clients after nodes change. */
   httpSocketRequests: 10_000,

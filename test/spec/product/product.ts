@@ -112,7 +112,13 @@ export class Product {
     const shards = await loop.finish(this.openShards(level));
     const deps = { clock: loop, timers: loop, registry: moduleRegistry, queries: featureQueries };
     const router = new ShardRouter({ ...deps, shards, nodeId: self.id });
-    const base = { ...effects, calendar: present(calendar, "a calendar"), self, config };
+    const base = {
+      ...effects,
+      calendar: present(calendar, "a calendar"),
+      self,
+      config,
+      budget: router.nodeBudget,
+    };
     const ports = createPorts(router, { ...base, network: null, otherGroups: () => [] });
     for (const shard of shards) shard.start(router);
     await loop.runUntil(() => shards.every((shard) => shard.leads));

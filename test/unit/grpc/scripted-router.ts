@@ -4,6 +4,7 @@
  * responses, and `failWith` rejects the requests.
  */
 
+import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import { errorCodes, type QueueError } from "../../../src/base/errors.ts";
 import { FairScheduler } from "../../../src/base/fair-scheduler.ts";
 import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
@@ -55,6 +56,7 @@ interface WaitingClaim {
 }
 
 export class ScriptedRouter implements Router {
+  nodeBudget = defaultBudget;
   featureLevel = newestFeatureLevel;
   queueSettings = () => null;
   inheritedAttempts = (_tenant: string, _queue: string, serverDefault: number) => serverDefault;

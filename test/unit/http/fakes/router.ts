@@ -3,6 +3,7 @@
  * logic; IDs count up from 1.
  */
 
+import { defaultBudget } from "../../../../src/base/constants/budget.ts";
 import { errorCodes, type QueueError } from "../../../../src/base/errors.ts";
 import { FairScheduler } from "../../../../src/base/fair-scheduler.ts";
 import { newestFeatureLevel } from "../../../../src/base/feature-level.ts";
@@ -55,6 +56,7 @@ export interface ItemResult {
 }
 
 export class FakeRouter implements Router {
+  nodeBudget = defaultBudget;
   featureLevel = newestFeatureLevel;
   queueSettings = () => null;
   inheritedAttempts = (_tenant: string, _queue: string, serverDefault: number) => serverDefault;

@@ -1,0 +1,21 @@
+/** Derives the budget of a node's processes from its configuration. */
+import {
+  computeBudget,
+  largeMachine,
+  type MachineLimits,
+  type NodeBudget,
+} from "../base/constants/budget.ts";
+import type { Config } from "../config/config.ts";
+import { localShardsOf } from "./hash-layout.ts";
+import { hasShardProcesses } from "./processes/process-role.ts";
+
+export function budgetOf(config: Config, machine: MachineLimits = largeMachine): NodeBudget {
+  const { raft, cluster } = config;
+  const shards = localShardsOf(config).length;
+  const processes = hasShardProcesses(config) ? shards : 1;
+  let peers = processes - 1;
+  if (cluster.enabled) peers = cluster.nodes.length - 1;
+  // A cluster of one can grow while it runs.
+  else if (raft.enabled) peers = Math.max(raft.peers.length - 1, 1);
+  return computeBudget(machine, { shards, processes, peers });
+}
