@@ -8,12 +8,14 @@
  * command. The leader resolves anything external (wall clock, randomness, time zones, addresses)
  * and puts it into the command. To create tasks, use `createBlock` (commands/create.ts).
  */
+
 import type { ByteReader, ByteWriter } from "../base/bytes.ts";
 import type { Calendar } from "../base/calendar.ts";
 import { structCodec } from "./field-codec.ts";
 import type { RedriveGuard } from "./guard.ts";
 import type { KeyOrder } from "./key-order.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
+import type { Growth, MemoryUse, ReducedCommand } from "./pools.ts";
 import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { State, WallPositions } from "./state/state.ts";
@@ -62,6 +64,13 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
   decode(input: ByteReader): C;
   /** Returns the command with the shard's wall time in it. The leader calls it before logging. */
   stamp?(command: C, wallMs: number): C;
+  /**
+   * Returns the most that the command adds to a pool (pools.ts), judged by what is in memory. The
+   * leader rejects it if the tenant has no capacity for that. Omit it if the command adds nothing.
+   */
+  growth?(state: State, command: C): Growth | null;
+  /** Returns what to log instead of rejecting the command for its `growth`. */
+  withoutGrowth?(state: State, command: C): ReducedCommand<C, R>;
   /** Returns what must be loaded first. Called repeatedly until it returns null. */
   prefetch?(state: State, command: C): Prefetch[] | null;
   /** Executes the command. Everything that `prefetch` requested is in memory. */
@@ -71,11 +80,19 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
 }
 
 /** A module's rows, which `apply` writes through `state.overlay`. */
-export interface RowType {
+export type RowType = StoredRows & (ResidentRows | { readonly load?: undefined });
+
+/** Rows that are always in memory. Commands must prefetch all others. */
+interface ResidentRows {
+  /** The pool that they are charged to, or what else bounds them (pools.ts). */
+  readonly memory: MemoryUse;
+  /** Loads a row when the store is opened. */
+  load(state: State, key: string, row: Buffer): void;
+}
+
+interface StoredRows {
   /** The first character of their keys. It must be unique (state/keys.ts). */
   readonly prefix: string;
-  /** Loads a row into memory when the store is opened. Omit it for rows that commands prefetch. */
-  load?(state: State, key: string, row: Buffer): void;
   /**
    * Validates a row of a damaged store and writes it, with its index rows, for `quorumq recover`.
    * Omit it for rows that `recover` should drop, such as those index rows.

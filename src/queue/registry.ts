@@ -32,6 +32,7 @@ import { timedPauseModule } from "./commands/timed-pause.ts";
 import { wallClockModule } from "./commands/wall-clock.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
 import type { CommandType, FollowUp, QueueModule, ResultCodec, RowType } from "./module.ts";
+import { isPool, type Pool, queuePool } from "./pools.ts";
 import { prefixes } from "./state/keys.ts";
 import { State } from "./state/state.ts";
 
@@ -92,11 +93,21 @@ export type ResultOf<C extends Command> =
   | DirectResults[C["kind"] & keyof DirectResults]
   | ResultIn<Extract<RegisteredType, { readonly kind: C["kind"] }>>;
 
+function poolsOf({ rows = [] }: QueueModule): Pool[] {
+  return rows.flatMap((row) => {
+    if (!row.load) return [];
+    assert(row.memory !== undefined, "rows that are loaded declare their memory", row.prefix);
+    return isPool(row.memory) ? [row.memory] : [];
+  });
+}
+
 /** Looks up command types, result codecs and row types. Immutable. */
 export class ModuleRegistry {
   /** In the order in which their rows are loaded and their leader jobs are polled. */
   readonly modules: readonly QueueModule[];
   readonly rows: readonly RowType[];
+  /** The pools that the rows are charged to. */
+  readonly pools: readonly Pool[];
   /** By row prefix. */
   readonly followUps: ReadonlyMap<string, FollowUp>;
   private readonly byKind = new Map<string, CommandType>();
@@ -109,6 +120,9 @@ export class ModuleRegistry {
     const modules: readonly QueueModule[] = [...coreModules, settingsLog, ...featureModules];
     this.modules = modules;
     this.rows = modules.flatMap(({ rows = [] }) => rows);
+    this.pools = [...new Set([queuePool, ...modules.flatMap(poolsOf)])];
+    const names = new Set(this.pools.map(({ name }) => name));
+    assert(names.size === this.pools.length, "pool names are unique");
     const followUps = modules.flatMap(({ followUp }) => followUp ?? []);
     this.followUps = new Map(followUps.map((followUp) => [followUp.prefix, followUp]));
     const direct: readonly number[] = Object.values(directKinds);

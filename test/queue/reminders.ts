@@ -28,8 +28,9 @@ interface FireReminders {
 type Done = { readonly kind: "done" };
 
 const prefix = "~";
-const createReminders = () => new Map<string, Reminder>();
-export const remindersOf = (state: State) => state.moduleState(createReminders);
+const memory = { boundedBy: "the test" };
+const reminderMap = { memory, create: () => new Map<string, Reminder>() };
+export const remindersOf = (state: State) => state.moduleState(reminderMap);
 
 function encode(out: ByteWriter, { atMs, queue }: Reminder): void {
   out.u48(atMs);
@@ -89,6 +90,7 @@ export const remindersModule = {
   rows: [
     {
       prefix,
+      memory,
       load: (state, key, row) =>
         void remindersOf(state).set(key.slice(1), decode(new ByteReader(row))),
       recover(key, row, put) {

@@ -14,10 +14,12 @@ import {
 import {
   candidateKey,
   type Election,
+  electionPool,
   electionPrefixes,
   electionsOf,
   newElection,
   notificationKey,
+  notificationPool,
   notificationWeight,
   readCandidate,
   readElection,
@@ -62,6 +64,7 @@ export const electionModule = {
   rows: [
     {
       prefix: electionPrefixes.candidate,
+      memory: electionPool,
       load(state, key, row) {
         const { election, candidate } = candidateOf(key, row);
         electionForRow(state, election).candidates.set(candidate.id, candidate);
@@ -70,6 +73,7 @@ export const electionModule = {
     },
     {
       prefix: electionPrefixes.election,
+      memory: electionPool,
       load: (state, key, row) =>
         readElection(electionForRow(state, key.slice(1)), new ByteReader(row)),
       recover: recoverIfValid((key, row) =>
@@ -78,6 +82,7 @@ export const electionModule = {
     },
     {
       prefix: electionPrefixes.notification,
+      memory: notificationPool,
       load(state, key, row) {
         const { election, notification } = notificationOf(key, row);
         addNotification(state, electionForRow(state, election), notification);

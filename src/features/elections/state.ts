@@ -14,6 +14,7 @@
  *
  * Tenants and names are ASCII. Neither they nor candidate ids contain control characters.
  */
+
 import type { ByteReader } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { heldUntil } from "../../queue/commands/time-anchor.ts";
@@ -25,6 +26,7 @@ import {
   namedKey,
   parseNamedKey,
 } from "../../queue/named-objects.ts";
+import type { Pool } from "../../queue/pools.ts";
 import { u48String } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 
@@ -89,10 +91,20 @@ export class Elections extends NamedSet<Election> {
   staleTokens = 0;
 }
 
-const createElections = () => new Elections();
+export const electionPool: Pool = {
+  name: "elections",
+  remedy: "resign from elections, or stop candidates",
+};
+
+export const notificationPool: Pool = {
+  name: "notices",
+  remedy: "let the holders of the elections acknowledge their notices",
+};
+
+const elections = { memory: electionPool, create: () => new Elections() };
 
 export function electionsOf(state: State): Elections {
-  return state.moduleState(createElections);
+  return state.moduleState(elections);
 }
 
 /** Returns the earliest queue time at which another candidate may be elected. */

@@ -29,7 +29,7 @@ import { dropKeys, saveAllocation } from "./allocation/rows.ts";
 import { Ledger } from "./allocation/state.ts";
 import { checkLimiters } from "./invariants.ts";
 import { layersOf, withLayer } from "./key-override.ts";
-import { homeOfLimit, limiterPrefixes, limitKey } from "./limiter.ts";
+import { homeOfLimit, limiterPrefixes, limitKey, limitPool } from "./limiter.ts";
 import { decodeKeyQueue, parseStoredJson, readPool } from "./rows.ts";
 import { limitersOf, ShardLimiters } from "./state.ts";
 
@@ -238,6 +238,7 @@ export const limitModule = {
   rows: [
     {
       prefix: limiterPrefixes.limit,
+      memory: limitPool,
       load(state, key, row) {
         const [tenant = "", name = ""] = partsOf(key);
         limitersOf(state).setLimit(
@@ -252,6 +253,7 @@ export const limitModule = {
     },
     {
       prefix: limiterPrefixes.pool,
+      memory: limitPool,
       load(state, rowKey, row) {
         const [tenant = "", name = "", key = null] = partsOf(rowKey);
         const pool = limitersOf(state).providePool(limitersOf(state).limit(tenant, name), key);
@@ -262,6 +264,7 @@ export const limitModule = {
     },
     {
       prefix: limiterPrefixes.keyQueue,
+      memory: { boundedBy: "constants.taskKeys" },
       load(state, rowKey, row) {
         const queue = state.queues.get(readU32(rowKey, 1));
         if (!queue) return;
@@ -272,6 +275,7 @@ export const limitModule = {
     {
       // `recover` drops these rows, so failures are counted from zero.
       prefix: breakerPrefix,
+      memory: { boundedBy: "constants.breakers" },
       load(state, rowKey, row) {
         const queue = state.queues.get(readU32(rowKey, 1));
         if (queue) limitersOf(state).provideBreaker(queue, rowKey.slice(5), row);

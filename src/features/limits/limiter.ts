@@ -8,6 +8,7 @@
  *
  * A queue without limits, keys or breakers has no `Limiter`.
  */
+
 import { fnvModOfString } from "../../base/fnv1a64.ts";
 import {
   type LimitRule,
@@ -16,6 +17,7 @@ import {
   slackMsOf,
   windowMsOf,
 } from "../../base/limit-rules.ts";
+import type { Pool } from "../../queue/pools.ts";
 import type { TaskBlock } from "../../queue/state/block.ts";
 import type { DueItem } from "../../queue/state/due-heap.ts";
 import { u32String } from "../../queue/state/keys.ts";
@@ -28,6 +30,8 @@ import type { KeyLock } from "./key-lock.ts";
 import { type KeyOverride, keyRuleOf } from "./key-override.ts";
 import type { RoundRobin } from "./round-robin.ts";
 import { type Rate, SlidingWindow, windowEnd } from "./sliding-window.ts";
+
+export const limitPool: Pool = { name: "limits", remedy: "delete limits or their key overrides" };
 
 /**
  * Row prefixes, and what follows them in the row's key:

@@ -135,6 +135,7 @@ export const orderingModule = {
   rows: [
     {
       prefix: orderPrefixes.key,
+      memory: { boundedBy: "constants.taskKeys" },
       load: (state, key, row) => keyOrderOf(state).provide(key.slice(1), row),
     },
     { prefix: orderPrefixes.position },

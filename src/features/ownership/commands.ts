@@ -34,6 +34,7 @@ import {
   ensureGroup,
   groupsOf,
   memberKey,
+  ownershipPool,
   ownershipPrefixes,
   readMember,
   readResource,
@@ -163,6 +164,7 @@ export const ownershipModule = {
   rows: [
     {
       prefix: ownershipPrefixes.rebalance,
+      memory: ownershipPool,
       load(state, key, row) {
         const { group, rebalanceMs } = rebalanceOf(key, row);
         ensureGroup(state, group).rebalanceMs = rebalanceMs;
@@ -171,6 +173,7 @@ export const ownershipModule = {
     },
     {
       prefix: ownershipPrefixes.member,
+      memory: ownershipPool,
       load(state, key, row) {
         const { group, member } = memberOf(key, row);
         ensureGroup(state, group).members.set(member.id, member);
@@ -179,6 +182,7 @@ export const ownershipModule = {
     },
     {
       prefix: ownershipPrefixes.resource,
+      memory: ownershipPool,
       load(state, key, row) {
         const { group, resource } = resourceOf(key, row);
         const found = ensureGroup(state, group);

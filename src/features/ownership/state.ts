@@ -11,6 +11,7 @@
  * | r      | tenant, 0, group, 0, resource | owner, planned owner, token |
  * | g      | tenant, 0, group              | time of a pending rebalance |
  */
+
 import type { ByteReader } from "../../base/bytes.ts";
 import { heldUntil } from "../../queue/commands/time-anchor.ts";
 import { encodeRow, field, recordOf } from "../../queue/field-codec.ts";
@@ -21,6 +22,7 @@ import {
   namedKey,
   parseNamedKey,
 } from "../../queue/named-objects.ts";
+import type { Pool } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import type { Assignee } from "./assignment.ts";
 
@@ -71,10 +73,15 @@ export class Groups extends NamedSet<Group> {
   staleTokens = 0;
 }
 
-const createGroups = () => new Groups();
+export const ownershipPool: Pool = {
+  name: "ownership",
+  remedy: "remove resources, or let members leave their groups",
+};
+
+const groups = { memory: ownershipPool, create: () => new Groups() };
 
 export function groupsOf(state: State): Groups {
-  return state.moduleState(createGroups);
+  return state.moduleState(groups);
 }
 
 export function findGroup(state: State, tenant: string, name: string): Group | undefined {

@@ -51,6 +51,7 @@ import {
   type ScheduleDefinition,
   saveProgress,
   scheduleKey,
+  schedulePool,
   scheduleRowPrefix,
   schedulesOf,
   unplanned,
@@ -446,6 +447,7 @@ export const scheduleModule = {
   rows: [
     {
       prefix: scheduleRowPrefix,
+      memory: schedulePool,
       load(state, _key, row) {
         const schedule = new Schedule(decodeDefinition(new ByteReader(row)));
         schedulesOf(state).add(schedule);
@@ -454,6 +456,7 @@ export const scheduleModule = {
     },
     {
       prefix: runProgressPrefix,
+      memory: schedulePool,
       load(state, key, row) {
         const [tenant = "", name = ""] = key.slice(1).split("\0");
         const schedules = schedulesOf(state);

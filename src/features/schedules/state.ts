@@ -4,8 +4,10 @@
  *
  *   set → planned by the leader → due → task created, planned again → … → exhausted or deleted
  */
+
 import { type ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { enumOf, field, listOf, recordOf } from "../../queue/field-codec.ts";
+import type { Pool } from "../../queue/pools.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
 import type { State } from "../../queue/state/state.ts";
 
@@ -227,8 +229,13 @@ export class Schedules {
   }
 }
 
-const createSchedules = () => new Schedules();
-export const schedulesOf = (state: State): Schedules => state.moduleState(createSchedules);
+export const schedulePool: Pool = {
+  name: "schedules",
+  remedy: "delete schedules, or make their payloads smaller",
+};
+
+const schedules = { memory: schedulePool, create: () => new Schedules() };
+export const schedulesOf = (state: State): Schedules => state.moduleState(schedules);
 
 /** Returns the values that the metrics report. */
 export function scheduleStats(state: State, wallMs: number) {

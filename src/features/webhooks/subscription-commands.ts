@@ -17,6 +17,7 @@ import {
   recoverIfValid,
 } from "../../queue/module.ts";
 import { type NamedObject, NamedSet, namedKey, parseNamedKey } from "../../queue/named-objects.ts";
+import type { Pool } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 
 /**
@@ -58,13 +59,13 @@ class Subscriptions extends NamedSet<Subscription> {
   }
 }
 
-function subscriptionsOf(state: State): Subscriptions {
-  return state.moduleState(createSubscriptions);
-}
+const subscriptionPool: Pool = {
+  name: "subscriptions",
+  remedy: "delete subscriptions, or let them expire",
+};
 
-function createSubscriptions(): Subscriptions {
-  return new Subscriptions();
-}
+const subscriptions = { memory: subscriptionPool, create: () => new Subscriptions() };
+const subscriptionsOf = (state: State) => state.moduleState(subscriptions);
 
 /** Returns the subscriptions of all tenants. */
 export function viewSubscriptions(state: State): readonly Subscription[] {
@@ -179,6 +180,7 @@ export const subscriptionModule = {
   rows: [
     {
       prefix,
+      memory: subscriptionPool,
       load: (state, key, row) => subscriptionsOf(state).put(readRow(key, row)),
       recover: recoverIfValid(readRow),
     },

@@ -29,6 +29,7 @@ import { workflowGuard } from "./guard.ts";
 import { checkWorkflows } from "./invariants.ts";
 import { type NewWorkflowTask, newTasksCodec, validateGraph } from "./new-tasks.ts";
 import {
+  deadlinePool,
   deadlinePrefix,
   decodeWorkflow,
   definitionPrefix,
@@ -378,6 +379,7 @@ export const workflowModule = {
     },
     {
       prefix: deadlinePrefix,
+      memory: deadlinePool,
       load(state, id, row) {
         const [tenant = "", key = ""] = id.slice(1).split("\0");
         workflowsOf(state).setDeadline(tenant, key, row.readUIntBE(0, 6));

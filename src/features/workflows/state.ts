@@ -7,8 +7,10 @@
  *
  * A redrive makes a workflow active again (guard.ts). It is deleted with its last task.
  */
+
 import { asBuffer, ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
+import type { Pool } from "../../queue/pools.ts";
 import { never, taskState } from "../../queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
 import { followUpPrefixes } from "../../queue/state/keys.ts";
@@ -376,5 +378,10 @@ export class Workflows {
   }
 }
 
-const createWorkflows = () => new Workflows();
-export const workflowsOf = (state: State): Workflows => state.moduleState(createWorkflows);
+export const deadlinePool: Pool = {
+  name: "workflows",
+  remedy: "finish or cancel workflows that have a deadline",
+};
+
+const workflows = { memory: deadlinePool, create: () => new Workflows() };
+export const workflowsOf = (state: State): Workflows => state.moduleState(workflows);

@@ -149,7 +149,13 @@ const leaderJob: LeaderJob<ExpireCommand> = {
 export const adminModule = {
   commands: [cancelCommand, purgeCommand, pauseCommand],
   // `recover` drops these rows, and recounts the key queues without them.
-  rows: [{ prefix: revokedLeasePrefix, load: ({ revoked }, key, row) => revoked.load(key, row) }],
+  rows: [
+    {
+      prefix: revokedLeasePrefix,
+      memory: { boundedBy: "constants.revokedLeases" },
+      load: ({ revoked }, key, row) => revoked.load(key, row),
+    },
+  ],
   leaderJob,
   check: ({ revoked }, rows) => revoked.check(rows),
 } as const satisfies QueueModule;

@@ -9,6 +9,7 @@ import { errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { field, structCodec } from "../field-codec.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
+import { queuePool } from "../pools.ts";
 import type { State } from "../state/state.ts";
 
 export interface CloseQueueCommand {
@@ -111,6 +112,7 @@ export const closedQueuesModule = {
   rows: [
     {
       prefix,
+      memory: queuePool,
       load(state, key) {
         state.closed = (state.closed ?? new Set()).add(key.slice(1));
       },

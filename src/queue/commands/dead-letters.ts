@@ -20,7 +20,7 @@ import {
 import type { Prefetch } from "../prefetch.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
 import { prefixes } from "../state/keys.ts";
-import { deadLetterPrefix, pendingDeadLetters } from "../state/on-finish.ts";
+import { deadLetterPrefix, pendingCopies, pendingDeadLetters } from "../state/on-finish.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
 import { type CreateOrigin, createCopy, newBlockKey } from "./create.ts";
@@ -168,6 +168,7 @@ export const deadLetterModule = {
   rows: [
     {
       prefix: deadLetterPrefix,
+      memory: pendingCopies.memory,
       load: (state, key, row) => void pendingDeadLetters(state).set(key.slice(1), [...row]),
       recover: (key, row, put) => put(key, row),
     },

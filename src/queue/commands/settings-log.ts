@@ -9,6 +9,7 @@
  * A change is an ordinary command, so the log knows nothing about its meaning. Steps 2 and 3 may be
  * lost or repeated; router/settings-delivery.ts submits them until the log is empty.
  */
+
 import { ByteReader, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
@@ -30,6 +31,7 @@ import {
   type ResultCodec,
   recoverIfValid,
 } from "../module.ts";
+import { fixedSize, type Pool } from "../pools.ts";
 import { readU64, u64String } from "../state/keys.ts";
 import type { State } from "../state/state.ts";
 
@@ -100,8 +102,12 @@ const entryRow = recordOf<StoredChange>({ atMs: field.u48, change: field.sizedCo
 const entryOverheadBytes = 200;
 
 const sizeOf = ({ change }: StoredChange) => change.length + entryOverheadBytes;
-const createLog = () => new SettingsLog();
-const logOf = (state: State) => state.moduleState(createLog);
+const logPool: Pool = {
+  name: "settings",
+  remedy: "wait until all shards have a leader and have applied the changes",
+};
+const settingsLog = { memory: logPool, create: () => new SettingsLog() };
+const logOf = (state: State) => state.moduleState(settingsLog);
 
 /** Returns the last version that a shard has applied. */
 export function settingsVersionOf(state: State): number {
@@ -205,6 +211,7 @@ const trimChanges: CommandType<TrimChangesCommand, SettingsLogResult> = {
 const rows: NonNullable<QueueModule["rows"]> = [
   {
     prefix: versionKey,
+    memory: fixedSize,
     load(state, _key, row) {
       logOf(state).version = new ByteReader(row).u64();
     },
@@ -212,6 +219,7 @@ const rows: NonNullable<QueueModule["rows"]> = [
   },
   {
     prefix: entryPrefix,
+    memory: logPool,
     load: (state, key, row) =>
       logOf(state).add(readU64(key, 1), entryRow.read(new ByteReader(row))),
     recover: recoverIfValid((_key, row) => entryRow.read(new ByteReader(row))),

@@ -11,6 +11,7 @@
  * Task leases do not need this rule: once a task has gone to another worker, the first worker's
  * settle is rejected.
  */
+
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { field, structCodec } from "../field-codec.ts";
@@ -21,6 +22,7 @@ import {
   doneResult,
   type QueueModule,
 } from "../module.ts";
+import { fixedSize } from "../pools.ts";
 import type { State } from "../state/state.ts";
 
 /** Logged by every leader before it serves. */
@@ -40,11 +42,11 @@ interface Anchor {
 }
 
 const prefix = "A";
-const createAnchor = (): Anchor => ({ term: 0, breakMs: 0 });
+const lastAnchor = { memory: fixedSize, create: (): Anchor => ({ term: 0, breakMs: 0 }) };
 
 /** Returns the term of the leader whose clock queue time follows; 0 = unknown. */
 export function anchorTerm(state: State): number {
-  return state.moduleState(createAnchor).term;
+  return state.moduleState(lastAnchor).term;
 }
 
 /**
@@ -52,7 +54,7 @@ export function anchorTerm(state: State): number {
  * it seems to have expired; 0 if there was never a break.
  */
 export function heldUntil(state: State, leaseMs: number): number {
-  const { breakMs } = state.moduleState(createAnchor);
+  const { breakMs } = state.moduleState(lastAnchor);
   return breakMs === 0 ? 0 : breakMs + leaseMs;
 }
 
@@ -63,7 +65,7 @@ const anchorTime: CommandType<AnchorTimeCommand, DoneResult> = {
   admission: "leader",
   result: doneCodec,
   apply(state, { term, isBreak }) {
-    const anchor = state.moduleState(createAnchor);
+    const anchor = state.moduleState(lastAnchor);
     anchor.term = term;
     if (isBreak) anchor.breakMs = state.counters.timeMs;
     const row = new ByteWriter(16);
@@ -84,8 +86,8 @@ export const timeAnchorModule = {
   rows: [
     {
       prefix,
-      load: (state, _key, row) =>
-        void Object.assign(state.moduleState(createAnchor), decodeRow(row)),
+      memory: fixedSize,
+      load: (state, _key, row) => void Object.assign(state.moduleState(lastAnchor), decodeRow(row)),
       recover(key, row, put) {
         decodeRow(row);
         put(key, row);

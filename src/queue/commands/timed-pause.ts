@@ -33,8 +33,11 @@ class PauseEnds {
   }
 }
 
-const createPauseEnds = () => new PauseEnds();
-const pauseEndsOf = (state: State): PauseEnds => state.moduleState(createPauseEnds);
+const pauseEnds = {
+  memory: { boundedBy: "one per queue, whose charge includes it" },
+  create: () => new PauseEnds(),
+};
+const pauseEndsOf = (state: State): PauseEnds => state.moduleState(pauseEnds);
 const endPrefix = "p";
 
 /** Pauses or resumes a queue. @param forMs - the length of the pause; 0 = until it is resumed */
@@ -135,6 +138,7 @@ export const timedPauseModule = {
   rows: [
     {
       prefix: endPrefix,
+      memory: pauseEnds.memory,
       load: (state, key, row) => pauseEndsOf(state).set(readU32(key, 1), row.readUIntBE(0, 6)),
       recover: (key, row, put) => put(key, row),
     },

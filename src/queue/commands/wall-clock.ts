@@ -2,6 +2,7 @@
  * The commands that change how wall time relates to queue time (state/wall-time.ts). The leader
  * decides when (shard/timekeeper.ts).
  */
+
 import { ByteReader } from "../../base/bytes.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import {
@@ -20,6 +21,7 @@ import {
   type QueueModule,
   recoverIfValid,
 } from "../module.ts";
+import { fixedSize } from "../pools.ts";
 import type { State } from "../state/state.ts";
 import { type ClockStep, type WallTime, wallDueBase } from "../state/wall-time.ts";
 
@@ -89,6 +91,7 @@ export const wallClockModule = {
   rows: [
     {
       prefix,
+      memory: fixedSize,
       load({ wall }, _key, row) {
         const { setBackFromMs, steps } = rowCodec.read(new ByteReader(row));
         wall.setBackFromMs = setBackFromMs;

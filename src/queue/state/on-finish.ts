@@ -27,13 +27,14 @@ export function onTaskFinished(state: State, block: TaskBlock, offset: number): 
  */
 export const deadLetterPrefix = "y";
 
+export const pendingCopies = {
+  memory: { boundedBy: "the leader job, which copies them at once" },
+  create: () => new Map<string, readonly number[]>(),
+};
+
 /** Returns the offsets of the dead tasks that are not yet copied, by block key. */
 export function pendingDeadLetters(state: State): Map<string, readonly number[]> {
-  return state.moduleState(createPending);
-}
-
-function createPending(): Map<string, readonly number[]> {
-  return new Map();
+  return state.moduleState(pendingCopies);
 }
 
 function recordDeadLetter(state: State, { key, queue }: TaskBlock, offset: number): void {

@@ -11,6 +11,7 @@
  * Finished tasks (completed, failed, dead, canceled, expired) are removed when their retention
  * ends.
  */
+
 import { assert } from "../../base/assert.ts";
 import { DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
@@ -20,6 +21,7 @@ import type { Settings } from "../command.ts";
 import type { RedriveGuard } from "../guard.ts";
 import { type KeyOrder, noKeyOrder } from "../key-order.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
+import { type ModuleState, PoolLedger } from "../pools.ts";
 import { effectiveSettings } from "../rules.ts";
 import { Activities } from "./activity.ts";
 import {
@@ -127,6 +129,8 @@ export class State {
   readonly finishedTasks: FinishedTask[] = [];
   /** This shard's number and the number of shards, which determine the last byte of task ids. */
   home = { shard: 0, shards: 1 };
+  /** The memory that tenants' objects use. `apply` must not read it. */
+  readonly memory = new PoolLedger();
   readonly overlay = new Overlay();
   readonly columns = new ColumnAllocator();
   readonly kept = new Slab();
@@ -177,7 +181,7 @@ export class State {
    */
   lastingRows = 0;
   events: ApplyEvents = silentEvents;
-  private readonly parts = new Map<() => unknown, unknown>();
+  private readonly parts = new Map<ModuleState<unknown>, unknown>();
 
   /** @param empty - true for a new shard, whose store has no rows */
   constructor(empty: boolean, createLimiters: (host: LimiterHost) => Limiters) {
@@ -202,10 +206,10 @@ export class State {
     return this.wall.queueTimeOfDue(dueMs) > this.counters.timeMs;
   }
 
-  /** Returns a module's in-memory state, which `create` builds on first use and also identifies. */
-  moduleState<T>(create: () => T): T {
-    if (!this.parts.has(create)) this.parts.set(create, create());
-    return this.parts.get(create) as T;
+  /** Returns a module's in-memory state, which is built on first use. */
+  moduleState<T>(part: ModuleState<T>): T {
+    if (!this.parts.has(part)) this.parts.set(part, part.create(this.memory));
+    return this.parts.get(part) as T;
   }
 
   tally(what: string): void {

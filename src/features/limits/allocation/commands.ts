@@ -91,6 +91,7 @@ export const allocationModule = {
   rows: [
     {
       prefix: allocationPrefix,
+      memory: { boundedBy: "one per limit, whose charge includes it" },
       load(state, key, value) {
         const [tenant = "", name = ""] = key.slice(1).split("\0");
         const limit = limitersOf(state).limit(tenant, name);
