@@ -25,7 +25,11 @@ export function createRateLimiter(
   metrics.gaugeFrom("quorumq_tenant_tasks", "Stored tasks by tenant, and the quota", () => {
     const quota = { value: tenants.tasks, labels: { tenant: "", kind: "most" } };
     if (tenants.tasks === 0) return [quota];
-    const counts = router.tenantTasks.recent().slice(0, constants.metricQueues);
+    const { usage } = router.admission;
+    const counts = [...usage.tenants()]
+      .map((tenant) => [tenant, usage.tasks(tenant)] as const)
+      .sort((a, b) => b[1] - a[1])
+      .slice(0, constants.metricQueues);
     return [
       quota,
       ...counts.map(([tenant, value]) => ({ value, labels: { tenant, kind: "stored" } })),

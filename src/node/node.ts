@@ -337,7 +337,8 @@ export class QueueNode implements ManagedNode {
       },
       isImpaired: () => this.leaderHealth?.isHealthy === false,
       setEligibility: (condition) => this.network?.setEligibility(condition) ?? false,
-      setLevel: (level, isTransferring) => this.router?.setSpaceLevel(level, isTransferring),
+      setLevel: (level, isTransferring) =>
+        this.router?.admission.setSpaceLevel(level, isTransferring),
     });
   }
 

@@ -12,6 +12,7 @@
 import type { ByteReader, ByteWriter } from "../base/bytes.ts";
 import type { Calendar } from "../base/calendar.ts";
 import { structCodec } from "./field-codec.ts";
+import type { Footprint, JobAdmission } from "./footprint.ts";
 import type { RedriveGuard } from "./guard.ts";
 import type { KeyOrder } from "./key-order.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
@@ -42,6 +43,9 @@ export interface ResultCodec<R extends Kinded = Kinded> {
   decode(input: ByteReader): R;
 }
 
+/** Written as a method, so that a `CommandType` of one command is also one of any command. */
+type FootprintRule<C> = { of(state: State, command: C): Footprint }["of"];
+
 /** The format and the effect of one kind of command. */
 export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinded> {
   readonly kind: C["kind"];
@@ -50,14 +54,15 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
   /** The lowest cluster feature level at which it may be logged (base/feature-level.ts). */
   readonly level: number;
   /**
-   * Who may submit the command:
-   * - `create`: clients, on any node, while there is capacity for more tasks.
-   * - `settle`: clients, even while the disk is almost full.
-   * - `leader`: only the leader itself.
+   * Who may submit the command, and what it needs to be admitted (router/admission.ts):
+   * - A function: clients. It returns what the command may add to the leader's state, and the
+   *   command is rejected unless the node and the tenant's quotas have capacity for that.
+   * - `settle`: clients, even while the disk is almost full. The command adds nothing.
+   * - `leader`: only the leader itself; see `LeaderJob.admission`.
    *
    * A command that clients submit must have a `tenant` field.
    */
-  readonly admission: "create" | "settle" | "leader";
+  readonly admission: FootprintRule<C> | "settle" | "leader";
   readonly result: ResultCodec<R>;
   encode(out: ByteWriter, command: C): void;
   /** @throws DecodeError */
@@ -122,6 +127,12 @@ export interface BlockRebuilder {
 /** Makes the leader log a command when something in the module is due. */
 export interface LeaderJob<C extends Kinded = Kinded> {
   /**
+   * - `settle`: its commands only finish or remove what was admitted before. They always run.
+   * - `create`: its commands add tasks or queues. It must pass each part through
+   *   `LeaderTime.admission`, and leave the rejected parts for later.
+   */
+  readonly admission: "create" | "settle";
+  /**
    * Returns the ms until something is due: 0 or less for now, Infinity for never. Called after
    * every batch of applied entries, so it must be cheap.
    */
@@ -155,6 +166,8 @@ export interface LeaderTime {
   readonly wallMs: number;
   /** The calendar of the leader's node. */
   readonly calendar?: Calendar | undefined;
+  /** Given to jobs that declare `create`. Absent outside a node, where everything is admitted. */
+  readonly admission?: JobAdmission | undefined;
 }
 
 /** A command without prefetch, and the shard to apply it in. */

@@ -101,6 +101,8 @@ function poolsOf({ rows = [] }: QueueModule): Pool[] {
   });
 }
 
+const fixedRules = new Set(["settle", "leader"]);
+
 /** Looks up command types, result codecs and row types. Immutable. */
 export class ModuleRegistry {
   /** In the order in which their rows are loaded and their leader jobs are polled. */
@@ -129,11 +131,16 @@ export class ModuleRegistry {
     for (const type of modules.flatMap(({ commands }) => commands)) {
       assert(!this.byKind.has(type.kind), "command kinds are unique", type.kind);
       assert(type.level <= newestFeatureLevel, "the feature level is known", type.kind, type.level);
+      const isDeclared = typeof type.admission === "function" || fixedRules.has(type.admission);
+      assert(isDeclared, "a command declares its admission", type.kind);
       const isFree = !this.byNumber[type.number] && !direct.includes(type.number);
       assert(isFree, "command numbers are unique", type.kind, type.number);
       this.byKind.set(type.kind, type);
       this.byNumber[type.number] = type;
       this.results.set(type.result.kind, type.result);
+    }
+    for (const { admission } of modules.flatMap(({ leaderJob }) => leaderJob ?? [])) {
+      assert(admission === "create" || admission === "settle", "a job declares its admission");
     }
     const taken = new Set<string>(Object.values(prefixes));
     for (const { prefix } of this.rows) {

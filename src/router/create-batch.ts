@@ -3,6 +3,7 @@
  * into drafts of up to 256 tasks. A task with an idempotency key, or a frame with a run id, becomes
  * a separate command. The tasks of one `key` go to its home shard, in the order of the frame.
  */
+
 import { assert } from "../base/assert.ts";
 import { ByteWriter } from "../base/bytes.ts";
 import { constants, KiB } from "../base/constants/index.ts";
@@ -23,6 +24,7 @@ import type { CreateCommand, CreateResult } from "../queue/command.ts";
 import type { CommandResult } from "../queue/registry.ts";
 import { encodeTaskRecord } from "../queue/state/task-record.ts";
 import { type CommandCallback, canShareBlock, openBlockName } from "../shard/proposer.ts";
+import type { Admission } from "./admission.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
 import { placeholderCreate, type ShardTarget } from "./remote/remote-shard.ts";
@@ -37,19 +39,14 @@ import type { CreateBatch, CreateResults, TaskToCreate } from "./router.ts";
 import type { RouterMetrics } from "./router-metrics.ts";
 import type { ForwardPolicy, ShardRoutes } from "./shard-routes.ts";
 import type { BatchTraces } from "./task-traces.ts";
+import type { Reservation } from "./tenant-usage.ts";
 
 export interface CreateDeps {
   readonly shardCount: number;
   readonly routes: ShardRoutes;
   readonly idempotentIds: IdempotentIds;
   queueSettings(tenant: string, queue: string): QueueSettings | null;
-  /**
-   * Checks that the shard can accept a create of `bytes` from the tenant.
-   * @throws QueueError
-   */
-  admitCreate(shard: ShardTarget, tenant: string, bytes: number): void;
-  /** @throws QueueError overloaded if the queue is new and the tenant has too many */
-  admitQueue(shard: ShardTarget, tenant: string, queue: string): void;
+  readonly admission: Admission;
   soon(callback: () => void): void;
   /** Returns monotonic time in ms. */
   nowMs(): number;
@@ -321,12 +318,12 @@ export class CreateBatchBuilder implements CreateBatch {
       const id = runId ?? idempotent?.id ?? null;
       if (id === null) {
         const shard = this.targetOf(group);
-        deps.admitCreate(shard, tenant, records.length);
-        deps.admitQueue(shard, tenant, queue);
         callback.shard = shard;
         const rules = rulesFor(shard, group);
         const { drafted: done, failed } = callback;
-        shard.create({ tenant, queue, priority, count, records, rules, done, failed });
+        const draft = { tenant, queue, priority, count, records, rules, done, failed };
+        callback.reservation = deps.admission.admitDraft(shard, draft);
+        shard.create(draft);
         return;
       }
       const isKeyed = idempotent !== null;
@@ -335,8 +332,6 @@ export class CreateBatchBuilder implements CreateBatch {
         shardOfTaskId(id, 0, deps.shardCount),
         shouldForward || idempotent?.isFound === true,
       );
-      deps.admitCreate(shard, tenant, records.length);
-      deps.admitQueue(shard, tenant, queue);
       callback.shard = shard;
       callback.key = key;
       const rules = rulesFor(shard, group);
@@ -352,6 +347,7 @@ export class CreateBatchBuilder implements CreateBatch {
         records,
         rules,
       } as const;
+      callback.reservation = deps.admission.admit(shard, command, records.length);
       callback.command = command;
       shard.submit(command, records.length, callback);
     } catch (error) {
@@ -420,6 +416,7 @@ class GroupCallback implements CommandCallback {
   private readonly wait: Countdown;
   shard: ShardTarget | null = null;
   key: Buffer | null = null;
+  reservation: Reservation | null = null;
   /** The repeatable command that was sent, until it is sent again with its earlier hash. */
   command: CreateCommand | null = null;
 
@@ -431,6 +428,7 @@ class GroupCallback implements CommandCallback {
   }
 
   readonly drafted = (result: CreateResult, blockKey: Buffer, firstOffset: number): void => {
+    this.reservation?.release();
     const { items } = this.group;
     const { shardCount } = this.deps;
     const shard = this.shard?.id ?? 0;
@@ -449,6 +447,7 @@ class GroupCallback implements CommandCallback {
   };
 
   readonly failed = (error: QueueError): void => {
+    this.reservation?.release();
     for (const item of this.group.items) this.results.fail(item, item + 1, error);
     this.wait.completeOne();
   };

@@ -101,7 +101,7 @@ async function catchUp(shards: ShardClient, shard: number, version: number): Pro
     const changes = found.map((one) => ({ ...one, change: Buffer.from(one.change, "base64") }));
     const bytes = changes.reduce((sum, { change }) => sum + change.length, 0);
     const command = { kind: "adoptChanges", tenant: "", changes } as const;
-    after = (await shards.submit(shard, command, { admission: "none", bytes })).version;
+    after = (await shards.submit(shard, command, { isInternal: true, bytes })).version;
   }
 }
 

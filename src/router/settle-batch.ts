@@ -1,4 +1,5 @@
 /** Builds the settles of one frame, split by shard into commands of at most 1,000 tasks. */
+
 import { assert } from "../base/assert.ts";
 import { constants } from "../base/constants/index.ts";
 import { errorCodes, QueueError } from "../base/errors.ts";
@@ -7,9 +8,9 @@ import { encodeProgressReport, isEmptyReport, type ProgressReport } from "../bas
 import { SettleGroupWriter } from "../queue/commands/settle-groups.ts";
 import type { Command, CommandResult } from "../queue/registry.ts";
 import type { CommandCallback } from "../shard/proposer.ts";
+import type { Admission } from "./admission.ts";
 import { Countdown, errorOfCode } from "./create-batch.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
-import type { ShardTarget } from "./remote/remote-shard.ts";
 import type { SettleBatch, SettleResults } from "./router.ts";
 import type { RouterMetrics } from "./router-metrics.ts";
 import type { PermittedSettles, QueueFinder, SettleGroups } from "./settle-guard.ts";
@@ -20,10 +21,7 @@ export interface SettleDeps {
   readonly shardCount: number;
   readonly routes: ShardRoutes;
   readonly finder: QueueFinder;
-  /** Returns why a result of `bytes` is rejected now, or null if it is accepted. */
-  checkResultSize(bytes: number): QueueError | null;
-  /** @throws QueueError insufficient_storage, overloaded */
-  admitSettle(shard: ShardTarget, tenant: string, bytes: number): void;
+  readonly admission: Admission;
   soon(callback: () => void): void;
   /** Returns monotonic time in ms. */
   nowMs(): number;
@@ -104,7 +102,7 @@ export class SettleBatchBuilder implements SettleBatch {
   }
 
   complete(id: Uint8Array, at: number, leaseToken: number, result: Uint8Array | null): void {
-    const rejected = result && this.deps.checkResultSize(result.length);
+    const rejected = result && this.deps.admission.checkResultSize(result.length);
     if (rejected) this.addRejected(rejected);
     else this.writerForResult(id, at)?.complete(id, at, leaseToken, result);
   }
@@ -125,7 +123,7 @@ export class SettleBatchBuilder implements SettleBatch {
     error: Uint8Array,
     result: Uint8Array | null,
   ): void {
-    const rejected = this.deps.checkResultSize(error.length + (result?.length ?? 0));
+    const rejected = this.deps.admission.checkResultSize(error.length + (result?.length ?? 0));
     if (rejected) this.addRejected(rejected);
     else this.writerForResult(id, at)?.fail(id, at, leaseToken, error, result);
   }
@@ -157,7 +155,7 @@ export class SettleBatchBuilder implements SettleBatch {
     const report = this.report && encodeProgressReport(this.report);
     this.report = null;
     // When the disk is nearly full, drop the report and only renew the lease.
-    if (report === null || this.deps.checkResultSize(report.length)) {
+    if (report === null || this.deps.admission.checkResultSize(report.length)) {
       this.writerFor(id, at)?.heartbeat(id, at, leaseToken, extendMs);
       return;
     }
@@ -277,7 +275,7 @@ export class SettleBatchBuilder implements SettleBatch {
     try {
       const shard = deps.routes.target(step.shard, shouldForward);
       const bytes = groups.length + step.reportBytes;
-      deps.admitSettle(shard, tenant, bytes);
+      deps.admission.admitSettle(shard, tenant, bytes);
       const { kind } = step;
       const body = { tenant, workerId, count, groups };
       if (kind === "settle" || kind === "postpone") {

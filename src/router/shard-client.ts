@@ -1,10 +1,11 @@
 /** Submits commands to shards and queries them, for every operation outside the hot path. */
+
 import { QueueError } from "../base/errors.ts";
 import { fnvModOfString } from "../base/fnv1a64.ts";
 import type { Command, CommandResult, ResultOf } from "../queue/registry.ts";
 import { type PageArgs, pageLength, type Query } from "../shard/queries/query.ts";
+import { type Admission, releasing } from "./admission.ts";
 import { errorOfCode } from "./create-batch.ts";
-import type { ShardTarget } from "./remote/remote-shard.ts";
 import type { ForwardPolicy, ShardRoutes } from "./shard-routes.ts";
 import type { TopicWatch, TopicWatches } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
@@ -14,9 +15,7 @@ interface ShardClientDeps {
   readonly routes: ShardRoutes;
   readonly watches: TopicWatches;
   readonly writes: WriteTracker | null;
-  admitCreate(shard: ShardTarget, tenant: string, bytes: number): void;
-  admitSettle(shard: ShardTarget, tenant: string, bytes: number): void;
-  admitQueue(shard: ShardTarget, tenant: string, queue: string): void;
+  readonly admission: Pick<Admission, "admit">;
 }
 
 /** The commands whose result is a `Result`. */
@@ -29,14 +28,8 @@ export type CommandWith<Result, C extends Command = Command> = C extends unknown
 export interface SubmitOptions<Result = CommandResult> {
   /** The approximate size of the command in the log. Defaults to 0. */
   readonly bytes?: number;
-  /**
-   * The admission check. `create` is for commands that grow the store, and fails once the disk
-   * reserve or the tenant's quota is reached. `settle`, the default, fails only when the disk is
-   * full. `none` is for the node's own commands.
-   */
-  readonly admission?: "create" | "settle" | "none";
-  /** A queue that the command may create. It counts against the tenant's maximum. */
-  readonly newQueue?: string | null;
+  /** Marks the node's own upkeep; see `Admission.admit`. */
+  readonly isInternal?: boolean;
   /** When to forward to another node's leader instead of redirecting. Defaults to `always`. */
   readonly forward?: ForwardPolicy | "always";
   /** If present, a result whose `code` is not 0 is thrown as an error with these messages. */
@@ -86,17 +79,14 @@ export class ShardClient {
     command: C,
     options: SubmitOptions<ResultOf<C>> = {},
   ): Promise<ResultOf<C>> {
-    const { bytes = 0, admission = "settle", forward = "always", newQueue, errors } = options;
+    const { bytes = 0, forward = "always", isInternal, errors } = options;
     const { router, routes } = this;
     return new Promise((resolve, reject) => {
       const target = routes.target(
         shard,
         forward === "always" || routes.shouldForward([shard], forward),
       );
-      const { tenant = "" } = command as { tenant?: string };
-      if (admission === "create") router.admitCreate(target, tenant, bytes);
-      if (admission === "settle") router.admitSettle(target, tenant, bytes);
-      if (typeof newQueue === "string") router.admitQueue(target, tenant, newQueue);
+      const reservation = router.admission.admit(target, command, bytes, isInternal);
       const done = (result: CommandResult) => {
         const code = codeOf(result);
         if (errors && code !== 0) reject(errorOfCode(code, errors));
@@ -105,13 +95,14 @@ export class ShardClient {
       const hasEffect = (result: CommandResult) =>
         codeOf(result) === 0 && options.hasEffect?.(result as ResultOf<C>) !== false;
       const callback = { done, failed: reject };
-      target.submit(command, bytes, router.writes?.track(target, callback, hasEffect) ?? callback);
+      const tracked = router.writes?.track(target, callback, hasEffect) ?? callback;
+      target.submit(command, bytes, releasing(reservation, tracked));
     });
   }
 
   /** Submits a command of a periodic job. Resolves with null if it failed or its outcome is unknown. */
   trySubmit<C extends Command>(shard: number, command: C): Promise<ResultOf<C> | null> {
-    return this.submit(shard, command, { admission: "none" }).catch(ignoreQueueError);
+    return this.submit(shard, command, { isInternal: true }).catch(ignoreQueueError);
   }
 
   /** Runs a linearizable query on one shard. */

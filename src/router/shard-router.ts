@@ -1,5 +1,5 @@
 /**
- * The router finds the shard of each request, applies admission control, forwards to remote
+ * The router finds the shard of each request, admits it (admission.ts), forwards to remote
  * leaders, and wakes waiting requests. Tasks are routed by id. A create without an id goes to a
  * shard that this node leads.
  */
@@ -8,7 +8,7 @@ import { defaultBudget, type NodeBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import type { Effects, TimerHandle } from "../base/effects.ts";
-import { QueueError } from "../base/errors.ts";
+import type { QueueError } from "../base/errors.ts";
 import { FairScheduler } from "../base/fair-scheduler.ts";
 import { featureLevels } from "../base/feature-level.ts";
 import { RequestBudget } from "../base/request-budget.ts";
@@ -20,10 +20,12 @@ import {
   resolveMaxAttempts,
 } from "../base/task/queue-settings.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
+import type { JobTicket } from "../shard/job-scheduler.ts";
 import type { Query } from "../shard/queries/query.ts";
-import type { QueueState, TenantQueues } from "../shard/queries/queue-counts.ts";
+import type { QueueState } from "../shard/queries/queue-counts.ts";
 import type { TaskRead } from "../shard/queries/task-reads.ts";
 import type { PendingTasksOf, Shard, ShardListener } from "../shard/shard-port.ts";
+import { Admission } from "./admission.ts";
 import type { ClaimDemand } from "./claims/demand.ts";
 import { Waiters } from "./claims/waiters.ts";
 import { type OwnerConnections, WorkExchange } from "./claims/work-exchange.ts";
@@ -36,7 +38,6 @@ import {
   serveTaskRead,
   type TaskReadArgs,
 } from "./remote/remote-queries.ts";
-import { RemoteShard, type ShardTarget } from "./remote/remote-shard.ts";
 import type { PeerRequest } from "./remote/rpc-client.ts";
 import { nodeRpcKinds, rpcKinds } from "./remote/rpc-codec.ts";
 import { executeForwarded, rejectUnknownKind } from "./remote/rpc-server.ts";
@@ -85,12 +86,11 @@ export interface RouterDeps extends Pick<Effects, "clock" | "timers"> {
   readonly otherProcesses?: () => readonly Pick<RouterHealth, "reason" | "shards">[];
 }
 
-export type AdmissionLevel = "ok" | "no_creates" | "drain_only" | "last" | "stop";
-
 export class ShardRouter implements Router, ShardListener {
   readonly shardCount: number;
   readonly metrics: RouterMetrics;
   readonly routes: ShardRoutes;
+  readonly admission: Admission;
   readonly idempotentIds: IdempotentIds;
   readonly scheduler: FairScheduler;
   readonly budget: RequestBudget;
@@ -100,12 +100,6 @@ export class ShardRouter implements Router, ShardListener {
   readonly writes: WriteTracker | null = null;
   private readonly queryServer: QueryServer;
   private readonly deps: RouterDeps;
-  private readonly tenants: TenantQuotas;
-  readonly tenantTasks = new TenantTasks(
-    () => this.routes.replicas(),
-    () => this.nowMs(),
-  );
-  private readonly tooManyQueues: QueueError;
   private readonly waiters: Waiters;
   readonly finder: QueueFinder;
   private readonly reads: TaskReads;
@@ -117,9 +111,6 @@ export class ShardRouter implements Router, ShardListener {
   /** Runs while no shard has a known leader, and then sets `isCutOff`. */
   private leaderlessTimer: TimerHandle | null = null;
   private isCutOff = false;
-  private draining = false;
-  private spaceLevel: AdmissionLevel = "ok";
-  private isTransferring = false;
 
   constructor(deps: RouterDeps) {
     const { clock, timers } = deps;
@@ -129,13 +120,8 @@ export class ShardRouter implements Router, ShardListener {
     this.budget = new RequestBudget(deps, () =>
       this.scheduler.isShared ? constants.requestBudgetMs : constants.requestBudgetSingleTenantMs,
     );
-    this.tenants = deps.tenants ?? defaultTenantQuotas;
-    this.tooManyQueues = new QueueError(
-      "overloaded",
-      `a tenant has at most ${this.tenants.queues} queues in a shard (tenants.queues): ` +
-        "use fewer names, or wait until empty queues are dropped, a minute after their last use",
-      { retryAfterSeconds: 60 },
-    );
+    const { registry, shards, tenants: quotas = defaultTenantQuotas } = deps;
+    this.admission = new Admission({ registry, shards, quotas });
     this.shardCount = deps.shards.length;
     this.metrics = deps.metrics ?? silentRouterMetrics;
     this.routes = new ShardRoutes({
@@ -150,7 +136,7 @@ export class ShardRouter implements Router, ShardListener {
       routes: this.routes,
       clock,
       timers,
-      isDraining: () => this.draining,
+      isDraining: () => this.admission.isDraining,
       readRemote: (shard, args) => this.readRemote(shard, args),
     });
     this.finder = new QueueFinder({
@@ -239,78 +225,6 @@ export class ShardRouter implements Router, ShardListener {
     this.deps.timers.soon(callback);
   }
 
-  admitCreate(shard: ShardTarget, tenant: string, bytes: number): void {
-    if (this.draining) throw draining();
-    if (this.spaceLevelFor(shard) !== "ok") {
-      throw this.diskFullError("the disk reserve is reached");
-    }
-    this.admit(shard, tenant, bytes);
-    const { tasks = 0 } = this.tenants;
-    if (tasks === 0 || this.tenantTasks.of(tenant) < tasks) return;
-    const text = `the tenant has ${tasks} unfinished tasks (tenants.tasks)`;
-    throw new QueueError("rate_limited", text, { retryAfterSeconds: 5 });
-  }
-
-  /**
-   * Enforces the tenant's maximum number of queues. Creates in flight are not counted, so the
-   * maximum may be exceeded by a few thousand.
-   * @throws QueueError overloaded
-   */
-  admitQueue(shard: ShardTarget, tenant: string, queue: string): void {
-    const queues = this.routes.replica(shard.id)?.tenant(tenant)?.queues;
-    if (!queues || queues.size < this.tenants.queues || queues.has(queue)) return;
-    throw this.tooManyQueues;
-  }
-
-  checkResultSize(bytes: number): QueueError | null {
-    const level = this.routes.leadsAny ? this.spaceLevel : "ok";
-    if (level === "ok" || bytes <= 0) return null;
-    if (level !== "last" && bytes <= constants.reserveResultBytes) return null;
-    if (this.isTransferring) return this.diskFullError("the disk reserve is reached");
-    return level === "last" ? noSpaceForResults : resultTooLargeForDisk;
-  }
-
-  admitSettle(shard: ShardTarget, tenant: string, bytes: number): void {
-    if (this.spaceLevelFor(shard) === "stop") {
-      throw this.diskFullError("the disk is full");
-    }
-    this.admit(shard, tenant, bytes);
-  }
-
-  /**
-   * Returns the disk space level that applies. For a forwarded request, the leader checks its own
-   * disk.
-   */
-  private spaceLevelFor(shard: ShardTarget): AdmissionLevel {
-    return shard instanceof RemoteShard ? "ok" : this.spaceLevel;
-  }
-
-  private admit(shard: ShardTarget, tenant: string, bytes: number): void {
-    if (!shard.hasCapacity(tenant, bytes)) {
-      throw new QueueError("overloaded", shard.overloadReason(tenant, bytes), {
-        retryAfterSeconds: 1,
-      });
-    }
-  }
-
-  /** @param isTransferring - whether nodes with free space are about to take over leadership */
-  setSpaceLevel(level: AdmissionLevel, isTransferring = false): void {
-    this.spaceLevel = level;
-    this.isTransferring = isTransferring;
-  }
-
-  /**
-   * Returns the error for a full disk. During a leadership transfer it is `no_leader`, which
-   * clients retry. They give up on `insufficient_storage`, which may last for hours.
-   */
-  private diskFullError(text: string): QueueError {
-    return this.isTransferring
-      ? new QueueError("no_leader", `${text}, and another node is taking over`, {
-          retryAfterSeconds: 1,
-        })
-      : new QueueError("insufficient_storage", text, { retryAfterSeconds: 30 });
-  }
-
   // Claims
 
   /** Returns the replicas from which claims on this node may be served. */
@@ -337,19 +251,9 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   private checkClaim(request: ClaimRequest): QueueError | null {
-    if (this.draining) return draining();
-    const isShort = this.spaceLevel !== "ok" && this.spaceLevel !== "no_creates";
-    if (isShort && this.routes.leadsAny) {
-      return this.diskFullError("the disk reserve is exhausted");
-    }
-    const [shard] = this.claimable();
-    if (!shard) return this.routes.notLeader(this.shardWithWork(request));
-    const led = this.routes.replicas().find(({ leads }) => leads);
-    return !led || led.hasCapacity(request.tenant, 0)
-      ? null
-      : new QueueError("overloaded", led.overloadReason(request.tenant, 0), {
-          retryAfterSeconds: 1,
-        });
+    const error = this.admission.checkClaim(request.tenant);
+    if (error || this.claimable().length > 0) return error;
+    return this.routes.notLeader(this.shardWithWork(request));
   }
 
   /** Returns a shard that probably has work for a claim that must be redirected. */
@@ -453,10 +357,7 @@ export class ShardRouter implements Router, ShardListener {
           return replica;
         },
         registry: this.deps.registry,
-        admitCreate: (shard, tenant, bytes) => this.admitCreate(shard, tenant, bytes),
-        admitSettle: (shard, tenant, bytes) => this.admitSettle(shard, tenant, bytes),
-        checkResultSize: (bytes) => this.checkResultSize(bytes),
-        admitClaim: (shard, tenant) => this.admit(shard, tenant, 0),
+        admission: this.admission,
         release: (grants) => this.release(grants),
         claimed: (from, command) => this.exchange?.claimed(from, command),
         other: (other) => this.otherRequest(other),
@@ -481,6 +382,8 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   // Shard events
+
+  readonly openTicket = (shard: Shard): JobTicket => this.admission.openTicket(shard);
 
   readonly beforeEntry = (shard: Shard, pendingTasksOf: PendingTasksOf): void =>
     this.waiters.claimPending(shard, pendingTasksOf);
@@ -535,7 +438,7 @@ export class ShardRouter implements Router, ShardListener {
       this.leaderlessTimer?.cancel();
       this.leaderlessTimer = null;
       this.isCutOff = false;
-    } else if (!this.routes.redirects && !this.draining) {
+    } else if (!this.routes.redirects && !this.admission.isDraining) {
       this.leaderlessTimer ??= this.deps.timers.after(constants.leaderlessClaimMs, () => {
         this.isCutOff = true;
         this.waiters.failAll(noLeader());
@@ -561,18 +464,18 @@ export class ShardRouter implements Router, ShardListener {
 
   health(): RouterHealth {
     const { deps, routes, caughtUp } = this;
-    const diskFull = this.spaceLevel === "stop" ? "the disk is full" : "";
+    const diskFull = this.admission.isDiskFull ? "the disk is full" : "";
     return healthOf(
       { ...deps, routes, caughtUp },
-      this.draining ? "the node is draining" : deps.suspension?.() || diskFull,
+      this.admission.isDraining ? "the node is draining" : deps.suspension?.() || diskFull,
     );
   }
 
   drain(): void {
-    this.draining = true;
+    const error = this.admission.drain();
     this.leaderlessTimer?.cancel();
     this.exchange?.stop();
-    this.waiters.stop(draining());
+    this.waiters.stop(error);
     this.reads.wakeAll();
   }
 }
@@ -581,68 +484,6 @@ const cancelErrors = {
   already_settled: "the task has already finished",
   not_found: "no such task",
 };
-
-const resultTooLargeForDisk = new QueueError(
-  "insufficient_storage",
-  `the disk reserve is reached: results have at most ${constants.reserveResultBytes} bytes`,
-  { retryAfterSeconds: 30 },
-);
-
-const noSpaceForResults = new QueueError(
-  "insufficient_storage",
-  "the disk is almost full: settle without a result, or wait",
-  { retryAfterSeconds: 30 },
-);
-
-function draining(): QueueError {
-  return new QueueError("draining", "the node is stopping", { retryAfterSeconds: 1 });
-}
-
-/** How long a count is cached, in ms. Iterating over 100,000 queues takes about 5 ms. */
-const cacheMs = 1_000;
-/** The maximum number of cached counts. */
-const tenantsMax = 10_000;
-
-interface Count {
-  readonly atMs: number;
-  readonly tasks: number;
-}
-
-/** Counts each tenant's stored tasks, for the quota `tenants.tasks`. */
-class TenantTasks {
-  private readonly replicas: () => readonly { tenant(name: string): TenantQueues | undefined }[];
-  private readonly nowMs: () => number;
-  private readonly counts = new Map<string, Count>();
-
-  constructor(replicas: TenantTasks["replicas"], nowMs: () => number) {
-    this.replicas = replicas;
-    this.nowMs = nowMs;
-  }
-
-  /**
-   * Returns the tenant's unfinished tasks plus its dead letters, which stay until someone handles
-   * them.
-   */
-  of(tenant: string): number {
-    const nowMs = this.nowMs();
-    const known = this.counts.get(tenant);
-    if (known && nowMs - known.atMs < cacheMs) return known.tasks;
-    let tasks = 0;
-    for (const shard of this.replicas()) {
-      for (const queue of shard.tenant(tenant)?.queues.values() ?? []) {
-        tasks += queue.readyTotal + queue.delayed + queue.leased + queue.dead;
-      }
-    }
-    if (this.counts.size >= tenantsMax) this.counts.clear();
-    this.counts.set(tenant, { atMs: nowMs, tasks });
-    return tasks;
-  }
-
-  /** Returns the counts of the tenants that have recently created tasks. */
-  recent(): readonly (readonly [tenant: string, tasks: number])[] {
-    return [...this.counts.keys()].map((tenant) => [tenant, this.of(tenant)]);
-  }
-}
 
 /**
  * Returns a view of the router that always forwards instead of redirecting, as with `routing:

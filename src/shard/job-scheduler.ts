@@ -3,11 +3,13 @@
  * period ends, and the jobs of the modules (queue/module.ts). Each job has at most one command in
  * flight and repeats until nothing is due. The scheduler then sleeps until the earliest due time.
  */
+
 import type { Calendar } from "../base/calendar.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Clock, TimerHandle, Timers } from "../base/effects.ts";
 import { nextExpiryMs } from "../queue/commands/expire.ts";
-import type { LeaderJob } from "../queue/module.ts";
+import type { JobAdmission } from "../queue/footprint.ts";
+import type { LeaderJob, LeaderTime } from "../queue/module.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { State } from "../queue/state/state.ts";
 import type { LeaderClock } from "./leader-clock.ts";
@@ -19,6 +21,12 @@ const wallClockPollMs = 10_000;
 /** The pause before a job whose command has failed runs again, in ms. */
 const retryMs = 100;
 
+/** The admission of one command of a job. */
+export interface JobTicket extends JobAdmission {
+  /** Releases what was admitted, once the command has been applied or has failed. */
+  release(): void;
+}
+
 export interface LeaderJobSchedulerDeps {
   readonly state: State;
   readonly timers: Timers;
@@ -27,6 +35,7 @@ export interface LeaderJobSchedulerDeps {
   readonly calendar?: Calendar | undefined;
   readonly registry: ModuleRegistry;
   readonly isServing: () => boolean;
+  readonly openTicket?: () => JobTicket | undefined;
   readonly submit: (command: Command, callback: CommandCallback) => void;
 }
 
@@ -35,6 +44,8 @@ export class LeaderJobScheduler {
   private readonly jobs: readonly LeaderJob[];
   /** Jobs with a command in flight. */
   private readonly busy = new Set<LeaderJob>();
+  /** The ticket for the next command that creates. */
+  private ticket: JobTicket | undefined;
   private timer: TimerHandle | null = null;
   private timerAt = Number.POSITIVE_INFINITY;
 
@@ -52,13 +63,19 @@ export class LeaderJobScheduler {
     let wait = Number.POSITIVE_INFINITY;
     for (const job of this.jobs) {
       if (this.busy.has(job)) continue;
-      const dueInMs = job.wait(state, now);
-      if (dueInMs <= 0) this.submit(job, job.command(state, now) as Command);
+      const time = job.admission === "create" ? this.withTicket(now) : now;
+      const dueInMs = job.wait(state, time);
+      if (dueInMs <= 0) this.submit(job, job.command(state, time) as Command);
       else if (dueInMs < Number.POSITIVE_INFINITY) {
         wait = Math.min(wait, dueInMs, job === expireJob ? dueInMs : wallClockPollMs);
       }
     }
     if (wait < Number.POSITIVE_INFINITY) this.sleep(now.queueMs + wait, wait);
+  }
+
+  private withTicket({ queueMs, wallMs, calendar }: LeaderTime): LeaderTime {
+    this.ticket ??= this.deps.openTicket?.();
+    return { queueMs, wallMs, calendar, admission: this.ticket };
   }
 
   private sleep(until: number, wait: number): void {
@@ -74,8 +91,13 @@ export class LeaderJobScheduler {
 
   private submit(job: LeaderJob, command: Command): void {
     this.busy.add(job);
+    const ticket = job.admission === "create" ? this.ticket : undefined;
+    if (ticket) this.ticket = undefined;
     // Remaining work is picked up by the poll after the slice that applies this command.
-    const done = () => void this.busy.delete(job);
+    const done = () => {
+      this.busy.delete(job);
+      ticket?.release();
+    };
     // No slice need follow a command that was rejected.
     const failed = () => {
       done();
@@ -91,6 +113,7 @@ export class LeaderJobScheduler {
 }
 
 const expireJob: LeaderJob = {
+  admission: "settle",
   wait: (state, { queueMs }) => nextExpiryMs(state) - queueMs,
   command: () => ({ kind: "expire", limit: constants.stepTasks }) as const,
 };

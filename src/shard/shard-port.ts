@@ -11,6 +11,7 @@ import type { Effects, GarbageCollector } from "../base/effects.ts";
 import type { QueueError } from "../base/errors.ts";
 import type { Grant } from "../base/task/grant.ts";
 import type { ClaimedTasks, Settings } from "../queue/command.ts";
+import type { StoreReader } from "../queue/footprint.ts";
 import type { MissingLimit } from "../queue/limiters.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { Activities } from "../queue/state/activity.ts";
@@ -21,6 +22,7 @@ import type { GroupCommit } from "../storage/group-commit.ts";
 import type { Kv } from "../storage/kv.ts";
 import type { VoteFile } from "../storage/vote-file.ts";
 import type { FeatureLevelSource } from "./feature-level-manager.ts";
+import type { JobTicket } from "./job-scheduler.ts";
 import type { PendingTasksOf } from "./pending-tasks.ts";
 import type { ReadAhead } from "./prefetch.ts";
 import type { CommandCallback, CreateDraft } from "./proposer.ts";
@@ -101,7 +103,8 @@ export interface Shard {
    * none.
    */
   readOldestReady(queue: QueueState): Promise<number>;
-  /** The applied state, for metrics. Use `reads` for everything else. */
+  readonly store: StoreReader;
+  /** The applied state, for metrics and admission. Use `reads` for everything else. */
   readonly state: State;
   readonly reads: ShardReads;
   readonly group: ShardGroup;
@@ -216,8 +219,8 @@ export interface ShardOptions {
 }
 
 /**
- * The events that a shard reports to the node. Except for `beforeEntry`, they are delivered after
- * each round of applying, never synchronously from a call to the shard.
+ * The events that a shard reports to the node. Except for `beforeEntry` and `openTicket`, they are
+ * delivered after each round of applying, never synchronously from a call to the shard.
  */
 export interface ShardListener {
   /**
@@ -226,6 +229,8 @@ export interface ShardListener {
    * @param pendingTasksOf - lists those tasks
    */
   beforeEntry?(shard: Shard, pendingTasksOf: PendingTasksOf): void;
+  /** Starts the admission of a leader job's command. If absent, everything is admitted. */
+  openTicket?(shard: Shard): JobTicket;
   /** Reports the queues that gained ready tasks, each once per round. */
   ready(shard: Shard, queues: Iterable<QueueState>): void;
   leaseCanceled(

@@ -17,6 +17,7 @@ import { EntryWriter } from "../queue/command-codec.ts";
 import { isClosed } from "../queue/commands/closed-queues.ts";
 import { equalSettings } from "../queue/commands/settings.ts";
 import { anchorTerm } from "../queue/commands/time-anchor.ts";
+import type { StoreReader } from "../queue/footprint.ts";
 import type { MissingLimit } from "../queue/limiters.ts";
 import type { Command } from "../queue/registry.ts";
 import { col, taskState } from "../queue/state/block.ts";
@@ -43,7 +44,7 @@ import {
 } from "./proposer.ts";
 import type { ShardData, ShardReads } from "./queries/query.ts";
 import { type QueueState, readOldestReady, type TenantQueues } from "./queries/queue-counts.ts";
-import { findBlock, queueOfBlock, readTask, type TaskRead } from "./queries/task-reads.ts";
+import { findBlock, findRow, queueOfBlock, readTask, type TaskRead } from "./queries/task-reads.ts";
 import { RecordReader } from "./record-reader.ts";
 import { putCleanMark, type RecoveredShard, recoverShard } from "./recovery.ts";
 import { AppendWriter } from "./replication/append-writer.ts";
@@ -183,6 +184,7 @@ export class LiveShard implements Shard, ShardData {
       wall: this.timekeeper,
       calendar,
       isServing: () => this.serving && !this.closed,
+      openTicket: () => this.listener?.openTicket?.(this),
       submit: (command, callback) => this.submit(command, 0, callback),
     });
   }
@@ -397,6 +399,11 @@ export class LiveShard implements Shard, ShardData {
     grantOf(this, claimed, workerId, this.deps.hooks);
 
   // Reads of the applied state
+
+  readonly store: StoreReader = {
+    block: (key) => (this.closed ? null : findBlock(this, key)),
+    row: (key) => (this.closed ? null : findRow(this, key)),
+  };
 
   tenant(name: string): TenantQueues | undefined {
     return this.state.tenants.get(name);

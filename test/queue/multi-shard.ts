@@ -69,7 +69,10 @@ export class MultiShardEnv {
     };
     const clock = { monotonicMs: () => this.now, wallMs: () => this.now };
     const parts = {
-      shards: new ShardClient({ routes } as unknown as ShardRouter),
+      shards: new ShardClient({
+        routes,
+        admission: { admit: () => null },
+      } as unknown as ShardRouter),
       clock,
       timers: {} as never,
       demandOf: (_: string, queue: string) => this.demandOf(queue),

@@ -2,9 +2,11 @@
  * An example queue module (src/queue/module.ts), for tests of what all modules share. A reminder
  * has a row, is kept in memory, becomes due by the wall clock, and then creates a task.
  */
+
 import { ByteReader, ByteWriter } from "../../src/base/bytes.ts";
 import { featureLevels } from "../../src/base/feature-level.ts";
 import { createBlock } from "../../src/queue/commands/create.ts";
+import { footprintOfBytes } from "../../src/queue/footprint.ts";
 import { type CommandType, doneCodec, type QueueModule } from "../../src/queue/module.ts";
 import type { State } from "../../src/queue/state/state.ts";
 import { recordsOf } from "./ops.ts";
@@ -45,7 +47,7 @@ const remind: CommandType<Remind, Done> = {
   kind: "remind",
   number: 200,
   level: featureLevels.versioned,
-  admission: "create",
+  admission: (_, { name }) => footprintOfBytes(name.length),
   result: doneCodec,
   encode(out, command) {
     out.latin1(command.name);
@@ -100,6 +102,7 @@ export const remindersModule = {
     },
   ],
   leaderJob: {
+    admission: "create",
     wait: (state, { wallMs }) =>
       Math.min(...[...remindersOf(state).values()].map(({ atMs }) => atMs - wallMs)),
     command: (_, { wallMs }) => ({ kind: "fireReminders", wallMs }),

@@ -61,8 +61,8 @@ class Cluster {
         ) => void this.send(shard, op).then(sink.done, sink.failed),
       }),
     };
-    const admit = () => undefined;
-    this.client = new ShardClient({ routes, admitSettle: admit } as unknown as ShardRouter);
+    const admission = { admit: () => null };
+    this.client = new ShardClient({ routes, admission } as unknown as ShardRouter);
     this.limits = new LimitService(this.client);
   }
 

@@ -26,6 +26,7 @@ class BreakerEnv extends MultiShardEnv {
   onCommand = async (): Promise<boolean> => true;
   private readonly coordinator = new BreakerCoordinator(
     new ShardClient({
+      admission: { admit: () => null },
       routes: {
         shardCount: shards.length,
         leads: (shard: number) => !this.unreachable.has(shard),

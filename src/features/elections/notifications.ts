@@ -10,6 +10,7 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { field, listOf, recordOf, structCodec } from "../../queue/field-codec.ts";
+import { footprintOfBytes } from "../../queue/footprint.ts";
 import type { CommandType, ResultCodec } from "../../queue/module.ts";
 import type { State } from "../../queue/state/state.ts";
 import {
@@ -190,7 +191,7 @@ export const notifyType: CommandType<NotifyCommand, NotificationsResult> = {
   }),
   number: 45,
   level: featureLevels.second,
-  admission: "create",
+  admission: (_, { payload }) => footprintOfBytes(payload.length),
   result: resultCodec,
   apply: notify,
 };

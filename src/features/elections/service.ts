@@ -117,9 +117,7 @@ export class ElectionService {
   /** Waits for state that the watcher has not seen. Returns an empty list on timeout. */
   async notify(tenant: string, notification: Notification): Promise<boolean> {
     const command = { kind: "notify", tenant, ...notification } as const;
-    return (
-      (await this.submit(command, { bytes: notification.payload.length, admission: "create" })) > 0
-    );
+    return (await this.submit(command, { bytes: notification.payload.length })) > 0;
   }
 
   /**

@@ -275,6 +275,7 @@ function nextExpiry(state: State): number {
 }
 
 export const endTermsJob: LeaderJob<EndTermsCommand> = {
+  admission: "settle",
   wait(state, { queueMs }) {
     const all = electionsOf(state);
     if (all.byKey.size === 0) return Number.POSITIVE_INFINITY;

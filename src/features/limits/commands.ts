@@ -222,6 +222,7 @@ const stopSaving: CommandType<StopSavingCommand, DoneResult> = {
 };
 
 const leaderJob: LeaderJob<OpenLimitsCommand> = {
+  admission: "settle",
   wait: (state, { queueMs }) => limitersOf(state).nextMs - queueMs,
   command: () => ({ kind: "openLimits" }),
 };

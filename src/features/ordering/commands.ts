@@ -112,6 +112,7 @@ const advanceKeys: CommandType<AdvanceKeysCommand, DoneResult> = {
 };
 
 const leaderJob: LeaderJob<AdvanceKeysCommand> = {
+  admission: "settle",
   wait: (state) => (keyOrderOf(state).pending.size > 0 ? 0 : Number.POSITIVE_INFINITY),
   command(state) {
     const ids: string[] = [];

@@ -335,6 +335,7 @@ function nextExpiry(state: State): number {
 }
 
 export const endOwnersJob: LeaderJob<EndOwnersCommand> = {
+  admission: "settle",
   wait(state, { queueMs }) {
     const all = groupsOf(state);
     if (all.byKey.size === 0) return Number.POSITIVE_INFINITY;

@@ -5,12 +5,14 @@
  *
  * The leader computes the times (plan.ts) and logs them; `apply` only compares and stores.
  */
+
 import { ByteReader, type ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { checkQueuePriority } from "../../queue/commands/closed-queues.ts";
 import { enumOf, field, recordOf, structCodec } from "../../queue/field-codec.ts";
+import { footprintOfTasks, noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -141,7 +143,10 @@ const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
   kind: "setSchedule",
   number: 32,
   level,
-  admission: "create",
+  // Its runs are admitted when they are due, so a tenant at its task quota can still edit it.
+  admission: (_, { definition: { queue, record } }) => {
+    return { tasks: 0, queues: [queue], bytes: record.length };
+  },
   result: resultCodec,
   encode: setFields.write,
   decode(input) {
@@ -227,7 +232,12 @@ const runSchedule: CommandType<RunScheduleCommand, ScheduleResult> = {
   }),
   number: 34,
   level,
-  admission: "create",
+  admission(state, { tenant, name }) {
+    const { definition } = schedulesOf(state).find(tenant, name) ?? {};
+    return definition
+      ? footprintOfTasks(state, definition, 1, definition.record.length)
+      : noFootprint;
+  },
   result: resultCodec,
   stamp: (command, atMs) => ({ ...command, atMs }),
   prefetch(state, { tenant, name }) {
@@ -399,6 +409,7 @@ function hasOlderWaitingRun({ backlog }: Schedule, atMs: number): boolean {
 }
 
 const movesJob: LeaderJob<MoveSchedulesCommand> = {
+  admission: "create",
   wait(state, { wallMs, calendar }) {
     const schedules = schedulesOf(state);
     const { due } = schedules;
@@ -428,6 +439,7 @@ const movesJob: LeaderJob<MoveSchedulesCommand> = {
 };
 
 const leaderJob: LeaderJob<MoveSchedulesCommand | StartWaitingRunsCommand> = {
+  admission: "create",
   wait: (state, now) => Math.min(movesJob.wait(state, now), waitingRunsJob.wait(state, now)),
   command(state, now) {
     const isMoveFirst = movesJob.wait(state, now) <= waitingRunsJob.wait(state, now);

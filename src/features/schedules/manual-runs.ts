@@ -2,12 +2,14 @@
  * Runs that a client requests: one now, or those of a past period (a backfill). They are created in
  * the schedule's shard, so that the overlap policy sees them and applies to them.
  */
+
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { prefetchCreate } from "../../queue/commands/create.ts";
 import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
+import { footprintOfTasks, noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -94,7 +96,13 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
   }),
   number: 115,
   level: featureLevels.rules,
-  admission: "create",
+  admission(state, { tenant, name, backfill }) {
+    const { definition } = schedulesOf(state).find(tenant, name) ?? {};
+    const count = Math.max(1, backfill.length);
+    return definition
+      ? footprintOfTasks(state, definition, count, definition.record.length)
+      : noFootprint;
+  },
   result: {
     ...structCodec<RequestRunsResult>("runsRequested", {
       code: field.u8,
@@ -282,6 +290,7 @@ function namedSchedules(state: State, { schedules }: StartWaitingRunsCommand): S
 
 /** Polls the schedules that have waiting manual runs. */
 export const waitingRunsJob: LeaderJob<StartWaitingRunsCommand> = {
+  admission: "create",
   wait(state, { queueMs }) {
     const { backlogs } = schedulesOf(state);
     for (let first = backlogs.first; first; first = backlogs.first) {

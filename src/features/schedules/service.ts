@@ -84,7 +84,7 @@ const capacity = {
   bytes: constants.scheduleBytes,
 };
 
-const submitOptions = { admission: "create", forward: "ifConcerned" } as const;
+const submitOptions = { forward: "ifConcerned" } as const;
 
 const errors = {
   not_found: "no such schedule",
@@ -159,11 +159,7 @@ export class ScheduleService {
    */
   async run(tenant: string, name: string, overlap: Overlap | null): Promise<RequestedRunView> {
     try {
-      const [run] = await this.requestRuns(
-        { tenant, name, overlap, toMs: null, backfill: [] },
-        0,
-        null,
-      );
+      const [run] = await this.requestRuns({ tenant, name, overlap, toMs: null, backfill: [] }, 0);
       return run as RequestedRunView;
     } catch (error) {
       if (overlap !== null || !isUpgrading(error)) throw error;
@@ -185,7 +181,7 @@ export class ScheduleService {
     overlap: Overlap,
     toMs: number,
   ): Promise<RequestedRunView[]> {
-    const { tenant, name, queue, record } = view;
+    const { tenant, name, record } = view;
     const shard = this.shardOf(tenant, name);
     const { shardCount } = this.deps.shards.routes;
     const runs = times.map((atMs) => {
@@ -201,7 +197,7 @@ export class ScheduleService {
       const backfill = runs.splice(0, step);
       const bytes = record.length * (overlap === "allow" ? backfill.length : 1);
       const request = { tenant, name, overlap, toMs: Math.max(0, toMs), backfill };
-      views.push(...(await this.requestRuns(request, bytes, queue)));
+      views.push(...(await this.requestRuns(request, bytes)));
     } while (runs.length > 0);
     return views;
   }
@@ -209,12 +205,11 @@ export class ScheduleService {
   private async requestRuns(
     request: Omit<RequestRunsCommand, "kind" | "nowMs">,
     bytes: number,
-    newQueue: string | null,
   ): Promise<RequestedRunView[]> {
     const { shards, clock } = this.deps;
     const shard = this.shardOf(request.tenant, request.name);
     const command = { kind: "requestRuns", ...request, nowMs: clock.wallMs() } as const;
-    const options = { ...submitOptions, bytes, newQueue, errors: runErrors };
+    const options = { ...submitOptions, bytes, errors: runErrors };
     const { runs, isFuture } = await shards.submit(shard, command, {
       ...options,
       hasEffect: (result) => !result.isFuture,

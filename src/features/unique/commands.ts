@@ -13,6 +13,7 @@ import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { createBlock } from "../../queue/commands/create.ts";
 import { prefetchBlock } from "../../queue/commands/task-refs.ts";
 import { encodeRow, enumOf, field, recordOf, structCodec } from "../../queue/field-codec.ts";
+import { type Footprint, noFootprint } from "../../queue/footprint.ts";
 import type { RedriveGuard } from "../../queue/guard.ts";
 import {
   type CommandType,
@@ -123,7 +124,7 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
   kind: "createUnique",
   number: 64,
   level: featureLevels.second,
-  admission: "create",
+  admission: footprintOfUnique,
   encode(out, { tenant, queue, priority, rule, delayMs, record, rules }) {
     out.latin1(tenant);
     out.latin1(queue);
@@ -163,6 +164,24 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
     number: 61,
   },
 };
+
+/** A create whose key is held adds no task: it returns, postpones or replaces the holder. */
+function footprintOfUnique(state: State, command: CreateUniqueCommand): Footprint {
+  const { queue, rule, record } = command;
+  const footprint = { tasks: 1, queues: [queue], bytes: record.length };
+  return {
+    ...footprint,
+    refine(store) {
+      const row = store.row(holderPrefix + holderId(command));
+      const holder = row && decodeHolder(row);
+      const block = holder && store.block(holder.blockKey);
+      if (!holder || !block || !holds(state, rule, holder, block)) return footprint;
+      return rule.onRepeat === "replace" && isUnstarted(block)
+        ? { ...footprint, tasks: 0 }
+        : noFootprint;
+    },
+  };
+}
 
 function createOne(state: State, command: CreateUniqueCommand, at: LogPosition): UniqueResult {
   const { rule } = command;

@@ -48,7 +48,7 @@ export class UniqueService {
     const { code, outcome, blockKey } = await this.shards.submit(
       shard,
       { kind: "createUnique", ...what },
-      { bytes: record.length, admission: "create", forward: "ifConcerned" },
+      { bytes: record.length, forward: "ifConcerned" },
     );
     if (code !== 0) throw createError(code);
     const taskId = Buffer.alloc(16);

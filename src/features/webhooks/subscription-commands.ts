@@ -8,6 +8,7 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { type FieldCodec, field, structCodec } from "../../queue/field-codec.ts";
+import { footprintOfBytes, noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -107,7 +108,11 @@ const subscribe: CommandType<SubscribeCommand, SubscribeResult> = {
   }),
   number: 81,
   level,
-  admission: "settle",
+  // A subscription can always be renewed or ended.
+  admission: (state, { tenant, id, terms }) =>
+    terms && !subscriptionsOf(state).find(tenant, id)
+      ? footprintOfBytes(terms.url.length)
+      : noFootprint,
   apply(state, { tenant, id, terms, ttlMs }) {
     const all = subscriptionsOf(state);
     const existing = all.find(tenant, id);
@@ -164,6 +169,7 @@ const endSubscriptions: CommandType<EndSubscriptionsCommand, DoneResult> = {
 };
 
 const leaderJob: LeaderJob<EndSubscriptionsCommand> = {
+  admission: "settle",
   wait: (state, { queueMs }) => subscriptionsOf(state).nextExpiryMs - queueMs,
   command: () => ({ kind: "endSubscriptions" }),
 };

@@ -10,6 +10,7 @@ import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { enumOf, field, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
+import { type Footprint, noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
   type FollowUp,
@@ -112,6 +113,26 @@ function saveDefinition(state: State, flow: Workflow): void {
   workflowsOf(state).keep(flow);
 }
 
+/** All tasks count from the start, so an accepted workflow needs no further admission. */
+function footprintOfMembers(tasks: readonly NewWorkflowTask[]): Footprint {
+  const bytes = tasks.reduce((sum, { record }) => sum + record.length, 0);
+  return { tasks: tasks.length, queues: [...new Set(tasks.map(({ queue }) => queue))], bytes };
+}
+
+/** A repeated request adds only the tasks that the workflow lacks. */
+function footprintOfWorkflow(command: CreateWorkflowCommand | ExtendWorkflowCommand): Footprint {
+  const { kind, tenant, key, tasks } = command;
+  const footprint = footprintOfMembers(tasks);
+  return {
+    ...footprint,
+    refine(store) {
+      const row = store.row(definitionPrefix + workflowId(tenant, key));
+      if (kind === "createWorkflow") return row ? noFootprint : footprint;
+      return footprint;
+    },
+  };
+}
+
 const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
   ...structCodec<CreateWorkflowCommand>("createWorkflow", {
     tenant: field.latin1,
@@ -121,7 +142,7 @@ const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
   }),
   number: 60,
   level,
-  admission: "create",
+  admission: (_, command) => footprintOfWorkflow(command),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflowRows(state, workflowId(tenant, key)),
   apply(state, { tenant, key, options, tasks }, at) {
@@ -184,7 +205,7 @@ const extendWorkflow: CommandType<ExtendWorkflowCommand, WorkflowResult> = {
   },
   number: 61,
   level,
-  admission: "create",
+  admission: (_, command) => footprintOfWorkflow(command),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflow(state, workflowId(tenant, key)),
   apply(state, command, at) {
@@ -347,6 +368,7 @@ function isPastDeadline(state: State, { deadlineMs }: Workflow): boolean {
 }
 
 const leaderJob: LeaderJob<ChangeWorkflowCommand> = {
+  admission: "settle",
   wait(state, { queueMs }) {
     const { first } = workflowsOf(state).due;
     return first ? first.dueMs - queueMs : Number.POSITIVE_INFINITY;

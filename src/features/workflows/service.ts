@@ -118,7 +118,7 @@ export class WorkflowService {
   ): Promise<WorkflowResult> {
     // The flag of a create means that the workflow already existed.
     const hasEffect = ({ flag }: WorkflowResult) => command.kind !== "createWorkflow" || !flag;
-    const options = { bytes, admission: "create", forward: "ifConcerned", hasEffect } as const;
+    const options = { bytes, forward: "ifConcerned", hasEffect } as const;
     const result = await this.shards.submit(this.shardOf(tenant, key), command, options);
     if (result.code === 0) return result;
     throw new QueueError(codeOfNumber(result.code) ?? "internal", result.message);

@@ -121,7 +121,7 @@ const pauseCommand: CommandType<PauseCommand, PauseResult> = {
   kind: "pause",
   number: 8,
   level: featureLevels.first,
-  admission: "settle",
+  admission: (_, { queue }) => ({ tasks: 0, queues: [queue], bytes: 0 }),
   encode(out, { tenant, queue, paused, forMs }) {
     out.latin1(tenant);
     out.latin1(queue);
@@ -142,6 +142,7 @@ const pauseCommand: CommandType<PauseCommand, PauseResult> = {
 
 /** Ends the grace periods of revoked leases. Any entry does so, because it advances queue time. */
 const leaderJob: LeaderJob<ExpireCommand> = {
+  admission: "settle",
   wait: ({ revoked }, { queueMs }) => revoked.nextMs - queueMs,
   command: () => ({ kind: "expire", limit: constants.stepTasks }),
 };

@@ -15,6 +15,7 @@ import {
   resolveMaxAttempts,
 } from "../../base/task/queue-settings.ts";
 import type { CreateCommand, CreateResult } from "../command.ts";
+import { type Footprint, footprintOfTasks, noFootprint } from "../footprint.ts";
 import type { LogPosition } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, TaskBlock } from "../state/block.ts";
@@ -36,6 +37,24 @@ const inlineBytesMax = 1024;
 export function prefetchCreate(state: State, key: string): Prefetch[] | null {
   if (state.block(key) || state.isKnownAbsent(key)) return null;
   return [{ kind: "block", key }];
+}
+
+/** Returns what a create with a given id adds: nothing if it is a repeated request. */
+export function footprintOfCreate(state: State, command: CreateCommand): Footprint {
+  const { tasks, queues, bytes } = footprintOfTasks(
+    state,
+    command,
+    command.count,
+    command.records.length,
+  );
+  const footprint: Footprint = {
+    tasks,
+    queues,
+    bytes,
+    mayExceed: true,
+    refine: (store) => (store.block(command.key.toString("latin1")) ? noFootprint : footprint),
+  };
+  return footprint;
 }
 
 /**

@@ -148,6 +148,7 @@ function idOf({ home }: State, { key }: TaskBlock, offset: number): string {
 }
 
 const leaderJob: LeaderJob<CopyDeadLettersCommand> = {
+  admission: "create",
   wait: (state) => (pendingDeadLetters(state).size > 0 ? 0 : Number.POSITIVE_INFINITY),
   command(state) {
     const keys: string[] = [];

@@ -23,6 +23,7 @@ import {
   recordOf,
   structCodec,
 } from "../field-codec.ts";
+import { noFootprint } from "../footprint.ts";
 import {
   type CommandType,
   type Kinded,
@@ -158,7 +159,9 @@ interface DecodedChange {
 function decodeChange(typeOf: TypeLookup, change: Buffer): DecodedChange {
   const input = new ByteReader(change);
   const type = typeOf(input.u8());
-  if (type?.admission !== "settle" || type.prefetch) throw new DecodeError("not a settings change");
+  if (!type || type.admission === "leader" || type.prefetch) {
+    throw new DecodeError("not a settings change");
+  }
   return { type, command: type.decode(input) };
 }
 
@@ -246,6 +249,10 @@ export function createSettingsLogModule(typeOf: TypeLookup) {
     }),
     ...common,
     number: 120,
+    admission(state, published) {
+      const { type, command } = decodeChange(typeOf, published.change);
+      return typeof type.admission === "function" ? type.admission(state, command) : noFootprint;
+    },
     apply: (state, command, at) =>
       resultOf(state, publish(state, command, decodeChange(typeOf, command.change), at)),
   };

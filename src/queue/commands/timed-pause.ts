@@ -107,6 +107,7 @@ const endPauses: CommandType<EndPausesCommand, DoneResult> = {
 };
 
 const leaderJob: LeaderJob<EndPausesCommand> = {
+  admission: "settle",
   wait(state, { queueMs }) {
     const { first } = pauseEndsOf(state).due;
     return first ? first.dueMs - queueMs : Number.POSITIVE_INFINITY;

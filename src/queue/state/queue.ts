@@ -13,6 +13,8 @@ export class Tenant {
   cursor = 0;
   /** Whether any of its queues has settings, or had some since the process started. */
   hasSettings = false;
+  /** The ready, delayed, leased and dead tasks of all its queues, which keep the sum current. */
+  tasks = 0;
   dirty = false;
 
   constructor(name: string) {
@@ -63,11 +65,11 @@ export class Queue {
    * it.
    */
   ready: readonly number[] = noReady;
-  delayed = 0;
-  leased = 0;
+  private delayedCount = 0;
+  private leasedCount = 0;
+  private deadCount = 0;
   /** The number of revoked leases whose handlers may still be running (revoked-leases.ts). */
   revoked = 0;
-  dead = 0;
   /** The number of retained tasks that are completed, failed, canceled or expired. */
   ended = 0;
   /** The ready lists that are in memory, linked by `next`. */
@@ -83,6 +85,33 @@ export class Queue {
     this.id = id;
     this.tenant = tenant;
     this.name = name;
+  }
+
+  get delayed(): number {
+    return this.delayedCount;
+  }
+
+  set delayed(count: number) {
+    this.tenant.tasks += count - this.delayedCount;
+    this.delayedCount = count;
+  }
+
+  get leased(): number {
+    return this.leasedCount;
+  }
+
+  set leased(count: number) {
+    this.tenant.tasks += count - this.leasedCount;
+    this.leasedCount = count;
+  }
+
+  get dead(): number {
+    return this.deadCount;
+  }
+
+  set dead(count: number) {
+    this.tenant.tasks += count - this.deadCount;
+    this.deadCount = count;
   }
 
   /** The queue's settings, including its default task options; null = the server's defaults. */
@@ -113,6 +142,7 @@ export class Queue {
     if (count === before) return before;
     const ready = this.ready === noReady ? [...noReady] : (this.ready as number[]);
     ready[priority] = count;
+    this.tenant.tasks += count - before;
     this.ready = count === 0 && ready.every((of) => of === 0) ? noReady : ready;
     return before;
   }

@@ -181,6 +181,8 @@ export class State {
    */
   lastingRows = 0;
   events: ApplyEvents = silentEvents;
+  /** Called after a queue was added (1) or dropped (-1). Not part of the state. */
+  onQueueCount: ((queue: Queue, change: 1 | -1) => void) | null = null;
   private readonly parts = new Map<ModuleState<unknown>, unknown>();
 
   /** @param empty - true for a new shard, whose store has no rows */
@@ -319,6 +321,7 @@ export class State {
     this.queues.set(queue.id, queue);
     queue.tenant.queues.set(name, queue);
     this.touchQueue(queue);
+    this.onQueueCount?.(queue, 1);
     return queue;
   }
 
@@ -330,6 +333,7 @@ export class State {
     while (queue.lists !== null) this.windows.drop(queue.lists);
     this.dirtyQueues.delete(queue);
     this.overlay.remove(prefixes.queue + u32String(queue.id));
+    this.onQueueCount?.(queue, -1);
   }
 
   /** Records since when a queue is empty. Call it periodically for queues that have changed. */

@@ -389,7 +389,7 @@ export class AdminRouter implements Admin {
 
   async pause(tenant: string, queue: string, paused: boolean, forMs = 0): Promise<boolean> {
     const command = { kind: "pause", tenant, queue, paused, ...(forMs > 0 && { forMs }) } as const;
-    await this.change(command, { newQueue: queue, errors: tooManyQueues });
+    await this.change(command, { errors: tooManyQueues });
     return paused;
   }
 
@@ -427,14 +427,12 @@ export class AdminRouter implements Admin {
     const settings = pickQueueSettings(given);
     const command = { kind: "setQueue", tenant, queue, settings } as const;
     const errors = { ...tooManyQueues, invalid_argument: deadLetterCycleMessage };
-    await this.change(command, { newQueue: queue, errors, precondition }).catch(
-      (error: unknown) => {
-        if (!(error instanceof QueueError && error.message === deadLetterCycleMessage)) throw error;
-        throw new QueueError("invalid_argument", deadLetterCycleMessage, {
-          field: "deadLetterQueue",
-        });
-      },
-    );
+    await this.change(command, { errors, precondition }).catch((error: unknown) => {
+      if (!(error instanceof QueueError && error.message === deadLetterCycleMessage)) throw error;
+      throw new QueueError("invalid_argument", deadLetterCycleMessage, {
+        field: "deadLetterQueue",
+      });
+    });
   }
 
   async cleanup(tenant: string, selection: CleanupSelection): Promise<number> {

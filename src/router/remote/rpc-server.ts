@@ -1,4 +1,5 @@
 /** Executes requests that other nodes forward to the shards that this node leads. */
+
 import type { StoreId } from "../../base/brand.ts";
 import { DecodeError } from "../../base/bytes.ts";
 import { QueueError } from "../../base/errors.ts";
@@ -6,6 +7,7 @@ import type { Grant } from "../../base/task/grant.ts";
 import type { ClaimCommand } from "../../queue/command.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../../queue/registry.ts";
 import type { Shard } from "../../shard/shard-port.ts";
+import { type Admission, releasing } from "../admission.ts";
 import { encodeGrants } from "./grant-codec.ts";
 import type { PeerRequest } from "./rpc-client.ts";
 import {
@@ -23,11 +25,7 @@ export interface PeerRequestDeps {
    * @throws QueueError not_leader, no_leader
    */
   leader(shard: number): Shard;
-  /** @throws QueueError draining, insufficient_storage, overloaded */
-  admitCreate(shard: Shard, tenant: string, bytes: number): void;
-  admitSettle(shard: Shard, tenant: string, bytes: number): void;
-  checkResultSize(bytes: number): QueueError | null;
-  admitClaim(shard: Shard, tenant: string): void;
+  readonly admission: Admission;
   /** Releases tasks that could not be delivered. */
   release(grants: readonly Grant[]): void;
   /** Called after the response to another node's claim has been sent. */
@@ -51,13 +49,17 @@ export function executeForwarded(deps: PeerRequestDeps, request: PeerRequest): v
 function create(deps: PeerRequestDeps, request: PeerRequest): void {
   const tasks = decodeDraft(request.body, request.kind === rpcKinds.createWithRules);
   const shard = deps.leader(request.shard);
-  deps.admitCreate(shard, tasks.tenant, tasks.records.length);
+  const reservation = deps.admission.admitDraft(shard, tasks);
   shard.create({
     ...tasks,
     done: (result, blockKey, firstOffset) => {
+      reservation?.release();
       request.reply([encodeDraftResult(result, blockKey, firstOffset)]);
     },
-    failed: (error) => request.reject(error),
+    failed: (error) => {
+      reservation?.release();
+      request.reject(error);
+    },
   });
 }
 
@@ -65,52 +67,35 @@ function submit(deps: PeerRequestDeps, request: PeerRequest): void {
   const command = decodeCommand(deps.registry, request.body);
   const shard = deps.leader(request.shard);
   const { length } = request.body;
-  switch (command.kind) {
-    case "create":
-      deps.admitCreate(shard, command.tenant, length);
-      break;
-    case "settle": {
-      // The forwarding node checked only its own disk. Check the mean result size against this one.
-      const rejected = deps.checkResultSize(
-        command.groups.length / command.count - settleItemBytes,
-      );
-      if (rejected) throw rejected;
-      deps.admitSettle(shard, command.tenant, length);
-      break;
-    }
-    case "claim":
-    case "expire":
-      throw new DecodeError(`a ${command.kind} cannot be forwarded`);
-    default:
-      admitModuleCommand(deps, shard, command, length);
+  if (!isForwardable(deps.registry, command)) {
+    throw new DecodeError(`a ${command.kind} cannot be forwarded`);
   }
-  shard.submit(command, length, {
+  if (command.kind === "settle") {
+    // The forwarding node checked only its own disk. Check the mean result size against this one.
+    const resultBytes = command.groups.length / command.count - settleItemBytes;
+    const rejected = deps.admission.checkResultSize(resultBytes);
+    if (rejected) throw rejected;
+  }
+  const reservation = deps.admission.admit(shard, command, length);
+  const callback = releasing(reservation, {
     done: (result) => request.reply([encodeCommandResult(deps.registry, result)]),
     failed: (error) => request.reject(error),
   });
+  shard.submit(command, length, callback);
 }
 
-/** Applies admission control to a module's command. Only a tenant's commands may be forwarded. */
-function admitModuleCommand(
-  deps: PeerRequestDeps,
-  shard: Shard,
-  command: Command,
-  length: number,
-): void {
-  const admission = deps.registry.commandType(command.kind)?.admission;
-  const tenant = "tenant" in command ? command.tenant : null;
-  if (admission === undefined || admission === "leader" || tenant === null) {
-    throw new DecodeError(`a ${command.kind} cannot be forwarded`);
-  }
-  if (admission === "create") deps.admitCreate(shard, tenant, length);
-  else deps.admitSettle(shard, tenant, length);
+/** Only a tenant's commands may be forwarded. Claims have their own kind of request. */
+function isForwardable(registry: ModuleRegistry, command: Command): boolean {
+  if (command.kind === "create" || command.kind === "settle") return true;
+  const admission = registry.commandType(command.kind)?.admission;
+  return admission !== undefined && admission !== "leader" && "tenant" in command;
 }
 
 function claim(deps: PeerRequestDeps, request: PeerRequest): void {
   const command = decodeCommand(deps.registry, request.body);
   if (command.kind !== "claim") throw new DecodeError(`a ${command.kind} as a claim`);
   const shard = deps.leader(request.shard);
-  deps.admitClaim(shard, command.tenant);
+  deps.admission.admitForwardedClaim(shard, command.tenant);
   if (!hasWork(shard, command)) {
     // Log nothing for a claim that arrived too late.
     request.reply([encodeGrants([], shard.group.commitIndex)]);

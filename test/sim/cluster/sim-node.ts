@@ -269,6 +269,7 @@ export class SimNode {
       shards[shardDirectory.shard] = liveShard(replica.shard);
     }
     const listener = {
+      openTicket: router.openTicket,
       ready: router.ready.bind(router),
       finished: router.finished.bind(router),
       leaseCanceled: router.leaseCanceled.bind(router),

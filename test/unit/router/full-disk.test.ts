@@ -31,14 +31,14 @@ const purge = (states: readonly ("completed" | "ready")[]) =>
   node.admin.purge("t", "q", { limit: 1, states, ids: null, signal });
 
 test("below the reserve, short results are accepted and creates are rejected", async () => {
-  node.router.setSpaceLevel("no_creates");
+  node.router.admission.setSpaceLevel("no_creates");
   await assert.rejects(node.create("t", [{}]), refused);
   await assert.rejects(complete(constants.reserveResultBytes + 1), refused);
   await complete(constants.reserveResultBytes);
 });
 
 test("the last free space is kept for purges and for settles without a result", async () => {
-  node.router.setSpaceLevel("last");
+  node.router.admission.setSpaceLevel("last");
   await assert.rejects(complete(1), refused);
   await assert.rejects(node.claim("t", "q", 1), refused);
   await complete(null);
@@ -46,20 +46,20 @@ test("the last free space is kept for purges and for settles without a result", 
 });
 
 test("a full disk rejects all writes until space is freed", async () => {
-  node.router.setSpaceLevel("stop");
+  node.router.admission.setSpaceLevel("stop");
   await assert.rejects(complete(null), refused);
   await assert.rejects(purge(["completed"]), refused);
-  node.router.setSpaceLevel("ok");
+  node.router.admission.setSpaceLevel("ok");
   await complete(constants.reserveResultBytes + 1);
   await node.create("t", [{}]);
 });
 
 test("a leader with a full disk tells clients to retry while another node takes over", async () => {
-  node.router.setSpaceLevel("stop", true);
+  node.router.admission.setSpaceLevel("stop", true);
   const again = { code: "no_leader" };
   await assert.rejects(node.create("t", [{}]), again);
   await assert.rejects(node.claim("t", "q", 1), again);
   await assert.rejects(purge(["ready"]), again);
-  node.router.setSpaceLevel("last", true);
+  node.router.admission.setSpaceLevel("last", true);
   await assert.rejects(complete(1), again);
 });

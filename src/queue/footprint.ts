@@ -1,0 +1,64 @@
+/**
+ * What a command may add to a shard. Commands and leader jobs declare it (module.ts), and the
+ * shard's leader admits or rejects it before logging (router/admission.ts).
+ */
+import type { QueueError } from "../base/errors.ts";
+import { copyTargetOf } from "../base/task/queue-settings.ts";
+import type { TaskBlock } from "./state/block.ts";
+import type { State } from "./state/state.ts";
+
+/** An upper bound of what a command adds for its tenant. */
+export interface Footprint {
+  /** The tasks that it creates or makes unfinished. They count against `tenants.tasks`. */
+  readonly tasks: number;
+  /** The queues that it creates unless they exist. They count against `tenants.queues`. */
+  readonly queues: readonly string[];
+  /** The approximate bytes that it stores. More than 0 needs free disk space and memory. */
+  readonly bytes: number;
+  /**
+   * Whether one free task of the quota admits all `tasks`. Only for a single block, which bounds
+   * the excess.
+   */
+  readonly mayExceed?: boolean;
+  /**
+   * Returns a tighter bound from the store, such as `noFootprint` for a repeated request. It is called
+   * only before a rejection, so accepted commands do not pay for the reads.
+   */
+  refine?(store: StoreReader): Footprint;
+}
+
+/** Reads a shard's applied state synchronously, without loading anything into it. */
+export interface StoreReader {
+  block(key: string): TaskBlock | null;
+  row(key: string): Uint8Array | null;
+}
+
+export const noFootprint: Footprint = { tasks: 0, queues: [], bytes: 0 };
+
+/** Returns the footprint of a command that stores an object, such as a schedule, but no task. */
+export function footprintOfBytes(bytes: number): Footprint {
+  return { tasks: 0, queues: [], bytes: Math.max(1, bytes) };
+}
+
+/** Returns the footprint of `count` new tasks with `bytes` in total, and of their `copyTo` copies. */
+export function footprintOfTasks(
+  state: State,
+  { tenant, queue }: { readonly tenant: string; readonly queue: string },
+  count: number,
+  bytes: number,
+): Footprint {
+  const copyTo = state.findQueue(tenant, queue)?.settings?.copyTo;
+  if (!copyTo) return { tasks: count, queues: [queue], bytes };
+  const queues = [queue, ...copyTo.map((text) => copyTargetOf(text).queue)];
+  return { tasks: count * queues.length, queues, bytes: bytes * queues.length };
+}
+
+/** Admits the parts of a leader job's command, which may belong to different tenants. */
+export interface JobAdmission {
+  /** Returns why the footprint would be rejected now, or null. */
+  check(tenant: string, footprint: Footprint): QueueError | null;
+  /** Like `check`, and counts an admitted footprint until the job's command has been applied. */
+  admit(tenant: string, footprint: Footprint): QueueError | null;
+  /** Returns how many more tasks the tenant's quota allows; Infinity without a quota. */
+  freeTasks(tenant: string): number;
+}

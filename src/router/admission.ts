@@ -1,0 +1,319 @@
+/**
+ * The admission step, which every command passes before it is logged: those of local clients, those
+ * that other nodes forward, and those of leader jobs.
+ *
+ * A command that adds nothing needs only capacity in the proposer and a disk that is not completely
+ * full. A command that declares a `Footprint` (queue/footprint.ts) also needs a node that is not draining
+ * or short of memory, a disk above its reserve, and capacity in its tenant's quotas.
+ *
+ * The shard's leader decides, with its own disk and its own replicas. A node that forwards a
+ * command checks only that it is not draining or short of memory itself.
+ */
+import { assert } from "../base/assert.ts";
+import { constants } from "../base/constants/index.ts";
+import type { TenantQuotas } from "../base/constants/tenancy.ts";
+import { QueueError } from "../base/errors.ts";
+import type { CreateCommand } from "../queue/command.ts";
+import { footprintOfCreate } from "../queue/commands/create.ts";
+import { type Footprint, footprintOfTasks, noFootprint } from "../queue/footprint.ts";
+import type { Command, ModuleRegistry } from "../queue/registry.ts";
+import type { JobTicket } from "../shard/job-scheduler.ts";
+import type { CommandCallback } from "../shard/proposer.ts";
+import type { Shard } from "../shard/shard-port.ts";
+import type { SpaceLevel } from "../storage/free-space.ts";
+import { RemoteShard, type ShardTarget } from "./remote/remote-shard.ts";
+import { type Reservation, TenantUsage } from "./tenant-usage.ts";
+
+export interface AdmissionDeps {
+  readonly registry: ModuleRegistry;
+  /** By shard number, with null where this node has no replica. */
+  readonly shards: readonly (Shard | null)[];
+  readonly quotas: TenantQuotas;
+}
+
+/** New tasks of one queue, which become one block. */
+type NewTasks = Pick<CreateCommand, "tenant" | "queue" | "count" | "records">;
+
+export class Admission {
+  readonly usage: TenantUsage;
+  private readonly deps: AdmissionDeps;
+  /** `tenants.tasks`; 0 = unlimited. */
+  private readonly tasksMax: number;
+  private readonly tooManyTasks: QueueError;
+  private readonly tooManyQueues: QueueError;
+  private spaceLevel: SpaceLevel = "ok";
+  private isTransferring = false;
+  private memoryError: QueueError | null = null;
+  private drainError: QueueError | null = null;
+
+  constructor(deps: AdmissionDeps) {
+    const { tasks = 0, queues } = deps.quotas;
+    this.deps = deps;
+    this.usage = new TenantUsage(deps.shards);
+    this.tasksMax = tasks;
+    this.tooManyTasks = quotaError(`the tenant has ${tasks} unfinished tasks (tenants.tasks)`);
+    this.tooManyQueues = new QueueError(
+      "overloaded",
+      `a tenant has at most ${queues} queues (tenants.queues): ` +
+        "use fewer names, or wait until empty queues are dropped, a minute after their last use",
+      { retryAfterSeconds: 60 },
+    );
+  }
+
+  // The node's condition
+
+  /** @param isTransferring - whether nodes with free space are about to take over leadership */
+  setSpaceLevel(level: SpaceLevel, isTransferring = false): void {
+    this.spaceLevel = level;
+    this.isTransferring = isTransferring;
+  }
+
+  /**
+   * Rejects everything new with `overloaded` while the node is short of memory. Claims, settles and
+   * removals continue, because they free memory.
+   * @param reason - the error message, or null when the pressure has ended
+   */
+  setMemoryPressure(reason: string | null): void {
+    this.memoryError =
+      reason === null ? null : new QueueError("overloaded", reason, { retryAfterSeconds: 1 });
+  }
+
+  /** Rejects everything new, and all claims, from now on. Returns the error that they get. */
+  drain(): QueueError {
+    this.drainError ??= new QueueError("draining", "the node is stopping", {
+      retryAfterSeconds: 1,
+    });
+    return this.drainError;
+  }
+
+  get isDraining(): boolean {
+    return this.drainError !== null;
+  }
+
+  get isDiskFull(): boolean {
+    return this.spaceLevel === "stop";
+  }
+
+  // Commands
+
+  /**
+   * Admits a command according to its type's declaration.
+   * @param bytes - the approximate size of the command in the log
+   * @param isInternal - true for the node's own upkeep, which needs no capacity unless it grows
+   * @returns the reservation to release when the command has ended; see `releasing`
+   * @throws QueueError draining, insufficient_storage, no_leader, overloaded, rate_limited
+   */
+  admit(
+    target: ShardTarget,
+    command: Command,
+    bytes: number,
+    isInternal = false,
+  ): Reservation | null {
+    const { tenant = "" } = command as { tenant?: string };
+    const shard = this.leaderOf(target);
+    const rule = this.deps.registry.commandType(command.kind)?.admission;
+    if (command.kind !== "create" && typeof rule !== "function") {
+      if (!isInternal) this.admitSettle(target, tenant, bytes);
+      return null;
+    }
+    if (!shard) return this.admitForwarding();
+    const footprint =
+      typeof rule === "function"
+        ? rule(shard.state, command)
+        : footprintOfCreate(shard.state, command as CreateCommand);
+    return this.admitFootprint(shard, tenant, footprint, bytes);
+  }
+
+  /** Admits new tasks to which the shard assigns ids. See `admit`. */
+  admitDraft(target: ShardTarget, tasks: NewTasks): Reservation | null {
+    const shard = this.leaderOf(target);
+    if (!shard) return this.admitForwarding();
+    const { length } = tasks.records;
+    const footprint = footprintOfTasks(shard.state, tasks, tasks.count, length);
+    const isLimited = this.tasksMax > 0;
+    return this.admitFootprint(
+      shard,
+      tasks.tenant,
+      isLimited ? { ...footprint, mayExceed: true } : footprint,
+      length,
+    );
+  }
+
+  /** Admits a command that adds nothing. @throws QueueError insufficient_storage, overloaded */
+  admitSettle(target: ShardTarget, tenant: string, bytes: number): void {
+    if (this.isDiskFull && this.leaderOf(target)) throw this.diskError("the disk is full");
+    const error = capacityError(target, tenant, bytes);
+    if (error) throw error;
+  }
+
+  /** Returns why a settle with a result of `bytes` is rejected now, or null. */
+  checkResultSize(bytes: number): QueueError | null {
+    const level = this.spaceLevel;
+    if (level === "ok" || bytes <= 0 || !this.leadsAny) return null;
+    if (level !== "last" && bytes <= constants.reserveResultBytes) return null;
+    if (this.isTransferring) return this.diskError("the disk reserve is reached");
+    return level === "last" ? noSpaceForResults : resultTooLargeForDisk;
+  }
+
+  /** Returns why the claim of a local worker is rejected now, or null. */
+  checkClaim(tenant: string): QueueError | null {
+    if (this.drainError) return this.drainError;
+    const led = this.deps.shards.find((shard) => shard?.leads);
+    if (!led) return null;
+    const isShort = this.spaceLevel !== "ok" && this.spaceLevel !== "no_creates";
+    return isShort
+      ? this.diskError("the disk reserve is exhausted")
+      : capacityError(led, tenant, 0);
+  }
+
+  /** Admits a claim that another node has forwarded. @throws QueueError overloaded */
+  admitForwardedClaim(shard: Shard, tenant: string): void {
+    const error = capacityError(shard, tenant, 0);
+    if (error) throw error;
+  }
+
+  /** Starts the admission of one command of a leader job. */
+  openTicket(shard: Shard): JobTicket {
+    const reservations: Reservation[] = [];
+    return {
+      check: (tenant, footprint) => this.check(tenant, footprint),
+      freeTasks: (tenant) => this.freeTasks(tenant),
+      admit: (tenant, footprint) => {
+        assert(shard.leads, "only a leader runs jobs");
+        const error = this.check(tenant, footprint);
+        const reservation = error ? null : this.reserve(tenant, footprint);
+        if (reservation) reservations.push(reservation);
+        return error;
+      },
+      release() {
+        for (const reservation of reservations.splice(0)) reservation.release();
+      },
+    };
+  }
+
+  /** Returns how many more tasks the tenant's quota allows; Infinity without a quota. */
+  freeTasks(tenant: string): number {
+    const { tasksMax } = this;
+    return tasksMax === 0 ? Number.POSITIVE_INFINITY : tasksMax - this.usage.tasks(tenant);
+  }
+
+  // The checks
+
+  private admitForwarding(): null {
+    const error = this.drainError ?? this.memoryError;
+    if (error) throw error;
+    return null;
+  }
+
+  private admitFootprint(
+    shard: Shard,
+    tenant: string,
+    declared: Footprint,
+    bytes: number,
+  ): Reservation | null {
+    let footprint = declared;
+    let error = this.check(tenant, footprint);
+    if (error && footprint.refine) {
+      footprint = footprint.refine(shard.store);
+      error = this.check(tenant, footprint);
+    }
+    if (error) throw error;
+    this.admitSettle(shard, tenant, bytes);
+    return this.reserve(tenant, footprint);
+  }
+
+  /** Returns why a footprint is rejected now, or null. */
+  private check(tenant: string, footprint: Footprint): QueueError | null {
+    const queues = this.newQueues(tenant, footprint);
+    const { tasks } = footprint;
+    if (tasks === 0 && footprint.bytes === 0 && queues.length === 0) return null;
+    const error = this.drainError ?? this.memoryError;
+    if (error) return error;
+    if (this.spaceLevel !== "ok") return this.diskError("the disk reserve is reached");
+    const free = tasks > 0 ? this.freeTasks(tenant) : Number.POSITIVE_INFINITY;
+    if (free <= 0) return this.tooManyTasks;
+    if (free < tasks && !footprint.mayExceed) {
+      return quotaError(
+        `the request needs ${tasks} unfinished tasks, and the tenant has capacity for ${free} ` +
+          `of ${this.tasksMax} (tenants.tasks)`,
+      );
+    }
+    const isOver =
+      queues.length > 0 && this.usage.exceedsQueues(tenant, queues, this.deps.quotas.queues);
+    return isOver ? this.tooManyQueues : null;
+  }
+
+  private reserve(tenant: string, footprint: Footprint): Reservation | null {
+    const tasks = this.tasksMax > 0 ? footprint.tasks : 0;
+    const queues = this.newQueues(tenant, footprint);
+    return tasks > 0 || queues.length > 0 ? this.usage.reserve(tenant, { tasks, queues }) : null;
+  }
+
+  private newQueues(tenant: string, { queues }: Footprint): readonly string[] {
+    const { usage } = this;
+    if (queues.length === 1 && usage.hasQueue(tenant, queues[0] as string))
+      return noFootprint.queues;
+    return queues.filter((queue) => !usage.hasQueue(tenant, queue));
+  }
+
+  /** Returns the local leader that a target stands for, or null if the command is forwarded. */
+  private leaderOf(target: ShardTarget): Shard | null {
+    return target instanceof RemoteShard ? null : (target as Shard);
+  }
+
+  private get leadsAny(): boolean {
+    return this.deps.shards.some((shard) => shard?.leads);
+  }
+
+  /**
+   * Returns the error for a full disk. During a leadership transfer it is `no_leader`, which
+   * clients retry. They give up on `insufficient_storage`, which may last for hours.
+   */
+  private diskError(text: string): QueueError {
+    return this.isTransferring
+      ? new QueueError("no_leader", `${text}, and another node is taking over`, {
+          retryAfterSeconds: 1,
+        })
+      : new QueueError("insufficient_storage", text, { retryAfterSeconds: 30 });
+  }
+}
+
+/** Returns a callback that releases a reservation first. */
+export function releasing(
+  reservation: Reservation | null,
+  callback: CommandCallback,
+): CommandCallback {
+  if (reservation === null) return callback;
+  return {
+    done(result) {
+      reservation.release();
+      callback.done(result);
+    },
+    failed(error) {
+      reservation.release();
+      callback.failed(error);
+    },
+  };
+}
+
+function capacityError(target: ShardTarget, tenant: string, bytes: number): QueueError | null {
+  if (target.hasCapacity(tenant, bytes)) return null;
+  const reason = target.overloadReason(tenant, bytes);
+  return new QueueError("overloaded", reason, { retryAfterSeconds: 1 });
+}
+
+function quotaError(message: string): QueueError {
+  return new QueueError("rate_limited", message, { retryAfterSeconds: 5 });
+}
+
+const resultTooLargeForDisk = new QueueError(
+  "insufficient_storage",
+  `the disk reserve is reached: results have at most ${constants.reserveResultBytes} bytes`,
+  { retryAfterSeconds: 30 },
+);
+
+const noSpaceForResults = new QueueError(
+  "insufficient_storage",
+  "the disk is almost full: settle without a result, or wait",
+  { retryAfterSeconds: 30 },
+);
