@@ -397,6 +397,8 @@ export const constants = {
   /** Memory overhead per inbound and per queued outbound frame. */
   grpcInboundFrameBytes: 1 * KiB,
   grpcOutboundFrameBytes: 1 * KiB,
+  /** Output reserved for the ack of each task or result in flight: a task id and a few flags. */
+  grpcAckBytes: 48,
   /** Size limit of a call's first message, which holds a token and a name. */
   grpcFirstMessageBytes: 64 * KiB,
   /**

@@ -58,7 +58,7 @@ export class ConnectionFlow implements PartialMessageTracker {
   private hasReducedWindow = false;
   /** Frames that have been read and await a response. */
   readonly inFlight: Usage;
-  /** Responses that the client has not read yet. */
+  /** Responses that the client has not read yet, and those reserved for frames in flight. */
   readonly outbound: Usage;
   /** Queue names held by waiting Readys. */
   readonly names = new Usage(null);
@@ -169,9 +169,16 @@ export class CallFlow {
     return this.inFlight.frames;
   }
 
-  /** Counts frames that are being processed; negative values subtract. */
-  addInFlight(frames: number, bytes: number): void {
-    if (!this.isClosed) this.inFlight.add(frames, bytes + frames * constants.grpcInboundFrameBytes);
+  /**
+   * Counts frames that are being processed, and reserves the size of their acks as output. Without
+   * the reservation, a client that does not read would be noticed only when the acks are written,
+   * by which time a fast node has accepted several times the limit. Negative values subtract.
+   * @param items - the tasks or results in the frames
+   */
+  addInFlight(frames: number, bytes: number, items: number): void {
+    if (this.isClosed) return;
+    this.inFlight.add(frames, bytes + frames * constants.grpcInboundFrameBytes);
+    this.addOutbound(frames, items * constants.grpcAckBytes);
   }
 
   /** Counts frames that wait to be sent; negative values subtract. */
@@ -213,12 +220,12 @@ export class CallFlow {
    * unaffected.
    */
   get isCongested(): boolean {
-    const bytes = pendingOutput(this);
+    const bytes = this.outbound.bytes;
     if (bytes > constants.grpcOutboundBytes) return true;
     if (bytes <= constants.grpcOutboundShare) return false;
     return (
-      pendingOutput(this.connection) > constants.grpcOutboundBytesConnection ||
-      pendingOutput(this.node) > constants.grpcOutboundBytesNode
+      this.connection.outbound.bytes > constants.grpcOutboundBytesConnection ||
+      this.node.outbound.bytes > constants.grpcOutboundBytesNode
     );
   }
 
@@ -229,9 +236,4 @@ export class CallFlow {
     this.outbound.clear();
     this.names.clear();
   }
-}
-
-/** Returns the unread output plus the expected responses, at least one per frame in flight. */
-function pendingOutput(of: { readonly inFlight: Usage; readonly outbound: Usage }): number {
-  return of.outbound.bytes + of.inFlight.frames * constants.grpcOutboundFrameBytes;
 }

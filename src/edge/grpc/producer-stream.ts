@@ -105,7 +105,7 @@ export class ProducerHandler {
     const { scheduler } = this.deps.router;
     // Preserve the order: an earlier batch is still being decoded.
     if (scheduler.hasPending(this.tenant, this)) {
-      this.core.received(frame.buffer.length);
+      this.core.received(frame);
       this.process(frame, () => this.sendOne(frame));
       return;
     }
@@ -113,7 +113,7 @@ export class ProducerHandler {
     if (frame.runId !== null) {
       // A run id applies to a whole batch, so this create needs its own.
       this.flushSingles();
-      this.core.received(frame.buffer.length);
+      this.core.received(frame);
       const step = this.sendFrame(frame, this.batchOf(frame));
       while (!step());
       return;
@@ -122,7 +122,7 @@ export class ProducerHandler {
     this.addTask(this.singlesBatch, frame, this.deps.clock.wallMs());
     this.singles.push(frame);
     this.singlesBytes += frame.buffer.length;
-    this.core.received(frame.buffer.length);
+    this.core.received(frame);
     if (this.singles.length === 1) this.deps.timers.soon(() => this.flushSingles());
     if (this.singles.length === mergedCreates) this.flushSingles();
   }
@@ -147,7 +147,7 @@ export class ProducerHandler {
         this.core.write(encodeCreateAcks(frame, results, i));
       }
       this.maybeRedirect(results);
-      this.core.acknowledged(frames.length, bytes, sinceMs);
+      this.core.acknowledged(frames, sinceMs);
     });
     if (bytes > inlineBytes) this.deps.router.scheduler.run(this.tenant, this, step);
     else while (!step());
@@ -167,7 +167,7 @@ export class ProducerHandler {
       this.receiveSmall(frame);
       return;
     }
-    this.core.received(frame.buffer.length);
+    this.core.received(frame);
     this.process(frame, () => this.readBatch(frame));
   }
 
@@ -175,7 +175,7 @@ export class ProducerHandler {
     const batch = this.deps.router.createBatch(this.tenant);
     const nowMs = this.deps.clock.wallMs();
     while (frame.next()) this.addTask(batch, frame, nowMs);
-    this.core.received(frame.buffer.length);
+    this.core.received(frame);
     const step = this.sendFrame(frame, batch);
     while (!step());
   }
@@ -190,7 +190,7 @@ export class ProducerHandler {
         return step();
       } catch (error) {
         this.core.fail(error);
-        this.core.acknowledged(1, frame.buffer.length, this.core.nowMs());
+        this.core.acknowledged([frame], this.core.nowMs());
         return true;
       }
     });
@@ -260,7 +260,7 @@ export class ProducerHandler {
       if (isDone || acks.isFull) this.core.write(acks.take());
       if (!isDone) return false;
       this.maybeRedirect(results);
-      this.core.acknowledged(1, frame.buffer.length, sinceMs);
+      this.core.acknowledged([frame], sinceMs);
       return true;
     };
     // Most batches finish in one step and need no scheduling.

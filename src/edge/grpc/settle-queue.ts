@@ -43,14 +43,14 @@ export interface SettleQueueDeps {
   fail(error: unknown): void;
   newBatch(): SettleBatch;
   /** A frame has been accepted and awaits its ack. */
-  received(bytes: number): void;
+  received(frame: SettleFrame): void;
   /** Reports the results of some of a frame's items. */
   settled(frame: SettleFrame, results: SettleResults, part: ResultRange): void;
   write(ack: Buffer): void;
   /** Returns the monotonic time. */
   nowMs(): number;
   /** All frames of the batch sent at `sinceMs` have been acknowledged. */
-  acknowledged(frames: number, bytes: number, sinceMs: number): void;
+  acknowledged(frames: readonly SettleFrame[], sinceMs: number): void;
 }
 
 const noResults = {
@@ -78,7 +78,7 @@ export class SettleQueue {
     if (frame.kind === "result_batch") return this.receiveBatch(frame);
     if (this.deps.scheduler.hasPending(this.deps.identity.tenant, this)) {
       // Preserve the order: an earlier batch is still being decoded.
-      this.deps.received(frame.buffer.length);
+      this.deps.received(frame);
       const batch = this.deps.newBatch();
       this.run(() => this.readSome(batch, frame));
       return null;
@@ -90,7 +90,7 @@ export class SettleQueue {
     }
     this.add(this.singlesBatch, frame);
     this.singles.push(frame);
-    this.deps.received(frame.buffer.length);
+    this.deps.received(frame);
     if (this.singles.length === mergedSettles) this.flushSingles();
     return null;
   }
@@ -98,7 +98,7 @@ export class SettleQueue {
   private receiveBatch(frame: SettleFrame): Buffer | null {
     if (frame.count === 0) return encodeSettleAcks(frame, noResults);
     this.flushSingles();
-    this.deps.received(frame.buffer.length);
+    this.deps.received(frame);
     const batch = this.deps.newBatch();
     if (isSmall(frame) && this.deps.scheduler.canRunInline(this.deps.identity.tenant, this)) {
       while (!this.readSome(batch, frame));
@@ -124,7 +124,7 @@ export class SettleQueue {
       return false;
     } catch (error) {
       this.deps.fail(error);
-      this.deps.acknowledged(1, frame.buffer.length, this.deps.nowMs());
+      this.deps.acknowledged([frame], this.deps.nowMs());
       return true;
     }
   }
@@ -154,14 +154,12 @@ export class SettleQueue {
         return;
       }
       let at = 0;
-      let bytes = 0;
       for (const frame of frames) {
         this.deps.settled(frame, results, { at, from: 0, to: frame.count });
         this.deps.write(encodeSettleAcks(frame, results, at));
         at += frame.count;
-        bytes += frame.buffer.length;
       }
-      this.deps.acknowledged(frames.length, bytes, sinceMs);
+      this.deps.acknowledged(frames, sinceMs);
     });
   }
 
@@ -176,7 +174,7 @@ export class SettleQueue {
       const isDone = acks.write(stepItems);
       if (isDone || acks.isFull) this.deps.write(acks.take());
       if (!isDone) return false;
-      this.deps.acknowledged(1, frame.buffer.length, sinceMs);
+      this.deps.acknowledged([frame], sinceMs);
       return true;
     });
   }

@@ -84,6 +84,12 @@ export interface StreamHandler<Event> {
   closed(): void;
 }
 
+/** A frame of `count` tasks or results. */
+export interface InboundFrame {
+  readonly buffer: Buffer;
+  readonly count: number;
+}
+
 type Phase = "greeting" | "open" | "closing" | "closed";
 
 /** Input that arrived after a Hello whose token is still being verified. */
@@ -202,9 +208,9 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
   }
 
   /** Records that a frame was accepted and awaits its response. */
-  received(bytes: number): void {
-    this.flow.addInFlight(1, bytes);
-    this.countRate(bytes);
+  received({ buffer, count }: InboundFrame): void {
+    this.flow.addInFlight(1, buffer.length, count);
+    this.countRate(buffer.length);
     this.updateReading();
   }
 
@@ -223,15 +229,20 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
   }
 
   /**
-   * Records that frames with a total size of `bytes` have been acknowledged.
+   * Records that frames have been acknowledged.
    * @param sinceMs - monotonic time at which the first of them was accepted
    */
-  acknowledged(frames: number, bytes: number, sinceMs: number): void {
-    this.flow.addInFlight(-frames, -bytes);
+  acknowledged(done: readonly InboundFrame[], sinceMs: number): void {
+    for (const { buffer, count } of done) this.flow.addInFlight(-1, -buffer.length, -count);
     const ms = this.nowMs() - sinceMs;
     if (ms > this.deps.slowMs) {
       const { requestId: stream, name: service } = this;
-      this.deps.logs.slow.write("slow request", { stream, service, frames, ms: Math.round(ms) });
+      this.deps.logs.slow.write("slow request", {
+        stream,
+        service,
+        frames: done.length,
+        ms: Math.round(ms),
+      });
     }
     this.updateReading();
     this.maybeFinish();

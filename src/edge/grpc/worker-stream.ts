@@ -181,12 +181,12 @@ export class WorkerHandler {
         const { router } = this.deps;
         return router.settleBatch(this.tenant, this.workerId, undefined, identity.queues);
       },
-      received: (bytes) => core.received(bytes),
+      received: (frame) => core.received(frame),
       settled: (frame, results, part) => this.updateLeases(frame, results, part),
       write: (ack) => core.write(ack),
       nowMs: () => core.nowMs(),
-      acknowledged: (frames, bytes, sinceMs) => {
-        core.acknowledged(frames, bytes, sinceMs);
+      acknowledged: (frames, sinceMs) => {
+        core.acknowledged(frames, sinceMs);
         this.isolation.check();
         this.endIfDrained();
       },

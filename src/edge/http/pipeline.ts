@@ -97,11 +97,25 @@ class RequestQueue {
   }
 }
 
+/** The private fields of Node's HTTP server on a connection. Tests verify their effect. */
+interface ServedSocket extends Socket {
+  _paused?: boolean;
+  readonly parser?: { onIncoming(): number } | null;
+}
+
+/** The result of `onIncoming` that makes Node's parser ignore the rest of what it has read. */
+const stopParsing = 2;
+
 /**
- * Stops reading from a connection. `pause` alone is not enough: Node resumes a connection after
- * every message, unless it has Node's internal flag for clients that do not read their responses.
+ * Stops reading and parsing a connection. `pause` alone is not enough:
+ * - Node resumes a connection after every message, unless it has Node's flag for clients that do
+ *   not read their responses.
+ * - Node would still create a request and a response for each of the hundreds of messages that it
+ *   has read, and keep them until the connection closes. They survive garbage collections, which
+ *   then delay all other clients.
  */
-function stopReading(socket: Socket & { _paused?: boolean }): void {
+function stopReading(socket: ServedSocket): void {
   socket._paused = true;
   socket.pause();
+  if (socket.parser) socket.parser.onIncoming = () => stopParsing;
 }

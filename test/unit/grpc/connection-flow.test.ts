@@ -4,9 +4,10 @@ import assert from "node:assert/strict";
 import { connect as connectHttp2 } from "node:http2";
 import { afterEach, beforeEach, test } from "node:test";
 import { encodeReady } from "../../../src/api/protobuf/ready-coder.ts";
+import { encodeResultBatch } from "../../../src/api/protobuf/settle-coder.ts";
 import { constants, KiB, MiB } from "../../../src/base/constants/index.ts";
 import { ConnectionFlow, NodeFlow } from "../../../src/edge/grpc/connection-flow.ts";
-import { encodeCreate } from "../proto/encoders.ts";
+import { encodeCreate, encodeCreateBatch } from "../proto/encoders.ts";
 import { producer, startServer, type TestServer, TestStream, until, wire } from "./harness.ts";
 import { callOn, framed, type RawCall, readAll } from "./raw-http2.ts";
 
@@ -21,11 +22,11 @@ afterEach(async () => {
 
 const hello = framed(wire.encodeProducerHello({ token: "producer", followLeader: false }));
 
-async function calls(count: number): Promise<RawCall[]> {
+async function calls(count: number, path: string = wire.producer.Stream.path): Promise<RawCall[]> {
   const session = connectHttp2(`http://127.0.0.1:${on.port}`, { maxSessionMemory: 1000 });
   session.on("error", () => undefined);
   await new Promise((resolve) => session.once("remoteSettings", resolve));
-  return Array.from({ length: count }, () => callOn(session, wire.producer.Stream.path));
+  return Array.from({ length: count }, () => callOn(session, path));
 }
 
 function turns(count: number): Promise<void> {
@@ -42,19 +43,19 @@ test("a call with little data continues while its connection is full", () => {
   const connection = new ConnectionFlow(new NodeFlow(), null);
   const [greedy, modest] = [connection.call(), connection.call()];
   for (let i = 0; i < 5; i++) {
-    greedy.addInFlight(1, 4 * MiB);
-    modest.addInFlight(1, 4 * KiB);
+    greedy.addInFlight(1, 4 * MiB, 0);
+    modest.addInFlight(1, 4 * KiB, 0);
   }
   assert.deepEqual([greedy.isFull, modest.isFull], [true, true]);
-  modest.addInFlight(-4, -16 * KiB);
+  modest.addInFlight(-4, -16 * KiB, 0);
   assert.deepEqual([greedy.isFull, modest.isFull], [true, false]);
   const other = new ConnectionFlow(new NodeFlow(), null).call();
-  other.addInFlight(1, MiB);
+  other.addInFlight(1, MiB, 0);
   assert.equal(other.isFull, false);
   greedy.end();
-  modest.addInFlight(1, MiB);
+  modest.addInFlight(1, MiB, 0);
   assert.equal(modest.isFull, false);
-  greedy.addInFlight(-5, -20 * MiB);
+  greedy.addInFlight(-5, -20 * MiB, 0);
   modest.end();
   assert.deepEqual([connection.inFlight.bytes, connection.inFlight.frames], [0, 0]);
 });
@@ -70,9 +71,9 @@ test("a call is congested by its connection's unread data only if it caused part
   greedy.addOutbound(-5, -5 * MiB);
   assert.equal(modest.isCongested, false);
   // The responses to requests in flight will be queued as well.
-  greedy.addInFlight(500, 0);
+  greedy.addInFlight(500, 0, 0);
   assert.equal(greedy.isCongested, false);
-  greedy.addInFlight(700, 0);
+  greedy.addInFlight(700, 0, 0);
   assert.equal(greedy.isCongested, true);
 });
 
@@ -104,6 +105,50 @@ test("5.2-09 sixty streams of one client that reads no acks: the accepted reques
   await until(() => taken() > before, "the server reads again");
   flood[0]?.close();
 });
+
+function createsOf(count: number): Buffer {
+  const task = { seq: 1, queue: "mail", payload: Buffer.from("{}") };
+  return framed(encodeCreateBatch(Array(count).fill(task), null));
+}
+
+function resultsOf(count: number): Buffer {
+  const taskId = "01890a5d-ac96-774b-bcce-b302099a8057";
+  const result = { taskId, leaseToken: 1, status: "COMPLETED", result: null, error: "" };
+  return framed(encodeResultBatch(Array(count).fill(result)));
+}
+
+for (const [service, streams, size] of [
+  ["producer", 1, 64],
+  ["producer", 1, 5_000],
+  ["producer", 8, 200],
+  ["worker", 1, 64],
+] as const) {
+  test(`${streams} ${service} streams with batches of ${size} are read only while the expected acks fit`, async () => {
+    const { router } = on;
+    // No ack is written, as if the client were much faster than the disk.
+    router.hold = true;
+    const isWorker = service === "worker";
+    const greeting = { token: "worker", workerId: "w", followLeader: false, releaseOnClose: false };
+    const limit = Math.min(
+      streams * constants.grpcOutboundBytes,
+      constants.grpcOutboundBytesConnection,
+    );
+    const frameBytes = constants.grpcOutboundFrameBytes + size * constants.grpcAckBytes;
+    const fitting = Math.ceil(limit / frameBytes);
+    const frame = isWorker ? resultsOf(size) : createsOf(size);
+    const flood = await calls(streams, wire[service].Stream.path);
+    for (const { stream } of flood) {
+      stream.write(isWorker ? framed(wire.encodeWorkerHello(greeting)) : hello);
+      stream.write(Buffer.concat(Array(Math.ceil((3 * fitting) / streams)).fill(frame)));
+    }
+    await until(() => router.heldAnswers >= fitting, "the server reads up to the limit");
+    await turns(500);
+    // Each stream still delivers the messages of a chunk that it has already read.
+    const most = fitting + streams * (2 + Math.ceil(constants.grpcWindowBytes / frame.length));
+    assert.ok(router.heldAnswers <= most, `${router.heldAnswers} frames, at most ${most}`);
+    flood[0]?.close();
+  });
+}
 
 test("a connection with many streams gets small stream windows, and its own window back afterwards", async () => {
   const many = await calls(constants.grpcFullWindowStreams + 10);

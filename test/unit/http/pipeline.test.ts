@@ -146,8 +146,7 @@ test("5.1-08 the server stops reading the connection of a flood", withTimeout, a
   socket.resume().write(request.repeat(100_000));
   await new Promise((resolve) => socket.once("data", resolve));
   for (let turn = 0; turn < 200; turn++) await new Promise((go) => setImmediate(go));
-  // Node reads 64 KiB at once; the response to the first request allows one more read.
-  assert.ok(seen <= Math.ceil((3 * 65_536) / request.length), `${seen} were taken`);
+  assert.equal(seen, most + 1, "the requests after the first excess one are not parsed");
   assert.equal(rejected, 1);
   socket.destroy();
   server.close();
