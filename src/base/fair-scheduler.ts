@@ -16,6 +16,78 @@ import type { Clock, Timers } from "./effects.ts";
 /** Does less than a millisecond of work. Returns true when the work is complete. */
 export type WorkStep = () => boolean;
 
+/**
+ * The same as a generator, which yields after each step and returns the result. State that it reads
+ * may change at every `yield`.
+ */
+export type Steps<Result> = Generator<undefined, Result, undefined>;
+
+/** Runs all steps at once. Only for work that is known to be small, and for offline tools. */
+export function finishSteps<Result>(steps: Steps<Result>): Result {
+  for (;;) {
+    const { done, value } = steps.next();
+    if (done) return value;
+  }
+}
+
+/** Returns steps for work that takes only one. */
+// biome-ignore lint/correctness/useYield: the only step ends with the return
+export function* oneStep<Result>(work: () => Result): Steps<Result> {
+  return work();
+}
+
+/** Like `Array.map`, with one step per item. */
+export function* mapInSteps<Item, Result>(
+  items: Iterable<Item>,
+  map: (item: Item, index: number) => Result,
+): Steps<Result[]> {
+  const results: Result[] = [];
+  for (const item of items) {
+    results.push(map(item, results.length));
+    yield;
+  }
+  return results;
+}
+
+/** Visits items that each take less than a microsecond, `constants.scanStepItems` per step. */
+export function* scanInSteps<Item>(
+  items: Iterable<Item>,
+  visit: (item: Item) => void,
+): Steps<void> {
+  let visited = 0;
+  for (const item of items) {
+    visit(item);
+    if (++visited % constants.scanStepItems === 0) yield;
+  }
+}
+
+/**
+ * Returns the first `limit` items whose names sort after `after`, in order, without sorting all of
+ * them. Of the items with the same name, one is kept.
+ * @param nameOf - returns "" to skip an item
+ */
+export function* firstByName<Item>(
+  items: Iterable<Item>,
+  nameOf: (item: Item) => string,
+  { after, limit }: { readonly after: string; readonly limit: number },
+): Steps<Item[]> {
+  const found = new Map<string, Item>();
+  let end: string | undefined;
+  const cut = (): string[] => {
+    const names = [...found.keys()].sort();
+    const excess = names.splice(limit);
+    for (const name of excess) found.delete(name);
+    end = excess[0];
+    return names;
+  };
+  yield* scanInSteps(items, (item) => {
+    const name = nameOf(item);
+    if (name <= after || (end !== undefined && name >= end)) return;
+    if (found.set(name, item).size > limit + constants.scanStepItems) cut();
+  });
+  return cut().map((name) => found.get(name) as Item);
+}
+
 /** One client's pending work, in order. */
 class ClientWork {
   readonly key: object;
@@ -86,6 +158,11 @@ export class FairScheduler {
    */
   run(tenant: string, client: object, step: WorkStep): void {
     this.recordActivity(tenant);
+    this.runQuietly(tenant, client, step);
+  }
+
+  /** Like `run`, for work that the node may start by itself, which makes no tenant active. */
+  runQuietly(tenant: string, client: object, step: WorkStep): void {
     if (this.spentMs < this.sliceMs && !this.hasPending(tenant, client) && this.runStep(step))
       return;
     let work = this.tenants.get(tenant);
@@ -139,6 +216,7 @@ export class FairScheduler {
   private step(): void {
     const [tenant, work] = this.next();
     const [pending] = work.clients.values() as Iterable<ClientWork> as [ClientWork];
+    if (this.isShared) this.recordActivity(tenant);
     const before = this.spentMs;
     const isDone = this.runStep(pending.steps[0] as WorkStep);
     work.usedMs += this.spentMs - before;

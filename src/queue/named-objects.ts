@@ -3,6 +3,7 @@
  * object's row key is tenant, 0, name, and the keys of its child rows add 0 and the child's id.
  */
 import { DecodeError } from "../base/bytes.ts";
+import { firstByName, type Steps } from "../base/fair-scheduler.ts";
 
 export interface NamedObject {
   /** Tenant, 0, name. */
@@ -48,6 +49,12 @@ export class NamedSet<T extends NamedObject> {
 
   countOf(tenant: string): number {
     return this.counts.get(tenant) ?? 0;
+  }
+
+  /** Returns the first objects of a tenant whose names sort after `after`. */
+  page(bounds: { tenant: string; after: string; limit: number }): Steps<T[]> {
+    const nameOf = ({ tenant, name }: T) => (tenant === bounds.tenant ? name : "");
+    return firstByName(this.byKey.values(), nameOf, bounds);
   }
 
   add(one: T): T {

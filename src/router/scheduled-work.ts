@@ -1,20 +1,25 @@
 /** Per-tenant fairness for asynchronous work. */
-import type { FairScheduler } from "../base/fair-scheduler.ts";
+import type { FairScheduler, Steps } from "../base/fair-scheduler.ts";
 
-/** Runs `work`, which must take less than a millisecond, in the tenant's next time slice. */
-export function runInTimeSlice<T>(
+/**
+ * Runs steps in the tenant's time slices, beginning at once if the current slice has time left.
+ * @param tenant - "" for the node's own work
+ */
+export function runInSteps<Result>(
   scheduler: FairScheduler,
   tenant: string,
-  work: () => T,
-): Promise<T> {
+  steps: Steps<Result>,
+): Promise<Result> {
   return new Promise((resolve, reject) => {
-    scheduler.run(tenant, resolve, () => {
+    scheduler.runQuietly(tenant, steps, () => {
       try {
-        resolve(work());
+        const { done = false, value } = steps.next();
+        if (done) resolve(value as Result);
+        return done;
       } catch (error) {
         reject(error);
+        return true;
       }
-      return true;
     });
   });
 }

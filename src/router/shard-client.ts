@@ -1,9 +1,10 @@
 /** Submits commands to shards and queries them, for every operation outside the hot path. */
 
 import { QueueError } from "../base/errors.ts";
+import type { Steps } from "../base/fair-scheduler.ts";
 import { fnvModOfString } from "../base/fnv1a64.ts";
 import type { Command, CommandResult, ResultOf } from "../queue/registry.ts";
-import { type PageArgs, pageLength, type Query } from "../shard/queries/query.ts";
+import { type PageArgs, pageLength, type Query, type ShardData } from "../shard/queries/query.ts";
 import { type Admission, releasing } from "./admission.ts";
 import { errorOfCode } from "./create-batch.ts";
 import type { ForwardPolicy, ShardRoutes } from "./shard-routes.ts";
@@ -11,7 +12,7 @@ import type { TopicWatch, TopicWatches } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
 
 /** The parts of the router that the client uses. */
-interface ShardClientDeps {
+interface ShardClientDeps extends Pick<ShardData, "inSteps"> {
   readonly routes: ShardRoutes;
   readonly watches: TopicWatches;
   readonly writes: WriteTracker | null;
@@ -103,6 +104,11 @@ export class ShardClient {
   /** Submits a command of a periodic job. Resolves with null if it failed or its outcome is unknown. */
   trySubmit<C extends Command>(shard: number, command: C): Promise<ResultOf<C> | null> {
     return this.submit(shard, command, { isInternal: true }).catch(ignoreQueueError);
+  }
+
+  /** Runs steps in a tenant's time slices. @param tenant - "" for the node's own work */
+  inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result> {
+    return this.router.inSteps(tenant, steps);
   }
 
   /** Runs a linearizable query on one shard. */

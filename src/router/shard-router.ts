@@ -9,7 +9,7 @@ import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import type { Effects, TimerHandle } from "../base/effects.ts";
 import type { QueueError } from "../base/errors.ts";
-import { FairScheduler } from "../base/fair-scheduler.ts";
+import { FairScheduler, type Steps } from "../base/fair-scheduler.ts";
 import { featureLevels } from "../base/feature-level.ts";
 import { RequestBudget } from "../base/request-budget.ts";
 import type { Grant } from "../base/task/grant.ts";
@@ -56,6 +56,7 @@ import type {
 } from "./router.ts";
 import { CatchUpTracker, healthOf, leaderName } from "./router-health.ts";
 import { type RouterMetrics, silentRouterMetrics } from "./router-metrics.ts";
+import { runInSteps } from "./scheduled-work.ts";
 import { SettleBatchBuilder } from "./settle-batch.ts";
 import { QueueFinder } from "./settle-guard.ts";
 import { ShardClient } from "./shard-client.ts";
@@ -296,6 +297,11 @@ export class ShardRouter implements Router, ShardListener {
     this.demand.publish(sender, queues, leaders, (to, body, callback) =>
       this.routes.callNode(to, rpcKinds.demand, callback, [body]),
     );
+  }
+
+  /** Runs steps in a tenant's time slices. @param tenant - "" for the node's own work */
+  inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result> {
+    return runInSteps(this.scheduler, tenant, steps);
   }
 
   /** The number of claims waiting on this node. */

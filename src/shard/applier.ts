@@ -25,8 +25,15 @@ import type { CommandCallback } from "./proposer.ts";
  */
 const sharedSliceMs = 6;
 const singleTenantSliceMs = 8;
-/** Commands between two clock reads. An entry holds up to 4,096 commands of up to 1,000 tasks. */
+/**
+ * Hot-path commands between two clock reads. An entry holds up to 4,096 commands of up to 1,000
+ * tasks. Any other command may take a whole slice.
+ */
 const clockCheckInterval = 8;
+
+function isHotPath({ kind }: Command): boolean {
+  return kind === "create" || kind === "claim" || kind === "settle";
+}
 
 /** The checkpointer's state, as far as it affects applying. */
 export interface CheckpointPressure {
@@ -255,13 +262,11 @@ export class EntryApplier {
       }
       const position = this.reader.position - 1;
       const result = this.queue.apply(this.command, entry.index, position);
+      const readsClock =
+        position % clockCheckInterval === clockCheckInterval - 1 || !isHotPath(this.command);
       this.command = null;
       this.deliverResult(this.callbacks?.[position], result);
-      if (
-        position % clockCheckInterval === clockCheckInterval - 1 &&
-        this.deps.clock.monotonicMs() > untilMs
-      )
-        return "yield";
+      if (readsClock && this.deps.clock.monotonicMs() > untilMs) return "yield";
     }
     this.reader = null;
     this.callbacks = null;

@@ -40,7 +40,7 @@ export type { PendingTasksOf } from "./pending-tasks.ts";
 import type { JoinerClocks } from "./wall-clocks.ts";
 
 /** One replica of a shard. */
-export interface Shard {
+export interface Shard extends Pick<ShardData, "inSteps"> {
   readonly id: ShardId;
   readonly shardCount: number;
   /** Whether this replica is the leader and is serving requests. */
@@ -222,7 +222,7 @@ export interface ShardOptions {
  * The events that a shard reports to the node. Except for `beforeEntry` and `openTicket`, they are
  * delivered after each round of applying, never synchronously from a call to the shard.
  */
-export interface ShardListener {
+export interface ShardListener extends Partial<Pick<ShardData, "inSteps">> {
   /**
    * Called before a log entry is built. A claim submitted now with `isLast` receives the tasks that
    * the same entry creates, which takes one commit instead of two.

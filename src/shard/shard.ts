@@ -11,6 +11,7 @@ import type { ShardId } from "../base/brand.ts";
 import { defaultBudget, type ShardBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
 import { QueueError } from "../base/errors.ts";
+import { finishSteps, type Steps } from "../base/fair-scheduler.ts";
 import { featureLevels, hasLevel } from "../base/feature-level.ts";
 import { createBlockKeySource } from "../base/task/id.ts";
 import { EntryWriter } from "../queue/command-codec.ts";
@@ -42,7 +43,7 @@ import {
   type ProposedEntry,
   Proposer,
 } from "./proposer.ts";
-import type { ShardData, ShardReads } from "./queries/query.ts";
+import { runQuery, type ShardData, type ShardReads } from "./queries/query.ts";
 import { type QueueState, readOldestReady, type TenantQueues } from "./queries/queue-counts.ts";
 import { findBlock, findRow, queueOfBlock, readTask, type TaskRead } from "./queries/task-reads.ts";
 import { RecordReader } from "./record-reader.ts";
@@ -164,14 +165,17 @@ export class LiveShard implements Shard, ShardData {
       options,
     );
     this.tokens = this.createTokenGuard(recovered.wasUnclean);
-    const pause = () => new Promise<void>((resolve) => deps.timers.soon(resolve));
     this.reads = {
       id: this.id,
       barrier: () => this.readBarrier(),
-      query: async (query, args) => query.run(this, args, pause),
+      query: (query, args) => runQuery(this, query, args),
     };
     this.levels = this.createLevelManager(deps);
     this.levels.requireReadable(state.counters.featureLevel);
+  }
+
+  async inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result> {
+    return this.listener?.inSteps?.(tenant, steps) ?? finishSteps(steps);
   }
 
   private createJobScheduler(): LeaderJobScheduler {

@@ -13,7 +13,7 @@ export const scheduleBugs: readonly Planted[] = [
     id: "S2",
     what: "every second occurrence is skipped",
     file: "src/features/schedules/plan.ts",
-    find: "computedMax ? this.after(this.lastMs) : unplanned;\n",
-    put: "computedMax ? this.after(this.after(this.lastMs)) : unplanned;\n",
+    find: "computedMax ? yield* this.after(this.lastMs) : unplanned;\n",
+    put: "computedMax ? yield* this.after(yield* this.after(this.lastMs)) : unplanned;\n",
   },
 ];

@@ -16,8 +16,8 @@ export const workflowBugs: readonly Planted[] = [
     id: "W2",
     what: "a task is released when only one of its dependencies has finished",
     file: "src/features/workflows/state.ts",
-    find: '      if (outcome === 0) action = "wait";\n',
-    put: '      if (outcome === 0) action = after.length > 1 ? action : "wait";\n',
+    find: 'this.waitingFor[i] === 0 ? "release"',
+    put: 'this.waitingFor[i] === 0 || (this.members[i]?.after.length ?? 0) > 1 ? "release"',
   },
   {
     test,
@@ -39,7 +39,7 @@ export const workflowBugs: readonly Planted[] = [
     id: "W5",
     what: "a failure cancels a task that should run regardless",
     file: "src/features/workflows/state.ts",
-    find: 'outcome !== taskState.completed && onFailure !== "run"',
-    put: "outcome !== taskState.completed",
+    find: 'if (onFailure !== "run") this.dependents',
+    put: "this.dependents",
   },
 ];

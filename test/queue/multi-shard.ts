@@ -4,6 +4,7 @@
  */
 
 import { QueueError } from "../../src/base/errors.ts";
+import { finishSteps, type Steps } from "../../src/base/fair-scheduler.ts";
 import { Allocator } from "../../src/features/limits/jobs.ts";
 import { type AllocationView, viewAllocations } from "../../src/features/limits/queries.ts";
 import type { Command } from "../../src/queue/registry.ts";
@@ -72,6 +73,7 @@ export class MultiShardEnv {
       shards: new ShardClient({
         routes,
         admission: { admit: () => null },
+        inSteps: async (_: string, steps: Steps<unknown>) => finishSteps(steps),
       } as unknown as ShardRouter),
       clock,
       timers: {} as never,
@@ -88,7 +90,9 @@ export class MultiShardEnv {
   private staleView(shard: number): readonly AllocationView[] {
     const { state } = this.engines[shard] as Engine;
     const views = this.views[shard] as (readonly AllocationView[])[];
-    views.unshift(JSON.parse(JSON.stringify(viewAllocations(state))) as AllocationView[]);
+    views.unshift(
+      JSON.parse(JSON.stringify(finishSteps(viewAllocations(state)))) as AllocationView[],
+    );
     views.length = Math.min(views.length, oldViews);
     return views[this.isGood ? 0 : this.below(views.length)] ?? [];
   }

@@ -2,6 +2,7 @@
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { test } from "node:test";
 import { QueueError } from "../../src/base/errors.ts";
+import { finishSteps } from "../../src/base/fair-scheduler.ts";
 import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { absentETag, limitETag, queueSettingsETag } from "../../src/base/settings-etag.ts";
 import { LimitService } from "../../src/features/limits/service.ts";
@@ -17,7 +18,7 @@ import {
 } from "../../src/router/settings-delivery.ts";
 import { ignoreQueueError, ShardClient } from "../../src/router/shard-client.ts";
 import type { ShardRouter } from "../../src/router/shard-router.ts";
-import type { Query, ShardData } from "../../src/shard/queries/query.ts";
+import { type Query, runQuery, type ShardData } from "../../src/shard/queries/query.ts";
 import { iterations } from "../prerequisites.ts";
 import { createSeededRandom } from "../sim/seeded-random.ts";
 import { Driver, tenant } from "./driver.ts";
@@ -37,6 +38,7 @@ class Cluster {
   private applying: Promise<unknown> = Promise.resolve();
 
   private constructor() {
+    const inSteps: ShardData["inSteps"] = async (_, steps) => finishSteps(steps);
     const routes = {
       shardCount: 4,
       registry: moduleRegistry,
@@ -46,10 +48,10 @@ class Cluster {
         barrier: async () => undefined,
         query: async (query: Query, args: unknown) => {
           const { engine, now } = this.shards[shard] as Driver;
-          return query.run(
-            { state: engine.state, now: () => now } as ShardData,
+          return runQuery(
+            { state: engine.state, now: () => now, inSteps } as ShardData,
+            query,
             args,
-            async () => undefined,
           );
         },
       }),
@@ -62,7 +64,7 @@ class Cluster {
       }),
     };
     const admission = { admit: () => null };
-    this.client = new ShardClient({ routes, admission } as unknown as ShardRouter);
+    this.client = new ShardClient({ routes, admission, inSteps } as unknown as ShardRouter);
     this.limits = new LimitService(this.client);
   }
 

@@ -35,8 +35,19 @@ export const scheduleConstants = {
   scheduleStepTasksMin: 20,
   scheduleStepTasks: 200,
   scheduleRampDelayMs: 700,
-  /** Next-run times that the leader computes per step. Each blocks the event loop for 150 µs. */
+  /** A run counts as one more task for this many payload bytes, and for this many tracked runs. */
+  scheduleTaskBytes: 8 * KiB,
+  scheduleTaskRuns: 50,
+  /** Steps of the calendar after which a command leaves further next-run times to the next one. */
   scheduleStepTimes: 10,
+  /**
+   * Steps of the calendar after which the plan of one schedule is set aside. Such plans continue one
+   * after another, `scheduleStepTimes` steps at a time, with a pause in between.
+   */
+  schedulePlanSteps: 50,
+  schedulePlanPauseMs: 4,
+  /** Schedules whose unfinished previous run the leader polls at once. */
+  scheduleOverlapPolls: 500,
   /** A run this late counts as missed. A leader change takes less time. */
   scheduleLateMs: 60_000,
   /** Poll interval while a run waits for the previous run to finish. */
@@ -48,7 +59,8 @@ export const scheduleConstants = {
   scheduleBackfill: 1000,
   /** Manual runs per schedule that wait for earlier runs; 23 bytes each in its progress row. */
   scheduleWaitingRuns: 1000,
-  /** Payload bytes that one backfill command creates. */
+  /** Tasks, each in a block of its own, and payload bytes that one backfill command creates. */
+  scheduleBackfillTasks: 40,
   scheduleBackfillBytes: 1 * MiB,
   /** Replaced timings that a schedule keeps until their due runs have been created. */
   scheduleFormerTimings: 8,

@@ -15,6 +15,8 @@ export const tenancyConstants = {
   sliceMs: 1.5,
   /** The time slice when only one tenant is active. */
   sliceSingleTenantMs: 4,
+  /** Items in memory that one step of a scan visits. */
+  scanStepItems: 256,
   /** Iterations with work from only one tenant after which the others count as inactive. */
   sharedIterations: 1024,
   /**

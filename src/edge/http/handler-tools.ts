@@ -1,13 +1,55 @@
-/** What handlers have in common: pagination, long polling and the audit log. */
+/** What handlers have in common: time slices, pagination, long polling and the audit log. */
 
 import { apiField } from "../../api/schemas/common.ts";
 import { toQueueError } from "../../api/wire-errors.ts";
-import { constants } from "../../base/constants/index.ts";
+import { constants, KiB } from "../../base/constants/index.ts";
 import type { LogFields } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
+import { runInSteps } from "../../router/scheduled-work.ts";
 import { clampOrDefault } from "./fields.ts";
-import type { HttpCall } from "./route.ts";
+import { type HttpCall, JsonText } from "./route.ts";
 import { fieldError } from "./validation.ts";
+
+/** Runs work whose size the client controls in its tenant's time slices. */
+export function inSteps<Result>({ deps, tenant }: HttpCall, steps: Steps<Result>): Promise<Result> {
+  return runInSteps(deps.router.scheduler, tenant, steps);
+}
+
+/** The length of JSON that is encoded at once. */
+const chunkChars = 64 * KiB;
+
+/**
+ * Serializes a response body, with one step per item of its lists. An item that is a `JsonText` is
+ * copied.
+ */
+export function* serializeBody(body: object): Steps<JsonText> {
+  if (Array.isArray(body)) return new JsonText(JSON.stringify(body));
+  const chunks: Buffer[] = [];
+  let text = "{";
+  let comma = "";
+  for (const [name, value] of Object.entries(body)) {
+    if (value === undefined) continue;
+    text += `${comma}${JSON.stringify(name)}:`;
+    comma = ",";
+    if (!Array.isArray(value)) {
+      text += JSON.stringify(value);
+      continue;
+    }
+    text += "[";
+    for (const [i, item] of value.entries()) {
+      text += (i > 0 ? "," : "") + (item instanceof JsonText ? item.text : JSON.stringify(item));
+      if (text.length >= chunkChars) {
+        chunks.push(Buffer.from(text));
+        text = "";
+      }
+      yield;
+    }
+    text += "]";
+  }
+  text += "}";
+  return new JsonText(chunks.length === 0 ? text : Buffer.concat([...chunks, Buffer.from(text)]));
+}
 
 /** Declares the parameter `limit`, which `limitOf` parses. */
 export function limitParameter(fallback: number, maximum: number = constants.listPage) {

@@ -29,6 +29,7 @@ import {
   sendError,
   sendJson,
 } from "./context.ts";
+import { inSteps, serializeBody } from "./handler-tools.ts";
 import { authenticateLink } from "./links.ts";
 import { bearerToken } from "./request-hooks.ts";
 import {
@@ -150,15 +151,13 @@ export async function runHandler(
   const { reply } = call;
   try {
     reply.code(call.route.response[0]);
-    const body = await handle?.(call);
+    call.deps.router.scheduler.recordActivity(call.tenant);
+    const body = (await handle?.(call)) as object | undefined;
+    const isFinal = body === undefined || body instanceof JsonText;
+    const json = isFinal ? body : await inSteps(call, serializeBody(body));
     if (isDisconnected(reply)) return;
-    if (body === undefined) reply.send();
-    else
-      sendJson(
-        reply,
-        reply.statusCode,
-        body instanceof JsonText ? body.text : JSON.stringify(body),
-      );
+    if (json === undefined) reply.send();
+    else sendJson(reply, reply.statusCode, json.text);
   } catch (thrown) {
     const error = toQueueError(thrown);
     if (error.code === "internal" || !isDisconnected(reply)) sendError(call.context, call, error);

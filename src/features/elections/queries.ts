@@ -1,4 +1,5 @@
 /** Queries on elections. Arguments and results are JSON, so property names are wire names. */
+import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
 import { pagePart, type Query } from "../../shard/queries/query.ts";
 import { type Election, electionsOf, findElection, type StoredNotification } from "./state.ts";
@@ -45,31 +46,23 @@ export interface NotificationsArgs {
 }
 
 /** Returns the selected elections, omitting unused ones. */
-export function viewElections(state: State, args: ElectionsArgs): ElectionView[] {
+function* viewElections(state: State, args: ElectionsArgs): Steps<ElectionView[]> {
   const { tenant } = args;
+  const view = (election: Election) => viewOf(state, election);
   if (args.kind === "named") {
-    return args.names.flatMap((name) => {
-      const election = findElection(state, tenant, name);
-      return election ? viewOf(state, election) : [];
-    });
+    const named = [...new Set(args.names)].flatMap(
+      (name) => findElection(state, tenant, name) ?? [],
+    );
+    return yield* mapInSteps(named, view);
   }
-  const found: Election[] = [];
-  for (const election of electionsOf(state).byKey.values()) {
-    if (election.tenant === tenant && election.name > args.after) found.push(election);
-  }
-  found.sort((a, b) => (a.name < b.name ? -1 : 1));
-  return pagePart(
-    found.slice(0, args.limit).map((election) => viewOf(state, election)),
-    args.limit,
-    electionViewBytes,
-  );
+  return yield* pagePart(yield* electionsOf(state).page(args), view, electionViewBytes);
 }
 
 /** Returns the size of the part of a view that can be large. */
 export function electionViewBytes({ candidates }: ElectionView): number {
   let bytes = 0;
   for (const { candidate, value } of candidates)
-    bytes += candidate.length + Buffer.byteLength(value);
+    bytes += candidate.length + Buffer.byteLength(value) + 28;
   return bytes;
 }
 

@@ -3,6 +3,7 @@
 import { apiField, emptyBody } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import {
   fieldTooLarge,
@@ -16,11 +17,13 @@ import {
 } from "../../edge/http/fields.ts";
 import {
   audited,
+  inSteps,
   limitOf,
   limitParameter,
   longPoll,
   pageQuery,
   paginate,
+  serializeBody,
 } from "../../edge/http/handler-tools.ts";
 import {
   adminWrite,
@@ -119,12 +122,13 @@ export const electionRoutes = [
       });
       const waitMs = (body.waitSeconds ?? 0) * 1000;
       const changed = await longPoll(call, waitMs, (wait) => service.watch(tenant, known, wait));
-      const elections = changed.map(({ newNotices, ...view }) => {
-        const json = JSON.stringify(electionResponse(view));
-        if (newNotices.length === 0) return json;
-        return `${json.slice(0, -1)},"newNotices":[${newNotices.map(notificationJson)}]}`;
+      const encoding = mapInSteps(changed, ({ newNotices, ...view }) => {
+        const response = electionResponse(view);
+        if (newNotices.length === 0) return response;
+        const head = JSON.stringify(response).slice(0, -1);
+        return new JsonText(`${head},"newNotices":[${newNotices.map(notificationJson)}]}`);
       });
-      return new JsonText(`{"elections":[${elections}]}`);
+      return inSteps(call, serializeBody({ elections: await inSteps(call, encoding) }));
     },
   }),
   route({

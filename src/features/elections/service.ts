@@ -206,8 +206,9 @@ export class ElectionService {
     known: readonly KnownElection[],
   ): Promise<readonly WatchedElection[]> {
     const found: WatchedElection[] = [];
+    let bytes = 0;
     await this.deps.shards.forEachShard(tenant, known, nameOf, async (shard, own) => {
-      const names = own.map(({ election }) => election);
+      const names = [...new Set(own.map(nameOf))];
       const reads = this.deps.shards.routes.reads(shard);
       const args = { kind: "named", tenant, names } as const;
       let views = await reads.query(electionsQuery, args);
@@ -222,6 +223,8 @@ export class ElectionService {
         const isNewer = view.version > version || (view.version === 0 && version > 0);
         const hasNotifications = noticesAfter !== null && view.lastNotice > noticesAfter;
         if (!isNewer && !hasNotifications) continue;
+        // The caller has not seen the other changes, so its next watch returns them at once.
+        if (bytes >= constants.listBytes) break;
         const newNotices = hasNotifications
           ? await reads.query(notificationsQuery, {
               tenant,
@@ -233,6 +236,8 @@ export class ElectionService {
             })
           : [];
         found.push({ ...view, newNotices });
+        bytes += electionViewBytes(view);
+        for (const { payload } of newNotices) bytes += payload.length + 64;
       }
     });
     return found;

@@ -5,6 +5,7 @@
  * repeated: the next round starts from the actual state.
  */
 
+import { mapInSteps, scanInSteps } from "../../base/fair-scheduler.ts";
 import type { Command } from "../../queue/registry.ts";
 import type { DemandOf } from "../../router/claims/demand.ts";
 import {
@@ -61,7 +62,7 @@ export class Allocator {
     // The routine rotation of a contended key among shards does not speed up the next round.
     const routine: Promise<void>[] = [];
     for (const shard of led) {
-      for (const [key, view] of all[shard] ?? []) {
+      const planning = mapInSteps(all[shard] ?? [], ([key, view]) => {
         const home = homeOfLimit(view.tenant, view.name, routes.shardCount);
         const views = all.map((seen) => seen && (seen.get(key) ?? null));
         if (home === shard) changes.push(...this.allocate(shard, view, views, isFull));
@@ -71,7 +72,8 @@ export class Allocator {
         );
         const submitted = commands.map((one) => this.submit(one.shard, one.command));
         (isChanging ? changes : routine).push(...submitted);
-      }
+      });
+      await this.deps.shards.inSteps("", planning);
     }
     await awaitIo(Promise.all([...changes, ...routine]));
     return changes.length > 0;
@@ -81,7 +83,13 @@ export class Allocator {
     const views = await this.deps.shards
       .queryStale(shard, allocationsQuery, null)
       .catch(ignoreQueueError);
-    return views && new Map(views.map((view) => [`${view.tenant}\0${view.name}`, view]));
+    const byKey = new Map<string, AllocationView>();
+    if (!views?.length) return views && byKey;
+    const indexing = scanInSteps(views, (view) =>
+      byKey.set(limitKey(view.tenant, view.name), view),
+    );
+    await this.deps.shards.inSteps("", indexing);
+    return byKey;
   }
 
   /** @param views - by shard; null if the shard lacks the limit or did not respond */
@@ -162,8 +170,11 @@ export class Allocator {
   /** Removes a shard's copy of a limit that its home shard no longer has. */
   private async removeStray(shard: number, home: number, view: AllocationView): Promise<void> {
     const { tenant, name, share } = view;
-    const there = await this.deps.shards.query(home, allocationsQuery, null);
-    if (there.some((one) => one.tenant === tenant && one.name === name)) return;
+    // The round awaits this call only after its last step, so it must not reject earlier.
+    const there = await this.deps.shards
+      .query(home, allocationsQuery, null)
+      .catch(ignoreQueueError);
+    if (there?.some((one) => one.tenant === tenant && one.name === name) !== false) return;
     const gone = { kind: "setLimit", tenant, name, settings: null } as const;
     await this.submit(shard, { ...gone, shards: share.shards, id: share.id });
   }

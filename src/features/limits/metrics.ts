@@ -11,11 +11,9 @@ export function registerLimitMetrics(context: FeatureContext): void {
     "quorumq_limit_tasks",
     "Running and waiting tasks under each limit",
     (state) =>
-      limitStats(state)
-        .slice(0, maxLimits)
-        .flatMap(({ tenant, name, running, waiting }) => [
-          { value: running, labels: { tenant, limit: name, state: "running" } },
-          { value: waiting, labels: { tenant, limit: name, state: "waiting" } },
-        ]),
+      limitStats(state, maxLimits).flatMap(({ tenant, name, running, waiting }) => [
+        { value: running, labels: { tenant, limit: name, state: "running" } },
+        { value: waiting, labels: { tenant, limit: name, state: "waiting" } },
+      ]),
   );
 }

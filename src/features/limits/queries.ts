@@ -1,14 +1,15 @@
 /** Queries on limits. Arguments and results are JSON, so property names are wire names. */
+import { firstByName, mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import type { LimitRule, LimitSettings } from "../../base/limit-rules.ts";
 import type { State } from "../../queue/state/state.ts";
-import type { Query } from "../../shard/queries/query.ts";
+import { pagePart, type Query } from "../../shard/queries/query.ts";
 import { wire } from "../../shard/queries/wire.ts";
 import { type KeyAllocationsView, viewKeys } from "./allocation/key-queries.ts";
 import type { QueueBacklog } from "./allocation/planner.ts";
 import type { Allocation, LedgerEntry, ShardDemand } from "./allocation/state.ts";
 import { layersOf, type OverrideLayer, overriddenFields } from "./key-override.ts";
-import type { Limit, PermitPool } from "./limiter.ts";
+import { type Limit, limitKey, type PermitPool } from "./limiter.ts";
 import { topPriority } from "./sharing.ts";
 import { limitersOf } from "./state.ts";
 
@@ -56,18 +57,22 @@ export interface AllocationView extends ShardDemand {
   readonly queues?: readonly QueueBacklog[];
 }
 
-export function viewAllocations(state: State): AllocationView[] {
+/** Each view is consistent, but the views of two limits may be from different moments. */
+export function* viewAllocations(state: State): Steps<AllocationView[]> {
   const { counters } = state;
-  return [...limitersOf(state).limits.values()].flatMap((limit) => {
+  const views: AllocationView[] = [];
+  for (const limit of limitersOf(state).limits.values()) {
     const { tenant, name, settings, allocation: share, ledger, all } = limit;
-    if (!settings || !share) return [];
+    if (!settings || !share) continue;
     const used = { tasks: all.leased, permits: all.window.usedAt(counters.timeMs) };
     const loans = [...ledger.entries];
     const use = { used, waiting: waitingOf(limit), need: all.need };
     const keys = viewKeys(limit, counters.timeMs);
     const queues = hasLevel(state, "rules") && { queues: backlogsOf(state, limit) };
-    return [{ tenant, name, settings, share, loans, keys, ...use, ...queues }];
-  });
+    views.push({ tenant, name, settings, share, loans, keys, ...use, ...queues });
+    yield;
+  }
+  return views;
 }
 
 /** The maximum number of queues in an allocation view; about 120 bytes each. */
@@ -95,14 +100,14 @@ function backlogsOf({ wall }: State, limit: Limit): QueueBacklog[] {
   return backlogs;
 }
 
-/** Returns the running and waiting tasks of each limit, for metrics. */
-export function limitStats(state: State) {
-  return [...limitersOf(state).limits.values()].flatMap((limit) => {
-    const { tenant, name, settings } = limit;
-    if (settings === null) return [];
+/** Returns the running and waiting tasks of the first `max` limits, for metrics. */
+export function limitStats(state: State, max = Number.POSITIVE_INFINITY) {
+  const limits = [...limitersOf(state).limits.values()].filter(({ settings }) => settings !== null);
+  return limits.slice(0, max).map((limit) => {
+    const { tenant, name } = limit;
     let running = 0;
     for (const { queue } of limit.limiters) running += queue.occupied;
-    return [{ tenant, name, running, waiting: waitingOf(limit) }];
+    return { tenant, name, running, waiting: waitingOf(limit) };
   });
 }
 
@@ -118,45 +123,48 @@ export type LimitsArgs =
   | { readonly tenant: string; readonly name: string; readonly key: string | null }
   | { readonly tenant: string; readonly after: string; readonly limit: number };
 
-/** The maximum number of queues, and of keys, in a view. */
-const namesShown = 1000;
+/** The queues, and the keys, that a view shows. */
+const namesShown = { after: "", limit: 1000 } as const;
 
-function viewLimits(state: State, args: LimitsArgs): LimitView[] {
+function* viewLimits(state: State, args: LimitsArgs): Steps<LimitView[]> {
   const { tenant } = args;
-  const all = [...limitersOf(state).limits.values()].filter(
-    (limit) => limit.tenant === tenant && limit.settings !== null,
-  );
+  const { limits } = limitersOf(state);
   if ("name" in args) {
-    const { name, key } = args;
-    return all.filter((limit) => limit.name === name).map((limit) => viewOf(state, limit, key));
+    const limit = limits.get(limitKey(tenant, args.name));
+    return limit?.settings ? [yield* viewOf(state, limit, args.key)] : [];
   }
-  return all
-    .filter(({ name }) => name > args.after)
-    .sort((a, b) => (a.name < b.name ? -1 : 1))
-    .slice(0, args.limit)
-    .map((limit) => viewOf(state, limit, null));
+  const nameOf = (limit: Limit) => (limit.tenant === tenant && limit.settings ? limit.name : "");
+  const found = yield* firstByName(limits.values(), nameOf, args);
+  return yield* pagePart(found, (limit) => viewOf(state, limit, null), limitViewBytes);
 }
 
-function viewOf(state: State, limit: Limit, key: string | null): LimitView {
+/** Returns the approximate size of a view as JSON. */
+export function limitViewBytes({ queues, keys }: LimitView): number {
+  let bytes = 0;
+  for (const queue of queues) bytes += queue.length + 3;
+  for (const { key, layers = [] } of keys) bytes += key.length + 128 * (1 + layers.length);
+  return bytes;
+}
+
+function* viewOf(state: State, limit: Limit, key: string | null): Steps<LimitView> {
   const { name, settings, all, limiters, keys } = limit;
+  const queues = yield* firstByName(limiters, ({ queue }) => queue.name, namesShown);
+  const overriddenKey = (pool: PermitPool) => (pool.override === null ? "" : (pool.key ?? ""));
+  const requested =
+    key === null
+      ? yield* firstByName(keys.values(), overriddenKey, namesShown)
+      : [keys.get(key) ?? null];
+  const keyViews = yield* mapInSteps(requested, (pool) => keyView(state, pool, key ?? ""));
   let running = 0;
   for (const { queue } of limiters) running += queue.occupied;
-  const overridden = [...keys.values()].filter((pool) => pool.override !== null);
-  const requested = key === null ? overridden : [keys.get(key) ?? null];
   return {
     name,
     settings: settings ?? {},
     ...useOf(state, all),
     running,
     waiting: waitingOf(limit),
-    queues: [...limiters]
-      .map(({ queue }) => queue.name)
-      .sort()
-      .slice(0, namesShown),
-    keys: requested
-      .slice(0, namesShown)
-      .map((pool) => keyView(state, pool, key ?? ""))
-      .sort((a, b) => (a.key < b.key ? -1 : 1)),
+    queues: queues.map(({ queue }) => queue.name),
+    keys: keyViews,
   };
 }
 

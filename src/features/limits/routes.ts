@@ -2,6 +2,7 @@
 
 import { deletedSchema } from "../../api/schemas/common.ts";
 import { QueueError } from "../../base/errors.ts";
+import { mapInSteps } from "../../base/fair-scheduler.ts";
 import {
   fieldsOfLimit,
   keyFieldOf,
@@ -14,7 +15,7 @@ import { formatTime } from "../../base/rfc3339.ts";
 import { limitETag } from "../../base/settings-etag.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import { nameParameter, pathParameter, rejectDotSegment } from "../../edge/http/fields.ts";
-import { audited, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { audited, inSteps, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { preconditionHeaders, preconditionOf, sendETag } from "../../edge/http/preconditions.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import { fieldError } from "../../edge/http/validation.ts";
@@ -75,7 +76,7 @@ export const limitRoutes = [
       requireAllQueues(call);
       const { service, tenant } = call;
       const [page, cursor] = await paginate(call, "limits", (range) => service.list(tenant, range));
-      return { limits: page.limits.map(limitResponse), ...cursor };
+      return { limits: await inSteps(call, mapInSteps(page.limits, limitResponse)), ...cursor };
     },
   }),
   route({

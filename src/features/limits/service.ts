@@ -2,6 +2,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { type LimitRule, type LimitSettings, permitsOf } from "../../base/limit-rules.ts";
 import type { Precondition } from "../../base/settings-etag.ts";
 import { changeAllShards, changeOneShard } from "../../router/settings-delivery.ts";
@@ -14,7 +15,13 @@ import {
   type SubmitOptions,
 } from "../../router/shard-client.ts";
 import { homeOfLimit } from "./limiter.ts";
-import { allocationsQuery, type LimitKeyView, type LimitView, limitsQuery } from "./queries.ts";
+import {
+  allocationsQuery,
+  type LimitKeyView,
+  type LimitView,
+  limitsQuery,
+  limitViewBytes,
+} from "./queries.ts";
 
 export type { LimitKeyView, LimitView };
 
@@ -96,14 +103,20 @@ export class LimitService {
   async list(tenant: string, page: PageBounds) {
     // Every shard has every limit.
     const all = await this.shards.queryAll(limitsQuery, pageArgs(tenant, page));
-    const found = (all[0] ?? []).map((view) =>
-      joinViews(
-        view,
-        all.map((views) => views.find(({ name }) => name === view.name)),
-      ),
+    const byName = all.map((views) => new Map(views.map((view) => [view.name, view])));
+    const joining = mapInSteps(all[0] ?? [], (first) => {
+      const views = byName.flatMap((own) => own.get(first.name) ?? []);
+      // The page must end before any shard's part does.
+      return { view: joinViews(first, views), bytes: Math.max(...views.map(limitViewBytes)) };
+    });
+    const found = await this.shards.inSteps(tenant, joining);
+    const { items, next } = mergePage(
+      [found],
+      page,
+      ({ view }) => view.name,
+      ({ bytes }) => bytes,
     );
-    const { items, next } = mergePage([found], page, ({ name }) => name);
-    return { limits: items, next };
+    return { limits: items.map(({ view }) => view), next };
   }
 
   /**
@@ -144,6 +157,7 @@ function joinViews(first: LimitView, all: readonly (LimitView | undefined)[]): L
     views.reduce((sum, view) => sum + view[kind], 0);
   const [running, used] = [sumOf("running"), sumOf("used")];
   const { concurrency = Number.POSITIVE_INFINITY } = first.settings;
+  const keysByShard = views.map(({ keys }) => new Map(keys.map((one) => [one.key, one])));
   return {
     ...first,
     running,
@@ -152,7 +166,7 @@ function joinViews(first: LimitView, all: readonly (LimitView | undefined)[]): L
     // A shard without permits may still get some, so only the total counts.
     isFull: running >= concurrency || used >= permitsOf(first.settings),
     queues: [...new Set(views.flatMap(({ queues }) => queues))].sort(),
-    keys: first.keys.map((own) => joinKeys(own, first.settings.perKey, views)),
+    keys: first.keys.map((own) => joinKeys(own, first.settings.perKey, keysByShard)),
   };
 }
 
@@ -160,9 +174,9 @@ function joinViews(first: LimitView, all: readonly (LimitView | undefined)[]): L
 function joinKeys(
   own: LimitKeyView,
   perKey: LimitRule = {},
-  views: readonly LimitView[],
+  keysByShard: readonly ReadonlyMap<string, LimitKeyView>[],
 ): LimitKeyView {
-  const all = views.flatMap(({ keys }) => keys.filter(({ key }) => key === own.key));
+  const all = keysByShard.flatMap((keys) => keys.get(own.key) ?? []);
   const running = all.reduce((sum, one) => sum + one.running, 0);
   const used = all.reduce((sum, one) => sum + one.used, 0);
   const rule = { ...perKey, ...own.rule };

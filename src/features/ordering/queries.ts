@@ -1,3 +1,4 @@
+import { firstByName, mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { col, taskState } from "../../queue/state/block.ts";
 import { keyBytes } from "../../queue/state/keys.ts";
@@ -25,14 +26,11 @@ export interface BlockedKeyView {
 export const blockedKeysQuery: Query<PageArgs & { readonly queue: string }, BlockedKeyView[]> = {
   number: subtypedQueryNumber,
   subtype: "blockedKeys",
-  run(shard, { tenant, queue: name, after, limit }) {
-    const queue = shard.state.findQueue(tenant, name);
+  *run(shard, args) {
+    const queue = shard.state.findQueue(args.tenant, args.queue);
     const blocked = queue ? keyOrderOf(shard.state).blocked(queue) : [];
-    return blocked
-      .filter(({ key }) => key > after)
-      .sort((a, b) => (a.key < b.key ? -1 : 1))
-      .slice(0, limit)
-      .flatMap((ordered) => viewOf(shard, ordered) ?? []);
+    const found = yield* firstByName(blocked, ({ key }) => key, args);
+    return (yield* mapInSteps(found, (ordered) => viewOf(shard, ordered) ?? [])).flat();
   },
 };
 

@@ -40,16 +40,19 @@ function countResources(state: State, matches: (resource: Resource) => boolean):
 
 /** Returns a sample per member. Members whose names differ only in the random suffix share one. */
 function memberSamples(state: State): GaugeSample[] {
-  const samples = new Map<string, GaugeSample>();
-  const keyOf = (labels: object) => Object.values(labels).join("\0");
+  const samples: GaugeSample[] = [];
+  let others: number | null = null;
   for (const { tenant, name: group, members } of groupsOf(state).byKey.values()) {
+    const capacity = constants.metricMembers - samples.length;
+    const values = new Map<string, number>();
     for (const { id, owned } of members.values()) {
-      const own = { tenant, group, member: id.replace(/~[0-9a-f]{12}$/u, "") };
-      const fits = samples.has(keyOf(own)) || samples.size < constants.metricMembers;
-      const labels = fits ? own : overflowLabels;
-      const value = (samples.get(keyOf(labels))?.value ?? 0) + owned.size;
-      samples.set(keyOf(labels), { value, labels });
+      const member = capacity > 0 ? id.replace(/~[0-9a-f]{12}$/u, "") : id;
+      const fits = values.size < capacity || values.has(member);
+      if (fits) values.set(member, (values.get(member) ?? 0) + owned.size);
+      else others = (others ?? 0) + owned.size;
     }
+    for (const [member, value] of values)
+      samples.push({ value, labels: { tenant, group, member } });
   }
-  return [...samples.values()];
+  return others === null ? samples : [...samples, { value: others, labels: overflowLabels }];
 }

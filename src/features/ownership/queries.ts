@@ -1,8 +1,9 @@
 /**
  * Queries on ownership groups. Arguments and results are JSON, so property names are wire names.
  */
+import type { Steps } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
-import type { PageArgs, Query } from "../../shard/queries/query.ts";
+import { type PageArgs, pagePart, type Query } from "../../shard/queries/query.ts";
 import { findGroup, type Group, groupsOf } from "./state.ts";
 
 export interface GroupCounts {
@@ -43,31 +44,25 @@ export interface MemberVersionsArgs {
   readonly seats: readonly { readonly group: string; readonly member: string }[];
 }
 
-export function viewGroup(state: State, args: GroupName): GroupView | null {
+/** Copies the group in one step, so that the view is consistent, and sorts the copy afterwards. */
+function* viewGroup(state: State, args: GroupName): Steps<GroupView | null> {
   const group = findGroup(state, args.tenant, args.group);
   if (!group) return null;
-  const memberList = [...group.members.values()]
-    .map(({ id, owned, weight, isStandby, version }) => {
+  const summary = summaryOf(group);
+  const memberList = [...group.members.values()].map(
+    ({ id, owned, weight, isStandby, version }) => {
       return { member: id, owned: owned.size, weight, isStandby, version };
-    })
-    .sort((a, b) => (a.member < b.member ? -1 : 1));
+    },
+  );
   const resourceList = [...group.resources.values()]
     .filter(({ isRemoved }) => !isRemoved)
     .map(({ name: resource, owner, token, sinceMs, isPaused }) => {
       return { resource, owner, token, sinceMs: state.wall.of(sinceMs), isPaused };
-    })
-    .sort((a, b) => (a.resource < b.resource ? -1 : 1));
-  return { ...summaryOf(group), memberList, resourceList };
-}
-
-/** Returns a page of groups, ordered by name. */
-export function viewGroups(state: State, { tenant, after, limit }: PageArgs): GroupCounts[] {
-  const found: Group[] = [];
-  for (const group of groupsOf(state).byKey.values()) {
-    if (group.tenant === tenant && group.name > after) found.push(group);
-  }
-  found.sort((a, b) => (a.name < b.name ? -1 : 1));
-  return found.slice(0, limit).map(summaryOf);
+    });
+  yield;
+  memberList.sort((a, b) => (a.member < b.member ? -1 : 1));
+  resourceList.sort((a, b) => (a.resource < b.resource ? -1 : 1));
+  return { ...summary, memberList, resourceList };
 }
 
 function summaryOf({ name, members, resources }: Group): GroupCounts {
@@ -85,7 +80,9 @@ export function memberVersions(state: State, { tenant, seats }: MemberVersionsAr
 
 export const groupsQuery: Query<PageArgs, readonly GroupCounts[]> = {
   number: 8,
-  run: ({ state }, args) => viewGroups(state, args),
+  *run({ state }, args) {
+    return yield* pagePart(yield* groupsOf(state).page(args), summaryOf);
+  },
 };
 
 /** Reads one group. The result is null if the group is not in use. */

@@ -2,6 +2,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import {
   leaseTokenOf,
@@ -11,7 +12,7 @@ import {
   requireName,
   ttlMsOf,
 } from "../../edge/http/fields.ts";
-import { audited, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { audited, inSteps, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import {
   assignmentsSchema,
@@ -54,10 +55,10 @@ export const ownershipRoutes = [
       });
       const permitted = permittedItems(call, renewals, "group");
       const results = await call.service.renew(call.tenant, permitted);
-      const members = renewals.map((one) =>
+      const members = mapInSteps(renewals, (one) =>
         assignmentResponse(one.member, results[permitted.indexOf(one)] ?? nameForbidden(one.group)),
       );
-      return { members };
+      return { members: await inSteps(call, members) };
     },
   }),
   route({
@@ -131,14 +132,18 @@ export const ownershipRoutes = [
     async handle(call) {
       const view = await call.service.read(call.tenant, requestedGroup(call));
       const { memberList, resourceList, ...summary } = view;
-      return {
-        ...summary,
-        memberList: memberList.map(({ version: _, ...member }) => member),
-        resourceList: resourceList.map(({ resource, owner, token, sinceMs, isPaused }) => ({
+      const resources = mapInSteps(
+        resourceList,
+        ({ resource, owner, token, sinceMs, isPaused }) => ({
           resource,
           ...(owner !== "" && { owner, token: String(token), since: formatTime(sinceMs) }),
           ...(isPaused && { isPaused }),
-        })),
+        }),
+      );
+      return {
+        ...summary,
+        memberList: memberList.map(({ version: _, ...member }) => member),
+        resourceList: await inSteps(call, resources),
       };
     },
   }),

@@ -31,7 +31,7 @@ import {
   startWaitingRuns,
   waitingRunsJob,
 } from "./manual-runs.ts";
-import { planMoves, type ScheduleMove } from "./plan.ts";
+import { continueSlowPlans, planMoves } from "./plan.ts";
 import { cover, schedulePositions } from "./rewind.ts";
 import {
   cancelRun,
@@ -51,6 +51,7 @@ import {
   runProgressPrefix,
   Schedule,
   type ScheduleDefinition,
+  type ScheduleMove,
   saveProgress,
   scheduleKey,
   schedulePool,
@@ -410,7 +411,8 @@ function hasOlderWaitingRun({ backlog }: Schedule, atMs: number): boolean {
 
 const movesJob: LeaderJob<MoveSchedulesCommand> = {
   admission: "create",
-  wait(state, { wallMs, calendar }) {
+  wait(state, now) {
+    const { wallMs, calendar } = now;
     const schedules = schedulesOf(state);
     const { due } = schedules;
     if (!due.first || !calendar || state.counters.featureLevel < level) {
@@ -424,12 +426,16 @@ const movesJob: LeaderJob<MoveSchedulesCommand> = {
         if (isStale && schedule.heapAt >= 0) due.set(schedule, 0);
       }
     }
+    const slowMs = continueSlowPlans(schedules, now);
+    let polls = 0;
     for (let first = due.first; first.isHeld && first.dueMs <= wallMs; first = due.first) {
+      polls += 1 + first.runs.length / constants.scheduleTaskRuns;
+      if (polls > constants.scheduleOverlapPolls) return 1;
       // If the previous run is in memory, its state can be polled without logging a command.
       if (!isStillHeld(state, first)) break;
       due.set(first, wallMs + constants.scheduleOverlapPollMs);
     }
-    return due.first.dueMs - wallMs;
+    return Math.min(due.first.dueMs - wallMs, slowMs);
   },
   command(state, now) {
     const { wallMs, calendar } = now;

@@ -293,7 +293,10 @@ export const waitingRunsJob: LeaderJob<StartWaitingRunsCommand> = {
   admission: "create",
   wait(state, { queueMs }) {
     const { backlogs } = schedulesOf(state);
+    let polls = 0;
     for (let first = backlogs.first; first; first = backlogs.first) {
+      polls += 1 + first.schedule.runs.length / constants.scheduleTaskRuns;
+      if (polls > constants.scheduleOverlapPolls) return 1;
       if (first.dueMs > queueMs || !isBlocked(state, first.schedule)) return first.dueMs - queueMs;
       backlogs.set(first, queueMs + constants.scheduleOverlapPollMs);
     }

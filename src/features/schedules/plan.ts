@@ -5,24 +5,16 @@
 import type { Calendar } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
 import type { LeaderTime } from "../../queue/module.ts";
-import { exhausted, isHeldByWait, type Schedule, type Schedules, unplanned } from "./state.ts";
-
-/** The planned advance of one schedule. */
-export interface ScheduleMove {
-  readonly tenant: string;
-  readonly name: string;
-  readonly revision: number;
-  /** The `nextMs` that the leader saw. The move is ignored if the schedule has advanced since. */
-  readonly expectedMs: number;
-  /** The times for which to create tasks, in order. */
-  readonly runs: readonly number[];
-  /** The new `Schedule.lastMs`. */
-  readonly lastMs: number;
-  readonly nextMs: number;
-  /** Whether earlier times were skipped because they were missed or had waited too long. */
-  readonly isMissed: boolean;
-}
+import {
+  exhausted,
+  isHeldByWait,
+  type Schedule,
+  type ScheduleMove,
+  type Schedules,
+  unplanned,
+} from "./state.ts";
 
 /** Plans the moves of the due schedules, up to the limits of one command. */
 export function planMoves(
@@ -43,36 +35,91 @@ export function planMoves(
     if (tasks >= tasksMax || count >= constants.stepTasks) break;
     // Computing next times has a budget. Schedules with due tasks come first in the heap.
     const needsPlanning = schedule.nextMs === unplanned || schedule.rules !== calendar.rules;
-    if (needsPlanning && calendar.computed >= computedMax) break;
-    const capacity = tasksMax - tasks;
-    const move = planMove(schedule, { calendar, wallMs, capacity, computedMax });
+    // The missed-run policy needs the calendar for those too.
+    const spareSteps = needsPlanning ? 0 : constants.scheduleStepTimes;
+    if (calendar.computed >= computedMax + spareSteps) break;
+    const weight = weightOf(schedule);
+    const capacity = Math.ceil((tasksMax - tasks) / weight);
+    const move = planOrSetAside(schedules, schedule, { calendar, wallMs, capacity, computedMax });
     if (move) moves.push(move);
     else unknown.push(schedule);
-    tasks += move?.runs.length ?? 0;
+    tasks += Math.max(weight - 1, weight * (move?.runs.length ?? 0));
   }
   for (const schedule of unknown) due.set(schedule, wallMs + constants.scheduleRetryMs);
   return moves;
 }
 
+/** Returns how many tasks of a small schedule take as long to create as one run of this one. */
+function weightOf({ definition, runs }: Schedule): number {
+  const { scheduleTaskBytes, scheduleTaskRuns } = constants;
+  return (
+    1 + Math.floor(definition.record.length / scheduleTaskBytes + runs.length / scheduleTaskRuns)
+  );
+}
+
+/** Returns null if there is no move yet. `continueSlowPlans` finishes a plan that takes too long. */
+function planOrSetAside(
+  { slowPlans, slowMoves }: Schedules,
+  schedule: Schedule,
+  context: PlanContext,
+): ScheduleMove | null {
+  const finished = slowMoves.get(schedule);
+  if (finished && slowMoves.delete(schedule)) return finished;
+  if (slowPlans.has(schedule)) return null;
+  const move = advance(planMove(schedule, context), constants.schedulePlanSteps);
+  // It starts again, because thousands of suspended plans would hold too much memory.
+  if (move === undefined) slowPlans.set(schedule, planMove(schedule, context));
+  return move ?? null;
+}
+
+/**
+ * Continues the oldest plan that was set aside, and makes its schedule due once it is finished.
+ * @returns the ms until the next call
+ */
+export function continueSlowPlans(schedules: Schedules, { queueMs, wallMs }: LeaderTime): number {
+  const { slowPlans, slowMoves, due } = schedules;
+  for (const [schedule, plan] of slowPlans) {
+    if (queueMs < schedules.slowPlansMs) return schedules.slowPlansMs - queueMs;
+    schedules.slowPlansMs = queueMs + constants.schedulePlanPauseMs;
+    const move = advance(plan, constants.scheduleStepTimes);
+    if (move !== undefined) slowPlans.delete(schedule);
+    if (move) {
+      slowMoves.set(schedule, move);
+      due.set(schedule, wallMs);
+    }
+    return constants.schedulePlanPauseMs;
+  }
+  return Number.POSITIVE_INFINITY;
+}
+
+/** Runs up to `count` steps. Returns the result, or undefined if more are needed. */
+function advance<Result>(steps: Steps<Result>, count: number): Result | undefined {
+  for (let i = 0; i < count; i++) {
+    const { done, value } = steps.next();
+    if (done) return value;
+  }
+  return undefined;
+}
+
 /** Returns a schedule's first time after `afterMs`, or `exhausted`. */
-export function nextTime(schedule: Schedule, calendar: Calendar, afterMs: number): number {
-  let next = nextOfTimings(schedule, calendar, afterMs);
+export function* nextTime(schedule: Schedule, calendar: Calendar, afterMs: number): Steps<number> {
+  let next = yield* nextOfTimings(schedule, calendar, afterMs);
   for (const pause of schedule.pastPauses) {
     const isSkipped = next > pause.afterMs && next <= pause.untilMs;
-    if (isSkipped) next = nextOfTimings(schedule, calendar, pause.untilMs);
+    if (isSkipped) next = yield* nextOfTimings(schedule, calendar, pause.untilMs);
   }
   return next;
 }
 
-function nextOfTimings(schedule: Schedule, calendar: Calendar, afterMs: number): number {
+function* nextOfTimings(schedule: Schedule, calendar: Calendar, afterMs: number): Steps<number> {
   let fromMs = afterMs;
   for (const { when, untilMs } of schedule.formerTimings) {
     if (fromMs >= untilMs) continue;
-    const next = calendar.next(when, fromMs);
+    const next = yield* calendar.next(when, fromMs);
     if (next !== exhausted && next <= untilMs) return next;
     fromMs = untilMs;
   }
-  return calendar.next(schedule.definition.when, fromMs);
+  return yield* calendar.next(schedule.definition.when, fromMs);
 }
 
 /** Returns the task limit of one command, which grows with the lag of the first due schedule. */
@@ -94,9 +141,9 @@ interface PlanContext {
  * Returns null if this node's rules lack the schedule's time zone. The schedule is retried later
  * and does not block the others.
  */
-function planMove(schedule: Schedule, context: PlanContext): ScheduleMove | null {
+function* planMove(schedule: Schedule, context: PlanContext): Steps<ScheduleMove | null> {
   try {
-    return new Planner(schedule, context).move();
+    return yield* new Planner(schedule, context).move();
   } catch (error) {
     if (!(error instanceof QueueError)) throw error;
     return null;
@@ -118,79 +165,79 @@ class Planner {
     this.nextMs = schedule.nextMs;
   }
 
-  move(): ScheduleMove {
+  *move(): Steps<ScheduleMove> {
     const { schedule, context } = this;
     const { definition, revision, nextMs: expectedMs } = schedule;
     const nowMs = context.wallMs - definition.shiftMs;
     const hasOtherRules = schedule.rules !== context.calendar.rules && !schedule.isHeld;
-    if (this.nextMs === unplanned || hasOtherRules) this.nextMs = this.after(this.lastMs);
-    if (schedule.isHeld) this.addRun();
+    if (this.nextMs === unplanned || hasOtherRules) this.nextMs = yield* this.after(this.lastMs);
+    if (schedule.isHeld) yield* this.addRun();
     if (isHeldByWait(schedule, definition)) {
-      this.skipBefore(nowMs - Math.max(definition.missedMs, constants.scheduleWaitMaxMs));
+      yield* this.skipBefore(nowMs - Math.max(definition.missedMs, constants.scheduleWaitMaxMs));
     } else {
-      this.addRunsUntil(Math.min(nowMs, schedule.onTimeUntilMs));
-      this.handleMissed(nowMs);
+      yield* this.addRunsUntil(Math.min(nowMs, schedule.onTimeUntilMs));
+      yield* this.handleMissed(nowMs);
     }
-    this.addRunsUntil(nowMs);
+    yield* this.addRunsUntil(nowMs);
     const { runs, lastMs, nextMs, isMissed } = this;
     const { tenant, name } = definition;
     return { tenant, name, revision, expectedMs, runs, lastMs, nextMs, isMissed };
   }
 
-  private addRunsUntil(timeMs: number): void {
+  private *addRunsUntil(timeMs: number): Steps<void> {
     const { capacity } = this.context;
     while (this.nextMs > unplanned && this.nextMs <= timeMs && this.runs.length < capacity) {
-      this.addRun();
+      yield* this.addRun();
     }
   }
 
   /** Adds a run for the next time, and advances. */
-  private addRun(): void {
+  private *addRun(): Steps<void> {
     const { calendar, computedMax } = this.context;
     // Most moves have one run, and a push to an empty array reserves room for sixteen more.
     if (this.runs.length === 0) this.runs = [this.nextMs];
     else this.runs.push(this.nextMs);
     // After a pause, the position is already beyond a held run.
     this.lastMs = Math.max(this.lastMs, this.nextMs);
-    this.nextMs = calendar.computed < computedMax ? this.after(this.lastMs) : unplanned;
+    this.nextMs = calendar.computed < computedMax ? yield* this.after(this.lastMs) : unplanned;
   }
 
   /** Applies the missed-run policy to overdue times, as after a long outage or a clock jump. */
-  private handleMissed(nowMs: number): void {
+  private *handleMissed(nowMs: number): Steps<void> {
     const { missed, missedMs } = this.schedule.definition;
     const lateMs = nowMs - constants.scheduleLateMs;
     if (this.nextMs <= unplanned || this.nextMs >= lateMs) return;
     if (this.nextMs <= this.schedule.onTimeUntilMs) return;
-    this.skipBefore(missed === "skip" ? lateMs : nowMs - missedMs);
+    yield* this.skipBefore(missed === "skip" ? lateMs : nowMs - missedMs);
     if (missed !== "once" || this.nextMs === exhausted || this.nextMs >= lateMs) return;
-    const newest = this.newestBefore(lateMs);
+    const newest = yield* this.newestBefore(lateMs);
     if (newest !== this.nextMs) this.isMissed = true;
     this.nextMs = newest;
-    this.addRun();
+    yield* this.addRun();
   }
 
-  private skipBefore(timeMs: number): void {
+  private *skipBefore(timeMs: number): Steps<void> {
     if (this.nextMs <= unplanned || this.nextMs >= timeMs) return;
     this.isMissed = true;
     this.lastMs = timeMs - 1;
-    this.nextMs = this.after(this.lastMs);
+    this.nextMs = yield* this.after(this.lastMs);
   }
 
   /** Returns the last scheduled time before `endMs`. Requires `nextMs < endMs`. */
-  private newestBefore(endMs: number): number {
+  private *newestBefore(endMs: number): Steps<number> {
     let low = this.nextMs;
-    const second = this.after(low);
+    const second = yield* this.after(low);
     if (second === exhausted || second >= endMs) return low;
     for (let high = endMs - 1; low < high; ) {
       const middle = Math.ceil((low + high) / 2);
-      const found = this.after(middle - 1);
+      const found = yield* this.after(middle - 1);
       if (found !== exhausted && found < endMs) low = found;
       else high = middle - 1;
     }
     return low;
   }
 
-  private after(timeMs: number): number {
+  private after(timeMs: number): Steps<number> {
     return nextTime(this.schedule, this.context.calendar, timeMs);
   }
 }

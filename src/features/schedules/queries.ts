@@ -1,7 +1,8 @@
+import { firstByName } from "../../base/fair-scheduler.ts";
 import { pageArgsCodec } from "../../shard/queries/core-queries.ts";
 import { type PageArgs, pagePart, type Query } from "../../shard/queries/query.ts";
 import { wire } from "../../shard/queries/wire.ts";
-import { encodedDefinition, encodeRunProgress, schedulesOf } from "./state.ts";
+import { encodedDefinition, encodeRunProgress, type Schedule, schedulesOf } from "./state.ts";
 
 /** The two stored rows of a schedule. */
 export interface ScheduleRows {
@@ -17,16 +18,17 @@ export const schedulesQuery: Query<PageArgs, readonly ScheduleRows[]> = {
   number: 7,
   args: pageArgsCodec,
   result: wire.list(wire.struct<ScheduleRows>({ definition: wire.sized, progress: wire.sized })),
-  run({ state }, { tenant, after, limit }) {
+  *run({ state }, page) {
     const schedules = schedulesOf(state);
     const found =
-      limit === 0
-        ? [schedules.find(tenant, after) ?? []].flat()
-        : schedules.list(tenant, after).slice(0, limit);
-    const rows = found.map((schedule) => ({
-      definition: encodedDefinition(schedule.definition),
-      progress: encodeRunProgress(schedule),
-    }));
-    return limit === 0 ? rows : pagePart(rows, limit, scheduleRowBytes);
+      page.limit === 0
+        ? [schedules.find(page.tenant, page.after) ?? []].flat()
+        : yield* firstByName(schedules.of(page.tenant), ({ definition }) => definition.name, page);
+    return yield* pagePart(found, rowsOf, scheduleRowBytes);
   },
 };
+
+function rowsOf(schedule: Schedule): ScheduleRows {
+  const definition = encodedDefinition(schedule.definition);
+  return { definition, progress: encodeRunProgress(schedule) };
+}

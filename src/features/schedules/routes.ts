@@ -5,6 +5,7 @@ import { ByteWriter } from "../../base/bytes.ts";
 import type { ScheduleSpec } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { pickTaskFields } from "../../base/task/fields.ts";
 import { formatTaskId } from "../../base/task/id.ts";
@@ -21,7 +22,7 @@ import {
   requireQueue,
   timeFieldMs,
 } from "../../edge/http/fields.ts";
-import { pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { inSteps, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import type { CreateResults } from "../../router/router.ts";
 import {
@@ -98,9 +99,11 @@ export const scheduleRoutes = [
         service.list(tenant, range),
       );
       const visible = page.schedules.filter(({ queue }) => identity.mayUse(queue));
-      const schedules = visible.map((view) => scheduleJson(call, view).text);
-      const cursor = next.cursor ? `,"cursor":"${next.cursor}"` : "";
-      return new JsonText(`{"schedules":[${schedules}]${cursor}}`);
+      const schedules = await inSteps(
+        call,
+        mapInSteps(visible, (view) => scheduleJson(call, view)),
+      );
+      return inSteps(call, serializeBody({ schedules, ...next }));
     },
   }),
   route({
@@ -122,10 +125,12 @@ export const scheduleRoutes = [
     body: previewScheduleBody,
     example: { ...weekdayMornings, count: 3 },
     response: [200, runTimesSchema, "The next run times"],
-    async handle({ service, deps, body }) {
+    async handle(call) {
+      const { service, deps, body } = call;
       const { from, count = 5 } = body;
       const fromMs = from === undefined ? deps.clock.wallMs() : timeFieldMs("from", from, 0);
-      return { times: service.times(specOf(body), { fromMs, count }).map(formatTime) };
+      const times = await inSteps(call, service.times(specOf(body), { fromMs, count }));
+      return { times: times.map(formatTime) };
     },
   }),
   pauseRoute("pause", "Pause a schedule, so that it creates no tasks"),
@@ -274,7 +279,7 @@ async function backfill(call: ScheduleCall<Type.Static<typeof backfillBody>>) {
   const count = constants.scheduleBackfill;
   const toMs = timeFieldMs("to", body.to, 0);
   if (toMs < fromMs) throw new QueueError("invalid_argument", "to: must not be before from");
-  const times = service.times(view.when, { fromMs: fromMs - 1, toMs, count });
+  const times = await inSteps(call, service.times(view.when, { fromMs: fromMs - 1, toMs, count }));
   const runs = await service
     .backfill(view, times, body.overlap ?? view.overlap, toMs)
     .catch((error) => {

@@ -7,6 +7,7 @@ import { ByteReader, type ByteWriter } from "../../base/bytes.ts";
 import type { Calendar, ScheduleSpec } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { formatTaskId, keyedIdIn, shardOfTaskId, writeTaskId } from "../../base/task/id.ts";
 import { encodeTaskRecord, RecordCursor } from "../../queue/state/task-record.ts";
@@ -26,6 +27,7 @@ import { type ScheduleRows, scheduleRowBytes, schedulesQuery } from "./queries.t
 import {
   decodeDefinition,
   exhausted,
+  nameOfDefinition,
   type Overlap,
   readRunProgress,
   Schedule,
@@ -107,9 +109,9 @@ export class ScheduleService {
 
   /** Creates or edits a schedule. Repeating the same definition changes nothing. */
   async set(tenant: string, schedule: NewSchedule): Promise<ScheduleView> {
-    const { calendar, clock } = this.deps;
+    const { calendar, clock, shards } = this.deps;
     const { name, spreadMs } = schedule;
-    const when = calendar.normalize(schedule.when);
+    const when = await shards.inSteps(tenant, calendar.normalize(schedule.when));
     // The leader replaces this with its own clock, as it does in the other commands.
     const fromMs = clock.wallMs();
     const shiftMs = Math.floor(spreadFraction(tenant, name) * spreadMs);
@@ -127,21 +129,30 @@ export class ScheduleService {
       limit: 0,
     });
     if (!rows) throw new QueueError("not_found", errors.not_found);
-    return this.view(rows, shard);
+    return this.deps.shards.inSteps(tenant, this.view(rows, shard));
   }
 
   async list(tenant: string, page: PageBounds) {
     const parts = await this.deps.shards.queryAll(schedulesQuery, pageArgs(tenant, page));
     const found = parts.map((part, shard) =>
-      part.map((rows) => ({ rows, view: this.view(rows, shard) })),
+      part.map((rows) => ({ rows, shard, name: nameOfDefinition(rows.definition) })),
     );
     const { items, next } = mergePage(
       found,
       page,
-      ({ view }) => view.name,
+      ({ name }) => name,
       ({ rows }) => scheduleRowBytes(rows),
     );
-    return { schedules: items.map(({ view }) => view), next };
+    return { schedules: await this.deps.shards.inSteps(tenant, this.views(items)), next };
+  }
+
+  private *views(items: readonly { rows: ScheduleRows; shard: number }[]): Steps<ScheduleView[]> {
+    const views: ScheduleView[] = [];
+    for (const { rows, shard } of items) {
+      views.push(yield* this.view(rows, shard));
+      yield;
+    }
+    return views;
   }
 
   async change(
@@ -184,13 +195,15 @@ export class ScheduleService {
     const { tenant, name, record } = view;
     const shard = this.shardOf(tenant, name);
     const { shardCount } = this.deps.shards.routes;
-    const runs = times.map((atMs) => {
+    const keying = mapInSteps(times, (atMs) => {
       const id = keyedIdIn(keyedTaskId(tenant, backfillKey(view, atMs)), shard, shardCount);
       return { atMs, key: id.toString("latin1") };
     });
+    const runs = await this.deps.shards.inSteps(tenant, keying);
     // With the other policies, a command creates at most one task.
     const fitting = Math.ceil(constants.scheduleBackfillBytes / record.length);
-    const step = overlap === "allow" ? Math.min(fitting, constants.scheduleStepTasks) : runs.length;
+    const step =
+      overlap === "allow" ? Math.min(fitting, constants.scheduleBackfillTasks) : runs.length;
     const views: RequestedRunView[] = [];
     // Even a range without times is sent, because only the leader can tell whether it is past.
     do {
@@ -223,14 +236,9 @@ export class ScheduleService {
     }));
   }
 
-  /**
-   * Returns the next run times after `fromMs`.
-   * @param when - a new specification, or the timing of a stored schedule
-   * @throws QueueError invalid_argument
-   */
-  times(when: ScheduleSpec | string, bounds: TimesBounds): number[] {
-    const { calendar } = this.deps;
-    return timesOf(calendar, typeof when === "string" ? when : calendar.normalize(when), bounds);
+  /** See `timesOf`. */
+  times(when: ScheduleSpec | string, bounds: TimesBounds): Steps<number[]> {
+    return timesOf(this.deps.calendar, when, bounds);
   }
 
   private submit(
@@ -247,7 +255,7 @@ export class ScheduleService {
     return shardOfTaskId(idOf(tenant, name), 0, this.deps.shards.routes.shardCount);
   }
 
-  private view(rows: ScheduleRows, shard: number): ScheduleView {
+  private *view(rows: ScheduleRows, shard: number): Steps<ScheduleView> {
     const schedule = new Schedule(decodeDefinition(new ByteReader(rows.definition)));
     readRunProgress(schedule, new ByteReader(rows.progress));
     const { definition, incarnation, isPaused, isHeld, runCount } = schedule;
@@ -255,7 +263,8 @@ export class ScheduleService {
     const { shiftMs } = definition;
     let { nextMs } = schedule;
     // The leader has not planned the next run yet, but will compute the same time.
-    if (nextMs === unplanned) nextMs = nextTime(schedule, this.deps.calendar, schedule.lastMs);
+    if (nextMs === unplanned)
+      nextMs = yield* nextTime(schedule, this.deps.calendar, schedule.lastMs);
     return {
       ...definition,
       incarnation,
@@ -283,13 +292,22 @@ export class ScheduleService {
   }
 }
 
-export function timesOf(calendar: Calendar, text: string, bounds: TimesBounds): number[] {
-  const { fromMs, toMs = Number.POSITIVE_INFINITY, count } = bounds;
+/**
+ * Returns the next run times after `fromMs`.
+ * @param when - a new specification, or the timing of a stored schedule
+ * @throws QueueError invalid_argument
+ */
+export function* timesOf(
+  calendar: Calendar,
+  when: ScheduleSpec | string,
+  { fromMs, toMs = Number.POSITIVE_INFINITY, count }: TimesBounds,
+): Steps<number[]> {
+  const text = typeof when === "string" ? when : yield* calendar.normalize(when);
   const times: number[] = [];
-  for (let at = calendar.next(text, fromMs); at !== 0 && at <= toMs; ) {
+  while (times.length < count) {
+    const at = yield* calendar.next(text, times.at(-1) ?? fromMs);
+    if (at === 0 || at > toMs) break;
     times.push(at);
-    if (times.length === count) break;
-    at = calendar.next(text, at);
   }
   return times;
 }

@@ -5,7 +5,8 @@
  *   set → planned by the leader → due → task created, planned again → … → exhausted or deleted
  */
 
-import { type ByteReader, ByteWriter } from "../../base/bytes.ts";
+import { ByteReader, ByteWriter } from "../../base/bytes.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
 import { enumOf, field, listOf, recordOf } from "../../queue/field-codec.ts";
 import type { Pool } from "../../queue/pools.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
@@ -161,6 +162,22 @@ export interface ScheduleCounts {
   missed: number;
 }
 
+/** The planned advance of one schedule. */
+export interface ScheduleMove {
+  readonly tenant: string;
+  readonly name: string;
+  readonly revision: number;
+  /** The `nextMs` that the leader saw. The move is ignored if the schedule has advanced since. */
+  readonly expectedMs: number;
+  /** The times for which to create tasks, in order. */
+  readonly runs: readonly number[];
+  /** The new `Schedule.lastMs`. */
+  readonly lastMs: number;
+  readonly nextMs: number;
+  /** Whether earlier times were skipped because they were missed or had waited too long. */
+  readonly isMissed: boolean;
+}
+
 export class Schedules {
   /** By tenant and name. */
   private readonly tenants = new Map<string, Map<string, Schedule>>();
@@ -172,6 +189,11 @@ export class Schedules {
   readonly counts: ScheduleCounts = { made: 0, overlapped: 0, missed: 0 };
   /** The version of the time-zone rules against which this replica last checked the next times. */
   comparedRules = "";
+  /** The leader's plans that take too long for one command, oldest first, and their results. */
+  readonly slowPlans = new Map<Schedule, Steps<ScheduleMove | null>>();
+  readonly slowMoves = new Map<Schedule, ScheduleMove>();
+  /** The queue time at which the oldest of them continues. */
+  slowPlansMs = 0;
 
   find(tenant: string, name: string): Schedule | undefined {
     return this.tenants.get(tenant)?.get(name);
@@ -194,6 +216,7 @@ export class Schedules {
     const own = this.tenants.get(tenant);
     own?.delete(name);
     if (own?.size === 0) this.tenants.delete(tenant);
+    this.forgetPlan(schedule);
     this.due.remove(schedule);
     if (schedule.backlog) this.backlogs.remove(schedule.backlog);
     this.size--;
@@ -208,16 +231,19 @@ export class Schedules {
     return this.tenants.get(tenant)?.size ?? 0;
   }
 
-  /** Returns a tenant's schedules whose names sort after `after`, sorted by name. */
-  list(tenant: string, after: string): Schedule[] {
-    const all = [...(this.tenants.get(tenant)?.values() ?? [])];
-    const own = all.filter(({ definition }) => definition.name > after);
-    return own.sort((a, b) => (a.definition.name < b.definition.name ? -1 : 1));
+  of(tenant: string): Iterable<Schedule> {
+    return this.tenants.get(tenant)?.values() ?? [];
+  }
+
+  private forgetPlan(schedule: Schedule): void {
+    this.slowPlans.delete(schedule);
+    this.slowMoves.delete(schedule);
   }
 
   /** Sets when the leader next checks the schedule. Called after every change of the schedule. */
   reschedule(schedule: Schedule): void {
     const { nextMs, lastMs, isPaused, definition, backlog } = schedule;
+    this.forgetPlan(schedule);
     if (backlog?.runs.length === 0) {
       this.backlogs.remove(backlog);
       schedule.backlog = null;
@@ -277,6 +303,13 @@ export function encodedDefinition(definition: ScheduleDefinition): Buffer {
 /** @throws DecodeError */
 export function decodeDefinition(input: ByteReader): ScheduleDefinition {
   return definitionCodec.read(input);
+}
+
+/** Reads only the name from an encoded definition. */
+export function nameOfDefinition(row: Buffer): string {
+  const input = new ByteReader(row);
+  input.latin1();
+  return input.latin1();
 }
 
 export function encodeRunProgress(schedule: Schedule): Buffer {

@@ -296,14 +296,13 @@ function findDependent(flow: Workflow, self: number, tasks: readonly NewWorkflow
   const descendants = new Set([self]);
   for (const i of descendants) for (const next of flow.next[i] ?? []) descendants.add(next);
   const names = new Set([...descendants].map((i) => flow.members[i]?.name ?? ""));
-  // The tasks are in no particular order, so iterate to a fixed point.
-  for (let size = -1; size !== names.size; ) {
-    size = names.size;
-    for (const { name, after } of tasks) {
-      const isNew = !flow.byName.has(name);
-      if (isNew && after.some((edge) => names.has(edge.name))) names.add(name);
+  const successors = new Map<string, string[]>();
+  for (const { name, after } of tasks.filter((task) => !flow.byName.has(task.name))) {
+    for (const edge of after) {
+      if (!successors.get(edge.name)?.push(name)) successors.set(edge.name, [name]);
     }
   }
+  for (const name of names) for (const next of successors.get(name) ?? []) names.add(next);
   return tasks.find(({ name }) => names.has(name))?.name ?? "";
 }
 

@@ -5,6 +5,7 @@
 
 import { ByteReader } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
+import { mapInSteps, oneStep, type Steps } from "../../base/fair-scheduler.ts";
 import {
   type DependencyResult,
   encodeDependencyResults,
@@ -69,25 +70,40 @@ export const workflowsQuery: Query<WorkflowsArgs, readonly WorkflowView[]> = {
   run: readWorkflows,
 };
 
-/** The number of workflows listed per event-loop iteration. */
-const perIteration = 20;
-
 async function readWorkflows(
   shard: ShardData,
   { tenant, key, after, limit }: WorkflowsArgs,
-  pause: () => Promise<void>,
 ): Promise<WorkflowView[]> {
-  if (key !== undefined) {
-    const workflow = findWorkflow(shard, workflowId(tenant, key));
-    return workflow ? [{ ...viewOf(shard, workflow), list: listOf(shard, workflow) }] : [];
-  }
-  const views: WorkflowView[] = [];
-  for (const [i, id] of (await idsAfter(shard, workflowId(tenant, after), limit)).entries()) {
-    if (i % perIteration === perIteration - 1) await pause();
+  if (key !== undefined) return shard.inSteps(tenant, readWorkflow(shard, workflowId(tenant, key)));
+  const view = (id: string) => {
     const workflow = findWorkflow(shard, id);
-    if (workflow) views.push(viewOf(shard, workflow));
-  }
-  return pagePart(views, limit, workflowViewBytes);
+    return workflow ? [viewOf(shard, workflow)] : [];
+  };
+  const ids = await idsAfter(shard, workflowId(tenant, after), limit);
+  const part = pagePart(ids, view, ([one]) => (one ? workflowViewBytes(one) : 0));
+  return (await shard.inSteps(tenant, part)).flat();
+}
+
+/** Copies the states in one step, so that they are consistent, and formats the tasks afterwards. */
+function* readWorkflow(shard: ShardData, id: string): Steps<WorkflowView[]> {
+  const workflow = findWorkflow(shard, id);
+  if (!workflow) return [];
+  const view = viewOf(shard, workflow);
+  const blocks = workflow.blocks.map(({ key }) => findBlock(shard, key));
+  const members = workflow.members.map((member) => {
+    const state = stateOf(blocks[member.blockIndex] ?? null, member.offset);
+    return { member, state, after: member.after };
+  });
+  const list = yield* mapInSteps(members, ({ member, state, after }) => ({
+    name: member.name,
+    taskId: idOf(shard, workflow, member),
+    queue: workflow.blocks[member.blockIndex]?.queue ?? "",
+    state,
+    after: after.map(({ before, onFailure }) => {
+      return { name: workflow.members[before]?.name ?? "", onFailure };
+    }),
+  }));
+  return [{ ...view, list }];
 }
 
 /** Returns the size of the part of a listed workflow that can be large. */
@@ -148,22 +164,6 @@ function viewOf({ state: { wall } }: ShardData, workflow: Workflow): WorkflowVie
     queues,
     ...counts,
   };
-}
-
-function listOf(shard: ShardData, workflow: Workflow): WorkflowTask[] {
-  const blocks = workflow.blocks.map(({ key }) => findBlock(shard, key));
-  return workflow.members.map((member) => {
-    const { name, blockIndex, offset, after } = member;
-    return {
-      name,
-      taskId: idOf(shard, workflow, member),
-      queue: workflow.blocks[blockIndex]?.queue ?? "",
-      state: stateOf(blocks[blockIndex] ?? null, offset),
-      after: after.map(({ before, onFailure }) => {
-        return { name: workflow.members[before]?.name ?? "", onFailure };
-      }),
-    };
-  });
 }
 
 function stateOf(block: TaskBlock | null, offset: number): WorkflowTask["state"] {
@@ -232,13 +232,16 @@ class ResultReader {
     for (const { before } of after) {
       const member = this.workflow.members[before];
       if (!member) continue;
-      const { state, result, error, isPurged } = await this.read(member);
+      // A claim may include ten tasks with 1,999 dependencies each.
+      const reading = oneStep(() => this.read(member));
+      const read = await this.shard.inSteps(this.workflow.tenant, reading);
+      const { taskId, state, result, error, isPurged } = read;
       const size = (result?.length ?? 0) + Buffer.byteLength(error);
       const isLeftOut = size > left;
       if (!isLeftOut) left -= size;
       results.push({
         name: member.name,
-        taskId: idOf(this.shard, this.workflow, member),
+        taskId,
         state,
         result: isLeftOut ? null : result,
         error: isLeftOut && !isPurged ? "" : error,
@@ -248,7 +251,9 @@ class ResultReader {
     return results;
   }
 
-  private async read({ blockIndex: at, offset, outcome }: WorkflowMember) {
+  private async read(member: WorkflowMember) {
+    const { blockIndex: at, offset, outcome } = member;
+    const taskId = idOf(this.shard, this.workflow, member);
     let block = this.blocks.get(at);
     if (block === undefined) {
       block = findBlock(this.shard, this.workflow.blocks[at]?.key ?? "");
@@ -257,11 +262,11 @@ class ResultReader {
     const stored = block?.get(col.STATE, offset) ?? taskState.removed;
     const state = taskStates[(stored || outcome) - 1] ?? "canceled";
     if (stored === taskState.removed)
-      return { state, result: null, error: "PURGED", isPurged: true };
+      return { taskId, state, result: null, error: "PURGED", isPurged: true };
     const reference = block?.get(col.RESULT, offset) ?? 0;
     const known = await readOutcome(this.shard, reference);
     const isEnded = state === "canceled" || state === "expired";
     const error = known?.error || (isEnded ? state.toUpperCase() : "");
-    return { state, result: known?.result ?? null, error, isPurged: false };
+    return { taskId, state, result: known?.result ?? null, error, isPurged: false };
   }
 }

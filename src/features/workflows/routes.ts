@@ -2,6 +2,7 @@
 import type Type from "typebox";
 import { emptyBody } from "../../api/schemas/common.ts";
 import { QueueError } from "../../base/errors.ts";
+import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { pickTaskFields } from "../../base/task/fields.ts";
 import { formatTaskId, parseTaskId } from "../../base/task/id.ts";
@@ -17,7 +18,7 @@ import {
   requireProducerOrWorker,
   validateNewTask,
 } from "../../edge/http/fields.ts";
-import { pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { inSteps, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
 import { identityAs } from "../../edge/http/routing.ts";
 import { fieldError, parseItem } from "../../edge/http/validation.ts";
@@ -64,13 +65,14 @@ export const workflowRoutes = [
       const { key = formatTaskId(id), deadlineSeconds = 0, keepSeconds = 0 } = body;
       rejectDotSegment("key", key);
       const options = { withinMs: Math.ceil(deadlineSeconds * 1000), keepMs: keepSeconds * 1000 };
-      const duplicate = await service.create(tenant, { key, options, tasks: toItems(call, key) });
+      const tasks = await inSteps(call, toItems(call, key));
+      const duplicate = await service.create(tenant, { key, options, tasks });
       const view = await service.get(tenant, key);
       if (!isVisible(call, view)) {
         throw new QueueError("idempotency_conflict", "another workflow has this key");
       }
       if (duplicate) call.reply.code(200);
-      return { ...workflowResponse(view), ...(duplicate && { duplicate }) };
+      return { ...(await workflowResponse(call, view)), ...(duplicate && { duplicate }) };
     },
   }),
   route({
@@ -95,7 +97,7 @@ export const workflowRoutes = [
     summary: "Get a workflow with all its tasks",
     role: "any",
     response: [200, workflowSchema, "The workflow"],
-    handle: async (call) => workflowResponse(await readWorkflow(call)),
+    handle: async (call) => workflowResponse(call, await readWorkflow(call)),
   }),
   route({
     id: "extendWorkflow",
@@ -113,7 +115,7 @@ export const workflowRoutes = [
       requireProducerOrWorker(call);
       const { key, queues, list = [] } = await service.get(tenant, pathParameter(call, "key"));
       if (!queues.some((queue) => identity.mayUse(queue))) throw workflowNotFound();
-      const items = toItems(call, key);
+      const items = await inSteps(call, toItems(call, key));
       const taskId = Buffer.alloc(16);
       if (body.taskId !== undefined && !parseTaskId(body.taskId.toLowerCase(), taskId)) {
         throw fieldError("taskId", "is not a task ID");
@@ -147,7 +149,7 @@ function actionRoute(action: "cancel" | "redrive", summary: string) {
     async handle(call) {
       const { key } = await readWorkflow(call);
       await call.service.change(call.tenant, key, action);
-      return workflowResponse(await readWorkflow(call));
+      return workflowResponse(call, await readWorkflow(call));
     },
   });
 }
@@ -178,8 +180,11 @@ function workflowNotFound(): QueueError {
   return new QueueError("not_found", "no such workflow");
 }
 
-function toItems(call: WorkflowCall<{ tasks: unknown[] }>, workflow: string): WorkflowTaskInput[] {
-  return call.body.tasks.map((value, i) => {
+function toItems(
+  call: WorkflowCall<{ tasks: unknown[] }>,
+  workflow: string,
+): Steps<WorkflowTaskInput[]> {
+  return mapInSteps(call.body.tasks, (value, i) => {
     const path = `tasks[${i}]`;
     const task = parseItem<Type.Static<typeof workflowTaskBody>>(call, value, path);
     validateNewTask(call, task, path);
@@ -216,12 +221,15 @@ function summaryOf(view: WorkflowView) {
   };
 }
 
-function workflowResponse(view: WorkflowView): ResponseOf<typeof workflowSchema> {
-  const tasks = (view.list ?? []).map(({ name, taskId, queue, state, after }) => {
+async function workflowResponse(
+  call: HttpCall,
+  view: WorkflowView,
+): Promise<ResponseOf<typeof workflowSchema>> {
+  const tasks = mapInSteps(view.list ?? [], ({ name, taskId, queue, state, after }) => {
     const dependencies = after.map((edge) =>
       edge.onFailure === "cancel" ? edge.name : `${edge.name}=${edge.onFailure}`,
     );
     return { name, taskId, command: queue, state, after: dependencies };
   });
-  return { ...summaryOf(view), tasks };
+  return { ...summaryOf(view), tasks: await inSteps(call, tasks) };
 }

@@ -3,6 +3,7 @@
 import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, QueueError } from "../../base/errors.ts";
+import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { blockKeyBytes, shardOfTaskId } from "../../base/task/id.ts";
 import { encodeTaskRecord } from "../../queue/state/task-record.ts";
@@ -61,7 +62,7 @@ export class WorkflowService {
       tenant,
       key,
       options,
-      tasks: tasks.map(withRecord),
+      tasks: await this.shards.inSteps(tenant, mapInSteps(tasks, withRecord)),
     } as const;
     return (await this.submit(tenant, key, command, bytesOf(command.tasks))).flag;
   }
@@ -80,7 +81,7 @@ export class WorkflowService {
     access: WorkflowAccess,
   ): Promise<boolean> {
     checkSize(items);
-    const tasks = items.map(withRecord);
+    const tasks = await this.shards.inSteps(tenant, mapInSteps(items, withRecord));
     const holder = waiter && {
       blockKey: waiter.taskId.toString("latin1", 0, blockKeyBytes),
       offset: waiter.taskId[blockKeyBytes] ?? 0,

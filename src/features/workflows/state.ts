@@ -83,6 +83,13 @@ export class Workflow {
   readonly byName = new Map<string, number>();
   /** The indexes of each member's successors. */
   readonly next: number[][] = [];
+  /** Those of them that cannot run if the member fails. */
+  readonly dependents: number[][] = [];
+  /** The members whose failure fails the whole workflow. */
+  private readonly fatal = new Set<number>();
+  /** By member: its unfinished predecessors, and the failed ones without which it cannot run. */
+  private waitingFor: number[] = [];
+  private failedFor: number[] = [];
   /** The indexes of the members that wait for a child (`Edge.isChild`), by the child's index. */
   readonly parents = new Map<number, number[]>();
   /** Parallel to `blocks`. */
@@ -117,11 +124,18 @@ export class Workflow {
   /** Rebuilds the derived indexes. Call it after members or edges change. */
   link(): void {
     this.next.length = 0;
+    this.dependents.length = 0;
     this.parents.clear();
-    for (const _ of this.members) this.next.push([]);
+    this.fatal.clear();
+    for (const _ of this.members) {
+      this.next.push([]);
+      this.dependents.push([]);
+    }
     for (const [i, { after }] of this.members.entries()) {
-      for (const { before, isChild } of after) {
+      for (const { before, isChild, onFailure } of after) {
         this.next[before]?.push(i);
+        if (onFailure !== "run") this.dependents[before]?.push(i);
+        if (onFailure === "fail") this.fatal.add(before);
         if (isChild) this.parents.set(before, [...(this.parents.get(before) ?? []), i]);
       }
     }
@@ -136,7 +150,21 @@ export class Workflow {
       for (const outcome of seen) if (outcome === 0) this.open++;
     }
     this.ends = Buffer.alloc(4 * this.members.length);
-    for (const i of this.members.keys()) this.writeOutcome(i);
+    this.waitingFor = this.members.map(() => 0);
+    this.failedFor = this.members.map(() => 0);
+    for (const i of this.members.keys()) {
+      this.writeOutcome(i);
+      this.countOutcome(i, 1);
+    }
+  }
+
+  /** Adds a member's outcome to the counts of its successors, or removes it. */
+  private countOutcome(i: number, change: 1 | -1): void {
+    const { outcome } = this.members[i] as WorkflowMember;
+    if (outcome === taskState.completed) return;
+    const counts = outcome === 0 ? this.waitingFor : this.failedFor;
+    const affected = outcome === 0 ? this.next[i] : this.dependents[i];
+    for (const next of affected ?? []) counts[next] = (counts[next] ?? 0) + change;
   }
 
   private writeOutcome(i: number): void {
@@ -149,21 +177,19 @@ export class Workflow {
   setOutcome(i: number, outcome: number, resultBytes: number): void {
     const member = this.members[i] as WorkflowMember;
     this.open += (outcome === 0 ? 1 : 0) - (member.outcome === 0 ? 1 : 0);
+    this.countOutcome(i, -1);
     member.outcome = outcome;
+    this.countOutcome(i, 1);
     member.resultBytes = resultBytes;
     this.writeOutcome(i);
     (this.byBlock[member.blockIndex] as BlockMembers).seen[member.offset] = outcome;
   }
 
   /** Decides what happens to a waiting task, given the outcomes of its predecessors. */
-  actionFor({ after }: WorkflowMember): "release" | "wait" | "cancel" {
-    let action: "release" | "wait" = "release";
-    for (const { before, onFailure } of after) {
-      const outcome = this.members[before]?.outcome ?? 0;
-      if (outcome === 0) action = "wait";
-      else if (outcome !== taskState.completed && onFailure !== "run") return "cancel";
-    }
-    return action;
+  actionFor({ name }: WorkflowMember): "release" | "wait" | "cancel" {
+    const i = this.byName.get(name) as number;
+    if (this.failedFor[i] !== 0) return "cancel";
+    return this.waitingFor[i] === 0 ? "release" : "wait";
   }
 
   /** Returns the members to which this member's outcome matters: successors and children. */
@@ -182,11 +208,7 @@ export class Workflow {
 
   /** Returns whether the failure of this member fails the whole workflow. */
   failsWith(index: number): boolean {
-    return (this.next[index] ?? []).some((i) =>
-      this.members[i]?.after.some(
-        ({ before, onFailure }) => before === index && onFailure === "fail",
-      ),
-    );
+    return this.fatal.has(index);
   }
 }
 

@@ -40,7 +40,7 @@ export interface LiveListener {
 export type LiveEvents = Pick<LiveEventPoller, "listen">;
 
 export interface LiveDeps extends FeedDeps, Pick<Effects, "clock" | "timers"> {
-  readonly router: Pick<Router, "task">;
+  readonly router: Pick<Router, "task"> & FeedDeps["router"];
   readonly admin: Pick<Admin, "queue" | "queues">;
   readonly histories: TaskHistories;
 }
@@ -193,7 +193,8 @@ export class LiveEventPoller {
     const { tenant, allowed, queue: only } = listener;
     const isVisible = (name: string) =>
       (only === null || only === name) && allowed?.has(name) !== false;
-    const event = feed.since(subscriber.change, isVisible, queuesAtOnce);
+    const search = feed.since(subscriber.change, isVisible, queuesAtOnce);
+    const event = await this.deps.router.inSteps(tenant, search);
     for (const [name, change] of event.changes) {
       if (!listener.isReady()) return;
       const view = views.get(name) ?? this.deps.admin.queue(tenant, name, "stale");
@@ -202,7 +203,7 @@ export class LiveEventPoller {
       subscriber.change = change;
       listener.send({ kind: "queue", queue }, feed.positionAt(change));
     }
-    if (event.isAll) subscriber.change = feed.change;
+    subscriber.change = event.until;
   }
 
   private feedOf(tenant: string): QueueFeed {

@@ -12,6 +12,7 @@ import {
   leaderViews,
 } from "../../base/cluster-problems.ts";
 import type { Timers } from "../../base/effects.ts";
+import { scanInSteps } from "../../base/fair-scheduler.ts";
 import { type HealthWarning, isWarningVisible } from "../../base/health-warning.ts";
 import { totalsQuery, workersQuery } from "../../shard/queries/core-queries.ts";
 import {
@@ -126,7 +127,7 @@ export class OverviewRouter {
     const all = await Promise.all(this.readers().map((reader) => reader.query(totalsQuery, args)));
     const [only] = all;
     if (all.length === 1 && only) return only;
-    const totals = joinTotals(all, this.countQueues(tenant, allowed));
+    const totals = joinTotals(all, await this.countQueues(tenant, allowed));
     // A queue's workers may all be busy with tasks of other shards.
     const isBusy = ({ queue }: WaitingQueue) =>
       this.deps.routes.replicas().some((shard) => shard.tenant(tenant)?.queues.get(queue)?.leased);
@@ -134,12 +135,13 @@ export class OverviewRouter {
   }
 
   /** Counts distinct names, because a queue exists in every shard that has had its tasks. */
-  private countQueues(tenant: string, allowed: AllowedQueues): number {
+  private async countQueues(tenant: string, allowed: AllowedQueues): Promise<number> {
     const names = new Set<string>();
     for (const shard of this.deps.routes.replicas()) {
-      for (const name of shard.tenant(tenant)?.queues.keys() ?? []) {
+      const counting = scanInSteps(shard.tenant(tenant)?.queues.keys() ?? [], (name) => {
         if (allowed?.has(name) !== false) names.add(name);
-      }
+      });
+      await shard.inSteps(tenant, counting);
     }
     return names.size;
   }

@@ -5,6 +5,8 @@
 
 import { constants } from "../../base/constants/index.ts";
 import type { Random } from "../../base/effects.ts";
+import { type Steps, scanInSteps } from "../../base/fair-scheduler.ts";
+import type { ShardData } from "../../shard/queries/query.ts";
 import type { QueueState } from "../../shard/queries/queue-counts.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import type { Admin, QueueView } from "./admin.ts";
@@ -13,6 +15,7 @@ export interface FeedDeps {
   readonly routes: ShardRoutes;
   readonly admin: Pick<Admin, "queues">;
   readonly random: Random;
+  readonly router: Pick<ShardData, "inSteps">;
 }
 
 interface Known {
@@ -30,6 +33,9 @@ export class QueueFeed {
   private readonly epoch: string;
   /** Ordered by last change. */
   private readonly known = new Map<string, Known>();
+  private lastScan: Promise<void> = Promise.resolve();
+  /** The scan that has not begun yet. */
+  private nextScan: Promise<void> | null = null;
 
   constructor(tenant: string, deps: FeedDeps) {
     this.tenant = tenant;
@@ -50,33 +56,55 @@ export class QueueFeed {
     return epoch === this.epoch && change <= this.change ? change : null;
   }
 
-  /** Records the changes since the last refresh. */
-  async refresh(): Promise<void> {
-    const digests = await this.digests();
-    for (const [name, digest] of digests) {
-      const known = this.known.get(name);
-      if (known?.digest === digest) continue;
-      this.known.delete(name);
-      this.known.set(name, { digest, change: ++this.change });
+  /** Records the changes since the last refresh. Concurrent calls share at most two scans. */
+  refresh(): Promise<void> {
+    const scan = () => {
+      this.nextScan = null;
+      return this.scan();
+    };
+    if (!this.nextScan) {
+      this.nextScan = this.lastScan.then(scan, scan);
+      this.lastScan = this.nextScan;
     }
-    if (digests.size === this.known.size) return;
-    for (const name of this.known.keys()) if (!digests.has(name)) this.known.delete(name);
+    return this.nextScan;
   }
 
-  /** Returns up to `max` changes after `change`, for the visible queues. */
-  since(
+  private async scan(): Promise<void> {
+    const { known } = this;
+    const digests = await this.digests();
+    await this.visit(digests, ([name, digest]) => {
+      if (known.get(name)?.digest === digest) return;
+      known.delete(name);
+      known.set(name, { digest, change: ++this.change });
+    });
+    if (digests.size === known.size) return;
+    await this.visit(known.keys(), (name) => digests.has(name) || known.delete(name));
+  }
+
+  private visit<Item>(items: Iterable<Item>, visit: (item: Item) => void): Promise<void> {
+    return this.deps.router.inSteps(this.tenant, scanInSteps(items, visit));
+  }
+
+  /**
+   * Returns up to `max` changes after `change`, for the visible queues. A queue that changes
+   * meanwhile moves to the end, so the scan misses none.
+   * @returns also the last change that the scan has covered
+   */
+  *since(
     change: number,
     isVisible: (name: string) => boolean,
     max: number,
-  ): { readonly changes: readonly (readonly [name: string, change: number])[]; isAll: boolean } {
+  ): Steps<{ changes: readonly (readonly [name: string, change: number])[]; until: number }> {
     const changes: [string, number][] = [];
-    if (change === this.change) return { changes, isAll: true };
+    if (change === this.change) return { changes, until: change };
+    let visited = 0;
     for (const [name, known] of this.known) {
-      if (known.change <= change || !isVisible(name)) continue;
-      if (changes.length === max) return { changes, isAll: false };
-      changes.push([name, known.change]);
+      if (known.change > change && isVisible(name) && changes.push([name, known.change]) === max) {
+        return { changes, until: known.change };
+      }
+      if (++visited % constants.scanStepItems === 0) yield;
     }
-    return { changes, isAll: true };
+    return { changes, until: this.change };
   }
 
   private async digests(): Promise<Map<string, number>> {
@@ -91,9 +119,9 @@ export class QueueFeed {
       return digests;
     }
     for (const shard of replicas) {
-      for (const queue of shard.tenant(this.tenant)?.queues.values() ?? []) {
+      await this.visit(shard.tenant(this.tenant)?.queues.values() ?? [], (queue) => {
         digests.set(queue.name, (digests.get(queue.name) ?? 0) + digestOf(queue));
-      }
+      });
     }
     return digests;
   }

@@ -2,6 +2,7 @@
 
 import type { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
+import { firstByName } from "../../base/fair-scheduler.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
 import {
@@ -20,12 +21,7 @@ import {
   writeMetadataTails,
 } from "./metadata-codec.ts";
 import { type PageArgs, type Query, subtypedQueryNumber } from "./query.ts";
-import {
-  type QueueSummary,
-  type QueueSuspension,
-  queueNames,
-  summarizeQueue,
-} from "./queue-counts.ts";
+import { type QueueSummary, type QueueSuspension, summarizeQueue } from "./queue-counts.ts";
 import { findRetained, type Retained, type RetainedArgs } from "./retained.ts";
 import {
   readTaskHistory,
@@ -192,7 +188,8 @@ export const queueNamesQuery: Query<PageArgs, readonly string[]> = {
   number: 2,
   args: pageArgsCodec,
   result: list(latin1),
-  run: (shard, page, pause) => queueNames(shard, page.tenant, page, pause),
+  run: ({ state }, page) =>
+    firstByName(state.tenants.get(page.tenant)?.queues.keys() ?? [], String, page),
 };
 
 const countsCodec = struct<Omit<QueueSummary, "suspension">>({

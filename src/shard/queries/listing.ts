@@ -8,6 +8,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import { oneStep, type Steps } from "../../base/fair-scheduler.ts";
 import { blockKeyBytes, formatTaskId, taskIdBytes } from "../../base/task/id.ts";
 import { hasTag } from "../../base/task/metadata.ts";
 import { col, type TaskBlock } from "../../queue/state/block.ts";
@@ -105,22 +106,17 @@ export async function scanTasks(
   let rows = bounds.rows;
   while (rows > 0) {
     const window = await readWindow(shard, after, Math.min(rows, windowRows));
-    const blocks: TaskBlock[] = [];
-    for (const key of window.keys) {
+    // The blocks are opened at once, because a checkpoint may make the window's rows stale.
+    const blocks = window.keys.flatMap((key) => {
       const block = openBlock(state, key, window.rows.get(key), wanted);
-      if (!block || !isCreatedWithin(state.wall.of(block.createdAt), more)) continue;
-      if (tagged) blocks.push(block);
-      for (let offset = firstOffset(shard, key, after); offset < block.count; offset++) {
-        if ((filter.states & (1 << block.get(col.STATE, offset))) === 0) continue;
-        const ref = { id: taskIdOf(shard, key, offset).toString("latin1"), blockKey: key, offset };
-        if (tagged) tagged.candidates.push(ref);
-        else refs.push(ref);
-        if (refs.length === bounds.limit) return { refs, end: ref.id };
+      return block && isCreatedWithin(state.wall.of(block.createdAt), more) ? block : [];
+    });
+    for (const block of blocks) {
+      const candidates = () => refsOf(shard, block, states, after);
+      for (const ref of tagged ? await tagged.select(block, candidates) : candidates()) {
+        if (refs.push(ref) === bounds.limit) return { refs, end: ref.id };
       }
-    }
-    if (tagged) {
-      const end = await tagged.take(blocks, refs, bounds.limit);
-      if (end !== null) return { refs, end };
+      if (tagged?.isSpent) return { refs, end: positionAfter(block.key) };
     }
     if (window.end === null) return { refs, end: null };
     after = window.end;
@@ -136,10 +132,19 @@ export function isCreatedWithin(
   return createdAt >= fromMs && createdAt < beforeMs;
 }
 
-/** Filters the tasks of a window by tag or text, which requires their records. */
+/** Returns a block's tasks that are in one of the states and follow the position. */
+function refsOf(shard: ShardData, block: TaskBlock, states: number, after: string): TaskRef[] {
+  const { key } = block;
+  const refs: TaskRef[] = [];
+  for (let offset = firstOffset(shard, key, after); offset < block.count; offset++) {
+    if ((states & (1 << block.get(col.STATE, offset))) === 0) continue;
+    refs.push({ id: taskIdOf(shard, key, offset).toString("latin1"), blockKey: key, offset });
+  }
+  return refs;
+}
+
+/** Filters tasks by tag or text, which requires their records. */
 class RecordFilter {
-  /** The candidates of the current window, in id order. */
-  candidates: TaskRef[] = [];
   private readonly shard: ShardData;
   private readonly tag: string | null;
   private readonly text: string | null;
@@ -151,47 +156,54 @@ class RecordFilter {
     this.text = text;
   }
 
-  /**
-   * Moves the matching candidates to `refs`.
-   * @param blocks - the candidates' blocks, as of the read of the window
-   * @returns the position reached if the page is full or the budget is spent, otherwise null
-   */
-  async take(blocks: readonly TaskBlock[], refs: TaskRef[], limit: number): Promise<string | null> {
-    const candidates = this.candidates;
-    this.candidates = [];
-    let at = 0;
-    for (const block of blocks) {
-      if (candidates[at]?.blockKey !== block.key) continue;
-      const records = await this.recordsOf(block);
-      const cursor = new RecordCursor(records ?? Buffer.alloc(0));
-      let offset = -1;
-      for (; candidates[at]?.blockKey === block.key; at++) {
-        const ref = candidates[at] as TaskRef;
-        for (; records && offset < ref.offset; offset++) cursor.next();
-        if (!records || (this.tag !== null && !hasTag(cursor.metadata(), this.tag))) continue;
-        if (this.text !== null && !(await this.isFound(block, ref, cursor, this.text))) continue;
-        refs.push(ref);
-        if (refs.length === limit) return ref.id;
-      }
-      if (this.bytesLeft <= 0) return positionAfter(block.key);
-    }
-    return null;
+  /** Whether the page has read as many bytes as it may. */
+  get isSpent(): boolean {
+    return this.bytesLeft <= 0;
   }
 
-  private async isFound(
+  /** Returns the candidates of a block that match. */
+  async select(block: TaskBlock, candidates: () => TaskRef[]): Promise<TaskRef[]> {
+    const { shard, text } = this;
+    const tenant = block.queue.tenant.name;
+    const refs = await shard.inSteps(tenant, oneStep(candidates));
+    const records = refs.length > 0 ? await this.recordsOf(block) : undefined;
+    if (!records) return [];
+    const matches: TaskRef[] = [];
+    for (const { ref, isFound } of await shard.inSteps(tenant, this.search(block, records, refs))) {
+      if (isFound || (await this.hasError(block, ref, text ?? ""))) matches.push(ref);
+    }
+    return matches;
+  }
+
+  /** Returns the tasks with the tag, and whether each has the text outside its error. */
+  private *search(
     block: TaskBlock,
-    ref: TaskRef,
-    { records, payloadFrom, payloadTo, metadataFrom, metadataTo }: RecordCursor,
-    text: string,
-  ): Promise<boolean> {
-    const payload = records.subarray(payloadFrom, payloadTo);
-    const metadata = records.subarray(metadataFrom, metadataTo);
-    const task = { queue: block.queue.name, payload, metadata, error: "" };
-    if (hasText(formatRef(ref), task, text)) return true;
-    const reference = block.get(col.RESULT, ref.offset);
+    records: Buffer,
+    refs: readonly TaskRef[],
+  ): Steps<{ readonly ref: TaskRef; readonly isFound: boolean }[]> {
+    const { tag, text } = this;
+    const cursor = new RecordCursor(records);
+    const tagged = [];
+    let offset = -1;
+    for (const ref of refs) {
+      for (; offset < ref.offset; offset++) cursor.next();
+      if (tag !== null && !hasTag(cursor.metadata(), tag)) continue;
+      const payload = records.subarray(cursor.payloadFrom, cursor.payloadTo);
+      const metadata = records.subarray(cursor.metadataFrom, cursor.metadataTo);
+      const task = { queue: block.queue.name, payload, metadata, error: "" };
+      tagged.push({ ref, isFound: text === null || hasText(formatRef(ref), task, text) });
+      yield;
+    }
+    return tagged;
+  }
+
+  private async hasError(block: TaskBlock, { offset }: TaskRef, text: string): Promise<boolean> {
+    const reference = block.get(col.RESULT, offset);
     if (reference === 0) return false;
     this.bytesLeft -= outcomeBytes;
-    return (await readOutcome(this.shard, reference))?.error.includes(text) === true;
+    const reading = oneStep(() => readOutcome(this.shard, reference));
+    const outcome = await this.shard.inSteps(block.queue.tenant.name, reading);
+    return outcome?.error.includes(text) === true;
   }
 
   /** Reads a block's records without caching them. Returns undefined if the block is gone. */

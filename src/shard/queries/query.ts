@@ -5,6 +5,7 @@
 
 import type { ShardId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
 import type { Kv } from "../../storage/kv.ts";
 import type { RecordReader } from "../record-reader.ts";
@@ -19,6 +20,8 @@ export interface ShardData {
   readonly records: RecordReader;
   /** Returns the leader time, in ms since the epoch. */
   now(): number;
+  /** Runs steps in a tenant's time slices, for work that also awaits the store. */
+  inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result>;
 }
 
 export interface Query<Args = unknown, Result = unknown> {
@@ -30,8 +33,28 @@ export interface Query<Args = unknown, Result = unknown> {
   readonly args?: WireCodec<Args>;
   /** The wire format of the result. Defaults to JSON. */
   readonly result?: WireCodec<Result>;
-  /** @param pause - yields to the event loop; a long query calls it between steps */
-  run(shard: ShardData, args: Args, pause: () => Promise<void>): Result | Promise<Result>;
+  /**
+   * Starts in a time slice of the tenant in `args`, if any. A query whose work grows with the state
+   * must be a generator, or use `ShardData.inSteps`.
+   */
+  run(shard: ShardData, args: Args): Result | Promise<Result> | Steps<Result>;
+}
+
+/** Runs a query on a local replica. */
+export async function runQuery<Args, Result>(
+  shard: ShardData,
+  query: Query<Args, Result>,
+  args: Args,
+): Promise<Result> {
+  function* steps(): Steps<Result | Promise<Result>> {
+    const result = query.run(shard, args);
+    return isSteps<Result>(result) ? yield* result : result;
+  }
+  return shard.inSteps((args as { tenant?: string } | null)?.tenant ?? "", steps());
+}
+
+function isSteps<Result>(value: unknown): value is Steps<Result> {
+  return (value as { [Symbol.toStringTag]?: string } | null)?.[Symbol.toStringTag] === "Generator";
 }
 
 /** The number of all queries that have a `subtype`. */
@@ -65,9 +88,25 @@ export function pageLength<T>(
 /**
  * Returns one shard's part of a page. The part is cut one item after `pageLength`, so `mergePage`,
  * given the same `bytesOf`, ends the page before any item that was left out.
+ * @param items - in order, and no more than the page's limit
+ * @param viewOf - is called only for the items of the part
  */
-export function pagePart<T>(items: readonly T[], limit: number, bytesOf: (item: T) => number): T[] {
-  return items.slice(0, Math.min(limit, pageLength(items, limit, bytesOf) + 1));
+export function* pagePart<Item, View>(
+  items: readonly Item[],
+  viewOf: (item: Item) => View | Steps<View>,
+  bytesOf: (view: View) => number = () => 0,
+): Steps<View[]> {
+  const views: View[] = [];
+  let bytes = 0;
+  for (const item of items) {
+    const result = viewOf(item);
+    const view = isSteps<View>(result) ? yield* result : result;
+    views.push(view);
+    if (bytes >= constants.listBytes) break;
+    bytes += bytesOf(view);
+    yield;
+  }
+  return views;
 }
 
 /** Runs queries on one shard, local or remote. */

@@ -1,4 +1,5 @@
 /** The counts and ages of a shard's queues. */
+import { finishSteps, firstByName } from "../../base/fair-scheduler.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
 import { pauseEndOf } from "../../queue/commands/timed-pause.ts";
 import { keyBytes, readU48, readyPrefix } from "../../queue/state/keys.ts";
@@ -72,6 +73,11 @@ export interface QueueSuspension {
 
 export const suspendedKeysShown = 100;
 
+/** Selects instead of sorting, since there may be 100,000. */
+function firstKeys(keys: readonly string[]): string[] {
+  return finishSteps(firstByName(keys, String, { after: "", limit: suspendedKeysShown }));
+}
+
 function suspensionOf(
   { state }: ShardData,
   queue: Queue,
@@ -86,9 +92,9 @@ function suspensionOf(
     suspension: {
       pausedUntilMs: state.wall.of(pausedUntilMs),
       restsUntilMs: state.wall.of(restsUntilMs),
-      restingKeys: keys.sort().slice(0, suspendedKeysShown),
+      restingKeys: firstKeys(keys),
       restingTasks: queue.limiter?.restingTasks ?? 0,
-      ...(blocked.length > 0 && { blockedKeys: blocked.toSorted().slice(0, suspendedKeysShown) }),
+      ...(blocked.length > 0 && { blockedKeys: firstKeys(blocked) }),
     },
   };
 }
@@ -154,37 +160,6 @@ async function readFirst(shard: ShardData, prefix: string): Promise<number> {
 
 function readyAt(row: Uint8Array): number {
   return readU48(Buffer.from(row.buffer, row.byteOffset, row.length).toString("latin1", 0, 6), 0);
-}
-
-/** The number of names scanned per event-loop iteration. */
-const namesPerIteration = 20_000;
-
-/**
- * Returns the first names of a tenant's queues after `after`, sorted.
- * @param pause - yields to the event loop, because there may be a million names
- */
-export async function queueNames(
-  shard: ShardData,
-  tenant: string,
-  bounds: { readonly after: string; readonly limit: number },
-  pause: () => Promise<void>,
-): Promise<string[]> {
-  let names: string[] = [];
-  const cut = () => {
-    names = names.sort().slice(0, bounds.limit);
-  };
-  let visited = 0;
-  let last = "";
-  for (const name of shard.state.tenants.get(tenant)?.queues.keys() ?? []) {
-    if (++visited % namesPerIteration === 0) await pause();
-    if (name <= bounds.after || (last !== "" && name >= last)) continue;
-    names.push(name);
-    if (names.length < 4 * bounds.limit) continue;
-    cut();
-    last = names[names.length - 1] ?? "";
-  }
-  cut();
-  return names;
 }
 
 /** A queue's counts in one shard, as reported to callers. */

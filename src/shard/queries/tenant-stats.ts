@@ -3,7 +3,7 @@
  * from a bounded number of rows. They are sent between nodes as JSON, so property names are wire
  * names.
  */
-import { constants } from "../../base/constants/index.ts";
+import { mapInSteps, type Steps, scanInSteps } from "../../base/fair-scheduler.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { prefixes, readU48, u48String } from "../../queue/state/keys.ts";
@@ -87,18 +87,12 @@ const maxRows = 8_192;
 /** The longest possible lease. */
 const maxLeaseMs = 86_400_000;
 
-/** @param pause - yields to the event loop */
-export async function readTotals(
+export function* readTotals(
   shard: ShardData,
   { tenant, allowed }: TenantStatsArgs,
-  pause: () => Promise<void>,
-): Promise<TenantTotals> {
+): Steps<TenantTotals> {
   const sums = new Sums(shard);
-  let visited = 0;
-  for (const queue of queuesOf(shard, tenant, allowed)) {
-    sums.add(queue);
-    if (++visited % constants.queuesPerIteration === 0) await pause();
-  }
+  yield* scanInSteps(queuesOf(shard, tenant, allowed), (queue) => sums.add(queue));
   return sums.totals();
 }
 
@@ -195,20 +189,21 @@ export async function readWorkers(
   let isAll = false;
   for (let rows = 0; rows < maxRows && !isAll; ) {
     const found = await readKeys(shard, from, lt);
-    for (const key of found.keys) {
+    const steps = mapInSteps(found.keys, (key) => {
       const block = findBlock(shard, key.slice(7));
       if (block && mayShow(block.queue)) addHeld(shard, block, readU48(key, 1), workers);
-    }
+    });
+    await shard.inSteps(tenant, steps);
     rows += Math.max(1, found.keys.size);
     from = found.end;
     isAll = found.isAll;
   }
-  const shown = [...workers].map(([worker, { tasks, oldest }]) => ({
+  const shown = mapInSteps(workers, ([worker, { tasks, oldest }]) => ({
     worker,
     tasks,
     oldest: longestHeld(oldest),
   }));
-  return { workers: shown, isAll };
+  return { workers: await shard.inSteps(tenant, shown), isAll };
 }
 
 function addHeld(

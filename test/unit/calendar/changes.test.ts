@@ -2,9 +2,11 @@
  * Compares cron schedules with an independent implementation around every clock change from 2026 to
  * 2030 in 40 time zones (test/fixtures/calendar/make.py).
  */
+
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { finishSteps } from "../../../src/base/fair-scheduler.ts";
 import { ZoneCalendar } from "../../../src/features/schedules/calendar/calendar.ts";
 import { ZoneRules } from "../../../src/features/schedules/calendar/zone-rules.ts";
 import { packedZones } from "./zones.ts";
@@ -30,17 +32,19 @@ test("the bundled time-zone rules match the fixture's", () => {
 for (const [timeZone, changes] of Object.entries(fixture.changes)) {
   test(`run times match the fixture in ${timeZone}`, () => {
     for (const [i, cron] of fixture.crons.entries()) {
-      const when = calendar.normalize({
-        cron,
-        timeZone,
-        skippedTime: "run",
-        repeatedTime: "twice",
-      });
+      const when = finishSteps(
+        calendar.normalize({
+          cron,
+          timeZone,
+          skippedTime: "run",
+          repeatedTime: "twice",
+        }),
+      );
       for (const [text, outcome] of changes) {
         const change = Date.parse(text);
         const found: number[] = [];
         for (let at = change - 180 * minute; ; ) {
-          at = calendar.next(when, at);
+          at = finishSteps(calendar.next(when, at));
           if (at > change + 240 * minute) break;
           found.push((at - change) / minute);
         }

@@ -1,7 +1,9 @@
 /** One shard's state machine with a driven clock, for tests of schedules. */
+
 import assert from "node:assert/strict";
 import { toLogIndex } from "../../../src/base/brand.ts";
 import { ByteReader } from "../../../src/base/bytes.ts";
+import { finishSteps } from "../../../src/base/fair-scheduler.ts";
 import { featureLevels } from "../../../src/base/feature-level.ts";
 import { parseTime } from "../../../src/base/rfc3339.ts";
 import { decodeMetadata } from "../../../src/base/task/metadata.ts";
@@ -63,7 +65,7 @@ export class Harness {
     const identity = {
       tenant: "t",
       name: "s",
-      when: calendar.normalize(when),
+      when: finishSteps(calendar.normalize(when)),
       shiftMs: 0,
       spreadMs: 0,
     };

@@ -2,8 +2,10 @@
  * A schedule creates one task per scheduled time, and applies its policies for missed and
  * overlapping runs.
  */
+
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
+import { finishSteps } from "../../../src/base/fair-scheduler.ts";
 import { ZoneCalendar } from "../../../src/features/schedules/calendar/calendar.ts";
 import { ZoneRules } from "../../../src/features/schedules/calendar/zone-rules.ts";
 import { scheduleModule } from "../../../src/features/schedules/commands.ts";
@@ -188,7 +190,9 @@ describe("a schedule", () => {
       const record = recordsOf([{ payload: "p", max: 3, delayMs: 0, runAtMs: 0 }]);
       const policies = { overlap: "allow", missed: "once", missedMs: 1e9, maxRuns: 0 } as const;
       for (let i = 0; i < 1000; i++) {
-        const when = calendar.normalize({ cron: "0 13 * * *", timeZone: "Europe/Paris" });
+        const when = finishSteps(
+          calendar.normalize({ cron: "0 13 * * *", timeZone: "Europe/Paris" }),
+        );
         const identity = { tenant: "t", name: `s${i}`, when, shiftMs: 0, spreadMs: 0, ...policies };
         const definition = { ...identity, queue: "q", priority: 0, record };
         const command = { kind: "setSchedule", tenant: "t", definition, capacity: many } as const;

@@ -11,13 +11,12 @@ import {
 import { itemErrorJson, toQueueError } from "../../../api/wire-errors.ts";
 import { constants } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
-import type { WorkStep } from "../../../base/fair-scheduler.ts";
+import type { Steps, WorkStep } from "../../../base/fair-scheduler.ts";
 import { pickTaskFields } from "../../../base/task/fields.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
 import { encodeMetadata } from "../../../base/task/metadata.ts";
 import { isTraceState, parseTraceParent } from "../../../base/trace-context.ts";
 import type { CreateResults, TaskToCreate, TaskView } from "../../../router/router.ts";
-import { runInTimeSlice } from "../../../router/scheduled-work.ts";
 import { errorAfterWrite } from "../../../router/write-tracker.ts";
 import { sendError, sendJson } from "../context.ts";
 import {
@@ -29,6 +28,7 @@ import {
   validateNewTask,
   wholeBatchError,
 } from "../fields.ts";
+import { inSteps } from "../handler-tools.ts";
 import { type HttpCall, routeFactory, routeTags } from "../route.ts";
 import { fieldError, fieldPath, parseItem } from "../validation.ts";
 
@@ -144,7 +144,7 @@ async function serializeResults(
   items: readonly Item[],
   results: CreateResults,
 ): Promise<Buffer> {
-  const { json, tenant } = call;
+  const { json } = call;
   const duplicateReads: Promise<void>[] = [];
   const add = (item: Item, i: number, parts: string[]) => {
     const error = results.error(i);
@@ -168,16 +168,18 @@ async function serializeResults(
   };
   // Each step encodes its own chunk. Strings would all have to be joined and encoded in the last.
   const chunks: (Buffer | string[])[] = [];
-  for (let from = 0; from < items.length; from += stepItems) {
-    await runInTimeSlice(call.deps.router.scheduler, tenant, () => {
+  function* encodeChunks(): Steps<void> {
+    for (let from = 0; from < items.length; from += stepItems) {
       const parts: string[] = [];
       const before = duplicateReads.length;
       for (const [i, item] of items.slice(from, from + stepItems).entries()) {
         add(item, from + i, parts);
       }
       chunks.push(duplicateReads.length === before ? Buffer.from(parts.join()) : parts);
-    });
+      yield;
+    }
   }
+  await inSteps(call, encodeChunks());
   await Promise.all(duplicateReads);
   const response: Buffer[] = [Buffer.from('{"results":[')];
   for (const [i, chunk] of chunks.entries()) {

@@ -8,8 +8,9 @@ import {
   taskResultSchema,
   taskSchema,
 } from "../../../api/schemas/tasks.ts";
-import { constants, KiB } from "../../../base/constants/index.ts";
+import { constants } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
+import { mapInSteps } from "../../../base/fair-scheduler.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
 import { findInvalidField, taskFields } from "../../../base/task/fields.ts";
 import { keyedIdIn, shardOfTaskId } from "../../../base/task/id.ts";
@@ -28,13 +29,17 @@ import {
   timeFieldMs,
   waitMsOf,
 } from "../fields.ts";
-import { cursorPosition, limitOf, longPoll, pageQuery } from "../handler-tools.ts";
+import {
+  cursorPosition,
+  inSteps,
+  limitOf,
+  longPoll,
+  pageQuery,
+  serializeBody,
+} from "../handler-tools.ts";
 import { type HttpCall, JsonText, routeFactory, routeTags } from "../route.ts";
 import { fieldError } from "../validation.ts";
 import { isTenantAdmin } from "../webhook-queue.ts";
-
-/** Payload bytes that a list serializes in one event-loop iteration. */
-const bytesPerIteration = 256 * KiB;
 
 const route = routeFactory(routeTags.tasks);
 
@@ -256,18 +261,10 @@ async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery
     consistency: consistencyOf(call),
   });
 
-  // Every payload is validated as JSON, so a large page is spread over several iterations.
-  const tasks: string[] = [];
-  let bytes = 0;
-  for (const task of page.tasks) {
-    tasks.push(call.json.listed(task, Number(payloadBytes)));
-    bytes += Math.min(task.payload.length, Number(payloadBytes)) + 500;
-    if (bytes < bytesPerIteration) continue;
-    bytes = 0;
-    await new Promise<void>((resolve) => deps.timers.soon(resolve));
-  }
-  const cursor = page.next ? `,"cursor":"${call.context.cursors.encode(scope, page.next)}"` : "";
-  return new JsonText(`{"tasks":[${tasks.join()}]${cursor}}`);
+  const toJson = (task: TaskView) => new JsonText(call.json.listed(task, Number(payloadBytes)));
+  const tasks = await inSteps(call, mapInSteps(page.tasks, toJson));
+  const cursor = page.next ? call.context.cursors.encode(scope, page.next) : undefined;
+  return inSteps(call, serializeBody({ tasks, cursor }));
 }
 
 /** Parses a task filter, except for its state. @throws QueueError invalid_argument, permission_denied */

@@ -3,6 +3,7 @@
  * (zone-rules.ts), and applies the schedule's policy to times that a clock change skips or repeats.
  */
 import type { Calendar, ScheduleSpec } from "../../../base/calendar.ts";
+import { oneStep, type Steps } from "../../../base/fair-scheduler.ts";
 import { formatTime, parseTime } from "../../../base/rfc3339.ts";
 import { rejectForeignSyntax } from "./foreign-syntax.ts";
 import {
@@ -21,7 +22,7 @@ const timetablesMax = 1024;
 /** A sequence of instants, in ms since 1970. */
 interface Timetable {
   /** Returns the first instant after `after`, or 0 if there is none. */
-  next(after: number): number;
+  next(after: number): Steps<number>;
 }
 
 /** What `normalize` returns, as JSON. */
@@ -52,7 +53,7 @@ export class ZoneCalendar implements Calendar {
     return this.zones.version;
   }
 
-  normalize(when: ScheduleSpec): string {
+  *normalize(when: ScheduleSpec): Steps<string> {
     const given = (["cron", "rrule", "everySeconds", "times"] as const).filter(
       (name) => when[name] !== undefined,
     );
@@ -79,7 +80,7 @@ export class ZoneCalendar implements Calendar {
         throw invalidSpec(name, "belongs to cron and rrule");
     }
     const local = isLocal ? localTimes(when, zone, startMs) : null;
-    if (when.cron !== undefined) checkCronHasDay(when.cron);
+    if (when.cron !== undefined) yield* checkCronHasDay(when.cron);
     if (when.rrule !== undefined) checkNewRule(when.rrule);
     const text = JSON.stringify({
       cron: when.cron?.trim(),
@@ -95,18 +96,24 @@ export class ZoneCalendar implements Calendar {
       }),
       ...(untilOf(when.rrule ?? "") && { isUntilExact: true }),
     });
-    if (this.next(text, Math.max(startMs ?? 0, 1) - 1) === 0)
+    if ((yield* this.next(text, Math.max(startMs ?? 0, 1) - 1)) === 0)
       throw invalidSpec(given[0] ?? "", "has no time");
     return text;
   }
 
-  next(text: string, afterMs: number): number {
+  *next(text: string, afterMs: number): Steps<number> {
     const cached = this.tableOf(text);
     if (cached.after <= afterMs && (afterMs < cached.next || cached.next === 0)) return cached.next;
-    this.computed++;
-    cached.next = cached.table.next(afterMs);
-    cached.after = afterMs;
-    return cached.next;
+    const search = cached.table.next(afterMs);
+    for (;;) {
+      const { done, value } = search.next();
+      this.computed++;
+      yield;
+      if (!done) continue;
+      cached.next = value;
+      cached.after = afterMs;
+      return value;
+    }
   }
 
   private tableOf(text: string): CachedTimetable {
@@ -115,7 +122,11 @@ export class ZoneCalendar implements Calendar {
     if (cached && text === this.lastSpec) return cached;
     this.lastSpec = text;
     if (cached) this.tables.delete(text);
-    else cached = { table: this.build(text), after: Number.POSITIVE_INFINITY, next: 0 };
+    else {
+      cached = { table: this.build(text), after: Number.POSITIVE_INFINITY, next: 0 };
+      // Parsing a list of 1,000 times takes as long as a dozen steps.
+      this.computed += text.length >> 11;
+    }
     this.tables.set(text, cached);
     for (const oldest of this.tables.keys()) {
       if (this.tables.size <= timetablesMax) break;
@@ -137,7 +148,7 @@ export class ZoneCalendar implements Calendar {
     if (everySeconds !== undefined) return fixedIntervals(everySeconds * 1000, startMs ?? 0);
     if (times !== undefined) {
       const sorted = sortedTimes(times);
-      return { next: (after) => sorted.find((time) => time > after) ?? 0 };
+      return { next: (after) => oneStep(() => sorted.find((time) => time > after) ?? 0) };
     }
     const zone = this.zones.zone(timeZone);
     const local = localTimes(when, zone, startMs);
@@ -153,8 +164,8 @@ export class ZoneCalendar implements Calendar {
 
 function upTo(times: Timetable, lastMs: number): Timetable {
   return {
-    next(after) {
-      const next = times.next(after);
+    *next(after) {
+      const next = yield* times.next(after);
       return next > lastMs ? 0 : next;
     },
   };
@@ -213,7 +224,7 @@ class ZonedTimes implements Timetable {
     this.runsOnce = repeatedTime === "once";
   }
 
-  next(after: number): number {
+  *next(after: number): Steps<number> {
     const { ends, offsets } = this.zone;
     let from = after;
     let [asked, next] = [0, 0];
@@ -222,8 +233,11 @@ class ZonedTimes implements Timetable {
       const end = ends[i] ?? Number.POSITIVE_INFINITY;
       const localFrom = Math.max(from + offset, this.repeatedUntil(i));
       // A distant time is searched once, not again after every clock change before it.
-      if (localFrom < asked || localFrom >= next)
-        [asked, next] = [localFrom, this.local.next(localFrom)];
+      if (localFrom < asked || localFrom >= next) {
+        // Every time may be skipped, in each of hundreds of years.
+        if (next !== 0) yield;
+        [asked, next] = [localFrom, yield* this.local.next(localFrom)];
+      }
       if (next === 0) return 0;
       if (next - offset < end) return next - offset;
       // The clock changes first. A skipped local time runs at the change, if at all.

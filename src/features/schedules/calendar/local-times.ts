@@ -3,15 +3,16 @@
  * zone: a local time is represented as the UTC time with the same fields, so clock changes do not
  * affect it. calendar.ts converts the results to instants.
  */
-import { Cron } from "croner";
+import { CronDate, CronPattern } from "croner";
 import { QueueError } from "../../../base/errors.ts";
+import { oneStep, type Steps } from "../../../base/fair-scheduler.ts";
 
 /** A sequence of local times, in ms as if local time were UTC. */
 export interface LocalTimes {
   /** Whether no hours are specified, so that it follows elapsed time rather than the wall clock. */
   readonly isEveryHour: boolean;
   /** Returns the first time after `after`, or 0 if none is found. */
-  next(after: number): number;
+  next(after: number): Steps<number>;
 }
 
 // biome-ignore lint/style/noRestrictedGlobals: used for calendar arithmetic, never as a clock
@@ -28,11 +29,19 @@ export function parseCron(text: string): LocalTimes {
     const known = nicknames.map((name) => `@${name}`).join(", ");
     throw invalidSpec("cron", `must have five fields, or six with seconds first, or be ${known}`);
   }
-  const cron = compile(expression);
+  const pattern = compile(expression);
+  // The library keeps a flag for each of 10,000 years, 80 KB, which it reads only with a year field.
+  pattern.year = [];
+  // It searches day by day. Days that depend on the weekday are much slower to test.
+  const stepMs = (/[#LW]/iu.test(expression.replace(/[A-Z]{3}/giu, "")) ? 92 : 1461) * 86_400_000;
   const hour = isNickname ? "" : (fields.at(-4) ?? "");
   return {
     isEveryHour: hour.startsWith("*") || expression.toLowerCase() === "@hourly",
-    next: (after) => cron.nextRun(new DateOf(after))?.getTime() ?? 0,
+    *next(after) {
+      const next = search(pattern, after);
+      for (let searched = after + stepMs; searched < next; searched += stepMs) yield;
+      return next;
+    },
   };
 }
 
@@ -41,16 +50,23 @@ export function parseCron(text: string): LocalTimes {
  * include every kind of year; the library would search a thousand, for up to 200 ms.
  * @throws QueueError invalid_argument
  */
-export function checkCronHasDay(text: string): void {
+export function* checkCronHasDay(text: string): Steps<void> {
   const fields = text.trim().split(/\s+/u);
   if (fields.length < 5) return;
-  const days = compile(`0 0 0 ${fields.slice(-3).join(" ")} 1972-1999`);
-  if (!days.nextRun(new DateOf(0))) throw invalidSpec("cron", "has no time");
+  for (let year = 1972; year < 2000; year++) {
+    if (search(compile(`0 0 0 ${fields.slice(-3).join(" ")} ${year}`), 0) !== 0) return;
+    yield;
+  }
+  throw invalidSpec("cron", "has no time");
 }
 
-function compile(expression: string): Cron {
+function search(pattern: CronPattern, after: number): number {
+  return new CronDate(new DateOf(after), 0).increment(pattern, {}, false)?.getDate().getTime() ?? 0;
+}
+
+function compile(expression: string): CronPattern {
   try {
-    return new Cron(expression, { utcOffset: 0, paused: true, sloppyRanges: true });
+    return new CronPattern(expression, undefined, { sloppyRanges: true });
   } catch (error) {
     const reason = error instanceof Error ? error.message.replace(/^CronPattern: /u, "") : "";
     throw invalidSpec("cron", `cannot be read: ${reason}`);
@@ -59,7 +75,9 @@ function compile(expression: string): Cron {
 
 /** Counts from a fixed start, so that setting a schedule again does not postpone its runs. */
 export function fixedIntervals(everyMs: number, start: number): Pick<LocalTimes, "next"> {
-  return { next: (after) => start + (Math.floor((after - start) / everyMs) + 1) * everyMs };
+  return {
+    next: (after) => oneStep(() => start + (Math.floor((after - start) / everyMs) + 1) * everyMs),
+  };
 }
 
 export function invalidSpec(field: string, rule: string): QueueError {

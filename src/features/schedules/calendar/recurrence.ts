@@ -6,6 +6,7 @@
  * one admitted day to the next. The Gregorian calendar repeats after 400 years, so a search that
  * has covered one cycle of periods proves that the rule has no further time.
  */
+import type { Steps } from "../../../base/fair-scheduler.ts";
 import { parseTime } from "../../../base/rfc3339.ts";
 import { DateOf, fixedIntervals, invalidSpec, type LocalTimes } from "./local-times.ts";
 
@@ -44,6 +45,9 @@ const patterns: Readonly<Record<string, RegExp>> = {
 
 /** The maximum times of day in a rule, which are held in a list. */
 const timesOfDayMax = 1440;
+
+/** The work of one step of a search. A unit takes about 100 ns. */
+const stepWork = 1000;
 
 /** The values of a rule's parts, by name. */
 type RuleParts = ReadonlyMap<string, string>;
@@ -125,18 +129,29 @@ export function parseRule(text: string, start: number): LocalTimes {
   }
   const [interval = 1] = numbersOf(parts, "INTERVAL") ?? [];
   const times = unitMs ? fixedIntervals(unitMs * interval, start) : new RuleTimes(parts, start);
-  const [count = 0] = numbersOf(parts, "COUNT") ?? [];
-  let last = count > 0 ? start - 1 : Number.POSITIVE_INFINITY;
-  for (let i = 0; i < count; i++) {
-    const next = times.next(last);
-    if (next === 0) break;
-    last = next;
-  }
+  const [count] = numbersOf(parts, "COUNT") ?? [];
+  const all = count === undefined ? times : firstTimes(times, start, count);
   return {
     isEveryHour: unitMs !== undefined,
-    next(after) {
-      const next = after < last ? times.next(Math.max(after, start - 1)) : 0;
-      return next > last ? 0 : next;
+    next: (after) => all.next(Math.max(after, start - 1)),
+  };
+}
+
+/** Returns the first `count` times from `start`. They are counted once, and only as far as needed. */
+function firstTimes(times: Pick<LocalTimes, "next">, start: number, count: number): typeof times {
+  let left = count;
+  let last = start - 1;
+  return {
+    *next(after) {
+      while (left > 0 && last <= after) {
+        const from = last;
+        const next = yield* times.next(from);
+        // A concurrent search may have counted this time.
+        if (last !== from) continue;
+        left = next === 0 ? 0 : left - 1;
+        last = next || last;
+      }
+      return after < last ? yield* times.next(after) : 0;
     },
   };
 }
@@ -154,6 +169,8 @@ function hasPosition(positions: readonly number[] | null, index: number, length:
 
 /** The days that a rule's BY parts admit. */
 class AdmittedDays {
+  /** The units of work since the search last yielded. */
+  work = 0;
   private readonly months: readonly number[] | null;
   private readonly monthDays: readonly number[] | null;
   private readonly yearDays: readonly number[] | null;
@@ -192,6 +209,7 @@ class AdmittedDays {
 
   /** Returns the first admitted day in [from, end), or `end` if there is none. */
   first(from: number, end: number): number {
+    this.work++;
     for (let day = from; day < end; ) {
       if (this.year.table[day - this.year.firstDay] === undefined) this.enterYear(day);
       const { firstDay, table } = this.year;
@@ -210,8 +228,10 @@ class AdmittedDays {
       firstDayOf(year + offset + 1) - firstDayOf(year + offset) > 365;
     const leapYear = (this.weeks ? [0, -1, 1] : [0]).findIndex(isLeap);
     const kind = 7 * leapYear + weekdayOf(firstDay);
+    this.work += 8;
     let table = this.kinds.get(kind);
     if (!table) {
+      this.work += stepWork;
       table = new Int16Array(firstDayOf(year + 1) - firstDay);
       for (let month = 11; month >= 0; month--) this.fillMonth(table, year, month);
       this.kinds.set(kind, table);
@@ -290,14 +310,18 @@ class RuleTimes {
     this.firstPeriod = this.periodOf(startDay);
   }
 
-  next(after: number): number {
-    const { interval } = this;
+  *next(after: number): Steps<number> {
+    const { interval, days } = this;
     if (this.setPositions?.length === 0) return 0;
     let day = Math.floor(after / dayMs);
     const cycleEnd = this.periodOf(day) + (cyclePeriods[this.frequency] + 1) * interval;
     const lastPeriod = this.periodOf(firstDayOf(lastYear + 1) - 1);
     const end = this.firstDayIn(Math.min(cycleEnd, lastPeriod) + 1);
-    for (day = this.days.first(day, end); day < end; day = this.days.first(day, end)) {
+    while (day < end) {
+      for (; days.work >= stepWork; days.work -= stepWork) yield;
+      const yearLater = Math.min(day + 366, end);
+      day = days.first(day, yearLater);
+      if (day === yearLater) continue;
       const period = this.periodOf(day);
       const skipped = (((period - this.firstPeriod) % interval) + interval) % interval;
       const time = skipped === 0 ? this.timeIn(period, day, after) : undefined;
@@ -312,6 +336,7 @@ class RuleTimes {
   private timeIn(period: number, fromDay: number, after: number): number | undefined {
     const { setPositions, timesOfDay } = this;
     const end = this.firstDayIn(period + 1);
+    this.days.work += 2 + (setPositions?.length ?? timesOfDay.length) / 8;
     const days: number[] = [];
     const begin = setPositions ? this.firstDayIn(period) : fromDay;
     for (let day = this.days.first(begin, end); day < end; day = this.days.first(day + 1, end)) {

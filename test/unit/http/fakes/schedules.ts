@@ -1,6 +1,8 @@
 /** A fake schedule service with the real calendar and one fixed schedule. */
+
 import { ByteWriter } from "../../../../src/base/bytes.ts";
 import { QueueError } from "../../../../src/base/errors.ts";
+import { finishSteps } from "../../../../src/base/fair-scheduler.ts";
 import { ZoneCalendar } from "../../../../src/features/schedules/calendar/calendar.ts";
 import { ZoneRules } from "../../../../src/features/schedules/calendar/zone-rules.ts";
 import {
@@ -38,7 +40,7 @@ export class FakeSchedules implements Pick<ScheduleService, keyof ScheduleServic
 
   async set(tenant: string, schedule: NewSchedule): Promise<ScheduleView> {
     this.sets.push(schedule);
-    const when = calendar.normalize(schedule.when);
+    const when = finishSteps(calendar.normalize(schedule.when));
     const progress = { isPaused: false, isHeld: false, nextMs: run.atMs, runCount: 1, runs: [run] };
     return { ...schedule, tenant, when, shiftMs: 0, incarnation: 1, waitingRuns: 0, ...progress };
   }
@@ -64,7 +66,7 @@ export class FakeSchedules implements Pick<ScheduleService, keyof ScheduleServic
     return Promise.resolve(times.map((atMs) => ({ ...requested, atMs })));
   }
 
-  times(...[when, bounds]: Parameters<ScheduleService["times"]>): number[] {
-    return timesOf(calendar, typeof when === "string" ? when : calendar.normalize(when), bounds);
+  times(...[when, bounds]: Parameters<ScheduleService["times"]>) {
+    return timesOf(calendar, when, bounds);
   }
 }
