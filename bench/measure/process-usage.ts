@@ -40,7 +40,8 @@ export class UsageSampler {
   private readonly pid: number;
   private readonly cpuMsBefore: number;
   private readonly timer: NodeJS.Timeout;
-  private rssMax = 0;
+  /** Peak anonymous + shared memory so far, in bytes. */
+  rssMax = 0;
   private mappedMax = 0;
   private longestGapMs = 0;
   private sampledMs = performance.now();

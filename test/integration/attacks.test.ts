@@ -1,19 +1,18 @@
 /**
  * Runs each attack against a single node and against the leader of three while another tenant uses
- * the server. That tenant must receive all its responses promptly; long/attacks.test.ts measures
+ * the server. That tenant must receive all its responses promptly; bench/isolation.ts measures
  * its latency. The test only connects to its own servers on loopback.
  */
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { toStoreId } from "../../src/base/brand.ts";
-import { firstLevels } from "../../src/base/feature-level.ts";
+import { firstLevels, newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { parseTaskId } from "../../src/base/task/id.ts";
-import { timeLimit } from "../prerequisites.ts";
+import { features } from "../../src/node/features.ts";
+import { isNightly, timeLimit } from "../prerequisites.ts";
 import { RawNode } from "../unit/transport/raw-node.ts";
 import { createFrames, newQueues, resultFrames, sized } from "./attacks/hostile-frames.ts";
+import { coreLoads, featureLoads, type Load, repeat } from "./attacks/loads.ts";
 import {
   fetchJson,
   guestToken,
@@ -23,14 +22,16 @@ import {
   request,
   targetEnv,
   tokens,
+  tokensEnv,
   work,
 } from "./attacks/target.ts";
+import { Tenant } from "./attacks/tenant.ts";
 import { reaching, runCli } from "./cli/run.ts";
-import { Cluster } from "./cluster/cluster.ts";
+import { Cluster, type GroupStatus } from "./cluster/cluster.ts";
 import { type Env, makeDirectory, type Server, startServer } from "./process.ts";
+import { WebhookReceiver } from "./webhook-receiver.ts";
 
 const directory = makeDirectory();
-const child = fileURLToPath(new URL("./attacks/attacker-child.ts", import.meta.url));
 /** Fraction of a 1 MB frame to send. long/attacks.test.ts sends full-size frames. */
 const frameShare = 0.01;
 /** Maximum number of queues per tenant and shard; low, so that an attack reaches it quickly. */
@@ -40,8 +41,7 @@ const queuesMax = 1000;
  * an outage.
  */
 const cycleMsMax = 3000;
-const loadMs = 1000;
-const { attacker, bystander } = tokens;
+const { attacker } = tokens;
 
 interface Target {
   readonly server: Server;
@@ -53,7 +53,12 @@ const envOf = (name: string): Env => ({
   QUORUMQ_TENANTS_QUEUES: `${queuesMax}`,
 });
 
-after(() => directory.remove());
+const receiver = await WebhookReceiver.start(() => 204);
+
+after(async () => {
+  await receiver.stop();
+  directory.remove();
+});
 
 interface CreatedTask {
   readonly id: string;
@@ -66,6 +71,26 @@ async function send(port: number, service: "producer" | "worker", frame: Buffer)
   stream.send(frame);
   assert.ok(await stream.next(), "a frame gets a response");
   stream.close();
+}
+
+/** Runs a few rounds of each action of a load, with a hundredth of its stored objects. */
+async function runBriefly(load: Load, { url, ports }: Server, clients: number): Promise<void> {
+  const tenant = new Tenant(url, attacker, false);
+  const scaled = (count: number) => Math.ceil(count / 100);
+  const context = { tenant, grpcPort: ports.grpc, receiver: receiver.url, scaled };
+  await load.setUp?.(context);
+  await Promise.all(
+    Object.entries(load.actions).map(async ([name, action]) => {
+      const tally = { accepted: 0, rejected: 0 };
+      await repeat(
+        (n) => action(context, n),
+        clients,
+        tally,
+        (n) => n <= clients,
+      );
+      assert.ok(tally.accepted > 0, `every round of ${name} was rejected`);
+    }),
+  );
 }
 
 /** The attacks, keyed by the property that must hold. */
@@ -158,20 +183,15 @@ const attacks: Readonly<Record<string, (target: Target) => Promise<void>>> = {
     assert.ok(text.includes("PATH=") && !text.includes(attacker), text);
   },
 
+  "16 clients with costly requests leave room for others": async ({ server }) => {
+    await Promise.all(Object.values(coreLoads).map((load) => runBriefly(load, server, 4)));
+  },
+
   "names of queues leave room for others": async ({ server }) => {
     await send(server.ports.grpc, "producer", newQueues("names", queuesMax + 1));
     const body = { command: "one-more", payload: 1 };
     await fetchJson(server.url, "/v1/tasks", body, 503, attacker);
     await fetchJson(server.url, "/v1/tasks", body, 202);
-  },
-
-  "16 clients with costly requests leave room for others": async ({ server: { ports } }) => {
-    const args = ["--import", "tsx", child, "all", `${ports.http}`, `${ports.grpc}`, attacker];
-    const load = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] });
-    await once(load.stdout, "data");
-    await new Promise((resolve) => setTimeout(resolve, loadMs));
-    load.kill("SIGKILL");
-    await once(load, "close");
   },
 };
 
@@ -210,18 +230,15 @@ describe("one node", () => {
   attackAll(() => target);
 });
 
-interface Status {
-  readonly groups: readonly [{ readonly isLeader: boolean; readonly term: number }];
+async function groupsOf(url: string): Promise<readonly GroupStatus[]> {
+  return ((await fetchJson(url, "/v1/raft/status", null, 200)) as { groups: GroupStatus[] }).groups;
 }
 
 describe("three nodes", () => {
   let cluster: Cluster;
   let target: Target;
   let term = 0;
-  const statusOf = async (url: string) => {
-    const { groups } = (await fetchJson(url, "/v1/raft/status", null, 200, bystander)) as Status;
-    return groups[0];
-  };
+  const statusOf = async (url: string) => (await groupsOf(url))[0] as GroupStatus;
   before(async () => {
     cluster = await Cluster.start({ env: envOf("n"), envOf });
     target = await cluster.until("a leader", async () => {
@@ -249,3 +266,37 @@ describe("three nodes", () => {
     assert.equal((await statusOf(target.server.url)).term, term);
   });
 });
+
+test("every feature has a load", () => {
+  assert.deepEqual(Object.keys(featureLoads).sort(), features.map(({ name }) => name).sort());
+});
+
+// On a busy machine, three nodes under these loads can lose their leader, which fails requests.
+for (const nodes of isNightly ? [1, 3] : [1]) {
+  describe(`the loads of the features; nodes: ${nodes}, shards: 4`, () => {
+    let cluster: Cluster;
+    before(async () => {
+      const env = { ...tokensEnv(directory.path), QUORUMQ_ROUTING: "forward" };
+      cluster = await Cluster.start({ nodes, shards: 4, env });
+      await cluster.until("the newest feature level", async () => {
+        const groups = await Promise.all(cluster.nodes.map(({ url }) => groupsOf(url)));
+        return (
+          groups.flat().every(({ featureLevel }) => featureLevel === newestFeatureLevel) || null
+        );
+      });
+    });
+    after(() => cluster.stop());
+
+    for (const [name, load] of Object.entries(featureLoads)) {
+      test(`${name}: every request of another tenant succeeds`, async () => {
+        const server = cluster.node("n1").server as Server;
+        const attacking = runBriefly(load, server, 2);
+        await work(
+          server.url,
+          attacking.catch(() => undefined),
+        );
+        await attacking;
+      });
+    }
+  });
+}

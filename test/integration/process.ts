@@ -48,8 +48,15 @@ interface Spawned {
   readonly output: { stdout: string; stderr: string };
 }
 
-function spawnQuorumq(args: readonly string[], env: Env, cwd?: string, script = entry): Spawned {
-  const child = spawn(process.execPath, ["--enable-source-maps", script, ...args], {
+function spawnQuorumq(
+  args: readonly string[],
+  env: Env,
+  cwd?: string,
+  script = entry,
+  wrapper: readonly string[] = [],
+): Spawned {
+  const [program = "", ...rest] = [...wrapper, process.execPath, "--enable-source-maps", script];
+  const child = spawn(program, [...rest, ...args], {
     env: { PATH: process.env["PATH"] ?? "", ...env },
     stdio: ["ignore", "pipe", "pipe"],
     ...(cwd !== undefined && { cwd }),
@@ -155,12 +162,17 @@ export async function startServer(dataPath: string, env: Env = {}, given?: Ports
   return server;
 }
 
-/** Starts a server without waiting. @param script - program of another build */
+/**
+ * Starts a server without waiting.
+ * @param script - program of another build
+ * @param wrapper - a command that replaces itself with its further arguments
+ */
 export async function launchServer(
   dataPath: string,
   env: Env = {},
   given?: Ports,
   script?: string,
+  wrapper?: readonly string[],
 ): Promise<Server> {
   const ports = given ?? (await freePorts());
   const settings = {
@@ -169,7 +181,7 @@ export async function launchServer(
     QUORUMQ_DEV: "true",
     ...env,
   };
-  const { child, ended, output } = spawnQuorumq(["serve"], settings, undefined, script);
+  const { child, ended, output } = spawnQuorumq(["serve"], settings, undefined, script, wrapper);
   const url = `http://127.0.0.1:${ports.http}`;
   const signal = (name: NodeJS.Signals) => void child.kill(name);
   const closeOutput = () => void child.stdout?.destroy();

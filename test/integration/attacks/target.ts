@@ -21,6 +21,11 @@ const roles = "roles: [producer, worker, admin]";
 
 /** Returns the environment of a node that stores its tokens and measurements in `directory`. */
 export function targetEnv(directory: string, name = "node"): Env {
+  return { ...tokensEnv(directory), ...probeEnv(directory, name) };
+}
+
+/** Writes the tokens into `directory`, and returns the environment of a node that accepts them. */
+export function tokensEnv(directory: string): Env {
   const file = join(directory, "tokens.yaml");
   const entries = Object.entries(tokens).map(
     ([tenant, token]) =>
@@ -31,11 +36,7 @@ export function targetEnv(directory: string, name = "node"): Env {
   );
   writeFileSync(file, entries.join(""));
   chmodSync(file, 0o600);
-  return {
-    AUTH_TOKENS_FILE: file,
-    QUORUMQ_RAFT_SECRET: "r".repeat(32),
-    ...probeEnv(directory, name),
-  };
+  return { AUTH_TOKENS_FILE: file, QUORUMQ_RAFT_SECRET: "r".repeat(32) };
 }
 
 /** Returns the environment of a node whose event-loop iterations are measured. */

@@ -1,16 +1,10 @@
 /**
- * The timing-related attacks of ../attacks.test.ts at full size. One tenant attacks while another
- * works, and the effect on the second must stay within limits. The test only connects to its own
- * servers on loopback.
+ * The hostile frames of ../attacks.test.ts at full size, which must not block the event loop. The
+ * test only connects to its own servers on loopback.
  */
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
-import { fileURLToPath } from "node:url";
-import { median } from "../../../bench/measurement.ts";
 import { parseTaskId } from "../../../src/base/task/id.ts";
-import { isNightly } from "../../prerequisites.ts";
 import {
   createFrames,
   fieldFrames,
@@ -25,13 +19,9 @@ import {
   RawStream,
   targetEnv,
   tokens,
-  work,
 } from "../attacks/target.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { type Env, makeDirectory, type Server, startServer } from "../process.ts";
-
-const loadMs = isNightly ? 5_000 : 1_500;
-const child = fileURLToPath(new URL("../attacks/attacker-child.ts", import.meta.url));
 
 const directory = makeDirectory();
 const env = targetEnv(directory.path, "lone");
@@ -127,30 +117,6 @@ test("a tenant that keeps creating queues leaves capacity for others", async () 
   await fetchJson(server.url, "/v1/tasks", body, 202);
 });
 
-interface Latency {
-  readonly p50: number;
-  readonly p99: number;
-}
-
-/**
- * Measures the second tenant's latency on one server while a load runs on the same or another
- * server.
- */
-async function latencyUnderLoad(load: string, own: Server, attacked: Server): Promise<Latency> {
-  const { http, grpc } = attacked.ports;
-  const args = ["--import", "tsx", child, load, `${http}`, `${grpc}`, tokens.attacker];
-  const attacker = spawn(process.execPath, args, { stdio: ["ignore", "pipe", "inherit"] });
-  try {
-    await once(attacker.stdout, "data");
-    const cycles = await work(own.url, new Promise((resolve) => setTimeout(resolve, loadMs)));
-    const at = (share: number) => cycles[Math.floor(cycles.length * share)] ?? 0;
-    return { p50: at(0.5), p99: at(0.99) };
-  } finally {
-    attacker.kill("SIGKILL");
-    await once(attacker, "close");
-  }
-}
-
 /** Starts nodes. @returns the leader, and the environment that measures its event loop */
 async function startTarget(name: string, nodes: number) {
   const envOf = (id: string) => targetEnv(directory.path, `${name}-${id}`);
@@ -160,42 +126,6 @@ async function startTarget(name: string, nodes: number) {
       if (leader && (await groupOf(url)).isLeader) return { cluster, leader, probe: envOf(id) };
     }
     return null;
-  });
-}
-
-for (const nodes of [1, 3]) {
-  describe(`a cluster of ${nodes}, during a load of 16 clients`, () => {
-    let own: Awaited<ReturnType<typeof startTarget>>;
-    let other: typeof own;
-    before(async () => {
-      [own, other] = [await startTarget("own", nodes), await startTarget("other", nodes)];
-      // Lists need rows to search, and both sides need compiled code.
-      for (const { leader } of [own, other]) {
-        await send(leader.ports.grpc, "producer", newQueues("listed", 20_000));
-        await latencyUnderLoad("metrics", leader, leader);
-      }
-    });
-    after(() => Promise.all([own.cluster.stop(), other.cluster.stop()]));
-
-    for (const load of [
-      "metrics",
-      "lists that find nothing",
-      "batches of 1,000",
-      "creates of 1 MB",
-    ]) {
-      test(`${load}: another tenant's tasks take at most twice as long`, async () => {
-        const rounds: (readonly [Latency, Latency])[] = [];
-        const paceWith = ({ leader }: typeof own) => latencyUnderLoad(load, own.leader, leader);
-        for (let i = 0; i < 3; i++) rounds.push([await paceWith(other), await paceWith(own)]);
-        const [apart, beside] = ([0, 1] as const).map((which) => ({
-          p50: median(rounds.map((round) => round[which].p50)),
-          p99: median(rounds.map((round) => round[which].p99)),
-        })) as [Latency, Latency];
-        const text = [apart, beside].map(({ p50, p99 }) => `${p50.toFixed(1)}/${p99.toFixed(1)}`);
-        console.log(`${load}: p50/p99 ${text[0]} ms with the load elsewhere, ${text[1]} ms here`);
-        assert.ok(beside.p50 <= 2 * apart.p50 && beside.p99 <= 3 * apart.p99, text.join(" "));
-      });
-    }
   });
 }
 

@@ -1,0 +1,398 @@
+/**
+ * The most expensive valid loads that a tenant can produce: one for each feature, and some for the
+ * core. ../attacks.test.ts runs them briefly, and bench/isolation.ts measures their effect.
+ */
+import { createFrames, newQueues } from "./hostile-frames.ts";
+import { RawStream } from "./target.ts";
+import { batchItems, inParallel, listOf, longName, rejectionOf, type Tenant } from "./tenant.ts";
+
+export interface Attacker {
+  readonly tenant: Tenant;
+  readonly grpcPort: number;
+  /** The URL of a webhook receiver that responds at once. */
+  readonly receiver: string;
+  /** Scales a number of stored objects or frame items down for a brief run. */
+  scaled(count: number): number;
+}
+
+/** One round of a client. @param n - counts the rounds of this action, over all of its clients */
+export type Action = (attacker: Attacker, n: number) => Promise<unknown>;
+
+export interface Load {
+  /** Stores the objects that make the actions expensive. */
+  setUp?(attacker: Attacker): Promise<unknown>;
+  /** The clients are divided among these. */
+  readonly actions: Readonly<Record<string, Action>>;
+}
+
+const failed = { status: "FAILED", error: "failed" };
+const largePayload = "x".repeat(65_000);
+const hourMs = 3_600_000;
+const timeAt = (ms: number) => new Date(ms).toISOString();
+
+/** Stores `count` objects, or as many as the node accepts. */
+function store(count: number, one: (i: number) => Promise<unknown>): Promise<void> {
+  return inParallel(count, 32, (i) => rejectionOf(one(i)));
+}
+
+const limitNames = listOf(8, (i) => `limit-${i}`);
+const limitedQueues = listOf(20, (i) => `limited-${i}`);
+const limitRule = (n: number) => ({
+  concurrency: 2000,
+  rate: 1_000_000 + n,
+  periodSeconds: 60,
+  keyConcurrency: 1,
+  keyRate: 100 + (n % 2),
+  keyPeriodSeconds: 60,
+});
+
+const limits: Load = {
+  async setUp({ tenant, scaled }) {
+    for (const name of limitNames) await tenant.send(`PUT /limits/${name}`, limitRule(0));
+    const settings = { limits: limitNames, keyWeights: listOf(100, (i) => `k${i}=${1 + (i % 5)}`) };
+    for (const queue of limitedQueues) await tenant.send(`PUT /queues/${queue}`, settings);
+    await store(scaled(10_000), (i) => tenant.send(`PUT /limits/limit-0/keys/k${i}`, { rate: 50 }));
+  },
+  actions: {
+    async work({ tenant }, n) {
+      await tenant.create(batchItems, (i) => ({
+        command: limitedQueues[n % limitedQueues.length],
+        key: `k${(n * batchItems + i) % 50_000}`,
+        cost: 1 + (i % 3),
+      }));
+      await tenant.work(limitedQueues);
+    },
+    edit: ({ tenant }, n) => tenant.send(`PUT /limits/limit-${n % 8}`, limitRule(n)),
+    read: ({ tenant }, n) => tenant.send(n % 2 === 0 ? "GET /limits/limit-0" : "GET /limits"),
+  },
+};
+
+const breakerQueues = listOf(200, (i) => `tripped-${i}`);
+
+const breakers: Load = {
+  async setUp({ tenant }) {
+    await tenant.send("PUT /queues/tripped", { keyBreakerFailures: 1, breakerSeconds: 3600 });
+    const settings = { breakerFailures: 1, keyBreakerFailures: 1, breakerSeconds: 0.1 };
+    await store(breakerQueues.length, (i) => tenant.send(`PUT /queues/tripped-${i}`, settings));
+  },
+  actions: {
+    async keys({ tenant }, n) {
+      await tenant.create(batchItems, (i) => ({ command: "tripped", key: `k${n}-${i}` }));
+      await tenant.work(["tripped"], failed);
+    },
+    async queues({ tenant }) {
+      await tenant.create(breakerQueues.length, (i) => ({ command: breakerQueues[i], key: "k" }));
+      await tenant.work(breakerQueues, failed);
+    },
+    read: ({ tenant }) => tenant.send("GET /admin/queues/tripped"),
+  },
+};
+
+const candidacy = (election: string, candidate: string) => ({
+  election,
+  candidate,
+  ttlSeconds: 1,
+  value: "v".repeat(1024),
+});
+
+const elections: Load = {
+  actions: {
+    async terms({ tenant }, n) {
+      const all = listOf(batchItems, (i) => ({ election: `e${i}`, candidate: `c${n}` }));
+      const entered = all.map(({ election, candidate }) => candidacy(election, candidate));
+      await tenant.sendBatch("POST /elections/campaign", { elections: entered });
+      await tenant.send("POST /elections/resign", { elections: all });
+    },
+    async candidates({ tenant }) {
+      const entered = listOf(batchItems, (i) => candidacy("crowded", `c${i}`));
+      await tenant.sendBatch("POST /elections/campaign", { elections: entered });
+      await tenant.send("GET /elections/crowded");
+    },
+    async notices({ tenant }, n) {
+      const notice = { channel: "c", payload: largePayload };
+      await rejectionOf(tenant.send(`POST /elections/e${n % 10}/notices`, notice));
+      await tenant.send(`GET /elections/e${n % 10}/notices?limit=100`, undefined, [404]);
+    },
+    async read({ tenant }) {
+      const watched = listOf(batchItems, (i) => ({ election: `e${i}`, noticesAfter: 0 }));
+      await tenant.send("POST /elections/watch", { elections: watched });
+      await tenant.send("GET /elections");
+    },
+  },
+};
+
+const everySecond = { command: "scheduled", payload: 1, cron: "* * * * * *" };
+const timeZone = "America/New_York";
+const numbersTo = (last: number) => listOf(last, (i) => i + 1).join();
+/** Rules whose times are decades apart, or that have many candidates for each time. */
+const costlyRules = [
+  "FREQ=YEARLY;BYMONTH=2;BYMONTHDAY=29;BYDAY=MO",
+  `FREQ=YEARLY;COUNT=1000;BYDAY=MO,TU,WE,TH,FR,SA,SU;BYHOUR=${numbersTo(23)};BYSETPOS=366`,
+  `FREQ=YEARLY;BYWEEKNO=${numbersTo(53)};BYDAY=MO,TU,WE,TH,FR,SA,SU;BYSETPOS=-366`,
+].map((rrule) => ({ rrule, startAt: "2020-01-01T00:00:00Z", timeZone }));
+
+const schedules: Load = {
+  async setUp({ tenant, scaled }) {
+    const schedule = { ...everySecond, timeZone, overlap: "cancel" };
+    await store(scaled(5000), (i) => tenant.send(`PUT /schedules/s${i}`, schedule));
+    await tenant.send("PUT /schedules/backfilled", everySecond);
+  },
+  actions: {
+    async edit({ tenant }, n) {
+      const times = listOf(1000, (i) => timeAt(Date.now() + (i + 1) * hourMs));
+      const timing = n % 2 === 0 ? { times } : costlyRules[n % costlyRules.length];
+      const schedule = { command: "scheduled", payload: largePayload, ...timing };
+      await tenant.send(`PUT /schedules/edited-${n % 50}`, schedule);
+    },
+    preview: ({ tenant }, n) =>
+      tenant.send("POST /schedules/preview", {
+        ...costlyRules[n % costlyRules.length],
+        count: 100,
+      }),
+    backfill({ tenant }, n) {
+      const fromMs = Date.parse("2025-01-01T00:00:00Z") + n * hourMs;
+      const range = { from: timeAt(fromMs), to: timeAt(fromMs + hourMs) };
+      return tenant.send("POST /schedules/backfilled/backfill", range);
+    },
+    read: ({ tenant }) => tenant.send("GET /schedules?limit=1000"),
+  },
+};
+
+const ownership: Load = {
+  async setUp({ tenant, scaled }) {
+    await store(4 * scaled(10), (i) => {
+      const resources = listOf(batchItems, (r) => `r${Math.floor(i / 4)}-${r}`);
+      return tenant.send(`POST /admin/groups/g${i % 4}/add`, { resources });
+    });
+  },
+  actions: {
+    rebalance({ tenant }, n) {
+      const weightOf = (i: number) => 1 + ((i * 7 + n) % 100);
+      const members = listOf(999, (i) => ({
+        group: `g${n % 3}`,
+        member: `m${i}`,
+        weight: weightOf(i),
+      }));
+      return tenant.sendBatch("POST /owners/renew", { members });
+    },
+    async rejoin({ tenant }, n) {
+      const members = [{ group: "g3", member: `m${n}` }];
+      await tenant.sendBatch("POST /owners/renew", { members });
+      await tenant.send("POST /owners/leave", { members });
+    },
+    read: ({ tenant }, n) => tenant.send(n % 2 === 0 ? "GET /groups/g0" : "GET /groups"),
+  },
+};
+
+const ordering: Load = {
+  async setUp({ tenant, scaled }) {
+    for (const queue of ["ordered", "blocked", "switched"]) {
+      await tenant.send(`PUT /queues/${queue}`, { ordered: true });
+    }
+    await store(scaled(20), () =>
+      tenant.create(batchItems, (i) => ({ command: "switched", key: `k${i}` })),
+    );
+  },
+  actions: {
+    async work({ tenant }) {
+      await tenant.create(batchItems, (i) => ({ command: "ordered", key: `k${i % 500}` }));
+      await tenant.work(["ordered"]);
+    },
+    async block({ tenant }, n) {
+      await tenant.create(batchItems, (i) => ({ command: "blocked", key: `k${n}-${i % 500}` }));
+      await tenant.work(["blocked"], failed);
+      await tenant.send("GET /admin/queues/blocked/blocked-keys?limit=1000");
+    },
+    switch: ({ tenant }, n) => tenant.send("PUT /queues/switched", { ordered: n % 2 === 1 }),
+  },
+};
+
+/** Returns a workflow's tasks. 1,000 of them have nearly the maximum number of dependencies. */
+export function denseGraph(count: number): readonly object[] {
+  return listOf(count, (i) => ({
+    name: `t${i}`,
+    command: "graph",
+    payload: i,
+    key: `k${i}`,
+    after: listOf(Math.min(i, 20), (back) => `t${i - 1 - back}`),
+  }));
+}
+
+const workflows: Load = {
+  actions: {
+    async graph({ tenant, scaled }, n) {
+      await tenant.send("POST /workflows", {
+        key: `graph-${n}`,
+        tasks: denseGraph(scaled(batchItems)),
+      });
+      await tenant.send(`POST /workflows/graph-${n}/cancel`);
+      await tenant.send(`POST /workflows/graph-${n}/redrive`);
+      await tenant.send(`GET /workflows/graph-${n}`);
+    },
+    async join({ tenant, scaled }) {
+      const parts = listOf(scaled(980), (i) => ({ name: `t${i}`, command: "join", payload: i }));
+      const after = parts.map(({ name }) => name);
+      const joins = listOf(20, (i) => ({ name: `j${i}`, command: "join", payload: i, after }));
+      await tenant.send("POST /workflows", { tasks: [...parts, ...joins] });
+      const outcome = { status: "COMPLETED", result: "r".repeat(200) };
+      for (let stage = 0; stage < 2; stage++) await tenant.work(["join"], outcome);
+    },
+  },
+};
+
+const replacing = { command: "unique", uniqueFor: "waiting", onRepeat: "replace" };
+
+const unique: Load = {
+  actions: {
+    hold: ({ tenant }, n) =>
+      tenant.send("POST /tasks/unique", {
+        command: "unique",
+        payload: n,
+        uniqueKey: longName(n).repeat(2),
+        uniqueSeconds: 86_400,
+      }),
+    replace: ({ tenant }, n) =>
+      tenant.send("POST /tasks/unique", { ...replacing, payload: n, uniqueKey: "k", key: `k${n}` }),
+    large: ({ tenant }) =>
+      tenant.send("POST /tasks/unique", {
+        ...replacing,
+        payload: largePayload.repeat(16),
+        uniqueKey: "large",
+      }),
+  },
+};
+
+const webhooks: Load = {
+  async setUp({ tenant, receiver, scaled }) {
+    const eventTypes = listOf(100, (i) => `subscribed-${i}`);
+    await tenant.create(eventTypes.length, (i) => ({ command: eventTypes[i] }));
+    const subscription = { callbackUrl: receiver, eventTypes, minIntervalSeconds: 1 };
+    await store(scaled(1000), () => tenant.send("POST /workers/subscriptions", subscription));
+  },
+  actions: {
+    async deliver({ tenant, receiver }, n) {
+      const fieldsOf = (i: number) => ({ command: "hooked", webhook: `${receiver}?${n}-${i}` });
+      await tenant.create(batchItems, fieldsOf);
+      await tenant.work(["hooked"], { status: "COMPLETED", result: "r".repeat(1000) });
+    },
+  },
+};
+
+const topicPolicy = (n: number) => ({
+  priorityTiers: listOf(10, (i) => i),
+  maxAttempts: 1,
+  deadLetterTopicRef: "topic-dead",
+  retentionSeconds: 3600 + n,
+  maxConsumers: 10_000 - (n % 2),
+});
+
+const topics: Load = {
+  setUp: ({ tenant }) => tenant.send("PUT /admin/topics/topic", topicPolicy(0)),
+  actions: {
+    async edit({ tenant }, n) {
+      await tenant.send(`PUT /admin/topics/topic-${n}`, topicPolicy(n));
+      await tenant.send(`DELETE /admin/topics/topic-${n}?deletionPolicy=Delete`);
+    },
+    // The leases expire, so every task becomes a dead letter and is copied.
+    async expire({ tenant }) {
+      await tenant.create(batchItems, (i) => ({ command: "topic", priority: i % 10 }));
+      await tenant.claim(["topic"], 1);
+    },
+  },
+};
+
+/** Only an operator can repair the clock. A tenant can tie many tasks to the wall time. */
+const clock: Load = {
+  actions: {
+    create: ({ tenant }) =>
+      tenant.create(batchItems, (i) => ({
+        command: "timed",
+        runAt: timeAt(Date.now() + ((i * 7919) % 3000)),
+        startWithinSeconds: 1,
+      })),
+    reschedule: ({ tenant }) =>
+      tenant.send("POST /admin/tasks/change", {
+        action: "run-at",
+        runAt: timeAt(Date.now() + 1000),
+        command: "timed",
+        state: "delayed",
+      }),
+  },
+};
+
+/** Keyed by the names in src/node/features.ts. */
+export const featureLoads: Readonly<Record<string, Load>> = {
+  limits,
+  breakers,
+  elections,
+  schedules,
+  ownership,
+  ordering,
+  workflows,
+  unique,
+  webhooks,
+  topics,
+  clock,
+};
+
+async function sendFrame({ grpcPort, tenant }: Attacker, frame: Buffer): Promise<void> {
+  const stream = new RawStream(grpcPort, "producer", tenant.token);
+  await stream.next();
+  stream.send(frame);
+  const response = await stream.next();
+  stream.close();
+  if (response === null) throw new Error(`the stream ended with status ${stream.ended}`);
+}
+
+let largeFrame: Buffer | undefined;
+
+export const coreLoads: Readonly<Record<string, Load>> = {
+  lists: {
+    setUp: (attacker) => sendFrame(attacker, newQueues("listed", attacker.scaled(20_000))),
+    actions: { empty: ({ tenant }) => tenant.send("GET /tasks?state=dead&limit=1000") },
+  },
+  batches: {
+    actions: { create: ({ tenant }) => tenant.create(batchItems, () => ({ command: "attacked" })) },
+  },
+  frames: {
+    actions: {
+      create(attacker) {
+        largeFrame ??= createFrames["200,000 small tasks"]?.(attacker.scaled(100) / 100);
+        return sendFrame(attacker, largeFrame ?? Buffer.alloc(0));
+      },
+    },
+  },
+  copies: {
+    setUp: ({ tenant }) =>
+      tenant.send("PUT /queues/copied", { copyTo: listOf(8, (i) => `copy-${i}`) }),
+    actions: {
+      create: ({ tenant }) =>
+        tenant.create(batchItems, (i) => ({ command: "copied", key: `k${i}` })),
+    },
+  },
+};
+
+/** Counts the rounds of an action. */
+export interface Tally {
+  accepted: number;
+  rejected: number;
+}
+
+/**
+ * Repeats an action from several clients while `shouldContinue` returns true.
+ * @throws Error if a request fails for any reason other than capacity
+ */
+export async function repeat(
+  action: (n: number) => Promise<unknown>,
+  clients: number,
+  tally: Tally,
+  shouldContinue: (n: number) => boolean,
+): Promise<void> {
+  let next = 0;
+  const run = async () => {
+    while (shouldContinue(next)) {
+      tally[(await rejectionOf(action(next++))) ? "rejected" : "accepted"]++;
+    }
+  };
+  await Promise.all(listOf(clients, run));
+}
