@@ -15,6 +15,7 @@ export type HealthWarningKind =
   | "failing_webhooks"
   | "late_schedule"
   | "undelivered_settings"
+  | "full_pool"
   | "expiring_certificate"
   | "unreachable_issuer";
 
@@ -26,11 +27,12 @@ const queueKinds: readonly HealthWarningKind[] = [
   "missing_limit",
   "failing_webhooks",
   "late_schedule",
+  "full_pool",
 ];
 
 /**
- * Returns whether the warning names a queue, and so is shown only to callers with access to that
- * queue.
+ * Returns whether the warning names a tenant's queue or pool, and so is shown only to callers with
+ * access to it.
  */
 export function isQueueWarning({ kind }: HealthWarning): boolean {
   return queueKinds.includes(kind);

@@ -17,5 +17,5 @@ export function budgetOf(config: Config, machine: MachineLimits = largeMachine):
   if (cluster.enabled) peers = cluster.nodes.length - 1;
   // A cluster of one can grow while it runs.
   else if (raft.enabled) peers = Math.max(raft.peers.length - 1, 1);
-  return computeBudget(machine, { shards, processes, peers });
+  return computeBudget(machine, { shards, processes, peers, poolBytes: config.limits.poolBytes });
 }

@@ -303,6 +303,16 @@ export const configKeys = {
     constants.bodyBytes,
     "maximum size of a batch request body in bytes; at least limits.payloadBytes",
   ),
+  "limits.poolBytes": key(
+    integer(0, 10 ** 12),
+    0,
+    "memory per process for the queues, schedules, elections and other objects of all tenants; 0: derived from the memory limit",
+  ),
+  "tenants.poolBytes": key(
+    integer(0, 10 ** 12),
+    0,
+    "maximum memory per tenant and process for those objects; excess requests fail with overloaded; 0: only its share of limits.poolBytes",
+  ),
   "tenants.waitingBytes": key(
     integer(constants.proposerShareBytes, 256 * MiB),
     constants.proposerBytes,

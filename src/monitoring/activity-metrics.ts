@@ -6,6 +6,7 @@
 import { constants } from "../base/constants/index.ts";
 import type { GaugeSample, HistogramSample } from "../base/effects.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
+import { interleaveTenants } from "../queue/pools.ts";
 import { type Durations, durationBoundsMs, queueEvents } from "../queue/state/activity.ts";
 import type { QueueActivity, Shard } from "../shard/shard-port.ts";
 
@@ -68,7 +69,8 @@ function busiestOf(shards: readonly Shard[]): ActiveQueue[] {
     })),
   );
   all.sort((a, b) => b.events - a.events);
-  return all.slice(0, constants.metricQueues).map(({ shard, activity }) => {
+  const ranked = interleaveTenants(all, ({ activity }) => activity.queue.tenant.name);
+  return ranked.slice(0, constants.metricQueues).map(({ shard, activity }) => {
     const { name: queue, tenant } = activity.queue;
     return { activity, labels: { shard: String(shard.id), tenant: tenant.name, queue } };
   });

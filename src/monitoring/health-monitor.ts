@@ -185,7 +185,7 @@ export class HealthMonitor {
       }
       // Followers sample too, or a new leader would see all earlier expirations as recent.
       const recent = this.expiredLeases.sample(activity);
-      activity.leases.pruneReports(({ blockKey, offset, token }) =>
+      activities.pruneReports(activity, ({ blockKey, offset, token }) =>
         shard.isLeased(blockKey, offset, token),
       );
       const { queue } = activity;

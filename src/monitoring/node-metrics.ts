@@ -1,4 +1,5 @@
 /** Metrics of the store, the shards and the router. See src/docs/reference/metrics.md. */
+
 import type { Metrics } from "../base/effects.ts";
 import type { HealthWarning } from "../base/health-warning.ts";
 import type { TaskTracer } from "../base/task-tracer.ts";
@@ -13,6 +14,7 @@ import type { Shard } from "../shard/shard-port.ts";
 import type { FreeSpace } from "../storage/free-space.ts";
 import type { GroupCommitMetrics } from "../storage/group-commit.ts";
 import { HealthMonitor, type HealthMonitorDeps, syncMetric } from "./health-monitor.ts";
+import { findFullPools, registerPoolMetrics } from "./pool-monitor.ts";
 import { startQueueMetrics } from "./queue-metrics.ts";
 
 /** From 100 µs to 10 s. */
@@ -84,6 +86,9 @@ export function startShardMetrics(
     router.routes.callNode(to, rpcKinds.clock, onResponse);
   let free: FreeSpace | null = null;
   const monitor = new HealthMonitor({ ...node, effects, shards, queryClock, space: () => free });
+  const { pools } = router.routes.registry;
+  registerPoolMetrics(effects, router.admission.pools, pools);
+  monitor.addCheck(() => findFullPools(router.admission.pools, pools));
   metrics.gaugeFrom("quorumq_waiting_claims", "Claims waiting for tasks on this node", () => [
     { value: router.waitingClaims },
   ]);

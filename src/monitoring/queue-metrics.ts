@@ -7,6 +7,7 @@ import { constants } from "../base/constants/index.ts";
 import type { GaugeSample } from "../base/effects.ts";
 import { TopQueues } from "../base/top-queues.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
+import { interleaveTenants } from "../queue/pools.ts";
 import { oldestReadyInMemory, type QueueState } from "../shard/queries/queue-counts.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import { startActivityMetrics } from "./activity-metrics.ts";
@@ -165,6 +166,7 @@ class QueueSampler {
 
   private *steps(): Generator<undefined, Scan> {
     const top = new TopQueues<ShardQueue>(constants.metricQueues);
+    const byTenant = new Map<string, TopQueues<ShardQueue>>();
     const rest = new Map<Shard, Counts>();
     // Reused for all queues: with 60,000 queues, allocating one each took half of the time.
     const scores = { dead: 0, readyAgeMs: 0, leaseAgeMs: 0, tasks: 0 };
@@ -187,14 +189,25 @@ class QueueSampler {
         scores.readyAgeMs = since === undefined ? Number.POSITIVE_INFINITY : now - since;
         scores.leaseAgeMs = Math.max(0, now - leasedSince);
         scores.tasks = ready + delayed + leased;
-        if (!top.trySkip(scores)) {
-          const counts = { ready, delayed, leased, dead };
-          top.offer({ shard, queue, counts, leaseAgeMs: scores.leaseAgeMs }, scores);
+        const own =
+          byTenant.get(queue.tenant.name) ?? new TopQueues(constants.metricQueuesPerTenant);
+        byTenant.set(queue.tenant.name, own);
+        let entry: ShardQueue | undefined;
+        for (const ranking of [top, own]) {
+          if (ranking.trySkip(scores)) continue;
+          entry ??= {
+            shard,
+            queue,
+            counts: { ready, delayed, leased, dead },
+            leaseAgeMs: scores.leaseAgeMs,
+          };
+          ranking.offer(entry, scores);
         }
         if (++scanned % constants.queuesPerIteration === 0) yield;
       }
     }
-    const { chosen, omitted } = top.choose();
+    const chosen = yield* chooseFairly(top, byTenant.values());
+    const omitted = scanned - chosen.length;
     for (const { shard, counts } of chosen) {
       const total = rest.get(shard);
       if (total) for (const state of states) total[state] -= counts[state];
@@ -231,6 +244,29 @@ class QueueSampler {
       if (since > 0) this.readySince.set(queue, since);
     }
   }
+}
+
+/** Divides up to half of the series among the tenants, and gives the rest to the top queues. */
+function* chooseFairly(
+  top: TopQueues<ShardQueue>,
+  tenants: Iterable<TopQueues<ShardQueue>>,
+): Generator<undefined, readonly ShardQueue[]> {
+  const { chosen, omitted } = top.choose();
+  if (omitted === 0) return chosen;
+  const own: ShardQueue[] = [];
+  let sinceYield = 0;
+  for (const ranking of tenants) {
+    const best = ranking.choose().chosen;
+    own.push(...best);
+    sinceYield += best.length;
+    if (sinceYield < constants.queuesPerIteration) continue;
+    sinceYield = 0;
+    yield;
+  }
+  const half = constants.metricQueues / 2;
+  const fair = interleaveTenants(own, ({ queue }) => queue.tenant.name);
+  const all = new Set([...chosen.slice(0, half), ...fair.slice(0, half), ...chosen]);
+  return [...all].slice(0, constants.metricQueues);
 }
 
 function labelsOf({ shard, queue }: ShardQueue): Record<string, string> {

@@ -31,6 +31,16 @@ export const field = {
     write: (out, v) => out.sized(v),
     read: (input) => Buffer.from(input.sized()),
   } as FieldCodec<Buffer>,
+  /** For bytes that stay in memory. A copy from Node's pool would keep 8 KiB alive. */
+  sizedKept: {
+    write: (out, v) => out.sized(v),
+    read(input) {
+      const bytes = input.sized();
+      const kept = Buffer.alloc(bytes.length);
+      kept.set(bytes);
+      return kept;
+    },
+  } as FieldCodec<Buffer>,
   /** All remaining bytes, so it must be the last field. */
   rest: {
     write: (out, v) => out.bytes(v),

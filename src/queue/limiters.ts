@@ -5,7 +5,9 @@
  * Hooks that run per task are called only if `queue.limiter` is set or the block has rules. A queue
  * without limits, keys or breakers therefore pays one comparison with null.
  */
+import type { QueueSettings } from "../base/task/queue-settings.ts";
 import type { KeyOrder } from "./key-order.ts";
+import type { PoolLedger } from "./pools.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { Overlay } from "./state/overlay.ts";
 import type { Queue } from "./state/queue.ts";
@@ -25,6 +27,8 @@ export interface PermitHolder {
 
 /** The part of a shard's state that limiters use. */
 export interface LimiterHost extends BlockSource {
+  readonly memory: PoolLedger;
+  readonly slotsMax: number;
   readonly overlay: Overlay;
   readonly windows: ReadyWindows;
   readonly counters: { readonly timeMs: number; readonly featureLevel: number };
@@ -70,6 +74,8 @@ export interface Limiters {
   leaseEnded(block: TaskBlock, leaseToken: number, outcome: LeaseOutcome): void;
   /** Applies the limits, key weights and breaker rule in the queue's settings. */
   settingsChanged(queue: Queue): void;
+  /** Returns the bytes that `settingsChanged` would add to the pools for these settings. */
+  settingsGrowth(tenant: string, queue: Queue | undefined, settings: QueueSettings): number;
   /** Yields the names in queues' `limits` for which no limit is defined. */
   missingLimits(): Iterable<MissingLimit>;
   /** Records that the queue was paused or resumed. */

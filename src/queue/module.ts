@@ -74,8 +74,8 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
    * leader rejects it if the tenant has no capacity for that. Omit it if the command adds nothing.
    */
   growth?(state: State, command: C): Growth | null;
-  /** Returns what to log instead of rejecting the command for its `growth`. */
-  withoutGrowth?(state: State, command: C): ReducedCommand<C, R>;
+  /** Returns what to log instead of rejecting the command for its `growth`; null to reject it. */
+  withoutGrowth?(state: State, command: C): ReducedCommand<C, R> | null;
   /** Returns what must be loaded first. Called repeatedly until it returns null. */
   prefetch?(state: State, command: C): Prefetch[] | null;
   /** Executes the command. Everything that `prefetch` requested is in memory. */
@@ -168,6 +168,8 @@ export interface LeaderTime {
   readonly calendar?: Calendar | undefined;
   /** Given to jobs that declare `create`. Absent outside a node, where everything is admitted. */
   readonly admission?: JobAdmission | undefined;
+  /** The shard's part of the memory pools on the leader's node. */
+  readonly poolBytes?: number | undefined;
 }
 
 /** A command without prefetch, and the shard to apply it in. */

@@ -2,8 +2,10 @@
  * Objects that a tenant names, such as elections and ownership groups. They are kept in memory. An
  * object's row key is tenant, 0, name, and the keys of its child rows add 0 and the child's id.
  */
+
 import { DecodeError } from "../base/bytes.ts";
 import { firstByName, type Steps } from "../base/fair-scheduler.ts";
+import { TenantCounts } from "./pools.ts";
 
 export interface NamedObject {
   /** Tenant, 0, name. */
@@ -41,14 +43,14 @@ export function decodeChildId(rest: string): string {
 /** All objects of one kind in a shard. */
 export class NamedSet<T extends NamedObject> {
   readonly byKey = new Map<string, T>();
-  private readonly counts = new Map<string, number>();
+  private readonly counts = new TenantCounts();
 
   find(tenant: string, name: string): T | undefined {
     return this.byKey.get(namedKey(tenant, name));
   }
 
   countOf(tenant: string): number {
-    return this.counts.get(tenant) ?? 0;
+    return this.counts.of(tenant);
   }
 
   /** Returns the first objects of a tenant whose names sort after `after`. */
@@ -59,14 +61,11 @@ export class NamedSet<T extends NamedObject> {
 
   add(one: T): T {
     this.byKey.set(one.key, one);
-    this.counts.set(one.tenant, this.countOf(one.tenant) + 1);
+    this.counts.add(one.tenant, 1);
     return one;
   }
 
   drop({ key, tenant }: T): void {
-    if (!this.byKey.delete(key)) return;
-    const left = this.countOf(tenant) - 1;
-    if (left === 0) this.counts.delete(tenant);
-    else this.counts.set(tenant, left);
+    if (this.byKey.delete(key)) this.counts.add(tenant, -1);
   }
 }

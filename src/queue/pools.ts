@@ -9,6 +9,9 @@
  *
  * `apply` never reads the charges. Budgets may therefore differ between replicas, the weights may
  * change between releases, and a store opens however much it holds.
+ *
+ * Some state arises while commands are applied, when it is too late to reject them. It uses
+ * `TenantSlots`, whose bound is replicated.
  */
 
 /** A kind of object that tenants create, and whose memory is charged to them. */
@@ -51,11 +54,53 @@ export interface Growth {
   readonly isInEveryShard?: boolean;
 }
 
+/** Returns the message for a tenant that has no capacity in a pool. */
+export function poolFullText({ name, remedy }: Pool): string {
+  const settings = "tenants.poolBytes, or its share of limits.poolBytes";
+  return `the tenant has no capacity in the memory pool "${name}" (${settings}): ${remedy}`;
+}
+
+/**
+ * Returns how much of a capacity one of its users may hold: three quarters, and at most four fifths
+ * of what the others leave. Some capacity therefore always remains for a further user.
+ */
+export function shareOfCapacity(capacity: number, usedByOthers: number): number {
+  return Math.max(0, Math.floor(Math.min(0.75 * capacity, 0.8 * (capacity - usedByOthers))));
+}
+
 /** The part of a command that adds nothing to its pool, such as the renewals in a batch. */
 export interface ReducedCommand<C, R> {
   readonly command: C;
   /** Returns the result of the whole command, in which the omitted items are rejected. */
   complete?(result: R): R;
+}
+
+/**
+ * Omits the items of a batch that would grow a pool.
+ * @returns the other items, and a function that inserts `rejected` into their outcomes for each
+ *   omitted one; null if all would be omitted
+ */
+export function omitGrowing<Item, Outcome>(
+  items: readonly Item[],
+  growthOf: (item: Item) => number,
+  rejected: Outcome,
+) {
+  const isKept = items.map((item) => growthOf(item) <= 0);
+  if (!isKept.includes(true)) return null;
+  return {
+    kept: items.filter((_, i) => isKept[i]),
+    complete(outcomes: readonly Outcome[]): Outcome[] {
+      let next = 0;
+      return isKept.map((kept) => (kept ? (outcomes[next++] ?? rejected) : rejected));
+    },
+  };
+}
+
+/** Adds up the growth of a batch. An item that shrinks does not pay for the others. */
+export function sumGrowth<Item>(items: Iterable<Item>, growthOf: (item: Item) => number): number {
+  let bytes = 0;
+  for (const item of items) bytes += Math.max(0, growthOf(item));
+  return bytes;
 }
 
 /** Returns the heap bytes of a string. V8 needs two per character unless all are Latin-1. */
@@ -111,6 +156,69 @@ export class PoolLedger {
     this.charge(pool, tenant, bytes - object.chargedBytes);
     object.chargedBytes = bytes;
   }
+}
+
+/** Counts objects in total and by tenant. */
+export class TenantCounts {
+  total = 0;
+  private readonly counts = new Map<string, number>();
+
+  of(tenant: string): number {
+    return this.counts.get(tenant) ?? 0;
+  }
+
+  add(tenant: string, change: number): void {
+    const count = this.of(tenant) + change;
+    this.total += change;
+    if (count === 0) this.counts.delete(tenant);
+    else this.counts.set(tenant, count);
+  }
+}
+
+/** The average size of an object in `TenantSlots`. */
+export const slotBytes = 400;
+
+/**
+ * Counts small objects that a shard can do without, such as the breakers of keys. Unlike the bytes
+ * in a pool, the counts are equal on all replicas, so `apply` may read them.
+ */
+export class TenantSlots extends TenantCounts {
+  private readonly pool: Pool;
+  private readonly ledger: PoolLedger;
+
+  constructor(pool: Pool, ledger: PoolLedger) {
+    super();
+    this.pool = pool;
+    this.ledger = ledger;
+  }
+
+  /** @param max - the slots of all tenants together (`State.slotsMax`) */
+  hasCapacity(tenant: string, max: number): boolean {
+    const own = this.of(tenant);
+    return own < shareOfCapacity(max, this.total - own);
+  }
+
+  override add(tenant: string, change: number): void {
+    super.add(tenant, change);
+    this.ledger.charge(this.pool, tenant, change * slotBytes);
+  }
+}
+
+/**
+ * Reorders items round robin by tenant, and keeps the order within each tenant. Any prefix of the
+ * result gives each tenant an equal share of its places.
+ */
+export function interleaveTenants<T>(items: Iterable<T>, tenantOf: (item: T) => string): T[] {
+  const counts = new TenantCounts();
+  const rounds: T[][] = [];
+  for (const item of items) {
+    const tenant = tenantOf(item);
+    const round = rounds[counts.of(tenant)];
+    if (round) round.push(item);
+    else rounds.push([item]);
+    counts.add(tenant, 1);
+  }
+  return rounds.flat();
 }
 
 /** A module's in-memory state in one shard (`State.moduleState`). */

@@ -27,12 +27,14 @@ import { rescheduleModule } from "./commands/reschedule.ts";
 import { settingsModule } from "./commands/settings.ts";
 import { createSettingsLogModule } from "./commands/settings-log.ts";
 import { postponeModule } from "./commands/settle.ts";
+import { sharedSlotsModule } from "./commands/shared-slots.ts";
 import { timeAnchorModule } from "./commands/time-anchor.ts";
 import { timedPauseModule } from "./commands/timed-pause.ts";
 import { wallClockModule } from "./commands/wall-clock.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
 import type { CommandType, FollowUp, QueueModule, ResultCodec, RowType } from "./module.ts";
 import { isPool, type Pool, queuePool } from "./pools.ts";
+import { progressPool } from "./state/activity.ts";
 import { prefixes } from "./state/keys.ts";
 import { State } from "./state/state.ts";
 
@@ -50,6 +52,7 @@ const coreModules = [
   dropIdleQueuesModule,
   timeAnchorModule,
   wallClockModule,
+  sharedSlotsModule,
 ] as const;
 
 /**
@@ -93,12 +96,15 @@ export type ResultOf<C extends Command> =
   | DirectResults[C["kind"] & keyof DirectResults]
   | ResultIn<Extract<RegisteredType, { readonly kind: C["kind"] }>>;
 
-function poolsOf({ rows = [] }: QueueModule): Pool[] {
-  return rows.flatMap((row) => {
+function poolsOf({ rows = [], commands }: QueueModule): Pool[] {
+  const pools = rows.flatMap((row) => {
     if (!row.load) return [];
     assert(row.memory !== undefined, "rows that are loaded declare their memory", row.prefix);
     return isPool(row.memory) ? [row.memory] : [];
   });
+  const isChecked = pools.length === 0 || commands.some(({ growth }) => growth);
+  assert(isChecked, "a command of a module with a pool declares its growth", pools[0]?.name ?? "");
+  return pools;
 }
 
 const fixedRules = new Set(["settle", "leader"]);
@@ -122,7 +128,7 @@ export class ModuleRegistry {
     const modules: readonly QueueModule[] = [...coreModules, settingsLog, ...featureModules];
     this.modules = modules;
     this.rows = modules.flatMap(({ rows = [] }) => rows);
-    this.pools = [...new Set([queuePool, ...modules.flatMap(poolsOf)])];
+    this.pools = [...new Set([queuePool, progressPool, ...modules.flatMap(poolsOf)])];
     const names = new Set(this.pools.map(({ name }) => name));
     assert(names.size === this.pools.length, "pool names are unique");
     const followUps = modules.flatMap(({ followUp }) => followUp ?? []);

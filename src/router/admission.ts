@@ -5,10 +5,12 @@
  * A command that adds nothing needs only capacity in the proposer and a disk that is not completely
  * full. A command that declares a `Footprint` (queue/footprint.ts) also needs a node that is not draining
  * or short of memory, a disk above its reserve, and capacity in its tenant's quotas.
+ * Whatever stays in memory needs capacity in a pool (pool-guard.ts).
  *
  * The shard's leader decides, with its own disk and its own replicas. A node that forwards a
  * command checks only that it is not draining or short of memory itself.
  */
+
 import { assert } from "../base/assert.ts";
 import { constants } from "../base/constants/index.ts";
 import type { TenantQuotas } from "../base/constants/tenancy.ts";
@@ -16,11 +18,12 @@ import { QueueError } from "../base/errors.ts";
 import type { CreateCommand } from "../queue/command.ts";
 import { footprintOfCreate } from "../queue/commands/create.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../queue/footprint.ts";
-import type { Command, ModuleRegistry } from "../queue/registry.ts";
+import type { Command, CommandResult, ModuleRegistry } from "../queue/registry.ts";
 import type { JobTicket } from "../shard/job-scheduler.ts";
 import type { CommandCallback } from "../shard/proposer.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import type { SpaceLevel } from "../storage/free-space.ts";
+import { PoolGuard } from "./pool-guard.ts";
 import { RemoteShard, type ShardTarget } from "./remote/remote-shard.ts";
 import { type Reservation, TenantUsage } from "./tenant-usage.ts";
 
@@ -29,6 +32,8 @@ export interface AdmissionDeps {
   /** By shard number, with null where this node has no replica. */
   readonly shards: readonly (Shard | null)[];
   readonly quotas: TenantQuotas;
+  /** The budget of the memory pools. */
+  readonly poolBytes: number;
 }
 
 /** New tasks of one queue, which become one block. */
@@ -36,6 +41,7 @@ type NewTasks = Pick<CreateCommand, "tenant" | "queue" | "count" | "records">;
 
 export class Admission {
   readonly usage: TenantUsage;
+  readonly pools: PoolGuard;
   private readonly deps: AdmissionDeps;
   /** `tenants.tasks`; 0 = unlimited. */
   private readonly tasksMax: number;
@@ -50,6 +56,11 @@ export class Admission {
     const { tasks = 0, queues } = deps.quotas;
     this.deps = deps;
     this.usage = new TenantUsage(deps.shards);
+    this.pools = new PoolGuard({
+      shards: deps.shards,
+      totalBytes: deps.poolBytes,
+      quotaBytes: deps.quotas.poolBytes ?? 0,
+    });
     this.tasksMax = tasks;
     this.tooManyTasks = quotaError(`the tenant has ${tasks} unfinished tasks (tenants.tasks)`);
     this.tooManyQueues = new QueueError(
@@ -95,6 +106,42 @@ export class Admission {
   }
 
   // Commands
+
+  /**
+   * Admits a command and submits it. If its growth exceeds the tenant's share of a memory pool, the
+   * part that adds nothing is still submitted (`CommandType.withoutGrowth`). See `admit`.
+   */
+  submit(
+    target: ShardTarget,
+    command: Command,
+    bytes: number,
+    callback: CommandCallback,
+    isInternal = false,
+  ): void {
+    const { tenant = "" } = command as { tenant?: string };
+    const type = this.deps.registry.commandType(command.kind);
+    const state = this.leaderOf(target)?.state;
+    const request = state ? this.pools.requestOf(type, state, command) : null;
+    const error = request && this.pools.check(tenant, request);
+    if (state && error) {
+      const reduced = type?.withoutGrowth?.(state, command);
+      if (!reduced) throw error;
+      const rest = reduced.command as Command;
+      const completing: CommandCallback = {
+        done: (result) => callback.done((reduced.complete?.(result) ?? result) as CommandResult),
+        failed: (failure) => callback.failed(failure),
+      };
+      target.submit(
+        rest,
+        bytes,
+        releasing(this.admit(target, rest, bytes, isInternal), completing),
+      );
+      return;
+    }
+    const admitted = releasing(this.admit(target, command, bytes, isInternal), callback);
+    const reservation = request && request.bytes > 0 ? this.pools.reserve(tenant, request) : null;
+    target.submit(command, bytes, releasing(reservation, admitted));
+  }
 
   /**
    * Admits a command according to its type's declaration.
@@ -176,12 +223,12 @@ export class Admission {
   openTicket(shard: Shard): JobTicket {
     const reservations: Reservation[] = [];
     return {
-      check: (tenant, footprint) => this.check(tenant, footprint),
+      check: (tenant, footprint) => this.check(shard, tenant, footprint),
       freeTasks: (tenant) => this.freeTasks(tenant),
       admit: (tenant, footprint) => {
         assert(shard.leads, "only a leader runs jobs");
-        const error = this.check(tenant, footprint);
-        const reservation = error ? null : this.reserve(tenant, footprint);
+        const error = this.check(shard, tenant, footprint);
+        const reservation = error ? null : this.reserve(shard, tenant, footprint);
         if (reservation) reservations.push(reservation);
         return error;
       },
@@ -212,18 +259,18 @@ export class Admission {
     bytes: number,
   ): Reservation | null {
     let footprint = declared;
-    let error = this.check(tenant, footprint);
+    let error = this.check(shard, tenant, footprint);
     if (error && footprint.refine) {
       footprint = footprint.refine(shard.store);
-      error = this.check(tenant, footprint);
+      error = this.check(shard, tenant, footprint);
     }
     if (error) throw error;
     this.admitSettle(shard, tenant, bytes);
-    return this.reserve(tenant, footprint);
+    return this.reserve(shard, tenant, footprint);
   }
 
   /** Returns why a footprint is rejected now, or null. */
-  private check(tenant: string, footprint: Footprint): QueueError | null {
+  private check(shard: Shard, tenant: string, footprint: Footprint): QueueError | null {
     const queues = this.newQueues(tenant, footprint);
     const { tasks } = footprint;
     if (tasks === 0 && footprint.bytes === 0 && queues.length === 0) return null;
@@ -240,13 +287,30 @@ export class Admission {
     }
     const isOver =
       queues.length > 0 && this.usage.exceedsQueues(tenant, queues, this.deps.quotas.queues);
-    return isOver ? this.tooManyQueues : null;
+    if (isOver) return this.tooManyQueues;
+    const request = this.queueRequest(shard, tenant, footprint);
+    return request && this.pools.check(tenant, request);
   }
 
-  private reserve(tenant: string, footprint: Footprint): Reservation | null {
+  /** Returns the memory of the queues that new tasks add to a shard. Settings declare their own. */
+  private queueRequest({ state }: Shard, tenant: string, { tasks, queues }: Footprint) {
+    return tasks > 0 ? this.pools.requestForQueues(state, tenant, queues) : null;
+  }
+
+  private reserve(shard: Shard, tenant: string, footprint: Footprint): Reservation | null {
     const tasks = this.tasksMax > 0 ? footprint.tasks : 0;
     const queues = this.newQueues(tenant, footprint);
-    return tasks > 0 || queues.length > 0 ? this.usage.reserve(tenant, { tasks, queues }) : null;
+    const quota =
+      tasks > 0 || queues.length > 0 ? this.usage.reserve(tenant, { tasks, queues }) : null;
+    const request = this.queueRequest(shard, tenant, footprint);
+    if (!request) return quota;
+    const memory = this.pools.reserve(tenant, request);
+    return {
+      release() {
+        quota?.release();
+        memory.release();
+      },
+    };
   }
 
   private newQueues(tenant: string, { queues }: Footprint): readonly string[] {

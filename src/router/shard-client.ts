@@ -5,7 +5,7 @@ import type { Steps } from "../base/fair-scheduler.ts";
 import { fnvModOfString } from "../base/fnv1a64.ts";
 import type { Command, CommandResult, ResultOf } from "../queue/registry.ts";
 import { type PageArgs, pageLength, type Query, type ShardData } from "../shard/queries/query.ts";
-import { type Admission, releasing } from "./admission.ts";
+import type { Admission } from "./admission.ts";
 import { errorOfCode } from "./create-batch.ts";
 import type { ForwardPolicy, ShardRoutes } from "./shard-routes.ts";
 import type { TopicWatch, TopicWatches } from "./watches.ts";
@@ -16,7 +16,7 @@ interface ShardClientDeps extends Pick<ShardData, "inSteps"> {
   readonly routes: ShardRoutes;
   readonly watches: TopicWatches;
   readonly writes: WriteTracker | null;
-  readonly admission: Pick<Admission, "admit">;
+  readonly admission: Pick<Admission, "submit">;
 }
 
 /** The commands whose result is a `Result`. */
@@ -87,7 +87,6 @@ export class ShardClient {
         shard,
         forward === "always" || routes.shouldForward([shard], forward),
       );
-      const reservation = router.admission.admit(target, command, bytes, isInternal);
       const done = (result: CommandResult) => {
         const code = codeOf(result);
         if (errors && code !== 0) reject(errorOfCode(code, errors));
@@ -97,7 +96,7 @@ export class ShardClient {
         codeOf(result) === 0 && options.hasEffect?.(result as ResultOf<C>) !== false;
       const callback = { done, failed: reject };
       const tracked = router.writes?.track(target, callback, hasEffect) ?? callback;
-      target.submit(command, bytes, releasing(reservation, tracked));
+      router.admission.submit(target, command, bytes, tracked, isInternal);
     });
   }
 

@@ -122,7 +122,12 @@ export class ShardRouter implements Router, ShardListener {
       this.scheduler.isShared ? constants.requestBudgetMs : constants.requestBudgetSingleTenantMs,
     );
     const { registry, shards, tenants: quotas = defaultTenantQuotas } = deps;
-    this.admission = new Admission({ registry, shards, quotas });
+    this.admission = new Admission({
+      registry,
+      shards,
+      quotas,
+      poolBytes: this.nodeBudget.poolBytes,
+    });
     this.shardCount = deps.shards.length;
     this.metrics = deps.metrics ?? silentRouterMetrics;
     this.routes = new ShardRoutes({

@@ -33,6 +33,8 @@ export interface LeaderJobSchedulerDeps {
   readonly clock: LeaderClock;
   readonly wall: Pick<Clock, "wallMs">;
   readonly calendar?: Calendar | undefined;
+  /** See `LeaderTime.poolBytes`. */
+  readonly poolBytes?: number;
   readonly registry: ModuleRegistry;
   readonly isServing: () => boolean;
   readonly openTicket?: () => JobTicket | undefined;
@@ -57,9 +59,9 @@ export class LeaderJobScheduler {
 
   /** Runs the due jobs and resets the timer. Call whenever a due time may have changed. */
   poll(): void {
-    const { state, clock, wall, calendar } = this.deps;
+    const { state, clock, wall, calendar, poolBytes } = this.deps;
     if (!this.deps.isServing()) return;
-    const now = { queueMs: clock.now(), wallMs: wall.wallMs(), ...(calendar && { calendar }) };
+    const now = { queueMs: clock.now(), wallMs: wall.wallMs(), calendar, poolBytes };
     let wait = Number.POSITIVE_INFINITY;
     for (const job of this.jobs) {
       if (this.busy.has(job)) continue;

@@ -264,5 +264,5 @@ export interface ShardStats {
   readonly blockBytes: number;
   readonly blocks: number;
   /** The activity of recently used queues, and the start of their oldest leases. */
-  readonly activities: Pick<Activities, "all" | "oldestLeaseMs" | "silentSinceMs">;
+  readonly activities: Pick<Activities, "all" | "oldestLeaseMs" | "silentSinceMs" | "pruneReports">;
 }

@@ -187,6 +187,7 @@ export class LiveShard implements Shard, ShardData {
       clock: this.leaderClock,
       wall: this.timekeeper,
       calendar,
+      poolBytes: this.budget.poolBytes,
       isServing: () => this.serving && !this.closed,
       openTicket: () => this.listener?.openTicket?.(this),
       submit: (command, callback) => this.submit(command, 0, callback),

@@ -15,7 +15,7 @@ import type { Prefetch } from "../../src/queue/prefetch.ts";
 import { col, leaseExpiredResult, type TaskBlock, taskState } from "../../src/queue/state/block.ts";
 import { decodeBlock } from "../../src/queue/state/block-codec.ts";
 import { prefixes } from "../../src/queue/state/keys.ts";
-import { resultKey } from "../../src/queue/state/state.ts";
+import { resultKey, type State } from "../../src/queue/state/state.ts";
 import { evictBlocks, putCheckpoint, readState } from "../../src/shard/checkpoint.ts";
 import { prefetchRows, type ReadAhead } from "../../src/shard/prefetch.ts";
 import type { Trace } from "./model/task.ts";
@@ -38,6 +38,17 @@ interface LogEntry {
  * fails instead of hanging.
  */
 const loadRoundsMax = 2_000;
+
+/** Returns the bytes by tenant and pool, except for progress reports, which are not stored. */
+export function chargesOf({ memory }: Pick<State, "memory">): Record<string, number> {
+  const charges: Record<string, number> = {};
+  for (const [tenant, { byPool }] of memory.tenants) {
+    for (const [{ name }, bytes] of byPool) {
+      if (bytes !== 0 && name !== "progress") charges[`${tenant} ${name}`] = bytes;
+    }
+  }
+  return charges;
+}
 
 export class Engine {
   readonly kv = new TestKv();
@@ -143,12 +154,14 @@ export class Engine {
     this.durable = 0;
     const first = { compactedIndex: 0, compactedTerm: 0 };
     const { state, applied } = await readState(this.kv, first, moduleRegistry, this.state.home);
+    const charged = chargesOf(this.state);
     this.state = state;
     this.applier = new Applier(state, moduleRegistry);
     for (let i = applied.index; i < this.log.length; i++) {
       const { data, outcomes } = this.log[i] as LogEntry;
       assert.deepEqual(await this.applyEntry(data, i + 1), outcomes, `replay of entry ${i + 1}`);
     }
+    assert.deepEqual(chargesOf(state), charged, "a restart charges the same memory");
   }
 
   /** Every row that a checkpoint would leave in the store now. Does not change the state. */

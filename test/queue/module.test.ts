@@ -2,6 +2,7 @@
  * What the shared code provides to every queue module: state, rows, leader jobs, tasks and
  * recovery.
  */
+
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { toLogIndex } from "../../src/base/brand.ts";
@@ -10,6 +11,7 @@ import { createBlockKeySource, isDerivedBlock } from "../../src/base/task/id.ts"
 import { limitModule } from "../../src/features/limits/commands.ts";
 import { Applier, beginEntry } from "../../src/queue/apply.ts";
 import { checkInvariants, exportRows } from "../../src/queue/invariants.ts";
+import type { RowType } from "../../src/queue/module.ts";
 import { type Command, ModuleRegistry } from "../../src/queue/registry.ts";
 import { putCheckpoint, readState } from "../../src/shard/checkpoint.ts";
 import { LeaderJobScheduler } from "../../src/shard/job-scheduler.ts";
@@ -58,6 +60,22 @@ class Replica {
 }
 
 describe("a queue module", () => {
+  test("cannot load rows without declaring their memory", () => {
+    // @ts-expect-error `memory` is required with `load`
+    const row: RowType = { prefix: "~", load: () => undefined };
+    const modules = [limitModule, { commands: [], rows: [row] }];
+    assert.throws(() => new ModuleRegistry(modules), /declare their memory/);
+  });
+
+  test("cannot have a pool without a command that declares its growth", () => {
+    const memory = { name: "notes", remedy: "delete notes" };
+    const modules = [
+      limitModule,
+      { commands: [], rows: [{ prefix: "~", memory, load: () => undefined }] },
+    ];
+    assert.throws(() => new ModuleRegistry(modules), /declares its growth/);
+  });
+
   test("stores its state in rows, which are loaded at startup", async () => {
     const replica = new Replica();
     replica.apply(remind("a", 5_000));

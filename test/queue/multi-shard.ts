@@ -12,6 +12,7 @@ import type { QueueDemand } from "../../src/router/claims/demand.ts";
 import { ShardClient } from "../../src/router/shard-client.ts";
 import type { ShardRouter } from "../../src/router/shard-router.ts";
 import { createSeededRandom } from "../sim/seeded-random.ts";
+import { admitAll } from "./admit-all.ts";
 import { Engine } from "./engine.ts";
 import { blockKeyOf, type Op, type TaskName } from "./ops.ts";
 
@@ -72,7 +73,7 @@ export class MultiShardEnv {
     const parts = {
       shards: new ShardClient({
         routes,
-        admission: { admit: () => null },
+        admission: admitAll,
         inSteps: async (_: string, steps: Steps<unknown>) => finishSteps(steps),
       } as unknown as ShardRouter),
       clock,

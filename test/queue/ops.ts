@@ -154,7 +154,7 @@ export type SettingsLogOp = Extract<
 >;
 
 export type Op =
-  | Extract<Command, { readonly kind: "setWallClock" | "repairClock" }>
+  | Extract<Command, { readonly kind: "setWallClock" | "repairClock" | "setSlots" }>
   | SettingsLogOp
   | WorkflowOp
   | CreateUniqueCommand

@@ -23,6 +23,7 @@ const kinds = [
   "endSubscriptions",
   "lendKeys",
   "setKeyParts",
+  "setSlots",
 ] as const;
 
 export function isOutsideModel(op: Op): op is Extract<Op, { kind: (typeof kinds)[number] }> {

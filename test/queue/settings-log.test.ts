@@ -1,4 +1,5 @@
 /** The settings log: shards converge although commands are lost, repeated and reordered. */
+
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { test } from "node:test";
 import { QueueError } from "../../src/base/errors.ts";
@@ -21,6 +22,7 @@ import type { ShardRouter } from "../../src/router/shard-router.ts";
 import { type Query, runQuery, type ShardData } from "../../src/shard/queries/query.ts";
 import { iterations } from "../prerequisites.ts";
 import { createSeededRandom } from "../sim/seeded-random.ts";
+import { admitAll } from "./admit-all.ts";
 import { Driver, tenant } from "./driver.ts";
 import type { Op, Outcome } from "./ops.ts";
 
@@ -63,7 +65,7 @@ class Cluster {
         ) => void this.send(shard, op).then(sink.done, sink.failed),
       }),
     };
-    const admission = { admit: () => null };
+    const admission = admitAll;
     this.client = new ShardClient({ routes, admission, inSteps } as unknown as ShardRouter);
     this.limits = new LimitService(this.client);
   }

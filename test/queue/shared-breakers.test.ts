@@ -1,4 +1,5 @@
 /** One circuit breaker across several shards, with the real states and the real coordinator. */
+
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
@@ -9,6 +10,7 @@ import { type BreakersArgs, viewBreakers } from "../../src/features/breakers/que
 import { ShardClient } from "../../src/router/shard-client.ts";
 import type { ShardRouter } from "../../src/router/shard-router.ts";
 import { iterations } from "../prerequisites.ts";
+import { admitAll } from "./admit-all.ts";
 import type { Engine } from "./engine.ts";
 import { MultiShardEnv, tenant } from "./multi-shard.ts";
 import type { Op, SettleOp } from "./ops.ts";
@@ -26,7 +28,7 @@ class BreakerEnv extends MultiShardEnv {
   onCommand = async (): Promise<boolean> => true;
   private readonly coordinator = new BreakerCoordinator(
     new ShardClient({
-      admission: { admit: () => null },
+      admission: admitAll,
       routes: {
         shardCount: shards.length,
         leads: (shard: number) => !this.unreachable.has(shard),

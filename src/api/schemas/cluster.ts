@@ -145,6 +145,7 @@ export const healthSchema = namedObject("Health", {
           "missing_limit",
           "failing_webhooks",
           "late_schedule",
+          "full_pool",
           "undelivered_settings",
           "expiring_certificate",
           "unreachable_issuer",

@@ -25,6 +25,8 @@ export interface NodeShape {
   readonly processes: number;
   /** The other nodes or processes that each process connects to. */
   readonly peers: number;
+  /** `limits.poolBytes`, which replaces the derived value unless it is 0. */
+  readonly poolBytes?: number;
 }
 
 /** The bounds of one process, for all its shards together. */
@@ -106,7 +108,7 @@ export function computeBudget(machine: MachineLimits, shape: NodeShape): NodeBud
   // Node.js gives the heap half of a container. A smaller heap stands for a smaller container.
   const memory = Math.min(limits.memoryBytes, 2 * limits.heapBytes);
   const freeHeap = Math.max(memory / 2 - programHeapBytes, 14 * MiB);
-  const poolBytes = Math.floor((freeHeap * 2) / 7);
+  const poolBytes = shape.poolBytes || Math.floor((freeHeap * 2) / 7);
   const keyCacheBytes = Math.floor(freeHeap / 7);
   const reservedDescriptors = reserveDescriptors(limits.descriptors, shards, shape.peers);
   const sockets = Math.max(limits.descriptors - reservedDescriptors, 0);

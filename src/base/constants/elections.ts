@@ -4,9 +4,9 @@ const KiB = 1024;
 const MiB = 1024 * KiB;
 
 export const electionConstants = {
-  /** Elections per tenant in a shard; 400 bytes of memory each. Clients choose the names. */
+  /** Elections per tenant in a shard. Clients choose the names. */
   elections: 10_000,
-  /** Candidates per election; 200 bytes of memory each. */
+  /** Candidates per election. */
   electionCandidates: 1_000,
   /** Length of a candidate's name and size of its value, which is meant for an address. */
   candidateChars: 128,
@@ -25,8 +25,6 @@ export const electionConstants = {
   /** Undelivered notifications per election, and the size limit of one. */
   electionNotifications: 1_000,
   notificationBytes: 64 * KiB,
-  /** Total notification bytes per shard. They are held in memory. */
-  notificationBytesShard: 64 * MiB,
   /** Notifications per election whose handlers failed. The oldest is dropped first. */
   deadNotifications: 100,
   /** Notifications and bytes per response. A single notification may exceed the byte limit. */

@@ -70,12 +70,10 @@ export const constants = {
   listBytes: 4 * MiB,
   /** Tasks per block, that is, consecutive ids that share a row. The offset is one byte. */
   blockTasks: 256,
-  /** Each queue uses 250 bytes of memory, or 450 with ready tasks. */
+  /** The highest `tenants.queues`. Below the feature level `admission`, it also bounds each shard. */
   queuesPerShard: 1_000_000,
-  /** Closed queues per shard. All their names are held in memory. */
-  closedQueues: 10_000,
-  /** Changes of settings that wait in memory for an unavailable shard: about 50,000 small ones. */
-  settingsLogBytes: 16 * MiB,
+  /** Undelivered changes of settings beyond which every further one needs capacity in a pool. */
+  settingsBacklogBytes: 1 * MiB,
   /** The changes that one command delivers to a shard: a few hundred small ones. */
   settingsBatchBytes: 65_536,
   /** Highest task limit that a redrive, purge or cleanup request may specify. */
@@ -256,6 +254,8 @@ export const constants = {
   scrubDelayMs: 60_000,
   /** Queues with their own metrics. Label sets must not grow with user-supplied names. */
   metricQueues: 1_000,
+  /** How many of those each tenant gets, even if the queues of others rank higher. */
+  metricQueuesPerTenant: 100,
   /** How many of those, the busiest, also have histograms (24 series each). */
   metricTimedQueues: 100,
   /**

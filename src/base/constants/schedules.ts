@@ -3,13 +3,10 @@ const KiB = 1024;
 const MiB = 1024 * KiB;
 
 export const scheduleConstants = {
-  /** Schedules per shard, and per tenant in a shard. Each is held in memory with its payload. */
-  schedulesPerShard: 100_000,
+  /** Schedules per tenant in a shard. Each is held in memory with its payload. */
   schedulesPerTenant: 50_000,
   /** Size limit of a schedule's payload, which is copied into each task. */
   schedulePayloadBytes: 64 * KiB,
-  /** Total payload bytes of a shard's schedules. */
-  scheduleBytes: 64 * MiB,
   /** Recent runs that a schedule remembers. */
   scheduleRunsKept: 10,
   /** Runs that it remembers in all, including older unfinished ones; 25 bytes each in its row. */
@@ -64,19 +61,16 @@ export const scheduleConstants = {
   scheduleBackfillBytes: 1 * MiB,
   /** Replaced timings that a schedule keeps until their due runs have been created. */
   scheduleFormerTimings: 8,
-  /** Named limits per shard, and per-key overrides per limit. All are held in memory. */
+  /** Named limits per tenant, and per-key overrides per limit. All are held in memory. */
   namedLimits: 10_000,
   limitOverrides: 10_000,
   /** Temporary overrides of one key. Those with the same rule count as one. */
   limitTemporaryOverrides: 16,
   /**
    * How long a canceled or purged task keeps its concurrency permits if its worker does not confirm
-   * that the handler has ended. Replicas must agree on this value and the next, so a change needs a
-   * feature level.
+   * that the handler has ended. Replicas must agree on it, so a change needs a feature level.
    */
   revocationGraceMs: 10_000,
-  /** Such leases per shard, all held in memory. Further ones free their permits at once. */
-  revokedLeases: 100_000,
   /**
    * The number of leases in a queue and shard above which a task's first crash does not make it a
    * suspect. It bounds how many tasks run one at a time after a worker is killed. Replicas must
@@ -108,8 +102,6 @@ export const scheduleConstants = {
   orderedKeysPerCommand: 64,
   /** How long a create waits for other shards to look up its idempotency key, in ms. */
   idempotencyLookupMs: 500,
-  /** Queues and keys per shard for which a breaker tracks recent failures. */
-  breakers: 100_000,
   /** Queues whose breakers are compared across shards per round. Keeps each round short. */
   breakerRoundQueues: 200,
   /** How long a half-open shard may wait for a key's permits before another one gets the probe. */

@@ -62,6 +62,22 @@ export const tenancyConstants = {
    * shard.
    */
   queuesPerTenant: 100_000,
+  /**
+   * Breakers per shard, and as many revoked leases and progress reports (queue/pools.ts). A leader
+   * with little memory lowers it. Replicas must agree on it.
+   */
+  sharedSlots: 100_000,
+  /**
+   * Totals per shard that apply only below the feature level `admission`, where all replicas must
+   * agree on them. The memory pools replace them.
+   */
+  closedQueuesLegacy: 10_000,
+  settingsLogBytesLegacy: 16 * MiB,
+  notificationBytesLegacy: 64 * MiB,
+  subscriptionsLegacy: 10_000,
+  workflowDeadlinesLegacy: 200_000,
+  schedulesLegacy: 100_000,
+  scheduleBytesLegacy: 64 * MiB,
   /** Concurrent list requests per tenant. Each may scan 20,000 rows. */
   listsPerTenant: 1,
   /** HTTP batches per tenant that are processed concurrently. The rest wait unparsed. */
@@ -83,6 +99,8 @@ export interface TenantQuotas {
   readonly lists: number;
   /** Unfinished tasks, including dead letters; absent or 0 means unlimited. */
   readonly tasks?: number;
+  /** Bytes in all memory pools together; absent or 0 means only the tenant's share. */
+  readonly poolBytes?: number;
 }
 
 export const defaultTenantQuotas: TenantQuotas = {

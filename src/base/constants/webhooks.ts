@@ -34,8 +34,7 @@ export const webhookConstants = {
   webhookAllow: 64,
   /** How long a tenant's previous secret still signs calls after a rotation. */
   webhookSecretMs: 86_400_000,
-  /** Subscriptions per shard and per tenant. */
-  subscriptions: 10_000,
+  /** Subscriptions per tenant. */
   subscriptionsPerTenant: 1_000,
   /** Queues of one subscription. */
   subscriptionQueues: 100,

@@ -25,6 +25,4 @@ export const workflowConstants = {
   workflowResultOverheadBytesLegacy: 160,
   /** Workflow tasks that a shard caches in memory, at about 200 bytes each. */
   workflowCachedTasks: 50_000,
-  /** Active workflows with a deadline, per shard. They are held in memory. */
-  workflowDeadlines: 200_000,
 } as const;

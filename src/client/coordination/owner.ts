@@ -150,6 +150,8 @@ class GroupMembership extends LeaseHolder {
   private readonly offers: ResourceOffers;
   /** The resource names in the request in flight. */
   private offered: readonly string[] = [];
+  /** Whether the previous request offered resources and failed. */
+  private hasFailedOffer = false;
   /** Whether the last assignment lists a resource that this process could not start yet. */
   private hasDeferredResource = false;
   private isMember = false;
@@ -192,8 +194,9 @@ class GroupMembership extends LeaseHolder {
     const { weight, cap, standby } = options;
     this.offers.add(options.group, this.offered);
     // Join before adding resources. Otherwise the first of several members that start together
-    // would get all of them.
-    this.offered = this.isMember ? this.offers.take(options.group) : [];
+    // would get all of them. After a failure, renew without them: the server may have no capacity.
+    this.hasFailedOffer = this.offered.length > 0;
+    this.offered = this.isMember && !this.hasFailedOffer ? this.offers.take(options.group) : [];
     const resources = this.offered.length > 0 ? this.offered : undefined;
     const ttlSeconds = this.leaseMs / 1000;
     return { ...this.leaveItem(), ttlSeconds, weight, cap, standby, version, resources };
@@ -210,7 +213,7 @@ class GroupMembership extends LeaseHolder {
   protected applyResponse(response: unknown, sent: ClockReading): void {
     this.offered = [];
     this.lease.renewed(sent, this.leaseMs);
-    const hasOffers = this.offers.has(this.options.group);
+    const hasOffers = this.offers.has(this.options.group) && !this.hasFailedOffer;
     this.dueMs = hasOffers ? 0 : sent.monotonicMs + this.leaseMs / 3;
     const { version, resources } = decodeResponse("assignment", response);
     const nowMs = this.effects.clock.monotonicMs();

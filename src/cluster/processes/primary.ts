@@ -27,6 +27,9 @@ const statusEveryMs = 1_000;
  */
 const summedGauges: ReadonlySet<string> = new Set([
   "quorumq_grpc_streams",
+  "quorumq_pool_budget_bytes",
+  "quorumq_pool_bytes",
+  "quorumq_tenant_pool_bytes",
   "quorumq_process_cpu_seconds",
   "quorumq_process_heap_bytes",
   "quorumq_process_resident_bytes",

@@ -1,8 +1,10 @@
 /** The circuit breakers of one shard (breaker.ts), with their timers and rows. */
+
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import type { LeaseOutcome, LimiterHost } from "../../queue/limiters.ts";
+import { type Pool, TenantSlots } from "../../queue/pools.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
 import type { TaskBlock } from "../../queue/state/block.ts";
 import { DueHeap } from "../../queue/state/due-heap.ts";
@@ -10,6 +12,12 @@ import type { Limiter } from "../limits/limiter.ts";
 import { Breaker, type BreakerMove, type BreakerRule } from "./breaker.ts";
 
 const scratch = new ByteWriter(32);
+
+export const breakerPool: Pool = {
+  name: "breakers",
+  remedy:
+    "remove the breaker settings of queues, or wait an hour after the last failure of each key",
+};
 
 export class Breakers {
   /**
@@ -23,10 +31,11 @@ export class Breakers {
   private readonly changed = new Map<Breaker, Limiter>();
   /** Changed since the last checkpoint. */
   private readonly unsaved = new Set<Breaker>();
-  private count = 0;
+  private readonly slots: TenantSlots;
 
   constructor(host: LimiterHost) {
     this.host = host;
+    this.slots = new TenantSlots(breakerPool, host.memory);
   }
 
   get unsavedRows(): number {
@@ -92,15 +101,24 @@ export class Breakers {
 
   /** Returns false if the breaker has no failures, or if there are too many breakers. */
   private add(limiter: Limiter, breaker: Breaker): boolean {
-    if (breaker.failures === 0 || this.count >= constants.breakers) return false;
-    limiter.breakers.set(breaker.key, breaker);
-    this.count++;
+    const { host, slots } = this;
+    const hasSlot = hasLevel(host, "admission")
+      ? // There is at most one breaker of a whole queue per queue.
+        breaker.key === "" || slots.hasCapacity(limiter.queue.tenant.name, host.slotsMax)
+      : slots.total < constants.sharedSlots;
+    if (breaker.failures === 0 || !hasSlot) return false;
+    this.keep(limiter, breaker);
     return true;
   }
 
-  private drop({ breakers }: Limiter, breaker: Breaker): void {
+  private keep({ breakers, queue }: Limiter, breaker: Breaker): void {
+    breakers.set(breaker.key, breaker);
+    this.slots.add(queue.tenant.name, 1);
+  }
+
+  private drop({ breakers, queue }: Limiter, breaker: Breaker): void {
     if (!breakers.delete(breaker.key)) return;
-    this.count--;
+    this.slots.add(queue.tenant.name, -1);
     this.due.remove(breaker);
     this.unsaved.delete(breaker);
     if (breaker.isSaved) this.host.overlay.remove(breaker.rowKey);
@@ -153,7 +171,7 @@ export class Breakers {
     breaker.probeToken = input.varint();
     breaker.changedMs = input.u48();
     breaker.isSaved = true;
-    this.add(limiter, breaker);
+    if (breaker.failures > 0) this.keep(limiter, breaker);
     this.changed.set(breaker, limiter);
   }
 

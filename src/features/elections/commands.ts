@@ -12,6 +12,8 @@ import {
   settleNotificationType,
 } from "./notifications.ts";
 import {
+  addElection,
+  candidateBytes,
   candidateKey,
   type Election,
   electionPool,
@@ -24,6 +26,7 @@ import {
   readCandidate,
   readElection,
   readNotification,
+  setCandidate,
 } from "./state.ts";
 import {
   campaignType,
@@ -36,8 +39,7 @@ import {
 
 /** Creates the election on demand, because candidate rows are loaded before election rows. */
 function electionForRow(state: State, key: string): Election {
-  const all = electionsOf(state);
-  return all.byKey.get(key) ?? all.add(newElection(key));
+  return electionsOf(state).byKey.get(key) ?? addElection(state, key);
 }
 
 function candidateOf(key: string, row: Buffer) {
@@ -67,15 +69,18 @@ export const electionModule = {
       memory: electionPool,
       load(state, key, row) {
         const { election, candidate } = candidateOf(key, row);
-        electionForRow(state, election).candidates.set(candidate.id, candidate);
+        setCandidate(state, electionForRow(state, election), candidate.id, candidate);
       },
       recover: recoverIfValid(candidateOf),
     },
     {
       prefix: electionPrefixes.election,
       memory: electionPool,
-      load: (state, key, row) =>
-        readElection(electionForRow(state, key.slice(1)), new ByteReader(row)),
+      load(state, key, row) {
+        const election = electionForRow(state, key.slice(1));
+        readElection(election, new ByteReader(row));
+        state.memory.charge(electionPool, election.tenant, candidateBytes(election.holder));
+      },
       recover: recoverIfValid((key, row) =>
         readElection(newElection(key.slice(1)), new ByteReader(row)),
       ),
@@ -95,7 +100,7 @@ export const electionModule = {
   check(state, rows) {
     const prefixes: readonly string[] = Object.values(electionPrefixes);
     const stored = new Set([...rows.keys()].filter((key) => prefixes.includes(key.charAt(0))));
-    const { byKey, notificationBytes } = electionsOf(state);
+    const { byKey, legacyBytes } = electionsOf(state);
     const expected: string[] = [];
     let bytes = 0;
     for (const election of byKey.values()) {
@@ -113,7 +118,7 @@ export const electionModule = {
       expected.length,
       stored.size,
     );
-    assert(bytes === notificationBytes, "notification bytes add up", bytes, notificationBytes);
+    assert(bytes === legacyBytes, "notification bytes add up", bytes, legacyBytes);
   },
 } as const satisfies QueueModule;
 

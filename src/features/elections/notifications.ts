@@ -8,18 +8,23 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { field, listOf, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { footprintOfBytes } from "../../queue/footprint.ts";
 import type { CommandType, ResultCodec } from "../../queue/module.ts";
+import { stringBytes, sumGrowth } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import {
   type Election,
+  electionBytes,
   electionsOf,
   ensureElection,
   findElection,
+  notificationBytes,
   notificationKey,
+  notificationPool,
   notificationWeight,
+  prepaidErrorChars,
   putElection,
   putNotification,
   type StoredNotification,
@@ -77,12 +82,14 @@ export function dropNotifications(
 
 function remove(state: State, election: Election, item: StoredNotification): void {
   election.notifications.delete(item.number);
-  electionsOf(state).notificationBytes -= notificationWeight(item);
+  electionsOf(state).legacyBytes -= notificationWeight(item);
+  state.memory.charge(notificationPool, election.tenant, -notificationBytes(item));
   state.overlay.remove(notificationKey(election, item.number));
 }
 
 function append(state: State, election: Election, item: Omit<StoredNotification, "number">): void {
-  const stored = { ...item, number: ++election.lastNotification };
+  const { id, channel, payload, onlyToken, error } = item;
+  const stored = { number: ++election.lastNotification, id, channel, payload, onlyToken, error };
   addNotification(state, election, stored);
   putNotification(state, election, stored);
   putElection(state, election);
@@ -91,7 +98,8 @@ function append(state: State, election: Election, item: Omit<StoredNotification,
 
 export function addNotification(state: State, election: Election, item: StoredNotification): void {
   election.notifications.set(item.number, item);
-  electionsOf(state).notificationBytes += notificationWeight(item);
+  electionsOf(state).legacyBytes += notificationWeight(item);
+  state.memory.charge(notificationPool, election.tenant, notificationBytes(item));
 }
 
 function resultOf(code: number, count: number): NotificationsResult {
@@ -112,10 +120,10 @@ function notify(state: State, command: NotifyCommand): NotificationsResult {
     error: "",
     onlyToken: isEphemeral ? election.token : 0,
   };
-  const bytes = electionsOf(state).notificationBytes + notificationWeight(item);
+  const bytes = electionsOf(state).legacyBytes + notificationWeight(item);
   if (
     election.notifications.size >= constants.electionNotifications ||
-    bytes > constants.notificationBytesShard
+    (bytes > constants.notificationBytesLegacy && !hasLevel(state, "admission"))
   ) {
     return resultOf(errorCodes.overloaded.number, 0);
   }
@@ -193,6 +201,13 @@ export const notifyType: CommandType<NotifyCommand, NotificationsResult> = {
   level: featureLevels.second,
   admission: (_, { payload }) => footprintOfBytes(payload.length),
   result: resultCodec,
+  growth(state, { tenant, election: name, id, channel, payload, isEphemeral }) {
+    const election = findElection(state, tenant, name);
+    if (isEphemeral && !election?.holder) return null;
+    for (const other of election?.notifications.values() ?? []) if (other.id === id) return null;
+    const bytes = notificationBytes({ id, channel, payload, error: "" });
+    return { pool: notificationPool, bytes: bytes + (election ? 0 : electionBytes(name)) };
+  },
   apply: notify,
 };
 
@@ -208,6 +223,18 @@ export const settleNotificationType: CommandType<SettleNotificationsCommand, Not
     level: featureLevels.second,
     admission: "settle",
     result: resultCodec,
+    growth: (_, { items }) => ({
+      pool: notificationPool,
+      bytes: sumGrowth(items, ({ error }) =>
+        error.length > prepaidErrorChars ? stringBytes(error) : 0,
+      ),
+    }),
+    withoutGrowth(_, command) {
+      const items = command.items.map(({ number, error }) => {
+        return { number, error: error.slice(0, prepaidErrorChars) };
+      });
+      return { command: { ...command, items } };
+    },
     apply: settle,
   };
 

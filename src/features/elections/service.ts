@@ -7,6 +7,7 @@ import { constants } from "../../base/constants/index.ts";
 import type { Clock, Histogram } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
 import { namedKey } from "../../queue/named-objects.ts";
+import { poolFullText } from "../../queue/pools.ts";
 import {
   type CommandWith,
   mergePage,
@@ -24,6 +25,7 @@ import {
   type NotificationView,
   notificationsQuery,
 } from "./queries.ts";
+import { electionPool } from "./state.ts";
 import type { Bid, BidOutcome, Candidacy, ElectionsResult } from "./terms.ts";
 
 export type { Bid, BidOutcome, Candidacy, ElectionView, NotificationView };
@@ -57,7 +59,10 @@ export interface Notification {
 /** The approximate size of a bid in the log. */
 const bidBytes = 64;
 const errors = {
-  overloaded: "the tenant has too many elections, candidates or notifications",
+  overloaded:
+    `too many elections, candidates or notices: a tenant can have ${constants.elections} elections per shard, ` +
+    `each with ${constants.electionCandidates} candidates and ${constants.electionNotifications} notices; ` +
+    `or ${poolFullText(electionPool)}`,
   lease_lost: "this term is over",
 };
 

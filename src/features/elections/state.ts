@@ -26,7 +26,7 @@ import {
   namedKey,
   parseNamedKey,
 } from "../../queue/named-objects.ts";
-import type { Pool } from "../../queue/pools.ts";
+import { type Pool, stringBytes } from "../../queue/pools.ts";
 import { u48String } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 
@@ -35,11 +35,11 @@ export const electionPrefixes = { election: "e", candidate: "c", notification: "
 export interface Candidate {
   readonly id: string;
   /** The value to publish once it is elected, such as its address. */
-  value: string;
+  readonly value: string;
   /** The queue time of its last bid. */
-  seenMs: number;
+  readonly seenMs: number;
   /** The queue time before which it cannot be elected, because it resigned or was deposed. */
-  barredMs: number;
+  readonly barredMs: number;
 }
 
 /** A message for the holder of the election. */
@@ -57,7 +57,7 @@ export interface StoredNotification {
 }
 
 export interface Election extends NamedObject {
-  /** The candidate that holds the election, or "". */
+  /** The candidate that holds the election, or "". Use `setHolder` to change it. */
   holder: string;
   /** The fencing token of the current or last term; 0 before the first. */
   token: number;
@@ -79,7 +79,8 @@ export interface Election extends NamedObject {
 
 /** All elections of a shard. They are always in memory. */
 export class Elections extends NamedSet<Election> {
-  notificationBytes = 0;
+  /** The weight of all notifications, which is bounded below the feature level `admission`. */
+  legacyBytes = 0;
   /**
    * A lower bound on the queue time of the next expiry, recomputed when it is reached. It is not
    * replicated.
@@ -123,14 +124,67 @@ export function ensureElection(state: State, tenant: string, name: string): Elec
   if (found) return found;
   const all = electionsOf(state);
   if (all.countOf(tenant) >= constants.elections) return null;
-  const election = all.add(newElection(namedKey(tenant, name)));
+  const election = addElection(state, namedKey(tenant, name));
   putElection(state, election);
   return election;
 }
 
+export function addElection(state: State, key: string): Election {
+  const election = electionsOf(state).add(newElection(key));
+  state.memory.charge(electionPool, election.tenant, electionBytes(election.name));
+  return election;
+}
+
+/** Returns the memory of an election. It includes a value, so that a renewal needs no capacity. */
+export function electionBytes(name: string): number {
+  return 600 + 2 * stringBytes(name) + constants.electionValueBytes;
+}
+
+/** Returns the memory of a candidate. The holder counts as one, because it may become one. */
+export function candidateBytes(id: string, value = ""): number {
+  return id === "" ? 0 : 140 + stringBytes(id) + stringBytes(value);
+}
+
+export function notificationBytes({
+  id,
+  channel,
+  payload,
+  error,
+}: Omit<StoredNotification, "number" | "onlyToken">): number {
+  const texts = stringBytes(id) + stringBytes(channel) + stringBytes(payload);
+  return 80 + texts + Math.max(stringBytes(error), 20 + 2 * prepaidErrorChars);
+}
+
+/** Every notification is charged for this much of an error, so that it can always be settled. */
+export const prepaidErrorChars = 32;
+
+export function setHolder(state: State, election: Election, holder: string): void {
+  const bytes = candidateBytes(holder) - candidateBytes(election.holder);
+  state.memory.charge(electionPool, election.tenant, bytes);
+  election.holder = holder;
+}
+
+/** Adds or replaces a candidate; null removes it. */
+export function setCandidate(
+  state: State,
+  { tenant, candidates }: Election,
+  id: string,
+  candidate: Candidate | null,
+): void {
+  const before = candidates.get(id);
+  if (before) state.memory.charge(electionPool, tenant, -candidateBytes(id, before.value));
+  if (candidate) {
+    state.memory.charge(electionPool, tenant, candidateBytes(id, candidate.value));
+    candidates.set(id, candidate);
+  } else candidates.delete(id);
+}
+
 export function newElection(key: string): Election {
+  const { tenant, name } = parseNamedKey(key);
   return {
-    ...parseNamedKey(key),
+    key,
+    tenant,
+    name,
     holder: "",
     token: 0,
     leaseMs: 0,
@@ -148,6 +202,7 @@ export function newElection(key: string): Election {
 /** Removes an election that has no holder, candidates or notifications. */
 export function dropElection(state: State, election: Election): void {
   electionsOf(state).drop(election);
+  state.memory.charge(electionPool, election.tenant, -electionBytes(election.name));
   state.overlay.remove(electionPrefixes.election + election.key);
 }
 
@@ -190,7 +245,8 @@ export function putCandidate(state: State, election: Election, candidate: Candid
 }
 
 export function readCandidate(id: string, input: ByteReader): Candidate {
-  return { id, ...candidateRow.read(input) };
+  const { value, seenMs, barredMs } = candidateRow.read(input);
+  return { id, value, seenMs, barredMs };
 }
 
 export function notificationKey({ key }: Election, number: number): string {
@@ -210,7 +266,7 @@ export function readNotification(number: number, input: ByteReader): StoredNotif
   return { number, ...notificationRow.read(input) };
 }
 
-/** Returns the bytes that a notification counts toward the shard's limit. */
+/** Returns what a notification adds to `Elections.legacyBytes`. */
 export function notificationWeight({ payload, error }: Omit<StoredNotification, "number">): number {
   return payload.length + error.length + 200;
 }

@@ -5,24 +5,31 @@
  * lease, as measured by the shard leaders' clocks, even across restarts and pauses of a leader. A
  * holder that times a slightly shorter lease from the send therefore always stops first.
  */
+
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
 import type { CommandType, LeaderJob, LogPosition, ResultCodec } from "../../queue/module.ts";
+import { omitGrowing, sumGrowth } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import { dropNotifications } from "./notifications.ts";
 import {
   type Candidate,
+  candidateBytes,
   candidateKey,
   dropElection,
   type Election,
+  electionBytes,
+  electionPool,
   electionsOf,
   ensureElection,
   findElection,
   freeFromMs,
   putCandidate,
   putElection,
+  setCandidate,
+  setHolder,
 } from "./state.ts";
 
 /** A candidate's request to win an election or to renew its term. */
@@ -144,7 +151,7 @@ function elect(state: State, election: Election, request: Bid, at: LogPosition):
   if (election.holder !== "") endTerm(state, election, at, election.isDeposed);
   const now = state.counters.timeMs;
   const candidate = election.candidates.get(request.candidate);
-  election.holder = request.candidate;
+  setHolder(state, election, request.candidate);
   election.token = state.tokenAt(at.index, at.position);
   election.leaseMs = request.leaseMs;
   election.untilMs = now + request.leaseMs;
@@ -160,10 +167,13 @@ function elect(state: State, election: Election, request: Bid, at: LogPosition):
 function addCandidate(state: State, election: Election, { candidate: id, value }: Bid): boolean {
   const existing = election.candidates.get(id);
   if (!existing && election.candidates.size >= constants.electionCandidates) return false;
-  const candidate = existing ?? { id, value: "", seenMs: 0, barredMs: 0 };
-  candidate.seenMs = state.counters.timeMs;
-  if (value !== null) candidate.value = value;
-  election.candidates.set(id, candidate);
+  const candidate = {
+    id,
+    value: value ?? existing?.value ?? "",
+    seenMs: state.counters.timeMs,
+    barredMs: existing?.barredMs ?? 0,
+  };
+  setCandidate(state, election, id, candidate);
   scheduleExpiry(state, expiryOf(candidate));
   putCandidate(state, election, candidate);
   return true;
@@ -174,7 +184,7 @@ function expiryOf({ seenMs, barredMs }: Candidate): number {
 }
 
 function removeCandidate(state: State, election: Election, { id }: Candidate): void {
-  election.candidates.delete(id);
+  setCandidate(state, election, id, null);
   state.overlay.remove(candidateKey(election, id));
 }
 
@@ -184,7 +194,7 @@ function removeCandidate(state: State, election: Election, { id }: Candidate): v
  */
 function endTerm(state: State, election: Election, at: LogPosition, isBarred: boolean): void {
   if (isBarred) bar(state, election, election.holder, election.leaseMs);
-  election.holder = "";
+  setHolder(state, election, "");
   election.value = "";
   election.isDeposed = false;
   dropNotifications(state, election, ({ onlyToken }) => onlyToken !== 0);
@@ -198,7 +208,7 @@ function endTerm(state: State, election: Election, at: LogPosition, isBarred: bo
  */
 function bar(state: State, election: Election, id: string, forMs: number): void {
   const candidate = { id, value: "", seenMs: 0, barredMs: state.counters.timeMs + forMs };
-  election.candidates.set(id, candidate);
+  setCandidate(state, election, id, candidate);
   scheduleExpiry(state, expiryOf(candidate));
   putCandidate(state, election, candidate);
 }
@@ -286,6 +296,29 @@ export const endTermsJob: LeaderJob<EndTermsCommand> = {
   command: () => ({ kind: "endTerms" }),
 };
 
+// Memory
+
+/** Returns the memory that a bid may add. */
+function bidGrowth(
+  state: State,
+  tenant: string,
+  { election: name, candidate, value }: Bid,
+): number {
+  const election = findElection(state, tenant, name);
+  if (election?.holder === candidate) return 0;
+  const known = election?.candidates.get(candidate);
+  const added = candidateBytes(candidate, value ?? known?.value);
+  if (known) return added - candidateBytes(candidate, known.value);
+  return added + (election ? 0 : electionBytes(name));
+}
+
+/** Returns the memory that a resignation may add, by barring a candidate that is not known yet. */
+function resignGrowth(state: State, tenant: string, { election: name, candidate }: Candidacy) {
+  const election = findElection(state, tenant, name);
+  const isKnown = election?.holder === candidate || election?.candidates.has(candidate);
+  return election && !isKnown ? candidateBytes(candidate) : 0;
+}
+
 // Command types
 
 const outcomeCodec = recordOf<BidOutcome>({
@@ -322,6 +355,19 @@ export const campaignType: CommandType<CampaignCommand, CampaignResult> = {
   // A holder must be able to renew even while the disk is almost full.
   admission: "settle",
   result: campaignCodec,
+  growth: (state, { tenant, bids }) => ({
+    pool: electionPool,
+    bytes: sumGrowth(bids, (bid) => bidGrowth(state, tenant, bid)),
+  }),
+  withoutGrowth(state, command) {
+    const growthOf = (bid: Bid) => bidGrowth(state, command.tenant, bid);
+    const part = omitGrowing(command.bids, growthOf, rejected(errorCodes.overloaded.number));
+    if (!part) return null;
+    return {
+      command: { ...command, bids: part.kept },
+      complete: (result) => ({ ...result, outcomes: part.complete(result.outcomes) }),
+    };
+  },
   apply(state, { tenant, bids }, at) {
     return {
       kind: "campaigned",
@@ -339,6 +385,16 @@ export const resignType: CommandType<ResignCommand, ElectionsResult> = {
   level: featureLevels.second,
   admission: "settle",
   result: electionsCodec,
+  growth: (state, { tenant, candidacies }) => ({
+    pool: electionPool,
+    bytes: sumGrowth(candidacies, (one) => resignGrowth(state, tenant, one)),
+  }),
+  // An unknown candidate need not be barred, because its bids are rejected too.
+  withoutGrowth(state, command) {
+    const { tenant, candidacies: all } = command;
+    const candidacies = all.filter((one) => resignGrowth(state, tenant, one) === 0);
+    return { command: { ...command, candidacies } };
+  },
   apply(state, { tenant, candidacies }, at) {
     let count = 0;
     for (const candidacy of candidacies) count += resign(state, tenant, candidacy, at);

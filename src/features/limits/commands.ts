@@ -21,15 +21,24 @@ import {
   type QueueModule,
   type ResultCodec,
 } from "../../queue/module.ts";
+import { valueBytes } from "../../queue/pools.ts";
 import { readU32 } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 import { breakerPrefix } from "../breakers/breaker.ts";
+import { breakerPool } from "../breakers/state.ts";
 import { alignLimits } from "./align.ts";
 import { dropKeys, saveAllocation } from "./allocation/rows.ts";
 import { Ledger } from "./allocation/state.ts";
 import { checkLimiters } from "./invariants.ts";
-import { layersOf, withLayer } from "./key-override.ts";
-import { homeOfLimit, limiterPrefixes, limitKey, limitPool } from "./limiter.ts";
+import { type KeyOverride, layersOf, withLayer } from "./key-override.ts";
+import {
+  homeOfLimit,
+  limitBytes,
+  limiterPrefixes,
+  limitKey,
+  limitPool,
+  overrideBytes,
+} from "./limiter.ts";
 import { decodeKeyQueue, parseStoredJson, readPool } from "./rows.ts";
 import { limitersOf, ShardLimiters } from "./state.ts";
 
@@ -111,6 +120,13 @@ const setLimit: CommandType<SetLimitCommand, LimitResult> = {
     const shared = input.left > 0 && { shards: input.varint(), id: input.varint() };
     return { kind: "setLimit", tenant, name, settings, ...shared };
   },
+  growth(state, { tenant, name, settings, id = 0 }) {
+    // The other shards follow the home shard, which has admitted the limit for all of them.
+    if (settings === null || id > 0) return null;
+    const found = limitersOf(state).limits.get(limitKey(tenant, name));
+    const bytes = (found ? 0 : limitBytes) + valueBytes(settings) - valueBytes(found?.settings);
+    return { pool: limitPool, bytes, isInEveryShard: true };
+  },
   apply(state, { tenant, name, settings, shards = 0, id = 0 }, at) {
     const limiters = limitersOf(state);
     const found = limiters.limits.get(limitKey(tenant, name));
@@ -120,7 +136,8 @@ const setLimit: CommandType<SetLimitCommand, LimitResult> = {
     if (id > 0 && (settings === null ? ownId > id : ownId >= id)) return resultOf(0);
     if (id > 0 && isRedundant(state, { tenant, name, settings }, known)) return resultOf(0);
     if (settings === null && known === null) return notFound;
-    if (known === null && limiters.limits.size >= constants.namedLimits) return overloaded;
+    const count = hasLevel(state, "admission") ? limiters.defined.of(tenant) : limiters.limits.size;
+    if (known === null && count >= constants.namedLimits) return overloaded;
     const rowKey = limiterPrefixes.limit + limitKey(tenant, name);
     if (settings === null) state.overlay.remove(rowKey);
     else state.overlay.replace(rowKey, Buffer.from(JSON.stringify(settings)));
@@ -156,6 +173,15 @@ function isRedundant(
   return isHome || (settings === null && known === null);
 }
 
+function overrideAfter(
+  state: State,
+  before: KeyOverride | null,
+  { rule, forMs }: SetLimitKeyCommand,
+): KeyOverride | null {
+  const layer = rule && { rule, untilMs: forMs === 0 ? 0 : state.counters.timeMs + forMs };
+  return layer && hasLevel(state, "rules") ? withLayer(before, layer) : layer;
+}
+
 const setLimitKey: CommandType<SetLimitKeyCommand, LimitResult> = {
   kind: "setLimitKey",
   number: 71,
@@ -174,16 +200,23 @@ const setLimitKey: CommandType<SetLimitKeyCommand, LimitResult> = {
     const rule = parseStoredJson<LimitRule | null>(input.utf8());
     return { kind: "setLimitKey", tenant, name, key, rule, forMs: input.u48() };
   },
-  apply(state, { tenant, name, key, rule, forMs }) {
+  growth(state, command) {
+    const { tenant, name, key } = command;
+    const limit = limitersOf(state).limits.get(limitKey(tenant, name));
+    if (!limit?.settings) return null;
+    const before = limit.keys.get(key)?.override ?? null;
+    const after = overrideAfter(state, before, command);
+    const bytes = overrideBytes(key, after) - overrideBytes(key, before);
+    return { pool: limitPool, bytes, isInEveryShard: true };
+  },
+  apply(state, command) {
+    const { tenant, name, key, rule } = command;
     const limit = limitersOf(state).limits.get(limitKey(tenant, name));
     if (!limit?.settings) return notFound;
     const before = limit.keys.get(key)?.override ?? null;
     if (rule !== null && before === null && limit.overrides >= constants.limitOverrides)
       return overloaded;
-    const untilMs = forMs === 0 ? 0 : state.counters.timeMs + forMs;
-    const layer = rule && { rule, untilMs };
-    const stacks = hasLevel(state, "rules");
-    const override = layer && stacks ? withLayer(before, layer) : layer;
+    const override = overrideAfter(state, before, command);
     const temporary = layersOf(override).filter((one) => one.untilMs > 0);
     if (temporary.length > constants.limitTemporaryOverrides) return overloaded;
     limitersOf(state).override(limit, key, override);
@@ -276,7 +309,7 @@ export const limitModule = {
     {
       // `recover` drops these rows, so failures are counted from zero.
       prefix: breakerPrefix,
-      memory: { boundedBy: "constants.breakers" },
+      memory: breakerPool,
       load(state, rowKey, row) {
         const queue = state.queues.get(readU32(rowKey, 1));
         if (queue) limitersOf(state).provideBreaker(queue, rowKey.slice(5), row);

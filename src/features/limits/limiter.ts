@@ -17,7 +17,7 @@ import {
   slackMsOf,
   windowMsOf,
 } from "../../base/limit-rules.ts";
-import type { Pool } from "../../queue/pools.ts";
+import { type Pool, type PoolLedger, stringBytes, valueBytes } from "../../queue/pools.ts";
 import type { TaskBlock } from "../../queue/state/block.ts";
 import type { DueItem } from "../../queue/state/due-heap.ts";
 import { u32String } from "../../queue/state/keys.ts";
@@ -32,6 +32,16 @@ import type { RoundRobin } from "./round-robin.ts";
 import { type Rate, SlidingWindow, windowEnd } from "./sliding-window.ts";
 
 export const limitPool: Pool = { name: "limits", remedy: "delete limits or their key overrides" };
+
+/** The memory of a `Limit` with its shared pool and its allocation, but without its settings. */
+export const limitBytes = 2_300;
+/** The memory of a `Limiter` without its keys and weights. */
+export const limiterBytes = 1_000;
+
+/** Returns the memory of a key's override with its pool; 0 for none. */
+export function overrideBytes(key: string, override: KeyOverride | null): number {
+  return override === null ? 0 : 500 + stringBytes(key) + valueBytes(override);
+}
 
 /**
  * Row prefixes, and what follows them in the row's key:
@@ -77,8 +87,10 @@ export class Limit {
   readonly remotePools = new Set<PermitPool>();
   /** The number of keys with an override. */
   overrides = 0;
+  readonly memory: PoolLedger;
 
-  constructor(tenant: string, name: string, home: ShardPosition) {
+  constructor(tenant: string, name: string, home: ShardPosition, memory: PoolLedger) {
+    this.memory = memory;
     this.tenant = tenant;
     this.name = name;
     this.keyAllocations = new KeyAllocations(home);
@@ -164,7 +176,11 @@ export class PermitPool implements DueItem, PermitSource {
   }
 
   set override(override: KeyOverride | null) {
-    this.limit.overrides += (override ? 1 : 0) - (this.ownRule ? 1 : 0);
+    const { limit, ownRule } = this;
+    const key = this.key ?? "";
+    const bytes = overrideBytes(key, override) - overrideBytes(key, ownRule);
+    limit.memory.charge(limitPool, limit.tenant, bytes);
+    limit.overrides += (override ? 1 : 0) - (ownRule ? 1 : 0);
     this.ownRule = override;
     this.applyRule();
   }

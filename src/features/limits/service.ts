@@ -28,7 +28,7 @@ export type { LimitKeyView, LimitView };
 const errors = {
   not_found: "no such limit",
   overloaded:
-    `too many limits or overrides: there can be ${constants.namedLimits} limits, each with overrides ` +
+    `too many limits or overrides: a tenant can have ${constants.namedLimits} limits, each with overrides ` +
     `for ${constants.limitOverrides} keys, and ${constants.limitTemporaryOverrides} temporary overrides per key`,
 };
 /** The approximate size of a limit in the log. */

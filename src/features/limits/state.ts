@@ -6,9 +6,10 @@
  * claimed: first pools, then the key queues that use them, then queues. The result therefore
  * depends on the state alone, not on the order of events.
  */
+
 import { hasLevel } from "../../base/feature-level.ts";
 import type { LimitSettings } from "../../base/limit-rules.ts";
-import { weightsOf } from "../../base/task/queue-settings.ts";
+import { type QueueSettings, weightsOf } from "../../base/task/queue-settings.ts";
 import type {
   KeyQueueRebuilder,
   LeaseOutcome,
@@ -17,6 +18,7 @@ import type {
   MissingLimit,
   PermitHolder,
 } from "../../queue/limiters.ts";
+import { queuePool, TenantCounts, valueBytes } from "../../queue/pools.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
 import { col, type TaskBlock } from "../../queue/state/block.ts";
 import { DueHeap } from "../../queue/state/due-heap.ts";
@@ -39,7 +41,10 @@ import {
   keyQueueName,
   Limit,
   Limiter,
+  limitBytes,
+  limiterBytes,
   limitKey,
+  limitPool,
   PermitPool,
 } from "./limiter.ts";
 import { KeyQueueRebuild } from "./rebuild.ts";
@@ -50,6 +55,8 @@ import { shareOf } from "./sharing.ts";
 export class ShardLimiters implements Limiters {
   /** By `limitKey`. */
   readonly limits = new Map<string, Limit>();
+  /** The limits that have settings. */
+  readonly defined = new TenantCounts();
   /** The pools that save up rate permits for a costly task. */
   readonly saving = new Set<PermitPool>();
   /** The id of the last planned claim. */
@@ -99,6 +106,7 @@ export class ShardLimiters implements Limiters {
       limiter = new Limiter(queue, shareOf);
       this.byQueue.set(queue, limiter);
       queue.limiter = limiter;
+      this.host.memory.charge(queuePool, queue.tenant.name, limiterBytes);
     }
     return limiter;
   }
@@ -290,13 +298,19 @@ export class ShardLimiters implements Limiters {
 
   limit(tenant: string, name: string): Limit {
     const key = limitKey(tenant, name);
-    const limit = this.limits.get(key) ?? new Limit(tenant, name, this.host.home);
+    const known = this.limits.get(key);
+    if (known) return known;
+    const limit = new Limit(tenant, name, this.host.home, this.host.memory);
     this.limits.set(key, limit);
+    this.host.memory.charge(limitPool, tenant, limitBytes);
     return limit;
   }
 
   /** @param settings - null deletes the limit */
   setLimit(limit: Limit, settings: LimitSettings | null): void {
+    const { tenant, settings: before } = limit;
+    this.host.memory.charge(limitPool, tenant, valueBytes(settings) - valueBytes(before));
+    this.defined.add(tenant, (settings ? 1 : 0) - (before ? 1 : 0));
     limit.settings = settings;
     for (const pool of [limit.all, ...limit.keys.values()]) {
       // Overrides are deleted with their limit, because they could not be removed afterwards.
@@ -353,7 +367,8 @@ export class ShardLimiters implements Limiters {
 
   private dropLimitIfUnused(limit: Limit): void {
     const isUsed = limit.settings !== null || limit.limiters.size > 0 || limit.keys.size > 0;
-    if (!isUsed) this.limits.delete(limitKey(limit.tenant, limit.name));
+    if (isUsed || !this.limits.delete(limitKey(limit.tenant, limit.name))) return;
+    this.host.memory.charge(limitPool, limit.tenant, -limitBytes);
   }
 
   /** @param override - null removes the key's override */
@@ -393,12 +408,17 @@ export class ShardLimiters implements Limiters {
     }
   }
 
+  settingsGrowth(tenant: string, queue: Queue | undefined, settings: QueueSettings): number {
+    const unknown = settings.limits?.filter((name) => !this.limits.has(limitKey(tenant, name)));
+    const isNew = !queue?.limiter && needsLimiter(settings);
+    return (isNew ? limiterBytes : 0) + (unknown?.length ?? 0) * limitBytes;
+  }
+
   settingsChanged(queue: Queue): void {
+    if (!needsLimiter(queue.settings) && !this.byQueue.has(queue)) return;
     const names = queue.settings?.limits ?? [];
     const weights = weightsOf(queue.settings);
     const rule = breakerRuleOf(queue.settings);
-    const isPlain = names.length === 0 && weights === null && rule === null;
-    if (isPlain && !this.byQueue.has(queue)) return;
     const limiter = this.getOrCreate(queue);
     this.stopSavingFor(queue);
     limiter.weights = weights;
@@ -592,6 +612,7 @@ export class ShardLimiters implements Limiters {
     if ((changed & claimable) !== 0) this.host.events.readyAdded(queue);
     if (!limiter.isIdle) return;
     queue.limiter = null;
+    this.host.memory.charge(queuePool, queue.tenant.name, -limiterBytes);
     this.byQueue.delete(queue);
   }
 
@@ -650,6 +671,11 @@ export class ShardLimiters implements Limiters {
   createRebuilder(): KeyQueueRebuilder {
     return new KeyQueueRebuild();
   }
+}
+
+function needsLimiter(settings: QueueSettings | null): boolean {
+  const hasLimits = (settings?.limits?.length ?? 0) > 0;
+  return hasLimits || weightsOf(settings) !== null || breakerRuleOf(settings) !== null;
 }
 
 /** Returns whether a change of a block's ready tasks removes the task or puts others before it. */

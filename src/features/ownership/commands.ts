@@ -1,4 +1,5 @@
 /** The queue module for ownership: its commands, their formats, and its rows. */
+
 import { assert } from "../../base/assert.ts";
 import { ByteReader, DecodeError } from "../../base/bytes.ts";
 import { featureLevels } from "../../base/feature-level.ts";
@@ -10,16 +11,19 @@ import {
   recoverIfValid,
 } from "../../queue/module.ts";
 import { decodeChildId, splitChildKey } from "../../queue/named-objects.ts";
+import { omitGrowing, sumGrowth } from "../../queue/pools.ts";
 import {
   type EditResourcesCommand,
   type EndOwnersCommand,
   edit,
   endOwners,
   endOwnersJob,
+  groupGrowth,
   type Holding,
   type HoldingsResult,
   type LeaveGroupCommand,
   leave,
+  noCapacity,
   type OwnedResource,
   type OwnerHeartbeat,
   type ReleaseCommand,
@@ -31,6 +35,8 @@ import {
   revokeAll,
 } from "./owners.ts";
 import {
+  addMember,
+  createResource,
   ensureGroup,
   groupsOf,
   memberKey,
@@ -97,6 +103,19 @@ const renewOwners: CommandType<RenewOwnersCommand, HoldingsResult> = {
     ...structCodec<HoldingsResult>("holdings", { holdings: listOf(holdingCodec) }),
     number: 43,
   },
+  growth: (state, { tenant, heartbeats }) => ({
+    pool: ownershipPool,
+    bytes: sumGrowth(heartbeats, (one) => groupGrowth(state, tenant, one)),
+  }),
+  withoutGrowth(state, command) {
+    const growthOf = (one: OwnerHeartbeat) => groupGrowth(state, command.tenant, one);
+    const part = omitGrowing(command.heartbeats, growthOf, noCapacity);
+    if (!part) return null;
+    return {
+      command: { ...command, heartbeats: part.kept },
+      complete: (result) => ({ ...result, holdings: part.complete(result.holdings) }),
+    };
+  },
   apply(state, { tenant, heartbeats }, at) {
     return { kind: "holdings", holdings: heartbeats.map((one) => renew(state, tenant, one, at)) };
   },
@@ -133,6 +152,10 @@ const editResources: CommandType<EditResourcesCommand, ResourcesResult> = {
     resources: listOf(field.latin1),
   }),
   number: 53,
+  growth: (state, command) =>
+    command.action === "add"
+      ? { pool: ownershipPool, bytes: groupGrowth(state, command.tenant, command) }
+      : null,
   apply: edit,
 };
 
@@ -176,7 +199,7 @@ export const ownershipModule = {
       memory: ownershipPool,
       load(state, key, row) {
         const { group, member } = memberOf(key, row);
-        ensureGroup(state, group).members.set(member.id, member);
+        addMember(state, ensureGroup(state, group), member);
       },
       recover: recoverIfValid(memberOf),
     },
@@ -186,9 +209,11 @@ export const ownershipModule = {
       load(state, key, row) {
         const { group, resource } = resourceOf(key, row);
         const found = ensureGroup(state, group);
-        found.resources.set(resource.name, resource);
-        // Member rows are loaded before resource rows.
-        setOwner(found, resource, resource.owner);
+        // Member rows are loaded before resource rows. Resources share their strings.
+        const shared = (id: string) => found.members.get(id)?.id ?? id;
+        const kept = Object.assign(createResource(state, found, resource.name), resource);
+        kept.next = shared(kept.next);
+        setOwner(found, kept, shared(kept.owner));
       },
       recover: recoverIfValid(resourceOf),
     },

@@ -1,12 +1,16 @@
 import { constants } from "../../base/constants/index.ts";
 import type { GaugeSample } from "../../base/effects.ts";
+import { TenantCounts } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import { electionsOf } from "../elections/state.ts";
 import type { FeatureContext } from "../feature.ts";
 import { shardGauge } from "../gauges.ts";
 import { groupsOf, type Resource } from "./state.ts";
 
-/** The labels of members beyond `constants.metricMembers`. No tenant or group can have this name. */
+/**
+ * The labels of members beyond their tenant's share of `constants.metricMembers`. No tenant or group
+ * can have this name.
+ */
 const overflowLabels = { tenant: "(others)", group: "(others)", member: "(others)" };
 
 export function registerOwnershipMetrics(context: FeatureContext): void {
@@ -42,8 +46,12 @@ function countResources(state: State, matches: (resource: Resource) => boolean):
 function memberSamples(state: State): GaugeSample[] {
   const samples: GaugeSample[] = [];
   let others: number | null = null;
-  for (const { tenant, name: group, members } of groupsOf(state).byKey.values()) {
-    const capacity = constants.metricMembers - samples.length;
+  const groups = [...groupsOf(state).byKey.values()];
+  const tenantCount = new Set(groups.map(({ tenant }) => tenant)).size;
+  const share = Math.ceil(constants.metricMembers / tenantCount);
+  const series = new TenantCounts();
+  for (const { tenant, name: group, members } of groups) {
+    const capacity = Math.min(share - series.of(tenant), constants.metricMembers - series.total);
     const values = new Map<string, number>();
     for (const { id, owned } of members.values()) {
       const member = capacity > 0 ? id.replace(/~[0-9a-f]{12}$/u, "") : id;
@@ -51,6 +59,7 @@ function memberSamples(state: State): GaugeSample[] {
       if (fits) values.set(member, (values.get(member) ?? 0) + owned.size);
       else others = (others ?? 0) + owned.size;
     }
+    series.add(tenant, values.size);
     for (const [member, value] of values)
       samples.push({ value, labels: { tenant, group, member } });
   }

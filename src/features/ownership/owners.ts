@@ -8,24 +8,32 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
+import { hasLevel } from "../../base/feature-level.ts";
 import { heldUntil } from "../../queue/commands/time-anchor.ts";
 import type { LeaderJob, LogPosition } from "../../queue/module.ts";
 import { namedKey } from "../../queue/named-objects.ts";
+import { sumGrowth } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import { assignResources } from "./assignment.ts";
 import {
+  addMember,
+  createResource,
   dropIfEmpty,
+  dropResource,
   ensureGroup,
   findGroup,
   type Group,
+  groupBytes,
   groupsOf,
+  memberBytes,
   memberExpiryMs,
   memberKey,
   putMember,
   putResource,
   type Resource,
   type ResourceOwner,
-  resourceKey,
+  removeMember,
+  resourceBytes,
   setOwner,
   setRebalanceTime,
 } from "./state.ts";
@@ -66,6 +74,12 @@ export interface Holding {
   /** null if the member already has this version. */
   readonly resources: readonly OwnedResource[] | null;
 }
+
+export const noCapacity: Holding = {
+  code: errorCodes.overloaded.number,
+  version: 0,
+  resources: null,
+};
 
 export interface HoldingsResult {
   readonly kind: "holdings";
@@ -150,8 +164,7 @@ function grantIfFree(state: State, group: Group, resource: Resource, at: LogPosi
   setOwner(group, resource, "");
   resource.sinceMs = now;
   if (resource.isRemoved) {
-    group.resources.delete(resource.name);
-    state.overlay.remove(resourceKey(group, resource.name));
+    dropResource(state, group, resource.name);
     return;
   }
   if (isGiven) {
@@ -187,15 +200,14 @@ export function renew(
   at: LogPosition,
 ): Holding {
   const key = namedKey(tenant, beat.group);
-  if (!hasCapacity(state, tenant, key, beat)) {
-    return { code: errorCodes.overloaded.number, version: 0, resources: null };
-  }
+  if (!hasCapacity(state, tenant, key, beat)) return noCapacity;
   const group = ensureGroup(state, key);
   const { member: id, weight, cap, isStandby, leaseMs } = beat;
   const now = state.counters.timeMs;
   const existing = group.members.get(id);
   const assignee = { id, weight, cap, isStandby };
-  const member = existing ?? { ...assignee, leaseMs, untilMs: 0, version: 0, owned: new Set() };
+  const member =
+    existing ?? addMember(state, group, { ...assignee, leaseMs, untilMs: 0, version: 0 });
   const isSame =
     existing !== undefined &&
     member.weight === weight &&
@@ -206,7 +218,6 @@ export function renew(
   member.leaseMs = Math.max(leaseMs, member.untilMs - now);
   member.untilMs = now + member.leaseMs;
   if (!existing) {
-    group.members.set(id, member);
     member.version = state.tokenAt(at.index, at.position);
     scheduleExpiry(state, member.untilMs);
   }
@@ -226,9 +237,36 @@ function hasCapacity(state: State, tenant: string, key: string, beat: OwnerHeart
       all.countOf(tenant) < constants.groups && beat.resources.length <= constants.groupResources
     );
   }
-  const { members, resources } = group;
+  const { members } = group;
   const canJoin = members.has(beat.member) || members.size < constants.groupMembers;
-  return canJoin && resources.size + beat.resources.length <= constants.groupResources;
+  return canJoin && sizeAfter(state, group, beat.resources) <= constants.groupResources;
+}
+
+/** Returns the number of resources after adding some. Earlier levels count known ones twice. */
+function sizeAfter(state: State, group: Group | undefined, names: readonly string[]): number {
+  const added = hasLevel(state, "admission") ? newResources(group, names) : names;
+  return (group?.resources.size ?? 0) + added.length;
+}
+
+function newResources(group: Group | undefined, names: readonly string[]): readonly string[] {
+  return group ? names.filter((name) => !group.resources.has(name)) : names;
+}
+
+/** Returns the memory that a heartbeat, or an edit that adds resources, may add. */
+export function groupGrowth(
+  state: State,
+  tenant: string,
+  {
+    group: name,
+    member,
+    resources,
+  }: Pick<OwnerHeartbeat, "group" | "resources"> & { readonly member?: string },
+): number {
+  const group = findGroup(state, tenant, name);
+  const own = member === undefined || group?.members.has(member) ? 0 : memberBytes(member);
+  return (
+    (group ? 0 : groupBytes(name)) + own + sumGrowth(newResources(group, resources), resourceBytes)
+  );
 }
 
 function ownedBy({ id, owned }: ResourceOwner): OwnedResource[] {
@@ -238,12 +276,6 @@ function ownedBy({ id, owned }: ResourceOwner): OwnedResource[] {
     .map(({ name: resource, next, token, isPaused }) => {
       return { resource, token, isLeaving: next !== id || isPaused };
     });
-}
-
-function removeMember(state: State, group: Group, id: string): boolean {
-  if (!group.members.delete(id)) return false;
-  state.overlay.remove(memberKey(group, id));
-  return true;
 }
 
 export function release(state: State, command: ReleaseCommand, at: LogPosition): number {
@@ -351,11 +383,9 @@ export const endOwnersJob: LeaderJob<EndOwnersCommand> = {
 function addResource(state: State, group: Group, name: string): boolean {
   const existing = group.resources.get(name);
   if (existing && !existing.isRemoved) return false;
-  const empty = { name, owner: "", next: "", token: 0, sinceMs: 0, isPaused: false };
-  const resource = existing ?? { ...empty, isRemoved: false };
+  const resource = existing ?? createResource(state, group, name);
   resource.isPaused = false;
   resource.isRemoved = false;
-  group.resources.set(name, resource);
   putResource(state, group, resource);
   return true;
 }
@@ -370,7 +400,7 @@ export function edit(
   const overloaded = errorCodes.overloaded.number;
   if (action === "add") {
     const count = groupsOf(state).countOf(tenant);
-    const size = (existing?.resources.size ?? 0) + resources.length;
+    const size = sizeAfter(state, existing, resources);
     const isFull = (!existing && count >= constants.groups) || size > constants.groupResources;
     if (isFull) return { kind: "resources", code: overloaded, count: 0 };
   } else if (!existing) return { kind: "resources", code: 0, count: 0 };

@@ -2,6 +2,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import { poolFullText } from "../../queue/pools.ts";
 import {
   type CommandWith,
   mergePage,
@@ -19,7 +20,7 @@ import type {
   ResourcesResult,
 } from "./owners.ts";
 import { type GroupView, groupQuery, groupsQuery, memberVersionsQuery } from "./queries.ts";
-import { memberTopic } from "./state.ts";
+import { memberTopic, ownershipPool } from "./state.ts";
 
 export type { GroupMembership, GroupView, Holding, OwnerHeartbeat, ResourceEdit };
 
@@ -33,7 +34,8 @@ const renewalBytes = 96;
 const errors = {
   overloaded:
     `too many groups, members or resources: a tenant can have ${constants.groups} groups per shard, ` +
-    `each with ${constants.groupMembers} members and ${constants.groupResources} resources`,
+    `each with ${constants.groupMembers} members and ${constants.groupResources} resources; ` +
+    `or ${poolFullText(ownershipPool)}`,
 };
 
 export class OwnershipService {

@@ -22,7 +22,7 @@ import {
   namedKey,
   parseNamedKey,
 } from "../../queue/named-objects.ts";
-import type { Pool } from "../../queue/pools.ts";
+import { type Pool, stringBytes } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import type { Assignee } from "./assignment.ts";
 
@@ -91,8 +91,58 @@ export function findGroup(state: State, tenant: string, name: string): Group | u
 export function ensureGroup(state: State, key: string): Group {
   const all = groupsOf(state);
   const found = all.byKey.get(key);
-  const empty = { ...parseNamedKey(key), members: new Map(), resources: new Map(), rebalanceMs: 0 };
-  return found ?? all.add(empty);
+  if (found) return found;
+  const { tenant, name } = parseNamedKey(key);
+  state.memory.charge(ownershipPool, tenant, groupBytes(name));
+  return all.add({ key, tenant, name, members: new Map(), resources: new Map(), rebalanceMs: 0 });
+}
+
+export const groupBytes = (name: string) => 600 + 2 * stringBytes(name);
+export const memberBytes = (id: string) => 350 + stringBytes(id);
+/** Includes the entry in its owner's index. */
+export const resourceBytes = (name: string) => 200 + stringBytes(name);
+
+/** Adds a member. Objects that are built with a spread would take several times the memory. */
+export function addMember(
+  state: State,
+  group: Group,
+  fields: Omit<ResourceOwner, "owned">,
+): ResourceOwner {
+  const { id, weight, cap, isStandby, leaseMs, untilMs, version } = fields;
+  const owned = new Set<Resource>();
+  const member = { id, weight, cap, isStandby, leaseMs, untilMs, version, owned };
+  group.members.set(id, member);
+  state.memory.charge(ownershipPool, group.tenant, memberBytes(id));
+  return member;
+}
+
+export function removeMember(state: State, group: Group, id: string): boolean {
+  if (!group.members.delete(id)) return false;
+  state.memory.charge(ownershipPool, group.tenant, -memberBytes(id));
+  state.overlay.remove(memberKey(group, id));
+  return true;
+}
+
+/** Adds a resource without an owner. */
+export function createResource(state: State, group: Group, name: string): Resource {
+  const resource = {
+    name,
+    owner: "",
+    next: "",
+    token: 0,
+    sinceMs: 0,
+    isPaused: false,
+    isRemoved: false,
+  };
+  group.resources.set(name, resource);
+  state.memory.charge(ownershipPool, group.tenant, resourceBytes(name));
+  return resource;
+}
+
+export function dropResource(state: State, group: Group, name: string): void {
+  group.resources.delete(name);
+  state.memory.charge(ownershipPool, group.tenant, -resourceBytes(name));
+  state.overlay.remove(resourceKey(group, name));
 }
 
 /** Removes a group that has no members and no resources. */
@@ -100,6 +150,7 @@ export function dropIfEmpty(state: State, group: Group): void {
   if (group.members.size > 0 || group.resources.size > 0) return;
   setRebalanceTime(state, group, 0);
   groupsOf(state).drop(group);
+  state.memory.charge(ownershipPool, group.tenant, -groupBytes(group.name));
 }
 
 /** Returns the queue time from which a silent member's resources may be reassigned. */
@@ -154,8 +205,8 @@ export function putMember(state: State, group: Group, member: ResourceOwner): vo
   state.overlay.replace(memberKey(group, member.id), encodeRow(memberRow, member));
 }
 
-export function readMember(id: string, input: ByteReader): ResourceOwner {
-  return { id, ...memberRow.read(input), owned: new Set() };
+export function readMember(id: string, input: ByteReader): Omit<ResourceOwner, "owned"> {
+  return { id, ...memberRow.read(input) };
 }
 
 export function resourceKey({ key }: Group, name: string): string {
@@ -164,7 +215,8 @@ export function resourceKey({ key }: Group, name: string): string {
 
 export function putResource(state: State, group: Group, resource: Resource): void {
   const flags = (resource.isPaused ? 1 : 0) + (resource.isRemoved ? 2 : 0);
-  const row = encodeRow(resourceRow, { ...resource, flags });
+  const { owner, next, token, sinceMs } = resource;
+  const row = encodeRow(resourceRow, { owner, next, token, sinceMs, flags });
   state.overlay.replace(resourceKey(group, resource.name), row);
 }
 

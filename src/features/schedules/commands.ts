@@ -43,16 +43,21 @@ import {
 } from "./run.ts";
 import {
   decodeDefinition,
+  definitionBytes,
   definitionCodec,
   encodedDefinition,
   exhausted,
+  formerTimingBytes,
   isHeldByWait,
+  pauseBytes,
+  prepaidPauses,
   readRunProgress,
   runProgressPrefix,
   Schedule,
   type ScheduleDefinition,
   type ScheduleMove,
   saveProgress,
+  scheduleBytes,
   scheduleKey,
   schedulePool,
   scheduleRowPrefix,
@@ -62,7 +67,10 @@ import {
 
 const level = featureLevels.second;
 
-/** The limits on schedules. They are logged so that releases may have different limits. */
+/**
+ * The limits on schedules. They are logged so that releases may have different limits. From the
+ * feature level `admission` on, the memory pool replaces the totals `count` and `bytes`.
+ */
 export interface ScheduleCapacity {
   readonly count: number;
   readonly perTenant: number;
@@ -140,6 +148,17 @@ const setFields = recordOf({
   }),
 });
 
+/** Returns the memory that setting a definition adds. */
+function editGrowth(state: State, definition: ScheduleDefinition): number {
+  const before = schedulesOf(state).find(definition.tenant, definition.name);
+  if (!before) return scheduleBytes(new Schedule(definition));
+  const { definition: old, nextMs } = before;
+  const keepsTiming =
+    old.when !== definition.when && nextMs !== exhausted && nextMs <= state.wallMs;
+  const former = keepsTiming ? formerTimingBytes(old.when) : 0;
+  return definitionBytes(definition) - definitionBytes(old) + former;
+}
+
 const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
   kind: "setSchedule",
   number: 32,
@@ -155,17 +174,18 @@ const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
     return { kind: "setSchedule", tenant: fields.definition.tenant, ...fields };
   },
   stamp: (command, fromMs) => ({ ...command, fromMs }),
+  growth: (state, { definition }) => ({ pool: schedulePool, bytes: editGrowth(state, definition) }),
   apply(state, { definition, fromMs, capacity }, at) {
     const schedules = schedulesOf(state);
     const { tenant, name, record } = definition;
     const code = hasLevel(state, "rules") ? checkQueuePriority(state, definition) : 0;
     if (code !== 0) return resultOf(code);
     const before = schedules.find(tenant, name);
-    const bytes = schedules.bytes + record.length - (before?.definition.record.length ?? 0);
-    const isFull =
-      !before &&
-      (schedules.size >= capacity.count || schedules.countOf(tenant) >= capacity.perTenant);
-    if (isFull || bytes > capacity.bytes) return resultOf(errorCodes.overloaded.number);
+    const bytes = schedules.legacyBytes + record.length - (before?.definition.record.length ?? 0);
+    const isShardFull = (!before && schedules.size >= capacity.count) || bytes > capacity.bytes;
+    const isTenantFull = !before && schedules.countOf(tenant) >= capacity.perTenant;
+    if (isTenantFull || (isShardFull && !hasLevel(state, "admission")))
+      return resultOf(errorCodes.overloaded.number);
     if (before) schedules.remove(before);
     const schedule = before ?? new Schedule(definition);
     const old = schedule.definition;
@@ -201,6 +221,11 @@ const changeSchedule: CommandType<ChangeScheduleCommand, ScheduleResult> = {
   admission: "settle",
   result: resultCodec,
   stamp: (command, fromMs) => ({ ...command, fromMs }),
+  growth(state, { tenant, name, action }) {
+    const pauses = schedulesOf(state).find(tenant, name)?.pastPauses.length ?? 0;
+    const isAdded = action === "resume" && pauses >= prepaidPauses;
+    return isAdded ? { pool: schedulePool, bytes: pauseBytes } : null;
+  },
   apply(state, { tenant, name, action, fromMs }) {
     const schedules = schedulesOf(state);
     const schedule = schedules.find(tenant, name);

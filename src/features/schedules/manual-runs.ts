@@ -31,8 +31,12 @@ import {
   manualRunsCodec,
   type Overlap,
   overlaps,
+  prepaidRuns,
+  runBytes,
+  runCountOf,
   type Schedule,
   saveProgress,
+  schedulePool,
   schedulesOf,
 } from "./state.ts";
 
@@ -119,6 +123,12 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
     number: 115,
   },
   stamp: (command, nowMs) => ({ ...command, nowMs }),
+  growth(state, { tenant, name, backfill }) {
+    const schedule = schedulesOf(state).find(tenant, name);
+    if (!schedule) return null;
+    const prepaid = Math.max(0, prepaidRuns - runCountOf(schedule));
+    return { pool: schedulePool, bytes: runBytes * (Math.max(1, backfill.length) - prepaid) };
+  },
   prefetch(state, { tenant, name, backfill }) {
     const schedule = schedulesOf(state).find(tenant, name);
     const missing = schedule ? missingBlocks(state, schedule, backfill) : [];

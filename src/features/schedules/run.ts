@@ -79,7 +79,7 @@ export class ScheduledTaskBatch {
     if (lastQueue?.name === queue && lastQueue.tenant.name === tenant) return true;
     this.lastQueue = state.findQueue(tenant, queue);
     // Add one, because the queue of the pending block may not exist yet.
-    return this.lastQueue !== undefined || state.queues.size + 1 < constants.queuesPerShard;
+    return this.lastQueue !== undefined || state.hasQueueCapacity(2);
   }
 
   /** Returns the configured metadata plus the schedule's name and the scheduled time. */

@@ -81,16 +81,16 @@ export interface TimesBounds {
 type SchedulesDeps = Pick<FeatureContext, "shards" | "calendar" | "clock">;
 
 const capacity = {
-  count: constants.schedulesPerShard,
+  count: constants.schedulesLegacy,
   perTenant: constants.schedulesPerTenant,
-  bytes: constants.scheduleBytes,
+  bytes: constants.scheduleBytesLegacy,
 };
 
 const submitOptions = { forward: "ifConcerned" } as const;
 
 const errors = {
   not_found: "no such schedule",
-  overloaded: "this shard has reached its maximum number of schedules or queues",
+  overloaded: `a tenant has at most ${constants.schedulesPerTenant} schedules in a shard: delete schedules`,
   invalid_argument: "priority: the schedule's priority is not among the queue's priorities",
 };
 

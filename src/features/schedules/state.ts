@@ -6,9 +6,10 @@
  */
 
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import { enumOf, field, listOf, recordOf } from "../../queue/field-codec.ts";
-import type { Pool } from "../../queue/pools.ts";
+import { type Pool, type PoolLedger, stringBytes } from "../../queue/pools.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
 import type { State } from "../../queue/state/state.ts";
 
@@ -134,6 +135,7 @@ export class Schedule implements DueItem {
 
   dueMs = 0;
   heapAt = -1;
+  chargedBytes = 0;
 
   constructor(definition: ScheduleDefinition) {
     this.definition = definition;
@@ -146,6 +148,35 @@ export class Schedule implements DueItem {
     this.backlog.runs.push(...runs);
     this.backlog.runs.sort((a, b) => a.atMs - b.atMs);
   }
+}
+
+/** The memory of one run that a schedule remembers or has yet to start. */
+export const runBytes = 110;
+/** The runs that every schedule is charged for: the recent ones, and a few unfinished ones. */
+export const prepaidRuns = constants.scheduleRunsKept + 2;
+/** The memory of a past pause, and the number for which every schedule is charged. */
+export const pauseBytes = 80;
+export const prepaidPauses = 2;
+
+export function definitionBytes({ name, when, queue, record }: ScheduleDefinition): number {
+  return 3 * stringBytes(name) + stringBytes(when) + stringBytes(queue) + record.length;
+}
+
+export function formerTimingBytes(when: string): number {
+  return 80 + stringBytes(when);
+}
+
+/** Returns the number of runs that a schedule remembers or has yet to start. */
+export function runCountOf({ runs, backlog }: Schedule): number {
+  return runs.length + (backlog?.runs.length ?? 0);
+}
+
+/** Returns the memory of a schedule, including what its regular runs will add. */
+export function scheduleBytes(schedule: Schedule): number {
+  let bytes = 650 + definitionBytes(schedule.definition);
+  for (const { when } of schedule.formerTimings) bytes += formerTimingBytes(when);
+  bytes += pauseBytes * Math.max(prepaidPauses, schedule.pastPauses.length);
+  return bytes + runBytes * Math.max(prepaidRuns, runCountOf(schedule));
 }
 
 /** Returns whether `overlap: wait` holds back a run, and with it all later times. */
@@ -184,8 +215,8 @@ export class Schedules {
   readonly due = new DueHeap<Schedule>();
   readonly backlogs = new DueHeap<Backlog>();
   size = 0;
-  /** The total size of the definitions' task records. */
-  bytes = 0;
+  /** The total size of the task records, which is bounded below the feature level `admission`. */
+  legacyBytes = 0;
   readonly counts: ScheduleCounts = { made: 0, overlapped: 0, missed: 0 };
   /** The version of the time-zone rules against which this replica last checked the next times. */
   comparedRules = "";
@@ -194,6 +225,11 @@ export class Schedules {
   readonly slowMoves = new Map<Schedule, ScheduleMove>();
   /** The queue time at which the oldest of them continues. */
   slowPlansMs = 0;
+  private readonly ledger: PoolLedger;
+
+  constructor(ledger: PoolLedger) {
+    this.ledger = ledger;
+  }
 
   find(tenant: string, name: string): Schedule | undefined {
     return this.tenants.get(tenant)?.get(name);
@@ -208,7 +244,7 @@ export class Schedules {
     }
     own.set(name, schedule);
     this.size++;
-    this.bytes += schedule.definition.record.length;
+    this.legacyBytes += schedule.definition.record.length;
   }
 
   remove(schedule: Schedule): void {
@@ -220,7 +256,8 @@ export class Schedules {
     this.due.remove(schedule);
     if (schedule.backlog) this.backlogs.remove(schedule.backlog);
     this.size--;
-    this.bytes -= schedule.definition.record.length;
+    this.legacyBytes -= schedule.definition.record.length;
+    this.ledger.recharge(schedulePool, tenant, schedule, 0);
   }
 
   *all(): Iterable<Schedule> {
@@ -240,10 +277,11 @@ export class Schedules {
     this.slowMoves.delete(schedule);
   }
 
-  /** Sets when the leader next checks the schedule. Called after every change of the schedule. */
+  /** Updates the charge of a schedule, and when the leader next checks it. Called after every change. */
   reschedule(schedule: Schedule): void {
     const { nextMs, lastMs, isPaused, definition, backlog } = schedule;
     this.forgetPlan(schedule);
+    this.ledger.recharge(schedulePool, definition.tenant, schedule, scheduleBytes(schedule));
     if (backlog?.runs.length === 0) {
       this.backlogs.remove(backlog);
       schedule.backlog = null;
@@ -260,7 +298,7 @@ export const schedulePool: Pool = {
   remedy: "delete schedules, or make their payloads smaller",
 };
 
-const schedules = { memory: schedulePool, create: () => new Schedules() };
+const schedules = { memory: schedulePool, create: (ledger: PoolLedger) => new Schedules(ledger) };
 export const schedulesOf = (state: State): Schedules => state.moduleState(schedules);
 
 /** Returns the values that the metrics report. */
@@ -291,7 +329,7 @@ export const definitionCodec = recordOf<ScheduleDefinition>({
   maxRuns: field.varint,
   queue: field.latin1,
   priority: field.u8,
-  record: field.sizedCopy,
+  record: field.sizedKept,
 });
 
 export function encodedDefinition(definition: ScheduleDefinition): Buffer {

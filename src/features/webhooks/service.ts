@@ -3,6 +3,7 @@
  * subscriptions.
  */
 
+import { constants } from "../../base/constants/index.ts";
 import type { SecretGeneration } from "../../base/webhook-secrets.ts";
 import type { FeatureContext } from "../feature.ts";
 import { secretsOf } from "./delivery/secrets.ts";
@@ -12,7 +13,10 @@ export type { SubscriptionTerms };
 
 type WebhookServiceDeps = Pick<FeatureContext, "shards" | "config" | "clock">;
 
-const errors = { not_found: "no such subscription", overloaded: "too many subscriptions" };
+const errors = {
+  not_found: "no such subscription",
+  overloaded: `a tenant has at most ${constants.subscriptionsPerTenant} subscriptions: delete some, or let them expire`,
+};
 
 export class WebhookService {
   private readonly deps: WebhookServiceDeps;

@@ -6,7 +6,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { type FieldCodec, field, structCodec } from "../../queue/field-codec.ts";
 import { footprintOfBytes, noFootprint } from "../../queue/footprint.ts";
 import {
@@ -18,7 +18,7 @@ import {
   recoverIfValid,
 } from "../../queue/module.ts";
 import { type NamedObject, NamedSet, namedKey, parseNamedKey } from "../../queue/named-objects.ts";
-import type { Pool } from "../../queue/pools.ts";
+import { type Pool, type PoolLedger, stringBytes, valueBytes } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 
 /**
@@ -53,11 +53,30 @@ class Subscriptions extends NamedSet<Subscription> {
   /** A lower bound on the queue time of the next expiry. `endSubscriptions` recomputes it. */
   nextExpiryMs = Number.POSITIVE_INFINITY;
 
+  private readonly ledger: PoolLedger;
+
+  constructor(ledger: PoolLedger) {
+    super();
+    this.ledger = ledger;
+  }
+
   put(subscription: Subscription): void {
-    this.drop(subscription);
+    const existing = this.byKey.get(subscription.key);
+    if (existing) this.drop(existing);
     this.add(subscription);
+    this.ledger.charge(subscriptionPool, subscription.tenant, subscriptionBytes(subscription));
     this.nextExpiryMs = Math.min(this.nextExpiryMs, subscription.endsMs);
   }
+
+  override drop(subscription: Subscription): void {
+    super.drop(subscription);
+    this.ledger.charge(subscriptionPool, subscription.tenant, -subscriptionBytes(subscription));
+  }
+}
+
+/** Returns the memory of a subscription, including the notifier's record of its calls. */
+function subscriptionBytes({ url, queues, group }: SubscriptionTerms): number {
+  return 700 + stringBytes(url) + stringBytes(group) + valueBytes(queues);
 }
 
 const subscriptionPool: Pool = {
@@ -65,7 +84,10 @@ const subscriptionPool: Pool = {
   remedy: "delete subscriptions, or let them expire",
 };
 
-const subscriptions = { memory: subscriptionPool, create: () => new Subscriptions() };
+const subscriptions = {
+  memory: subscriptionPool,
+  create: (ledger: PoolLedger) => new Subscriptions(ledger),
+};
 const subscriptionsOf = (state: State) => state.moduleState(subscriptions);
 
 /** Returns the subscriptions of all tenants. */
@@ -113,6 +135,12 @@ const subscribe: CommandType<SubscribeCommand, SubscribeResult> = {
     terms && !subscriptionsOf(state).find(tenant, id)
       ? footprintOfBytes(terms.url.length)
       : noFootprint,
+  growth(state, { tenant, id, terms, ttlMs }) {
+    if (terms === null || ttlMs === 0) return null;
+    const existing = subscriptionsOf(state).find(tenant, id);
+    const bytes = subscriptionBytes(terms) - (existing ? subscriptionBytes(existing) : 0);
+    return { pool: subscriptionPool, bytes };
+  },
   apply(state, { tenant, id, terms, ttlMs }) {
     const all = subscriptionsOf(state);
     const existing = all.find(tenant, id);
@@ -125,7 +153,7 @@ const subscribe: CommandType<SubscribeCommand, SubscribeResult> = {
     }
     const isFull =
       all.countOf(tenant) >= constants.subscriptionsPerTenant ||
-      all.byKey.size >= constants.subscriptions;
+      (all.byKey.size >= constants.subscriptionsLegacy && !hasLevel(state, "admission"));
     if (!existing && isFull) return resultOf(errorCodes.overloaded.number);
     const endsMs = state.counters.timeMs + ttlMs;
     const { url, queues, mode, group, intervalMs } = effective;

@@ -30,6 +30,7 @@ import { workflowGuard } from "./guard.ts";
 import { checkWorkflows } from "./invariants.ts";
 import { type NewWorkflowTask, newTasksCodec, validateGraph } from "./new-tasks.ts";
 import {
+  deadlineBytes,
   deadlinePool,
   deadlinePrefix,
   decodeWorkflow,
@@ -110,7 +111,7 @@ const notFound = rejected("not_found", "no such workflow");
 
 function saveDefinition(state: State, flow: Workflow): void {
   state.overlay.replace(definitionPrefix + flow.id, encodeWorkflow(flow));
-  workflowsOf(state).keep(flow);
+  workflowsOf(state).keep(flow, state.slotsMax);
 }
 
 /** All tasks count from the start, so an accepted workflow needs no further admission. */
@@ -145,6 +146,11 @@ const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
   admission: (_, command) => footprintOfWorkflow(command),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflowRows(state, workflowId(tenant, key)),
+  growth(state, { tenant, key, options }) {
+    const isNew =
+      options.withinMs > 0 && !workflowsOf(state).deadlines.has(workflowId(tenant, key));
+    return isNew ? { pool: deadlinePool, bytes: deadlineBytes(tenant, key) } : null;
+  },
   apply(state, { tenant, key, options, tasks }, at) {
     if (loadWorkflow(state, workflowId(tenant, key))) return done(true);
     const message = validateGraph({ names: new Map(), edges: 0 }, tasks);
@@ -152,7 +158,9 @@ const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
     const rejection = checkQueues(state, tenant, tasks);
     if (rejection) return rejection;
     const { deadlines } = workflowsOf(state);
-    if (options.withinMs > 0 && deadlines.size >= constants.workflowDeadlines) {
+    const isFull =
+      deadlines.size >= constants.workflowDeadlinesLegacy && !hasLevel(state, "admission");
+    if (options.withinMs > 0 && isFull) {
       return rejected(
         "overloaded",
         "this shard has no capacity for another workflow with a deadline",

@@ -95,7 +95,7 @@ function checkCapacity(
   }
   const names = new Set(groups.map(({ queue }) => queue));
   const added = [...names].filter((name) => !state.findQueue(tenant, name)).length;
-  if (state.queues.size + added <= constants.queuesPerShard) return null;
+  if (state.hasQueueCapacity(added)) return null;
   return {
     code: errorCodes.overloaded.number,
     message: "this shard has no capacity for another queue",

@@ -199,7 +199,7 @@ async function addResults(
   const workflow = findWorkflow(shard, workflowId(block.queue.tenant.name, key));
   if (!grant || !workflow) return grant;
   // A claim can have 1,000 grants of one workflow, which must not be decoded for each of them.
-  workflowsOf(shard.state).keep(workflow);
+  workflowsOf(shard.state).keep(workflow, shard.state.slotsMax);
   const at = workflow.blocks.findIndex((own) => own.key === block.key);
   const indexes = workflow.byBlock[at]?.members;
   const reader = new ResultReader(shard, workflow);

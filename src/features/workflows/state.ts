@@ -10,7 +10,7 @@
 
 import { asBuffer, ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Pool } from "../../queue/pools.ts";
+import { type Pool, type PoolLedger, stringBytes } from "../../queue/pools.ts";
 import { never, taskState } from "../../queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
 import { followUpPrefixes } from "../../queue/state/keys.ts";
@@ -355,6 +355,10 @@ export interface Deadline extends DueItem {
   readonly key: string;
 }
 
+export function deadlineBytes(tenant: string, key: string): number {
+  return 160 + 2 * (stringBytes(tenant) + stringBytes(key));
+}
+
 /** A shard's workflow cache and deadlines. */
 export class Workflows {
   /** The cached workflows and their weights by id, oldest first. */
@@ -362,20 +366,29 @@ export class Workflows {
   private weight = 0;
   readonly due = new DueHeap<Deadline>();
   readonly deadlines = new Map<string, Deadline>();
+  private readonly ledger: PoolLedger;
+
+  constructor(ledger: PoolLedger) {
+    this.ledger = ledger;
+  }
 
   find(id: string): Workflow | undefined {
     return this.cached.get(id)?.flow;
   }
 
-  /** Caches a workflow or updates its weight, evicting the oldest entries if the cache is full. */
-  keep(flow: Workflow): void {
+  /**
+   * Caches a workflow or updates its weight, evicting the oldest entries if the cache is full.
+   * @param slotsMax - `State.slotsMax`, so that the cache is smaller on a node with little memory
+   */
+  keep(flow: Workflow, slotsMax: number): void {
+    const max = Math.min(constants.workflowCachedTasks, slotsMax);
     const { id } = flow;
     this.forget(id);
     const weight = flow.members.length + 4;
     this.cached.set(id, { flow, weight });
     this.weight += weight;
     for (const first of this.cached.keys()) {
-      if (this.weight <= constants.workflowCachedTasks || first === id) break;
+      if (this.weight <= max || first === id) break;
       this.forget(first);
     }
   }
@@ -389,6 +402,8 @@ export class Workflows {
   setDeadline(tenant: string, key: string, dueMs: number): void {
     const id = workflowId(tenant, key);
     const known = this.deadlines.get(id);
+    const change = (dueMs === 0 ? 0 : 1) - (known ? 1 : 0);
+    this.ledger.charge(deadlinePool, tenant, change * deadlineBytes(tenant, key));
     if (dueMs === 0) {
       if (known) this.due.remove(known);
       this.deadlines.delete(id);
@@ -405,5 +420,5 @@ export const deadlinePool: Pool = {
   remedy: "finish or cancel workflows that have a deadline",
 };
 
-const workflows = { memory: deadlinePool, create: () => new Workflows() };
+const workflows = { memory: deadlinePool, create: (ledger: PoolLedger) => new Workflows(ledger) };
 export const workflowsOf = (state: State): Workflows => state.moduleState(workflows);

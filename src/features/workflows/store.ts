@@ -41,6 +41,6 @@ export function loadWorkflow(state: State, id: string): Workflow | null {
   const progress = state.loadedRow(progressPrefix + id);
   if (!definition || !progress) return null;
   const flow = decodeWorkflowRows(definition, progress);
-  workflowsOf(state).keep(flow);
+  workflowsOf(state).keep(flow, state.slotsMax);
   return flow;
 }

@@ -17,8 +17,10 @@ import type {
 } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
 import type { CommandType, LeaderJob, QueueModule } from "../module.ts";
+import { queuePool } from "../pools.ts";
 import { cancelReasonOf, col, isFinished, type TaskBlock, taskState } from "../state/block.ts";
-import { revokedLeasePrefix } from "../state/revoked-leases.ts";
+import { queueBytes } from "../state/queue.ts";
+import { revokedLeasePool, revokedLeasePrefix } from "../state/revoked-leases.ts";
 import type { State } from "../state/state.ts";
 import { recordAttempt } from "../state/task-history.ts";
 import { moveTask, operations } from "../transition.ts";
@@ -59,7 +61,7 @@ function canceled(code: number): CancelResult {
 
 function pause(state: State, command: PauseCommand): PauseResult {
   const found = state.findQueue(command.tenant, command.queue);
-  if (!found && state.queues.size >= constants.queuesPerShard) {
+  if (!found && !state.hasQueueCapacity()) {
     return { kind: "paused", paused: false, code: errorCodes.overloaded.number };
   }
   const queue = found ?? state.addQueue(command.tenant, command.queue);
@@ -122,6 +124,11 @@ const pauseCommand: CommandType<PauseCommand, PauseResult> = {
   number: 8,
   level: featureLevels.first,
   admission: (_, { queue }) => ({ tasks: 0, queues: [queue], bytes: 0 }),
+  growth: (state, { tenant, queue }) => ({
+    pool: queuePool,
+    bytes: state.findQueue(tenant, queue) ? 0 : queueBytes(queue),
+    isInEveryShard: true,
+  }),
   encode(out, { tenant, queue, paused, forMs }) {
     out.latin1(tenant);
     out.latin1(queue);
@@ -153,7 +160,7 @@ export const adminModule = {
   rows: [
     {
       prefix: revokedLeasePrefix,
-      memory: { boundedBy: "constants.revokedLeases" },
+      memory: revokedLeasePool,
       load: ({ revoked }, key, row) => revoked.load(key, row),
     },
   ],

@@ -6,10 +6,11 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { field, structCodec } from "../field-codec.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
-import { queuePool } from "../pools.ts";
+import { parseNamedKey } from "../named-objects.ts";
+import { queuePool, stringBytes } from "../pools.ts";
 import type { State } from "../state/state.ts";
 
 export interface CloseQueueCommand {
@@ -66,6 +67,11 @@ function nameOf(tenant: string, queue: string): string {
   return `${tenant}\0${queue}`;
 }
 
+/** Returns the memory of an entry of `State.closed`. */
+function closureBytes(name: string): number {
+  return 60 + stringBytes(name);
+}
+
 const closeQueue: CommandType<CloseQueueCommand, CloseQueueResult> = {
   ...structCodec<CloseQueueCommand>("closeQueue", {
     tenant: field.latin1,
@@ -75,17 +81,26 @@ const closeQueue: CommandType<CloseQueueCommand, CloseQueueResult> = {
   number: 24,
   level: featureLevels.second,
   admission: "settle",
+  growth(state, { tenant, queue, closed }) {
+    const name = nameOf(tenant, queue);
+    if (!closed || state.closed?.has(name)) return null;
+    return { pool: queuePool, bytes: closureBytes(name), isInEveryShard: true };
+  },
   apply(state, { tenant, queue, closed }) {
     const name = nameOf(tenant, queue);
     const known = state.closed ?? new Set<string>();
     const isNew = closed && !known.has(name);
-    if (isNew && known.size >= constants.closedQueues) {
+    if (isNew && known.size >= constants.closedQueuesLegacy && !hasLevel(state, "admission")) {
       return { kind: "queueClosed", code: errorCodes.overloaded.number };
     }
     if (isNew) {
       known.add(name);
+      state.memory.charge(queuePool, tenant, closureBytes(name));
       state.overlay.replace(prefix + name, Buffer.alloc(0));
-    } else if (!closed && known.delete(name)) state.overlay.remove(prefix + name);
+    } else if (!closed && known.delete(name)) {
+      state.memory.charge(queuePool, tenant, -closureBytes(name));
+      state.overlay.remove(prefix + name);
+    }
     state.closed = known.size === 0 ? null : known;
     return { kind: "queueClosed", code: 0 };
   },
@@ -114,7 +129,9 @@ export const closedQueuesModule = {
       prefix,
       memory: queuePool,
       load(state, key) {
-        state.closed = (state.closed ?? new Set()).add(key.slice(1));
+        const { key: name, tenant } = parseNamedKey(key.slice(1));
+        state.closed = (state.closed ?? new Set()).add(name);
+        state.memory.charge(queuePool, tenant, closureBytes(name));
       },
       recover: (key, row, put) => put(key, row),
     },

@@ -115,7 +115,7 @@ export function create(
   // A client took this generated id first. The proposer retries with another one.
   if (existing) return rejected(state, errorCodes.idempotency_conflict.number);
   const found = state.findQueue(command.tenant, command.queue);
-  if (!found && at !== null && state.queues.size >= constants.queuesPerShard) {
+  if (!found && at !== null && !state.hasQueueCapacity()) {
     return rejected(state, errorCodes.overloaded.number);
   }
   const rules = command.rules ? readRules(Buffer.from(command.rules)) : null;

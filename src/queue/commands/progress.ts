@@ -60,8 +60,7 @@ const progress: CommandType<ProgressCommand, SettleResult> = {
       const { queue, key: blockKey } = block;
       const [token, sinceMs] = [block.get(col.TOKEN, offset), block.get(col.UPDATED, offset)];
       const atMs = state.counters.timeMs;
-      const { leases } = state.activities.of(queue, atMs);
-      leases.reported({ blockKey, offset, token, sinceMs, atMs }, queue.leased);
+      state.activities.reported(queue, { blockKey, offset, token, sinceMs, atMs }, state.slotsMax);
     });
     return settle(state, command, blocks);
   },

@@ -3,7 +3,6 @@
  * stores the settings, in the queue's row.
  */
 
-import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { queueSettingsETag } from "../../base/settings-etag.ts";
@@ -19,6 +18,8 @@ import { keepSecretGeneration } from "../../base/webhook-secrets.ts";
 import { field, structCodec } from "../field-codec.ts";
 import { noFootprint } from "../footprint.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
+import { queuePool } from "../pools.ts";
+import { queueBytes } from "../state/queue.ts";
 import type { State } from "../state/state.ts";
 
 /** Replaces all settings of a queue. */
@@ -61,10 +62,19 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
     const settings = input.u8() === 0 ? null : decodeQueueSettings(input.sized());
     return { kind: "setQueue", tenant, queue, settings };
   },
+  growth(state, { tenant, queue: name, settings }) {
+    if (settings === null) return null;
+    const found = state.findQueue(tenant, name);
+    const before = found?.settings ?? null;
+    const after = keepSecretGeneration(settingsWithTopic(settings, before, state.wallMs), before);
+    const own = queueBytes(name, after) - (found ? queueBytes(name, before) : 0);
+    const bytes = own + state.limiters.settingsGrowth(tenant, found, settings);
+    return { pool: queuePool, bytes, isInEveryShard: true };
+  },
   apply(state, { tenant, queue: name, settings }) {
     const found = state.findQueue(tenant, name);
     if (!found && settings === null) return { kind: "queueSet", code: 0 };
-    if (!found && state.queues.size >= constants.queuesPerShard) {
+    if (!found && !state.hasQueueCapacity()) {
       return { kind: "queueSet", code: errorCodes.overloaded.number };
     }
     if (hasDeadLetterCycle(name, settings, (to) => state.findQueue(tenant, to)?.settings)) {
@@ -73,7 +83,9 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
     const queue = found ?? state.addQueue(tenant, name);
     const { settings: before } = queue;
     const counted = settingsWithTopic(settings, before, state.wallMs);
+    state.chargeQueue(queue, -1);
     queue.settings = keepSecretGeneration(counted, before);
+    state.chargeQueue(queue, 1);
     state.limiters.settingsChanged(queue);
     state.order.settingsChanged(queue);
     state.touchQueue(queue);

@@ -13,7 +13,7 @@
 import { ByteReader, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { absentETag, type Precondition, satisfies } from "../../base/settings-etag.ts";
 import {
   encodeRow,
@@ -30,9 +30,10 @@ import {
   type LogPosition,
   type QueueModule,
   type ResultCodec,
+  type RowType,
   recoverIfValid,
 } from "../module.ts";
-import { fixedSize, type Pool } from "../pools.ts";
+import { fixedSize, type Pool, type PoolLedger } from "../pools.ts";
 import { readU64, u64String } from "../state/keys.ts";
 import type { State } from "../state/state.ts";
 
@@ -78,10 +79,14 @@ export interface SettingsLogResult {
   readonly version: number;
 }
 
-interface StoredChange {
+interface ChangeRow {
   /** The queue time at which shard 0 applied it. */
   readonly atMs: number;
   readonly change: Buffer;
+}
+
+interface StoredChange extends ChangeRow {
+  readonly tenant: string;
 }
 
 class SettingsLog {
@@ -89,25 +94,38 @@ class SettingsLog {
   /** By version, in ascending order. Only shard 0 has entries. */
   readonly entries = new Map<number, StoredChange>();
   bytes = 0;
+  private readonly ledger: PoolLedger;
+
+  constructor(ledger: PoolLedger) {
+    this.ledger = ledger;
+  }
 
   add(version: number, entry: StoredChange): void {
     this.entries.set(version, entry);
     this.bytes += sizeOf(entry);
+    this.ledger.charge(logPool, entry.tenant, heapBytesOf(entry));
+  }
+
+  remove(version: number, entry: StoredChange): void {
+    this.entries.delete(version);
+    this.bytes -= sizeOf(entry);
+    this.ledger.charge(logPool, entry.tenant, -heapBytesOf(entry));
   }
 }
 
 const versionKey = "U";
 const entryPrefix = "V";
-const entryRow = recordOf<StoredChange>({ atMs: field.u48, change: field.sizedCopy });
-/** The approximate memory of an entry besides its change. */
+const entryRow = recordOf<ChangeRow>({ atMs: field.u48, change: field.sizedKept });
+/** What an entry counts besides its change. Replicas must agree on it. */
 const entryOverheadBytes = 200;
 
-const sizeOf = ({ change }: StoredChange) => change.length + entryOverheadBytes;
+const sizeOf = ({ change }: ChangeRow) => change.length + entryOverheadBytes;
+const heapBytesOf = ({ change }: Pick<ChangeRow, "change">) => change.length + 450;
 const logPool: Pool = {
   name: "settings",
   remedy: "wait until all shards have a leader and have applied the changes",
 };
-const settingsLog = { memory: logPool, create: () => new SettingsLog() };
+const settingsLog = { memory: logPool, create: (ledger: PoolLedger) => new SettingsLog(ledger) };
 const logOf = (state: State) => state.moduleState(settingsLog);
 
 /** Returns the last version that a shard has applied. */
@@ -152,7 +170,7 @@ type TypeLookup = (number: number) => CommandType | undefined;
 /** A decoded change. A temporary one, such as a timed pause, has its length in `forMs`. */
 interface DecodedChange {
   readonly type: CommandType;
-  readonly command: Kinded & { readonly forMs?: number };
+  readonly command: Kinded & { readonly tenant?: string; readonly forMs?: number };
 }
 
 /** @throws DecodeError */
@@ -174,13 +192,14 @@ function publish(
   const log = logOf(state);
   const etag = precondition.length > 0 ? type.etagOf?.(state, command) : undefined;
   if (!satisfies(etag ?? absentETag, precondition)) return errorCodes.precondition_failed.number;
-  if (isShared && log.bytes >= constants.settingsLogBytes) return errorCodes.overloaded.number;
+  const isFull = log.bytes >= constants.settingsLogBytesLegacy && !hasLevel(state, "admission");
+  if (isShared && isFull) return errorCodes.overloaded.number;
   const { code = 0 }: Kinded & { code?: number } = type.apply(state, command, at);
   if (code !== 0 || !isShared) return code;
   // Based on the time, so that versions increase even if shard 0 has lost its data.
   const { timeMs } = state.counters;
   const version = Math.max(log.version + 1, timeMs * 1000);
-  const entry = { atMs: timeMs, change };
+  const entry = { atMs: timeMs, change, tenant: command.tenant ?? "" };
   log.add(version, entry);
   state.overlay.put(entryPrefix + u64String(version), encodeRow(entryRow, entry));
   setSettingsVersion(state, version);
@@ -203,15 +222,14 @@ const trimChanges: CommandType<TrimChangesCommand, SettingsLogResult> = {
     const log = logOf(state);
     for (const [version, entry] of log.entries) {
       if (version > command.version) break;
-      log.entries.delete(version);
-      log.bytes -= sizeOf(entry);
+      log.remove(version, entry);
       state.overlay.remove(entryPrefix + u64String(version));
     }
     return resultOf(state);
   },
 };
 
-const rows: NonNullable<QueueModule["rows"]> = [
+const rowTypes = (typeOf: TypeLookup): readonly RowType[] => [
   {
     prefix: versionKey,
     memory: fixedSize,
@@ -223,9 +241,14 @@ const rows: NonNullable<QueueModule["rows"]> = [
   {
     prefix: entryPrefix,
     memory: logPool,
-    load: (state, key, row) =>
-      logOf(state).add(readU64(key, 1), entryRow.read(new ByteReader(row))),
-    recover: recoverIfValid((_key, row) => entryRow.read(new ByteReader(row))),
+    load(state, key, row) {
+      const entry = entryRow.read(new ByteReader(row));
+      const { tenant = "" } = decodeChange(typeOf, entry.change).command;
+      logOf(state).add(readU64(key, 1), { ...entry, tenant });
+    },
+    recover: recoverIfValid((_key, row) =>
+      decodeChange(typeOf, entryRow.read(new ByteReader(row)).change),
+    ),
   },
 ];
 
@@ -235,7 +258,7 @@ export function createSettingsLogModule(typeOf: TypeLookup) {
   const change: FieldCodec<Buffer> = {
     write: field.sized.write,
     read(input) {
-      const bytes = field.sizedCopy.read(input);
+      const bytes = field.sizedKept.read(input);
       decodeChange(typeOf, bytes);
       return bytes;
     },
@@ -252,6 +275,15 @@ export function createSettingsLogModule(typeOf: TypeLookup) {
     admission(state, published) {
       const { type, command } = decodeChange(typeOf, published.change);
       return typeof type.admission === "function" ? type.admission(state, command) : noFootprint;
+    },
+    growth(state, published) {
+      const { type, command } = decodeChange(typeOf, published.change);
+      const own = type.growth?.(state, command);
+      if (own && own.bytes > 0) return own;
+      // Entries are trimmed at once unless a shard is unavailable. Until they pile up, a change that
+      // adds nothing, such as a delete, needs no capacity.
+      const isBackedUp = published.isShared && logOf(state).bytes > constants.settingsBacklogBytes;
+      return isBackedUp ? { pool: logPool, bytes: heapBytesOf(published) } : (own ?? null);
     },
     apply: (state, command, at) =>
       resultOf(state, publish(state, command, decodeChange(typeOf, command.change), at)),
@@ -273,7 +305,7 @@ export function createSettingsLogModule(typeOf: TypeLookup) {
     },
   };
   const commands = [publishChange, adoptChanges, trimChanges] as const;
-  return { commands, rows, check: checkLog } as const satisfies QueueModule;
+  return { commands, rows: rowTypes(typeOf), check: checkLog } as const satisfies QueueModule;
 }
 
 /** Checks that the stored entries match those in memory. */

@@ -3,7 +3,8 @@
  * replica counts from the start of its process, in queue time. Updated once per batch of tasks,
  * never per task.
  */
-import { LeaseAges } from "./lease-ages.ts";
+import { interleaveTenants, type Pool, type PoolLedger, TenantSlots } from "../pools.ts";
+import { LeaseAges, type LeaseReport } from "./lease-ages.ts";
 import type { Queue } from "./queue.ts";
 
 /** The counted events, in the order of their counters. */
@@ -109,17 +110,24 @@ export class QueueActivity {
   }
 }
 
+export const progressPool: Pool = {
+  name: "progress",
+  remedy: "finish tasks that have reported progress",
+};
+
 /** The activity of recently used queues, and of queues with leases. */
 export class Activities {
   private readonly byQueue = new Map<object, QueueActivity>();
   private readonly max: number;
   private capacity: number;
+  private readonly reports: TenantSlots;
   /** The queue time since which lease starts are recorded; 0 before the first use. */
   private startedMs = 0;
 
   /** @param max - the number of queues without leases whose activity is kept */
-  constructor(max: number) {
+  constructor(max: number, ledger: PoolLedger) {
     this.max = max;
+    this.reports = new TenantSlots(progressPool, ledger);
     this.capacity = max;
   }
 
@@ -161,15 +169,38 @@ export class Activities {
     return activity;
   }
 
+  /**
+   * Records a report of progress or of log lines, unless the tenant has no slot for it.
+   * @param slotsMax - see `State.slotsMax`
+   */
+  reported(queue: Queue, report: LeaseReport, slotsMax: number): void {
+    const { name } = queue.tenant;
+    const { leases } = this.of(queue, report.atMs);
+    if (leases.reported(report, this.reports.hasCapacity(name, slotsMax)))
+      this.reports.add(name, 1);
+  }
+
+  /** Forgets the reports of a queue's leases that have ended. */
+  pruneReports({ queue, leases }: QueueActivity, isHeld: (report: LeaseReport) => boolean): void {
+    const count = leases.pruneReports(isHeld);
+    if (count > 0) this.reports.add(queue.tenant.name, -count);
+  }
+
   forget(queue: Queue): void {
+    const activity = this.byQueue.get(queue);
+    if (activity) this.pruneReports(activity, () => false);
     this.byQueue.delete(queue);
   }
 
-  /** Evicts half of the capacity at once, so that a new queue rarely causes a full scan. */
+  /**
+   * Evicts half of the capacity at once, so that a new queue rarely causes a full scan. The tenants
+   * with the most queues lose their least recently used ones.
+   */
   private evictIdle(): void {
     const idle = [...this.byQueue.values()].filter(({ leases }) => leases.count === 0);
-    idle.sort((a, b) => a.usedMs - b.usedMs);
-    for (const { queue } of idle.slice(0, Math.ceil(this.max / 2))) this.byQueue.delete(queue);
+    const newestFirst = idle.sort((a, b) => a.usedMs - b.usedMs).reverse();
+    const ranked = interleaveTenants(newestFirst, ({ queue }) => queue.tenant.name);
+    for (const { queue } of ranked.slice(-Math.ceil(this.max / 2))) this.forget(queue);
     this.capacity = Math.max(this.max, this.byQueue.size + Math.ceil(this.max / 2));
   }
 }

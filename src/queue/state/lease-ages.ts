@@ -9,8 +9,6 @@ const bucketMs = 1000;
 const ageDivisor = 32;
 /** The number of buckets above which neighbours are merged. */
 const bucketsMax = 64;
-/** The number of reports that are kept of leases that have ended, until they are pruned. */
-const endedReportsMax = 10_000;
 
 interface Bucket {
   readonly fromMs: number;
@@ -81,19 +79,23 @@ export class LeaseAges {
     return this.buckets[0]?.fromMs ?? startedMs;
   }
 
-  /** Records a report of progress or of log lines. @param leased - the queue's number of leases */
-  reported(report: LeaseReport, leased: number): void {
+  /** Records a task's report, and returns whether that took a new entry. */
+  reported(report: LeaseReport, hasCapacity: boolean): boolean {
     this.reports ??= new Map();
     const key = report.blockKey + report.offset;
-    const hasCapacity = this.reports.size < leased + endedReportsMax;
-    if (hasCapacity || this.reports.has(key)) this.reports.set(key, report);
+    const isKnown = this.reports.has(key);
+    if (hasCapacity || isKnown) this.reports.set(key, report);
+    return hasCapacity && !isKnown;
   }
 
-  /** Forgets the reports of the leases that have ended. */
-  pruneReports(isHeld: (report: LeaseReport) => boolean): void {
-    if (this.reports === null) return;
+  /** Forgets the reports of the leases that have ended, and returns their number. */
+  pruneReports(isHeld: (report: LeaseReport) => boolean): number {
+    if (this.reports === null) return 0;
+    const before = this.reports.size;
     for (const [key, report] of this.reports) if (!isHeld(report)) this.reports.delete(key);
-    if (this.reports.size === 0) this.reports = null;
+    const { size } = this.reports;
+    if (size === 0) this.reports = null;
+    return before - size;
   }
 
   /**

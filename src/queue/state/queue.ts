@@ -1,5 +1,7 @@
 /** Tenants and queues. Both are always in memory. */
+
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
+import { stringBytes, valueBytes } from "../pools.ts";
 import { packedOldest, type ReadyList } from "./ready-list.ts";
 
 export class Tenant {
@@ -216,6 +218,15 @@ export class Queue {
     for (const count of this.ready) sum += count;
     return sum;
   }
+}
+
+/** The memory of a tenant without its queues. */
+export const tenantBytes = 900;
+
+/** Returns the memory of a queue, including its counts, its activity and the end of a pause. */
+export function queueBytes(name: string, settings: QueueSettings | null = null): number {
+  // Key weights are also kept in a map.
+  return 800 + stringBytes(name) + valueBytes(settings) + valueBytes(settings?.keyWeights);
 }
 
 export function setClaimable(queue: Queue, priority: number): void {

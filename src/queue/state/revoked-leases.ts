@@ -8,11 +8,13 @@
  *   key    block key, offset u8, lease token u64
  *   value  queue id u32, priority u8, end of the grace period u48, task key, worker id
  */
+
 import { assert } from "../../base/assert.ts";
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
+import { type Pool, TenantSlots } from "../pools.ts";
 import { taskKeyOf } from "../rules.ts";
 import { col, type TaskBlock } from "./block.ts";
 import { DueHeap, type DueItem } from "./due-heap.ts";
@@ -21,8 +23,13 @@ import type { Queue } from "./queue.ts";
 
 export const revokedLeasePrefix = "J";
 
+export const revokedLeasePool: Pool = {
+  name: "revoked_leases",
+  remedy: "wait until the handlers of canceled tasks have ended",
+};
+
 /** The part of a shard's state that revoked leases use. */
-interface Host extends Pick<LimiterHost, "overlay"> {
+interface Host extends Pick<LimiterHost, "overlay" | "memory" | "slotsMax"> {
   readonly counters: { readonly timeMs: number; readonly featureLevel: number };
   readonly queues: ReadonlyMap<number, Queue>;
   readonly limiters: Limiters;
@@ -43,13 +50,18 @@ export interface RevokedLease extends DueItem {
 }
 
 export class RevokedLeases {
-  size = 0;
+  private readonly slots: TenantSlots;
   private readonly state: Host;
   private readonly byBlock = new Map<string, RevokedLease[]>();
   private readonly due = new DueHeap<RevokedLease>();
 
   constructor(state: Host) {
     this.state = state;
+    this.slots = new TenantSlots(revokedLeasePool, state.memory);
+  }
+
+  get size(): number {
+    return this.slots.total;
   }
 
   /** The queue time at which the next grace period ends, in ms; Infinity = none. */
@@ -75,7 +87,11 @@ export class RevokedLeases {
   revoke(block: TaskBlock, offset: number): void {
     const { counters, overlay, limiters } = this.state;
     if (!hasLevel(this.state, "rules")) return;
-    if (this.size >= constants.revokedLeases) return;
+    // Without a slot, the lease frees its permits at once.
+    const hasSlot = hasLevel(this.state, "admission")
+      ? this.slots.hasCapacity(block.queue.tenant.name, this.state.slotsMax)
+      : this.size < constants.sharedSlots;
+    if (!hasSlot) return;
     const lease: RevokedLease = {
       blockKey: block.key,
       offset,
@@ -155,7 +171,7 @@ export class RevokedLeases {
     if (others) others.push(lease);
     else this.byBlock.set(lease.blockKey, [lease]);
     this.due.set(lease, lease.dueMs);
-    this.size++;
+    this.slots.add(lease.queue.tenant.name, 1);
     lease.queue.revoked++;
   }
 
@@ -165,7 +181,7 @@ export class RevokedLeases {
     leases.splice(leases.indexOf(lease), 1);
     if (leases.length === 0) this.byBlock.delete(lease.blockKey);
     this.due.remove(lease);
-    this.size--;
+    this.slots.add(lease.queue.tenant.name, -1);
     lease.queue.revoked--;
     state.overlay.remove(rowKeyOf(lease));
     state.limiters.revokedChanged(lease, -1);

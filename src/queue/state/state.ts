@@ -21,7 +21,7 @@ import type { Settings } from "../command.ts";
 import type { RedriveGuard } from "../guard.ts";
 import { type KeyOrder, noKeyOrder } from "../key-order.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
-import { type ModuleState, PoolLedger } from "../pools.ts";
+import { type ModuleState, PoolLedger, queuePool } from "../pools.ts";
 import { effectiveSettings } from "../rules.ts";
 import { Activities } from "./activity.ts";
 import {
@@ -39,7 +39,7 @@ import { DueIndex } from "./due-index.ts";
 import { followUpPrefixes, prefixes, u32String, u64String } from "./keys.ts";
 import { Overlay } from "./overlay.ts";
 import { addOverridden } from "./priority-overrides.ts";
-import { clearClaimable, Queue, setClaimable, Tenant } from "./queue.ts";
+import { clearClaimable, Queue, queueBytes, setClaimable, Tenant, tenantBytes } from "./queue.ts";
 import { RateMeters } from "./rate-meters.ts";
 import { ReadyList, ReadyWindows } from "./ready-list.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
@@ -131,6 +131,8 @@ export class State {
   home = { shard: 0, shards: 1 };
   /** The memory that tenants' objects use. `apply` must not read it. */
   readonly memory = new PoolLedger();
+  /** The bound of each kind of `TenantSlots` (commands/shared-slots.ts). */
+  slotsMax: number = constants.sharedSlots;
   readonly overlay = new Overlay();
   readonly columns = new ColumnAllocator();
   readonly kept = new Slab();
@@ -164,7 +166,7 @@ export class State {
   /** Not replicated. */
   readonly rates = new RateMeters();
   /** Not replicated. */
-  readonly activities = new Activities(constants.activeQueues);
+  readonly activities = new Activities(constants.activeQueues, this.memory);
   /** Event counts since this replica started, for metrics. Not replicated. */
   readonly tallies = new Map<string, number>();
   blockBytes = 0;
@@ -312,6 +314,7 @@ export class State {
     if (!tenant) {
       tenant = new Tenant(name);
       this.tenants.set(name, tenant);
+      this.memory.charge(queuePool, name, tenantBytes);
     }
     return tenant;
   }
@@ -320,20 +323,42 @@ export class State {
     const queue = new Queue(this.counters.nextQueueId++, this.tenant(tenant), name);
     this.queues.set(queue.id, queue);
     queue.tenant.queues.set(name, queue);
+    this.chargeQueue(queue, 1);
     this.touchQueue(queue);
     this.onQueueCount?.(queue, 1);
     return queue;
   }
 
+  /** Charges (1) or releases (-1) the memory of a queue with its current settings. */
+  chargeQueue({ tenant, name, settings }: Queue, sign: 1 | -1): void {
+    this.memory.charge(queuePool, tenant.name, sign * queueBytes(name, settings));
+  }
+
+  /** Returns whether `count` more queues fit. From the level `admission` on, only pools limit them. */
+  hasQueueCapacity(count = 1): boolean {
+    return this.queues.size + count <= constants.queuesPerShard || hasLevel(this, "admission");
+  }
+
   /** Drops an empty queue and its row. */
   dropQueue(queue: Queue): void {
     this.queues.delete(queue.id);
+    this.chargeQueue(queue, -1);
     this.activities.forget(queue);
     queue.tenant.queues.delete(queue.name);
     while (queue.lists !== null) this.windows.drop(queue.lists);
     this.dirtyQueues.delete(queue);
     this.overlay.remove(prefixes.queue + u32String(queue.id));
     this.onQueueCount?.(queue, -1);
+    if (queue.tenant.queues.size === 0 && hasLevel(this, "admission"))
+      this.dropTenant(queue.tenant);
+  }
+
+  /** Its cursor no longer matters, because any new queue gets a higher id. */
+  private dropTenant(tenant: Tenant): void {
+    this.tenants.delete(tenant.name);
+    this.dirtyTenants.delete(tenant);
+    this.memory.charge(queuePool, tenant.name, -tenantBytes);
+    this.overlay.remove(prefixes.tenant + tenant.name);
   }
 
   /** Records since when a queue is empty. Call it periodically for queues that have changed. */
@@ -348,6 +373,7 @@ export class State {
     if (this.queues.has(queue.id)) throw new DecodeError(`queue ${queue.id} twice`);
     this.queues.set(queue.id, queue);
     queue.tenant.queues.set(queue.name, queue);
+    this.chargeQueue(queue, 1);
     this.trackEmpty(queue);
     for (let p = 0; p < 10; p++) {
       if (!queue.paused && (queue.ready[p] as number) > 0) setClaimable(queue, p);

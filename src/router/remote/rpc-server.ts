@@ -7,7 +7,7 @@ import type { Grant } from "../../base/task/grant.ts";
 import type { ClaimCommand } from "../../queue/command.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../../queue/registry.ts";
 import type { Shard } from "../../shard/shard-port.ts";
-import { type Admission, releasing } from "../admission.ts";
+import type { Admission } from "../admission.ts";
 import { encodeGrants } from "./grant-codec.ts";
 import type { PeerRequest } from "./rpc-client.ts";
 import {
@@ -76,12 +76,10 @@ function submit(deps: PeerRequestDeps, request: PeerRequest): void {
     const rejected = deps.admission.checkResultSize(resultBytes);
     if (rejected) throw rejected;
   }
-  const reservation = deps.admission.admit(shard, command, length);
-  const callback = releasing(reservation, {
+  deps.admission.submit(shard, command, length, {
     done: (result) => request.reply([encodeCommandResult(deps.registry, result)]),
     failed: (error) => request.reject(error),
   });
-  shard.submit(command, length, callback);
 }
 
 /** Only a tenant's commands may be forwarded. Claims have their own kind of request. */

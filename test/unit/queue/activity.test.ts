@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { PoolLedger, slotBytes } from "../../../src/queue/pools.ts";
 import { Activities, durationBoundsMs } from "../../../src/queue/state/activity.ts";
 import { LeaseAges } from "../../../src/queue/state/lease-ages.ts";
 import { Queue, Tenant } from "../../../src/queue/state/queue.ts";
@@ -44,7 +45,7 @@ test("a hung task stays the oldest while others finish, in bounded memory", () =
 });
 
 test("leases that predate the process count from its start, and from their claim once renewed", () => {
-  const activities = new Activities(10);
+  const activities = new Activities(10, new PoolLedger());
   const queue = queueOf(1);
   queue.leased = 2;
   assert.equal(activities.oldestLeaseMs(queue, 50_000), 50_000);
@@ -58,7 +59,7 @@ test("leases that predate the process count from its start, and from their claim
 });
 
 test("durations are counted under the first bound that they do not exceed", () => {
-  const activity = new Activities(10).of(queueOf(1), 1);
+  const activity = new Activities(10, new PoolLedger()).of(queueOf(1), 1);
   activity.addWaiting(3, durationBoundsMs[0] as number);
   activity.addWaiting(2, 1e9);
   activity.addWorking(1, 0);
@@ -69,7 +70,7 @@ test("durations are counted under the first bound that they do not exceed", () =
 });
 
 test("the least recently used queues without leases are evicted", () => {
-  const activities = new Activities(10);
+  const activities = new Activities(10, new PoolLedger());
   const hung = queueOf(0);
   activities.of(hung, 1).leases.begun(1, 1);
   for (let i = 1; i <= 1000; i++) activities.of(queueOf(i), i).add("created", 1);
@@ -77,6 +78,26 @@ test("the least recently used queues without leases are evicted", () => {
   assert.ok(left.length <= 20, `${left.length}`);
   assert.ok(activities.find(hung));
   assert.equal(left.at(-1)?.queue.id, 1000);
+});
+
+test("a tenant with many queues does not evict the activity of another tenant's queue", () => {
+  const activities = new Activities(10, new PoolLedger());
+  const quiet = new Queue(0, new Tenant("other"), "quiet");
+  activities.of(quiet, 1).add("created", 1);
+  for (let i = 1; i <= 1000; i++) activities.of(queueOf(i), 1 + i).add("created", 1);
+  assert.equal(activities.find(quiet)?.count("created"), 1);
+});
+
+test("progress reports are shared among tenants, and released with their queue", () => {
+  const ledger = new PoolLedger();
+  const activities = new Activities(10, ledger);
+  const [busy, quiet] = [queueOf(1), new Queue(2, new Tenant("other"), "quiet")];
+  const reportOf = (offset: number) => ({ blockKey: "b", offset, token: 1, sinceMs: 1, atMs: 2 });
+  for (let i = 0; i < 200; i++) activities.reported(busy, reportOf(i), 100);
+  activities.reported(quiet, reportOf(0), 100);
+  assert.equal(ledger.total.bytes, 76 * slotBytes);
+  activities.forget(busy);
+  assert.deepEqual([...ledger.tenants.keys()], ["other"]);
 });
 
 test("a lease that predates the process is not confused with one that began at the same time", () => {

@@ -8,7 +8,7 @@ import { defaultSettings } from "../../../src/queue/state/state.ts";
 import { AdminRouter } from "../../../src/router/admin/admin-router.ts";
 import type { ClaimOutcome, Grant, SettleBatch, TaskToCreate } from "../../../src/router/router.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
-import { ShardRouter } from "../../../src/router/shard-router.ts";
+import { type RouterDeps, ShardRouter } from "../../../src/router/shard-router.ts";
 import { LiveShard } from "../../../src/shard/shard.ts";
 import { createFenceFile } from "../../../src/storage/fence-file.ts";
 import { createGroupCommit } from "../../../src/storage/group-commit.ts";
@@ -41,7 +41,10 @@ export class Shards {
   router: ShardRouter;
   admin: AdminRouter;
 
-  constructor() {
+  private readonly bounds: Pick<RouterDeps, "nodeBudget" | "tenants">;
+
+  constructor(bounds: Shards["bounds"] = {}) {
+    this.bounds = bounds;
     this.router = this.createRouter();
     this.admin = this.createAdmin();
   }
@@ -51,6 +54,7 @@ export class Shards {
       registry: moduleRegistry,
       shards: this.shards,
       ...parts,
+      ...this.bounds,
       nodeId: "n1",
     });
   }
