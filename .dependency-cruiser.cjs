@@ -8,7 +8,7 @@
 
 /** The schemas of the HTTP API, from which clients derive their types. */
 const schemas = ["api/schemas/", "features/[^/]+/schema\\.ts"];
-const edge = ["api/", "auth/", "router/"];
+const edge = ["api/", "auth/", "edge/connection-table\\.ts", "router/"];
 const belowFeatures = "(?!node/|features/|client/|cli/|dashboard/|main)";
 
 /**
@@ -44,7 +44,12 @@ const layers = {
   cluster: {
     src: ["(config|edge/grpc|platform|router|shard|storage|transport)/", "ops/(backup|recover)/"],
   },
-  monitoring: { src: ["(cluster|config|edge/grpc|platform|queue|router|shard|storage|transport)/"] },
+  monitoring: {
+    src: [
+      "(cluster|config|edge/grpc|platform|queue|router|shard|storage|transport)/",
+      "edge/connection-table\\.ts",
+    ],
+  },
   // Offline tools open a store the way a node does, with the modules of all features.
   ops: { src: [belowFeatures, "node/(features|node-tls|open-replica)\\.ts"] },
   features: { src: [belowFeatures], core: ["crypto", "net"], npm: ["fastify", "typebox"] },

@@ -1,9 +1,11 @@
 /**
- * A memory budget shared by many holders. When it is exceeded, the largest holder is evicted, so a
- * greedy client loses its own work and small clients are unaffected.
+ * A memory budget shared by many holders. When it is exceeded, the largest holder of the tenant that
+ * holds the most is evicted, so a greedy client loses its own work and others are unaffected.
  */
 
 export interface BudgetHolder {
+  /** Absent or "" before the client has authenticated. */
+  readonly tenant?: string;
   /** Must free all held bytes. The budget has already removed the holder. */
   evict(): void;
 }
@@ -34,10 +36,11 @@ export class ByteBudget<Holder extends BudgetHolder> {
   }
 
   private evict(): void {
+    const tenant = this.largestTenant();
     let largest: Holder | undefined;
     let bytes = 0;
     for (const [holder, part] of this.usage) {
-      if (part <= bytes) continue;
+      if (part <= bytes || holder.tenant !== tenant) continue;
       largest = holder;
       bytes = part;
     }
@@ -45,5 +48,17 @@ export class ByteBudget<Holder extends BudgetHolder> {
     this.usage.delete(largest);
     this.total -= bytes;
     largest.evict();
+  }
+
+  private largestTenant(): string | undefined {
+    const totals = new Map<string | undefined, number>();
+    let largest: string | undefined;
+    let most = 0;
+    for (const [{ tenant }, bytes] of this.usage) {
+      const total = (totals.get(tenant) ?? 0) + bytes;
+      totals.set(tenant, total);
+      if (total > most) [largest, most] = [tenant, total];
+    }
+    return largest;
   }
 }

@@ -1,6 +1,8 @@
 /** The problems that a node can report while it is still serving. */
 export type HealthWarningKind =
   | "little_space"
+  | "low_memory"
+  | "connection_limit"
   | "slow_disk"
   | "slow_node"
   | "unreachable_node"

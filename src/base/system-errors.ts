@@ -22,13 +22,19 @@ export interface SystemError {
 
 type Rule = readonly [codes: string, kind: SystemErrorKind, advice: string];
 
+const outOfFiles: Rule = [
+  "EMFILE ENFILE",
+  "resources",
+  "raise the limit on open files (ulimit -n)",
+];
+
 /** Rules by system call, which take precedence. No codes means any code. */
 const callRules: Readonly<Record<string, readonly Rule[]>> = {
   listen: [
     ["EADDRINUSE", "address", "stop the process that uses this port, or choose another port"],
     ["EACCES EPERM", "address", "choose a port above 1023, or allow this user to bind it"],
     ["EAFNOSUPPORT", "address", "enable IPv6 on this machine, or choose an IPv4 address"],
-    ["EMFILE ENFILE", "resources", "raise the limit on open files (ulimit -n)"],
+    outOfFiles,
     ["", "address", "choose an address of this machine"],
   ],
   getaddrinfo: [["", "address", "check the host name and this machine's DNS settings"]],
@@ -48,7 +54,7 @@ const codeRules: readonly Rule[] = [
   ["EDQUOT", "storage", "free some space, or raise this user's disk quota"],
   ["EFBIG", "storage", "raise the limit on file size (ulimit -f), or choose another file system"],
   ["EIO ESTALE", "storage", "check the disk, its mount and the kernel's log"],
-  ["EMFILE ENFILE", "resources", "raise the limit on open files (ulimit -n)"],
+  outOfFiles,
   ["EAGAIN", "resources", "raise the limit on processes (ulimit -u, pids.max), or try again"],
   ["ENOMEM ENOBUFS", "resources", "free some memory, or raise the memory limit"],
   [
@@ -94,7 +100,10 @@ function ruleOf(error: Error): Rule | undefined {
   // Node's own `SystemError` keeps the details in `info`.
   const details = "info" in error ? Object(error.info) : error;
   const { syscall, errno, code } = details as Readonly<Record<string, unknown>>;
-  if (typeof syscall !== "string" || typeof code !== "string") return undefined;
+  if (typeof syscall !== "string" || typeof code !== "string") {
+    // LevelDB reports only the text of the error.
+    return /too many open files/i.test(error.message) ? outOfFiles : undefined;
+  }
   const name = unnamed[Number(errno)] ?? code;
   if (misuse.includes(name)) return undefined;
   const rules = callRules[syscall === "bind" ? "listen" : syscall] ?? codeRules;

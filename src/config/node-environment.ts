@@ -23,7 +23,7 @@ export interface NodeEffects extends Effects {
   readonly tracer?: TaskTracer | null;
   /** If absent, V8 alone decides when to collect garbage. */
   readonly collector?: GarbageCollector;
-  /** If absent, the node assumes `largeMachine`. */
+  /** If absent, the node assumes `largeMachine` and does not monitor its memory. */
   readonly machine?: MachineLimits;
   /** Reads the token files, before anything is written and again on SIGHUP. */
   readonly configFiles: ConfigFiles;

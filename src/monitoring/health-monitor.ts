@@ -44,6 +44,8 @@ export interface HealthMonitorDeps {
   readonly peers: () => readonly PeerState[];
   /** Returns the warnings about peers in another cluster, which are not debounced. */
   readonly foreignClusters?: () => readonly HealthWarning[];
+  /** Returns the warning about memory pressure, which is not debounced either. */
+  readonly lowMemory?: () => readonly HealthWarning[];
   /** Returns null before the first sample. */
   readonly space: () => FreeSpace | null;
   readonly unreachable: () => readonly UnreachablePeer[];
@@ -104,7 +106,8 @@ export class HealthMonitor {
     const foreign = this.deps.foreignClusters?.() ?? [];
     const broken = [...findMissingLimits(shards[0]), ...findMisplacedKeys(shards)];
     const setBack = findClockSetBack(this.deps.nodeId, shards);
-    return [...foreign, ...this.unreachable(), ...measured, ...broken, ...setBack];
+    const memory = this.deps.lowMemory?.() ?? [];
+    return [...foreign, ...memory, ...this.unreachable(), ...measured, ...broken, ...setBack];
   }
 
   private unreachable(): HealthWarning[] {

@@ -76,7 +76,10 @@ export interface ShardSampler {
 export function startShardMetrics(
   effects: NodeEffects,
   router: ShardRouter,
-  node: Pick<HealthMonitorDeps, "nodeId" | "peers" | "foreignClusters" | "unreachable">,
+  node: Pick<
+    HealthMonitorDeps,
+    "nodeId" | "peers" | "foreignClusters" | "unreachable" | "lowMemory"
+  >,
 ): ShardSampler {
   const { metrics } = effects;
   const shards = () => router.routes.replicas();

@@ -69,6 +69,7 @@ export class HttpEdge {
       clock,
       timers,
       renderMetrics,
+      connectionTable: parts.connectionTable,
       acceptor: tls?.metrics,
       requiresTls,
     };

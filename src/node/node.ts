@@ -38,10 +38,13 @@ import { type Config, ConfigError } from "../config/config.ts";
 import type { ManagedNode, NodeEffects } from "../config/node-environment.ts";
 import { isLoopbackOnly } from "../config/rules.ts";
 import { loadCredentials } from "../config/tokens.ts";
+import { ConnectionTable } from "../edge/connection-table.ts";
 import { createGrpcServer, type GrpcServer, type GrpcServerOptions } from "../edge/grpc/server.ts";
 import type { FeatureContext } from "../features/feature.ts";
+import { checkConnections, registerBudgetMetrics } from "../monitoring/budget-metrics.ts";
 import { startDiskMonitor } from "../monitoring/disk-monitor.ts";
 import { findExpiringCertificate, mergeWarnings } from "../monitoring/health-warnings.ts";
+import { MemoryMonitor } from "../monitoring/memory-monitor.ts";
 import {
   createRouterMetrics,
   registerNodeInfo,
@@ -50,6 +53,7 @@ import {
   startShardMetrics,
 } from "../monitoring/node-metrics.ts";
 import { recordRelease, withRelease } from "../ops/release-file.ts";
+import { openMemoryProbe } from "../platform/memory.ts";
 import { createOutbound } from "../platform/outbound.ts";
 import { type ProcessMetrics, startProcessMetrics } from "../platform/process-metrics.ts";
 import { cpuMs } from "../platform/system.ts";
@@ -59,6 +63,7 @@ import { type Lease, LeaseHolders } from "../router/admin/lease-holders.ts";
 import { OverviewRouter } from "../router/admin/overview.ts";
 import { LoadSampler } from "../router/admin/samples.ts";
 import type { Job } from "../router/periodic-job.ts";
+import { broadcast } from "../router/remote/broadcast.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import { startSettingsDelivery } from "../router/settings-delivery.ts";
@@ -94,6 +99,7 @@ export class QueueNode implements ManagedNode {
   private readonly config: Config;
   private readonly effects: NodeEffects;
   private readonly budget: NodeBudget;
+  private readonly connectionTable: ConnectionTable;
   private readonly role: ProcessRole | null;
   /** Replaced on SIGHUP. */
   private raftSecrets: Config["raft"];
@@ -118,6 +124,7 @@ export class QueueNode implements ManagedNode {
   private readonly peerHandlers = new Map<number, { handleRequest(request: PeerRequest): void }>();
   private leaderHealth: LeaderHealth | null = null;
   private spaceWatch: TimerHandle | null = null;
+  private memory: MemoryMonitor | null = null;
   private history: LoadSampler | null = null;
   private disk: FreeSpace | null = null;
   private opening: Promise<void> = Promise.resolve();
@@ -130,6 +137,7 @@ export class QueueNode implements ManagedNode {
     this.raftSecrets = config.raft;
     this.effects = effects;
     this.budget = budgetOf(config, effects.machine);
+    this.connectionTable = new ConnectionTable(this.budget.connections, effects.clock);
     this.tls = createNodeTls(config, effects);
     const [calendar] = features.flatMap(
       (one) => one.createCalendar?.(config, effects.configFiles) ?? [],
@@ -198,9 +206,11 @@ export class QueueNode implements ManagedNode {
     const peers = () => this.network?.transport.peers() ?? [];
     const foreignClusters = () => this.network?.splitBrain?.warnings() ?? [];
     const unreachable = () => this.network?.unreachable() ?? [];
-    const node = { nodeId: this.nodeId, peers, foreignClusters, unreachable };
+    const lowMemory = () => this.memory?.warnings ?? [];
+    const node = { nodeId: this.nodeId, peers, foreignClusters, unreachable, lowMemory };
     this.sampler = startShardMetrics(effects, this.router, node);
     this.watchSpace();
+    this.watchMemory(this.router);
     this.scrub = startScrub(
       { engine, clock, timers, onCorrupt: (error) => this.fatal(error) },
       () => this.storePaths(),
@@ -342,6 +352,21 @@ export class QueueNode implements ManagedNode {
     });
   }
 
+  private watchMemory({ admission, routes }: ShardRouter): void {
+    const { config, effects, budget, nodeId } = this;
+    if (effects.machine === undefined) return;
+    const peers = () => (config.raft.enabled && this.network?.transport.peers()) || [];
+    this.memory = new MemoryMonitor({
+      ...effects,
+      nodeId,
+      limits: effects.machine,
+      probe: openMemoryProbe(budget.youngBytes),
+      setPressure: (reason) => admission.setMemoryPressure(reason),
+      report: (report) => void broadcast({ ...effects, routes, peers }, rpcKinds.memory, report),
+    });
+    this.peerHandlers.set(rpcKinds.memory, this.memory);
+  }
+
   private async listen(
     router: ShardRouter,
     authenticator: Authenticator,
@@ -358,7 +383,14 @@ export class QueueNode implements ManagedNode {
     const warnings = () =>
       mergeWarnings([this.sampler ?? { findings: [] }, ...this.otherStatuses()]);
     const rates = createRateLimiter(config, effects, router);
-    const common = { authenticator, rates, clock, timers, logger };
+    const common = {
+      authenticator,
+      connectionTable: this.connectionTable,
+      rates,
+      clock,
+      timers,
+      logger,
+    };
     const { overview, holders } = this.startPeerHandlers(router, ports.admin, warnings);
     const { routes } = router;
     const otherWork = others?.work.bind(others);
@@ -415,7 +447,9 @@ export class QueueNode implements ManagedNode {
   private addHealthChecks(context: FeatureContext): void {
     const { tls, nodeId } = this;
     const { clock } = this.effects;
+    registerBudgetMetrics(this.effects, this.budget, this.connectionTable);
     const checks = [
+      checkConnections(this.effects, nodeId, this.connectionTable),
       ...this.jobs.flatMap((job) => job.checkHealth ?? []),
       () => features.flatMap((feature) => feature.checkHealth?.(context) ?? []),
       () => this.authenticator?.checkHealth() ?? [],
@@ -483,7 +517,8 @@ export class QueueNode implements ManagedNode {
     await this.directory?.release();
     for (const job of this.jobs) if (job.runsDuringDrain) await job.stop();
     this.processMetrics?.close();
-    for (const role of [this.sampler, this.history, this.scrub, this.tls]) role?.stop();
+    for (const role of [this.sampler, this.history, this.scrub, this.tls, this.memory])
+      role?.stop();
   }
 
   /** Gives the streams the drain period to close by themselves, then cuts them off. */

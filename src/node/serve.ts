@@ -1,12 +1,16 @@
 /** The `quorumq serve` command, which starts a node. */
+
 import { resolve } from "node:path";
+import { budgetOf } from "../cluster/node-budget.ts";
 import { PrimaryProcess } from "../cluster/processes/primary.ts";
 import { hasShardProcesses } from "../cluster/processes/process-role.ts";
 import { type Config, ConfigError, parseConfig } from "../config/config.ts";
 import { reportError } from "../config/exit-code.ts";
 import { describeKeys } from "../config/print.ts";
 import { createSystemFiles } from "../config/system-files.ts";
+import { summarizeBudget } from "../monitoring/budget-metrics.ts";
 import { openTelemetry, withTelemetry } from "../monitoring/telemetry.ts";
+import { readMachineLimits } from "../platform/machine-limits.ts";
 import { checkMachine, readMachine } from "../platform/preflight.ts";
 import { createClock } from "../platform/system.ts";
 import { NodeLifecycle } from "./lifecycle.ts";
@@ -51,13 +55,15 @@ export async function serve(
   notices: readonly string[],
   readConfig: () => Config,
 ): Promise<void> {
+  const budget = budgetOf(config, readMachineLimits());
   const machine = checkMachine(
-    readMachine(config.storage.path, createClock().wallMs()),
+    readMachine(config.storage.path, createClock().wallMs(), budget),
     config.storage.path,
   );
   if (machine.errors.length > 0) throw new ConfigError(machine.errors);
   const own = { ...createNodeEffects(config), readConfig };
   for (const warning of [...notices, ...machine.warnings]) own.logger.warn(warning);
+  own.logger.info("budget chosen", summarizeBudget(budget));
   const primary = hasShardProcesses(config) ? new PrimaryProcess(config, own) : null;
   if (config.threads !== "one") {
     const processes = primary === null ? 1 : config.storage.numShards;

@@ -45,19 +45,23 @@ export function openCollector(clock: Clock, timers: Timers): GarbageCollector {
   return createCollector(openYoungGeneration(), clock, timers);
 }
 
-type Gc = (options: { type: "minor" }) => void;
+/** Collects the young generation or, without options, the whole heap. */
+type Gc = (options?: { type: "minor" }) => void;
+
+let gc: Gc | undefined;
+
+export function exposeCollector(): Gc {
+  // Most processes never get here. The flag exposes `gc` only in contexts created afterwards.
+  if (!gc) setFlagsFromString("--expose-gc");
+  gc ??= runInNewContext("globalThis.gc") as Gc | undefined;
+  return gc ?? (() => undefined);
+}
 
 export function openYoungGeneration(): YoungGeneration {
-  let gc: Gc | undefined;
   return {
     usedBytes: () =>
       getHeapSpaceStatistics().find((space) => space.space_name === "new_space")?.space_used_size ??
       0,
-    collect() {
-      // Most processes never get here. The flag exposes `gc` only in contexts created afterwards.
-      if (!gc) setFlagsFromString("--expose-gc");
-      gc ??= runInNewContext("globalThis.gc") as Gc | undefined;
-      gc?.({ type: "minor" });
-    },
+    collect: () => exposeCollector()({ type: "minor" }),
   };
 }

@@ -2,14 +2,18 @@
  * Checks the machine, before anything is written, for problems that would later make the node fail
  * or lose acknowledged writes. storage/ checks the filesystem type and the free space.
  */
-import { accessSync, constants, readFileSync, statSync } from "node:fs";
+
+import { accessSync, constants, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";
+import type { NodeBudget } from "../base/constants/budget.ts";
 
 export interface MachineFacts {
   /** The size of libuv's thread pool. */
   readonly poolThreads: number;
   /** The limit on open files, or Infinity if unknown. */
   readonly openFilesMax: number;
+  /** How many of them the node keeps for its stores and peers. */
+  readonly openFilesReserved: number;
   readonly wallMs: number;
   readonly dataDirectory: "usable" | "parent missing" | "not a directory" | "not writable";
   /** The process's user id, or -1 on platforms without one. */
@@ -25,8 +29,8 @@ export interface Preflight {
 }
 
 const poolThreadsMin = 8;
-/** Enough for the stores' tables and the client connections. */
-const openFilesMin = 4096;
+/** The fewest descriptors that must remain for clients and webhooks. */
+const socketsMin = 128;
 /** The year 2020. An earlier clock was never set, and would corrupt ids and retention. */
 const wallMsMin = 1_577_836_800_000;
 
@@ -37,7 +41,9 @@ export function checkMachine(facts: MachineFacts, path: string): Preflight {
   if (facts.dataDirectory !== "usable") {
     errors.push(`storage.path: ${path}: ${facts.dataDirectory}${adviceFor(facts)}`);
   }
-  if (facts.openFilesMax < openFilesMin) {
+  if (facts.openFilesMax < facts.openFilesReserved + socketsMin) {
+    // The reserve can grow with the limit.
+    const openFilesMin = 2 ** Math.ceil(Math.log2(2 * facts.openFilesReserved + socketsMin));
     errors.push(`open files: the limit is ${facts.openFilesMax}, raise it to ${openFilesMin}`);
   }
   if (facts.wallMs < wallMsMin) errors.push("clock: the system time is before 2020; set it");
@@ -62,24 +68,16 @@ function adviceFor({ dataDirectory, userId, owner }: MachineFacts): string {
   return ` for user ${userId}, since user ${owner.userId} owns ${owner.path}: chown -R ${userId} that directory`;
 }
 
-export function readMachine(path: string, wallMs: number): MachineFacts {
+export function readMachine(path: string, wallMs: number, budget: NodeBudget): MachineFacts {
   return {
     userId: process.getuid?.() ?? -1,
     owner: ownerOf(resolve(path)),
     poolThreads: Number(process.env["UV_THREADPOOL_SIZE"] ?? 4),
-    openFilesMax: readOpenFilesMax(),
+    openFilesMax: budget.limits.descriptors,
+    openFilesReserved: budget.reservedDescriptors,
     wallMs,
     dataDirectory: readDirectory(resolve(path)),
   };
-}
-
-function readOpenFilesMax(): number {
-  try {
-    const line = /^Max open files\s+(\d+)/m.exec(readFileSync("/proc/self/limits", "latin1"));
-    return line?.[1] === undefined ? Number.POSITIVE_INFINITY : Number(line[1]);
-  } catch {
-    return Number.POSITIVE_INFINITY; // Not Linux.
-  }
 }
 
 function readDirectory(path: string): MachineFacts["dataDirectory"] {

@@ -118,6 +118,16 @@ export class CreateBatchBuilder implements CreateBatch {
     this.traces = deps.metrics.traces?.batch("create") ?? null;
   }
 
+  get blocks(): number {
+    return this.groups.length;
+  }
+
+  nextPart(): CreateBatch {
+    const next = new CreateBatchBuilder(this.deps, this.tenant, this.forwardPolicy);
+    next.refused = this.refused;
+    return next;
+  }
+
   add(task: TaskToCreate, bytes: Uint8Array, from: number, to: number): void {
     this.traces?.add(task.queue, task.metadata);
     const group = this.groupFor(task);

@@ -36,6 +36,13 @@ export interface TaskToCreate extends RecordHeader {
  */
 export interface CreateBatch {
   readonly count: number;
+  /** The number of blocks that the tasks form. Each takes memory until its result arrives. */
+  readonly blocks: number;
+  /**
+   * Returns the batch for the next part of the same frame, once this one has its results. Its tasks
+   * do not overtake those of an ordered key that were rejected in an earlier part.
+   */
+  nextPart(): CreateBatch;
   /** Adds a task whose payload is bytes[from..to). */
   add(task: TaskToCreate, bytes: Uint8Array, from: number, to: number): void;
   /** Adds an item that is already rejected, so that the results keep the order of the frame. */

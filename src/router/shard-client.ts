@@ -192,10 +192,10 @@ export class ShardClient {
   watch<T>(
     tenant: string,
     names: readonly string[],
-    watch: Omit<TopicWatch<T>, "isRemote">,
+    watch: Omit<TopicWatch<T>, "isRemote" | "tenant">,
   ): Promise<readonly T[]> {
     const isRemote = names.some((name) => this.routes.replica(this.shardOf(tenant, name)) === null);
-    return this.router.watches.watch({ ...watch, isRemote: isRemote });
+    return this.router.watches.watch({ ...watch, tenant, isRemote });
   }
 }
 

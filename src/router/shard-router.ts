@@ -117,6 +117,7 @@ export class ShardRouter implements Router, ShardListener {
     const { clock, timers } = deps;
     this.deps = deps;
     this.nodeBudget = deps.nodeBudget ?? defaultBudget;
+    const { buffers } = this.nodeBudget;
     this.scheduler = new FairScheduler({ clock, timers });
     this.budget = new RequestBudget(deps, () =>
       this.scheduler.isShared ? constants.requestBudgetMs : constants.requestBudgetSingleTenantMs,
@@ -136,9 +137,10 @@ export class ShardRouter implements Router, ShardListener {
       cluster: deps.cluster ?? null,
     });
     this.idempotentIds = new IdempotentIds(this.routes, timers);
-    this.watches = new TopicWatches(clock, timers);
+    this.watches = new TopicWatches(clock, timers, buffers.watchedElections);
     this.queryServer = new QueryServer(deps.queries ?? []);
     this.reads = new TaskReads({
+      waitsMax: buffers.waitingReads,
       routes: this.routes,
       clock,
       timers,
@@ -151,6 +153,7 @@ export class ShardRouter implements Router, ShardListener {
     });
     this.exchange = deps.cluster?.owners ? this.createExchange(deps.cluster.owners) : null;
     this.waiters = new Waiters({
+      bounds: buffers,
       timers,
       metrics: this.metrics.claim,
       traces: this.metrics.traces,

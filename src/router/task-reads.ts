@@ -9,9 +9,12 @@ import type { Shard } from "../shard/shard-port.ts";
 import type { TaskReadArgs } from "./remote/remote-queries.ts";
 import type { ReadConsistency, ResultView, TaskView } from "./router.ts";
 import type { ShardRoutes } from "./shard-routes.ts";
+import { TenantShares } from "./tenant-shares.ts";
 
 export interface TaskReadsDeps extends Pick<Effects, "clock" | "timers"> {
   readonly routes: ShardRoutes;
+  /** The number of reads that may wait for a result. */
+  readonly waitsMax: number;
   /** Returns whether the node is draining, which ends waiting reads early. */
   readonly isDraining: () => boolean;
   /** Reads a task from a shard that has no local replica. */
@@ -48,10 +51,11 @@ export function locateTask(id: Uint8Array, shardCount: number): TaskLocation {
 export class TaskReads {
   private readonly deps: TaskReadsDeps;
   private readonly waits = new Map<string, Set<() => void>>();
-  private waitCount = 0;
+  private readonly shares: TenantShares;
 
   constructor(deps: TaskReadsDeps) {
     this.deps = deps;
+    this.shares = new TenantShares(deps.waitsMax);
   }
 
   /** @throws QueueError not_found, not_leader, no_leader */
@@ -123,7 +127,8 @@ export class TaskReads {
     for (;;) {
       // Subscribe before reading, so that a finish in between is not missed.
       const finished = new Signal();
-      const stop = options.waitMs > 0 ? this.onFinished(at.blockKey, finished.notify) : null;
+      const stop =
+        options.waitMs > 0 ? this.onFinished(tenant, at.blockKey, finished.notify) : null;
       try {
         const read = await this.read(tenant, id, consistency);
         const left = until - clock.monotonicMs();
@@ -166,8 +171,8 @@ export class TaskReads {
     signal?.removeEventListener("abort", finished.notify);
   }
 
-  private onFinished(blockKey: string, notify: () => void): () => void {
-    if (this.waitCount >= constants.waitingReads) {
+  private onFinished(tenant: string, blockKey: string, notify: () => void): () => void {
+    if (!this.shares.tryAdd(tenant)) {
       throw new QueueError("overloaded", "too many callers wait for results", {
         retryAfterSeconds: 1,
       });
@@ -175,10 +180,9 @@ export class TaskReads {
     const waits = this.waits.get(blockKey) ?? new Set();
     waits.add(notify);
     this.waits.set(blockKey, waits);
-    this.waitCount++;
     return () => {
       if (!waits.delete(notify)) return;
-      this.waitCount--;
+      this.shares.add(tenant, -1);
       if (waits.size === 0 && this.waits.get(blockKey) === waits) this.waits.delete(blockKey);
     };
   }

@@ -5,6 +5,7 @@
 import { constants } from "../base/constants/index.ts";
 import type { Clock, Timers } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
+import { TenantShares } from "./tenant-shares.ts";
 
 export interface WaitOptions {
   readonly waitMs: number;
@@ -12,6 +13,7 @@ export interface WaitOptions {
 }
 
 interface TopicWait extends WaitOptions {
+  readonly tenant: string;
   readonly topics: readonly string[];
 }
 
@@ -26,9 +28,10 @@ export class TopicWatches {
   private readonly clock: Clock;
   private readonly timers: Timers;
   private readonly waits = new Map<string, Set<() => void>>();
-  private count = 0;
+  private readonly shares: TenantShares;
 
-  constructor(clock: Clock, timers: Timers) {
+  constructor(clock: Clock, timers: Timers, topicsMax: number) {
+    this.shares = new TenantShares(topicsMax);
     this.clock = clock;
     this.timers = timers;
   }
@@ -37,13 +40,15 @@ export class TopicWatches {
    * Subscribes to the topics. A read between this call and `woken` misses no change.
    * @throws QueueError overloaded
    */
-  listen({ topics, waitMs, signal }: TopicWait): { readonly woken: Promise<void>; end(): void } {
-    if (this.count + topics.length > constants.watchedElections) {
+  listen({ tenant, topics, waitMs, signal }: TopicWait): {
+    readonly woken: Promise<void>;
+    end(): void;
+  } {
+    if (!this.shares.tryAdd(tenant, topics.length)) {
       throw new QueueError("overloaded", "too many requests wait for changes", {
         retryAfterSeconds: 1,
       });
     }
-    this.count += topics.length;
     let resolve: () => void = () => undefined;
     const woken = new Promise<void>((done) => {
       resolve = done;
@@ -60,7 +65,7 @@ export class TopicWatches {
     const end = () => {
       if (isOver) return;
       isOver = true;
-      this.count -= topics.length;
+      this.shares.add(tenant, -topics.length);
       timer.cancel();
       signal?.removeEventListener("abort", wake);
       for (const topic of topics) {
@@ -76,6 +81,7 @@ export class TopicWatches {
   async watch<T>({
     isRemote: isFar,
     readChanges: newer,
+    tenant,
     topics,
     waitMs,
     signal,
@@ -85,7 +91,7 @@ export class TopicWatches {
     for (;;) {
       const leftMs = Math.max(0, untilMs - clock.monotonicMs());
       const pauseMs = isFar ? Math.min(leftMs, constants.electionPollMs) : leftMs;
-      const wait = this.listen({ topics, waitMs: pauseMs, signal });
+      const wait = this.listen({ tenant, topics, waitMs: pauseMs, signal });
       try {
         const found = await newer();
         if (found.length > 0 || leftMs === 0 || signal?.aborted === true) return found;

@@ -3,8 +3,10 @@
  * changed rows, bytes or milliseconds (base/constants). It is written with the next entries, or by
  * itself if there are none. Only one is in flight, because the overlay has one frozen generation.
  */
+
 import type { LogIndex } from "../base/brand.ts";
 import { ByteWriter } from "../base/bytes.ts";
+import type { ShardBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects, GarbageCollector, TimerHandle } from "../base/effects.ts";
 import { prefixes } from "../queue/state/keys.ts";
@@ -19,6 +21,7 @@ export interface CheckpointerDeps extends Pick<Effects, "clock" | "timers"> {
   readonly collector?: GarbageCollector | undefined;
   readonly hooks?: readonly ShardHooks[] | undefined;
   readonly payloads: PayloadCache;
+  readonly budget: Pick<ShardBudget, "overlayBytes" | "windowBytes">;
   /** Returns the applied position if the state is at an entry boundary, otherwise null. */
   readonly boundary: () => AppliedPoint | null;
   /** Adds the log compaction that the checkpoint allows to its batch. */
@@ -75,7 +78,7 @@ export class Checkpointer {
    */
   get isOverfull(): boolean {
     if (!this.inFlight && !this.deps.isWriting()) return false;
-    return this.unsavedBytes > constants.overlayBytes || this.unsavedOps > this.opsMax;
+    return this.unsavedBytes > this.deps.budget.overlayBytes || this.unsavedOps > this.opsMax;
   }
 
   /** The number of rows that can be assembled within a checkpoint's time budget. */
@@ -90,11 +93,11 @@ export class Checkpointer {
 
   /** Evicts cached rows and writes or schedules a checkpoint. Call after each apply slice. */
   poll(): void {
-    const { state, clock, timers } = this.deps;
+    const { state, clock, timers, budget } = this.deps;
     // Never evict while a command is still loading its blocks, or it might never get all of them.
     if (this.deps.boundary()) {
-      if (state.blockBytes > constants.windowBytes) {
-        evictBlocks(state, constants.windowBytes * 0.9, this.durableGeneration);
+      if (state.blockBytes > budget.windowBytes) {
+        evictBlocks(state, budget.windowBytes * 0.9, this.durableGeneration);
       }
       if (state.windows.isTight) this.evictLists();
     }
@@ -116,8 +119,8 @@ export class Checkpointer {
     const { clock, state } = this.deps;
     const { windows } = state;
     const untilMs = clock.monotonicMs() + evictMs;
-    const isUrgent = () => windows.rows > 2 * constants.windowRows;
-    do windows.evict(constants.windowRows, evictScanBatch);
+    const isUrgent = () => windows.rows > 2 * windows.rowsMax;
+    do windows.evict(windows.rowsMax, evictScanBatch);
     while (isUrgent() || (windows.isTight && clock.monotonicMs() < untilMs));
   }
 

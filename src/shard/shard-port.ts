@@ -213,7 +213,7 @@ export interface ShardOptions {
   /** Defaults to that of `defaultBudget`. */
   readonly budget?: ShardBudget;
   /**
-   * The bytes of log kept below the checkpoint for followers. Defaults to `constants.logKeepBytes`.
+   * The bytes of log kept below the checkpoint for followers. Defaults to the budget's.
    */
   readonly logKeepBytes?: number;
 }

@@ -9,7 +9,7 @@
 
 import type { ShardId } from "../base/brand.ts";
 import { defaultBudget, type ShardBudget } from "../base/constants/budget.ts";
-import { constants } from "../base/constants/index.ts";
+import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import { QueueError } from "../base/errors.ts";
 import { finishSteps, type Steps } from "../base/fair-scheduler.ts";
 import { featureLevels, hasLevel } from "../base/feature-level.ts";
@@ -116,12 +116,14 @@ export class LiveShard implements Shard, ShardData {
     this.state = state;
     this.kv = deps.kv;
     this.log = log;
+    log.cacheBytes = this.budget.logCacheBytes;
+    state.windows.rowsMax = this.budget.windowRows;
     this.records = new RecordReader(state, deps.kv, this.budget.payloadCacheBytes);
     this.proposer = new Proposer(
       deps.registry,
       createBlockKeySource(deps.random),
       () => this.serving,
-      options.tenants,
+      this.proposerQuotas(),
     );
     const estimateMs = Math.max(state.counters.timeMs, deps.clock.wallMs() - state.wall.offsetMs);
     this.leaderClock = createLeaderClock(deps.clock, estimateMs);
@@ -176,6 +178,15 @@ export class LiveShard implements Shard, ShardData {
 
   async inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result> {
     return this.listener?.inSteps?.(tenant, steps) ?? finishSteps(steps);
+  }
+
+  private proposerQuotas(): TenantQuotas {
+    const { tenants = defaultTenantQuotas } = this.options;
+    return {
+      ...tenants,
+      waitingBytes: Math.min(tenants.waitingBytes, this.budget.proposerBytes),
+      waitingCommands: Math.min(tenants.waitingCommands, this.budget.proposerCommands),
+    };
   }
 
   private createJobScheduler(): LeaderJobScheduler {
@@ -276,9 +287,10 @@ export class LiveShard implements Shard, ShardData {
       collector: deps.collector,
       hooks: deps.hooks,
       payloads: this.records.cache,
+      budget: this.budget,
       boundary: () => (this.applier.isBetweenEntries ? this.applier.applied : null),
       compactLog: (batch, applied) => {
-        const { logKeepBytes: keep = constants.logKeepBytes } = options;
+        const { logKeepBytes: keep = this.budget.logKeepBytes } = options;
         this.log.storedLevel = state.counters.featureLevel;
         this.log.compact(
           batch,

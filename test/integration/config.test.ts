@@ -173,13 +173,13 @@ describe("serve exits with 78 and a one-line error, and writes nothing", () => {
 
   test("5.4-21 a limit of open files that is too low", async () => {
     const cwd = directory();
-    const script = `ulimit -n 4095 && exec "$0" "$1" serve`;
+    const script = `ulimit -n 200 && exec "$0" "$1" serve`;
     const { status, stderr } = spawnSync("sh", ["-c", script, process.execPath, entry], {
       cwd,
       env: { PATH: process.env["PATH"] ?? "" },
       encoding: "utf8",
     });
-    assert.match(stderr, /^quorumq: open files: the limit is 4095, raise it to 4096\n$/);
+    assert.match(stderr, /^quorumq: open files: the limit is 200, raise it to 512\n$/);
     assert.equal(status, 78);
     assert.deepEqual(readdirSync(cwd), []);
   });

@@ -106,6 +106,15 @@ export class CreateFrame {
     return false;
   }
 
+  /** Returns a function that moves the cursor back to where it is now. */
+  mark(): () => void {
+    const { nextAt, index } = this;
+    return () => {
+      this.nextAt = nextAt;
+      this.index = index;
+    };
+  }
+
   private readTask(from: number, to: number): void {
     const reader = this.reader;
     reader.move(from, to);

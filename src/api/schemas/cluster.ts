@@ -132,6 +132,8 @@ export const healthSchema = namedObject("Health", {
       kind: oneOf(
         [
           "little_space",
+          "low_memory",
+          "connection_limit",
           "slow_disk",
           "slow_node",
           "unreachable_node",

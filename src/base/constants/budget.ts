@@ -45,6 +45,10 @@ export interface NodeBudget {
   readonly connections: number;
   /** Descriptors that neither clients nor webhooks may use (88). */
   readonly reservedDescriptors: number;
+  /** With several processes, the accepted connections that may be on their way to each other one. */
+  readonly handovers: number;
+  /** Both semispaces of V8's young generation (32 MiB). */
+  readonly youngBytes: number;
   readonly buffers: BufferBudget;
   /** The bounds of each shard in the process. */
   readonly shard: ShardBudget;
@@ -63,8 +67,13 @@ export interface ShardBudget {
   readonly windowBytes: number;
   readonly windowRows: number;
   readonly payloadCacheBytes: number;
-  /** What one tenant may queue in the proposer, whatever `tenants.waitingBytes` allows. */
+  /** Applied log entries that are cached for followers. */
+  readonly logCacheBytes: number;
+  /** A restart reads the whole log into memory. */
+  readonly logKeepBytes: number;
+  /** What one tenant may queue in the proposer, even if the `tenants.*` settings allow more. */
   readonly proposerBytes: number;
+  readonly proposerCommands: number;
 }
 
 /** The heap that the program itself occupies. */
@@ -75,7 +84,9 @@ const fullMemoryBytes = 4 * GiB;
 /** The lowest value of each buffer's bound, with which a request of the maximum size still works. */
 const bufferMinimums = {
   httpBodiesBytes: 2 * constants.bodyBytes,
-  grpcPartialBytesNode: 3 * constants.grpcMessageBytes,
+  httpHeldBodiesBytes: 2 * constants.bodyBytes,
+  grpcCreateBlocks: 2 * constants.grpcPartBlocks,
+  grpcPartialBytesNode: 4 * constants.grpcMessageBytes,
   grpcInboundBytesNode: 4 * MiB,
   grpcOutboundBytesNode: 4 * MiB,
   grpcStreams: 2 * constants.grpcStreamsPerConnection,
@@ -97,6 +108,7 @@ const mappedTables = 1_000;
 const peerDescriptors = 6;
 /** Members can be added while a node runs, so it reserves descriptors for at least this many. */
 const peersMin = 8;
+const handoversMax = 256;
 const outboundSocketsMax = 1_024;
 /** The memory of a process per client connection, which itself uses about 20 KiB. */
 const memoryPerConnection = 128 * KiB;
@@ -110,7 +122,9 @@ export function computeBudget(machine: MachineLimits, shape: NodeShape): NodeBud
   const freeHeap = Math.max(memory / 2 - programHeapBytes, 14 * MiB);
   const poolBytes = shape.poolBytes || Math.floor((freeHeap * 2) / 7);
   const keyCacheBytes = Math.floor(freeHeap / 7);
-  const reservedDescriptors = reserveDescriptors(limits.descriptors, shards, shape.peers);
+  const handovers = clamp(limits.descriptors / 16 / shape.processes, 1, handoversMax);
+  const reservedDescriptors =
+    reserveDescriptors(limits.descriptors, shards, shape.peers) + handovers * (shape.processes - 1);
   const sockets = Math.max(limits.descriptors - reservedDescriptors, 0);
   const outboundSockets = Math.floor(Math.min(sockets / 6, memory / (2 * MiB), outboundSocketsMax));
   const perShard = (max: number, divisor: number, min: number) =>
@@ -125,6 +139,8 @@ export function computeBudget(machine: MachineLimits, shape: NodeShape): NodeBud
       Math.min(sockets - outboundSockets, memory / memoryPerConnection, constants.connections),
     ),
     reservedDescriptors,
+    handovers,
+    youngBytes: Math.floor(memory / 16),
     buffers: scaleBuffers(memory / fullMemoryBytes),
     shard: {
       poolBytes: Math.floor(poolBytes / shards),
@@ -138,7 +154,10 @@ export function computeBudget(machine: MachineLimits, shape: NodeShape): NodeBud
       windowBytes: perShard(constants.windowBytes, 32, 1 * MiB),
       windowRows: perShard(constants.windowRows, 10 * KiB, 4_096),
       payloadCacheBytes: perShard(constants.payloadCacheBytes, 64, 512 * KiB),
+      logCacheBytes: perShard(constants.logCacheBytes, 128, 512 * KiB),
+      logKeepBytes: perShard(constants.logKeepBytes, 16, constants.entryBytes),
       proposerBytes: perShard(Number.MAX_SAFE_INTEGER, 64, constants.entryBytes),
+      proposerCommands: perShard(Number.MAX_SAFE_INTEGER, 32 * KiB, constants.entryCommands),
     },
   };
 }

@@ -1,6 +1,7 @@
 /**
  * Every size limit and timeout of the system, with its unit and its reason. If a value is
- * configurable, the constant is the default and `*Max` is the highest accepted value.
+ * configurable, the constant is the default and `*Max` is the highest accepted value. On a small
+ * machine, budget.ts lowers the bounds on memory and connections.
  */
 
 import { assert } from "../assert.ts";
@@ -166,6 +167,8 @@ export const constants = {
   windowRows: 100_000,
   /** Payload cache for recent blocks, so that a claim soon after a create needs no disk read. */
   payloadCacheBytes: 16 * MiB,
+  /** Applied log entries per shard that are cached for followers that lag slightly. */
+  logCacheBytes: 8 * MiB,
   /** Log retained below the checkpoint for a follower that lags slightly … */
   logKeepBytes: 64 * MiB,
   /**
@@ -291,7 +294,6 @@ export const constants = {
   httpHeaders: 100,
   /** Client connections of a process, over HTTP and gRPC; about 20 KiB of memory each. */
   connections: 30_000,
-  httpConnections: 20_000,
   /** Requests after which a connection is closed, which rebalances clients after nodes change. */
   httpSocketRequests: 10_000,
   /** Pipelined requests that may queue on one connection; more than clients normally send. */
@@ -307,6 +309,8 @@ export const constants = {
    * chunk are not counted. Above this, the largest is rejected.
    */
   httpBodiesBytes: 24 * MiB,
+  /** Total bytes of large, fully received bodies whose requests await their responses. */
+  httpHeldBodiesBytes: 256 * MiB,
   /** Size of a request's JSON excluding the payload: names, key, webhook and trace context. */
   httpEnvelopeBytes: 64 * KiB,
   /** TLS handshake timeout, measured from the accept. */
@@ -358,8 +362,10 @@ export const constants = {
   /** Series of a metric that is collected at scrape time: four per queue, plus headroom. */
   metricRows: 8_192,
   grpcStreamsPerConnection: 1000,
-  /** Connections and streams per node; about 20 KiB of memory each. */
-  grpcConnections: 10_000,
+  /**
+   * Authenticated streams per node; about 20 KiB of memory each. Half as many other calls may be
+   * open, after which each new one cancels the oldest.
+   */
   grpcStreams: 20_000,
   /** Memory limit of one HTTP/2 session. grpc-js sets none by default. */
   grpcSessionMiB: 64,
@@ -415,6 +421,12 @@ export const constants = {
   wireFields: 2048,
   /** Tasks per create batch: as many as fit in a message, unless they are nearly empty. */
   grpcBatchTasks: 524_288,
+  /**
+   * Blocks into which a part of a create batch may divide its tasks, and the same for all parts that
+   * a tenant has in progress. Each takes about 2 KiB until it is applied, and a task can be 8 bytes.
+   */
+  grpcPartBlocks: 1_024,
+  grpcCreateBlocks: 32_768,
   /** Waiting Readys per stream. */
   grpcReadys: 4096,
   /** Interval of the sweep over all streams for stalls, missing Hellos and revoked tokens. */

@@ -408,10 +408,12 @@ function mayHaveEffect({ hasOutcomes, frames }: CreateCall): boolean {
 /** @param trouble - the failing addresses and their reasons */
 function timeoutOf(call: CreateCall, trouble: string): QuorumQError {
   const why = trouble === "" ? "" : `: ${trouble}`;
-  const text = `no response in time, the request may have taken effect${why}`;
-  if (mayHaveEffect(call)) return new QuorumQError("unknown_outcome", text);
   let cause: QuorumQError | undefined;
   for (const { sent } of call.frames) cause ??= sent?.refusal ?? undefined;
   const reason = cause === undefined ? why : `: ${cause.message}`;
+  if (mayHaveEffect(call)) {
+    const text = `no response in time, the request may have taken effect${why || reason}`;
+    return new QuorumQError("unknown_outcome", text, { cause });
+  }
   return new QuorumQError("timeout", `timed out with no effect${reason}`, { cause });
 }

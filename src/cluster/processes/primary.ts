@@ -15,6 +15,7 @@ import type { MetricsRegistry } from "../../platform/metrics.ts";
 import type { QueueWork } from "../../router/admin/samples.ts";
 import type { LeaseCancellation } from "../../router/router.ts";
 import type { DataDirectory } from "../../storage/store-directory.ts";
+import { budgetOf } from "../node-budget.ts";
 import { createLinkKey, type LinkKey, ProcessLink } from "./link.ts";
 import type { LocalShard, ProcessRole, ShardProcesses, ShardStatus } from "./process-role.ts";
 import { ShardChild } from "./shard-child.ts";
@@ -47,6 +48,7 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
   private readonly config: Config;
   private readonly effects: NodeEffects;
   private readonly key: LinkKey;
+  private readonly handovers: number;
   private local: LocalShard | null = null;
   private ports: Promise<number[]> = Promise.resolve([]);
   private drained: Promise<unknown> | null = null;
@@ -58,6 +60,7 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
   constructor(config: Config, effects: NodeEffects) {
     this.config = config;
     this.effects = effects;
+    this.handovers = budgetOf(config, effects.machine).handovers;
     this.key = createLinkKey(effects.random);
     this.link = new ProcessLink(effects, config, this.shard, this.key);
     this.metrics = Object.create(effects.metrics, { render: { value: () => this.render() } });
@@ -128,7 +131,7 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
   dispatch(socket: Socket): boolean {
     // The primary is last in the round robin, because it also serves HTTP.
     const child = this.shards[this.dispatched++ % (this.shards.length + 1)];
-    return this.drained === null && child?.offer(socket) === true;
+    return this.drained === null && child?.offer(socket, this.handovers) === true;
   }
 
   private refreshStatuses(): Promise<unknown> {

@@ -79,9 +79,12 @@ export class ShardChild implements BackedUpShard {
     this.metrics = await this.channel.request("metrics");
   }
 
-  /** Passes a connection to the process. Returns false if it cannot take one now. */
-  offer(socket: Socket): boolean {
-    if (!this.isReachable) return false;
+  /**
+   * Passes a connection to the process. Returns false if it cannot take one now.
+   * @param pendingMax - how many connections may be on their way to it
+   */
+  offer(socket: Socket, pendingMax: number): boolean {
+    if (!this.isReachable || this.channel.backlog >= pendingMax) return false;
     // The socket stays open in this process until it has been sent.
     socket.on("error", () => socket.destroy());
     this.channel.notify("connection", null, socket);

@@ -53,6 +53,11 @@ export class MessageAssembler {
     this.collector = new ByteCollector(pool);
   }
 
+  /** The size of the message that is being received, or 0. */
+  get messageBytes(): number {
+    return this.size;
+  }
+
   /**
    * Consumes a chunk.
    * @returns the first few completed messages that were not delivered directly, each with its

@@ -8,6 +8,7 @@
  * message assembler and batches writes.
  */
 
+import type { Socket } from "node:net";
 import {
   type Metadata,
   type ServerDuplexStream,
@@ -19,6 +20,12 @@ import {
 import { joinMessages, tryReadMessage } from "../../api/protobuf/grpc-framing.ts";
 import { assert } from "../../base/assert.ts";
 import type { RequestBudget } from "../../base/request-budget.ts";
+import type { Router } from "../../router/router.ts";
+import {
+  type ConnectionActivity,
+  type ConnectionTable,
+  closedConnection,
+} from "../connection-table.ts";
 import { MessageAssembler } from "./assembler.ts";
 import {
   type CallFlow,
@@ -29,6 +36,17 @@ import {
 
 type Reader = Pick<ServerDuplexStream<unknown, Buffer>, "readableLength" | "emit">;
 
+/** What the calls of a server share. */
+interface CallResources {
+  readonly budget: RequestBudget;
+  readonly connections: ConnectionTable;
+  /** The calls without a valid Hello, oldest first. They include health checks and reflection. */
+  readonly unauthenticated: Set<Http2Stream>;
+}
+
+/** The HTTP/2 error ENHANCE_YOUR_CALM, which clients report as RESOURCE_EXHAUSTED. */
+const enhanceYourCalm = 0xb;
+
 export class CallAdapter {
   private isReading = true;
   private isRequested = false;
@@ -36,17 +54,29 @@ export class CallAdapter {
   private readonly read: () => void;
   /** The call's memory accounting. */
   readonly flow: CallFlow;
+  readonly connection: ConnectionActivity;
+  private readonly shared: CallResources;
   private readonly budget: RequestBudget;
   private readonly inner: CallInternals;
   private unsent: Buffer[] = [];
   private callbacks: (() => void)[] = [];
   private reader: Reader | null = null;
 
-  constructor(call: ServerInterceptingCallInterface, flow: CallFlow, budget: RequestBudget) {
-    this.budget = budget;
+  constructor(call: ServerInterceptingCallInterface, flow: CallFlow, shared: CallResources) {
+    this.shared = shared;
+    this.budget = shared.budget;
     this.inner = internalsOf(call);
+    const socket = this.inner.stream.session?.socket;
+    this.connection = socket ? shared.connections.of(socket) : closedConnection;
     this.read = () => call.startRead();
     this.flow = flow;
+  }
+
+  /** Attributes the call and its connection to an authenticated caller. */
+  identify(caller: { readonly tenant: string; readonly subject: string }): void {
+    this.shared.unauthenticated.delete(this.inner.stream);
+    this.connection.identify(caller);
+    this.flow.connection.identify(caller.tenant);
   }
 
   /**
@@ -125,10 +155,14 @@ export interface CallAdapters {
   adapterOf(metadata: Metadata): CallAdapter | undefined;
 }
 
-export function createCallAdapters(budget: RequestBudget): CallAdapters {
+export function createCallAdapters(
+  { budget, nodeBudget: { buffers } }: Pick<Router, "budget" | "nodeBudget">,
+  table: ConnectionTable,
+): CallAdapters {
+  const shared: CallResources = { budget, connections: table, unauthenticated: new Set() };
   const adapters = new WeakMap<Metadata, CallAdapter>();
   const connections = new WeakMap<object, ConnectionFlow>();
-  const node = new NodeFlow();
+  const node = new NodeFlow(buffers);
   const connectionOf = ({ session }: Http2Stream): ConnectionFlow => {
     // A stream without a session is already closed.
     if (!session) return new ConnectionFlow(node, null);
@@ -142,12 +176,32 @@ export function createCallAdapters(budget: RequestBudget): CallAdapters {
   return {
     interceptor: (_method, call) => {
       const connection = connectionOf(internalsOf(call).stream);
-      const adapter = new CallAdapter(call, connection.call(), budget);
+      const adapter = new CallAdapter(call, connection.call(), shared);
+      trackCall(internalsOf(call).stream, adapter, shared, buffers.grpcStreams / 2);
       assembleMessages(call, adapter, connection, node);
       return new AdaptedCall(call, adapters, adapter);
     },
     adapterOf: (metadata) => adapters.get(metadata),
   };
+}
+
+/** Counts a call until it closes. Beyond `unauthenticatedMax`, it replaces the oldest such call. */
+function trackCall(
+  stream: Http2Stream,
+  { connection }: CallAdapter,
+  { unauthenticated }: CallResources,
+  unauthenticatedMax: number,
+): void {
+  connection.addCalls(1);
+  unauthenticated.add(stream);
+  stream.once("close", () => {
+    connection.addCalls(-1);
+    unauthenticated.delete(stream);
+  });
+  if (unauthenticated.size <= unauthenticatedMax) return;
+  const [oldest = stream] = unauthenticated;
+  unauthenticated.delete(oldest);
+  oldest.close(enhanceYourCalm);
 }
 
 /** The private fields of a grpc-js call. The version is pinned, and tests verify this shape. */
@@ -163,7 +217,8 @@ interface CallInternals {
 }
 
 interface Http2Stream {
-  readonly session: SessionSettings | undefined;
+  readonly session: (SessionSettings & { readonly socket?: Socket }) | undefined;
+  close(code: number): void;
   readonly writable: boolean;
   write(bytes: Buffer, done: (error?: Error | null) => void): void;
   pause(): void;

@@ -1,48 +1,51 @@
 /**
  * Memory accounting for calls: partial messages, frames awaiting a response, and unread responses.
  * Limits per call alone would let one client use a thousand times as much, so there are also limits
- * per connection and per node.
+ * per connection, per tenant (tenant-flow.ts) and per node.
  *
  * A connection over its limit for partial messages continues only with the oldest one; the data of
- * its other calls stays with the client. If the node's limit is exceeded, the connection that holds
- * the most loses its partial messages.
+ * its other calls stays with the client. If the node's limit is exceeded, the largest connection of
+ * the tenant that holds the most loses its partial messages.
  */
+
 import { ByteBudget } from "../../base/byte-budget.ts";
 import { BufferPool } from "../../base/byte-collector.ts";
+import { type BufferBudget, defaultBudget } from "../../base/constants/budget.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import type { MessageAssembler, PartialMessageTracker } from "./assembler.ts";
+import { TenantFlow, Usage } from "./tenant-flow.ts";
 
 /** HTTP/2's default maximum frame size. */
 const blockBytes = 16 * KiB;
 const spareBlocks = 256;
 
-/** Counts frames and bytes, and adds them to its parent's count too. */
-export class Usage {
-  frames = 0;
-  bytes = 0;
-  private readonly parent: Usage | null;
-
-  constructor(parent: Usage | null) {
-    this.parent = parent;
-  }
-
-  add(frames: number, bytes: number): void {
-    this.frames += frames;
-    this.bytes += bytes;
-    this.parent?.add(frames, bytes);
-  }
-
-  clear(): void {
-    this.add(-this.frames, -this.bytes);
-  }
-}
-
 /** The totals of all connections. */
 export class NodeFlow {
+  readonly bounds: BufferBudget;
   readonly pool = new BufferPool(blockBytes, spareBlocks);
-  readonly partial = new ByteBudget<ConnectionFlow>(constants.grpcPartialBytesNode);
+  readonly partial: ByteBudget<ConnectionFlow>;
   readonly inFlight = new Usage(null);
   readonly outbound = new Usage(null);
+  /** Stands for the connections without an authenticated stream. */
+  readonly noTenant: TenantFlow;
+  private readonly tenants = new Map<string, TenantFlow>();
+
+  constructor(bounds: BufferBudget = defaultBudget.buffers) {
+    this.bounds = bounds;
+    this.partial = new ByteBudget(bounds.grpcPartialBytesNode);
+    this.noTenant = new TenantFlow("", this);
+  }
+
+  join(name: string): TenantFlow {
+    const tenant = this.tenants.get(name) ?? new TenantFlow(name, this);
+    this.tenants.set(name, tenant);
+    tenant.connections++;
+    return tenant;
+  }
+
+  leave(tenant: TenantFlow): void {
+    if (--tenant.connections === 0) this.tenants.delete(tenant.name);
+  }
 }
 
 /** The part of an HTTP/2 session that sets its stream windows. */
@@ -52,6 +55,8 @@ export interface SessionSettings {
 }
 
 export class ConnectionFlow implements PartialMessageTracker {
+  /** The tenant of the first authenticated stream, for as long as any stream is open. */
+  owner: TenantFlow;
   private readonly node: NodeFlow;
   private readonly session: SessionSettings | null;
   private streams = 0;
@@ -70,13 +75,31 @@ export class ConnectionFlow implements PartialMessageTracker {
   constructor(node: NodeFlow, session: SessionSettings | null) {
     this.node = node;
     this.session = session;
-    this.inFlight = new Usage(node.inFlight);
-    this.outbound = new Usage(node.outbound);
+    this.owner = node.noTenant;
+    this.inFlight = new Usage(this.owner.inFlight);
+    this.outbound = new Usage(this.owner.outbound);
+  }
+
+  get tenant(): string {
+    return this.owner.name;
+  }
+
+  identify(tenant: string): void {
+    if (this.owner === this.node.noTenant && this.streams > 0) this.moveTo(this.node.join(tenant));
+  }
+
+  private moveTo(owner: TenantFlow): void {
+    for (const assembler of this.held.keys()) {
+      if (this.owner.paused.delete(assembler)) assembler.resume();
+    }
+    this.owner = owner;
+    this.inFlight.moveTo(owner.inFlight);
+    this.outbound.moveTo(owner.outbound);
   }
 
   /** Creates the accounting for one call. */
   call(): CallFlow {
-    return new CallFlow(this.node, this);
+    return new CallFlow(this);
   }
 
   streamOpened(): void {
@@ -87,6 +110,10 @@ export class ConnectionFlow implements PartialMessageTracker {
 
   streamClosed(): void {
     this.streams--;
+    if (this.streams === 0 && this.owner !== this.node.noTenant) {
+      this.node.leave(this.owner);
+      this.moveTo(this.node.noTenant);
+    }
     if (this.hasReducedWindow && this.streams <= constants.grpcFullWindowStreams / 2)
       this.setReducedWindow(false);
   }
@@ -108,6 +135,9 @@ export class ConnectionFlow implements PartialMessageTracker {
     this.bytes += bytes - before;
     if (bytes > 0) this.held.set(assembler, bytes);
     else this.forget(assembler);
+    const isLarge = before === 0 && assembler.messageBytes > constants.grpcFirstMessageBytes;
+    if (isLarge && this.owner.isBacklogged) this.owner.paused.add(assembler);
+    if (this.owner.paused.has(assembler)) assembler.pause();
     this.node.partial.hold(this, this.bytes);
     if (bytes > before) this.maybePause(assembler);
     else this.maybeResume();
@@ -116,6 +146,7 @@ export class ConnectionFlow implements PartialMessageTracker {
   private forget(assembler: MessageAssembler): void {
     this.held.delete(assembler);
     this.paused.delete(assembler);
+    this.owner.paused.delete(assembler);
   }
 
   private maybePause(assembler: MessageAssembler): void {
@@ -143,21 +174,20 @@ export class ConnectionFlow implements PartialMessageTracker {
     this.held.clear();
     this.paused.clear();
     this.bytes = 0;
+    for (const assembler of all) this.owner.paused.delete(assembler);
     for (const assembler of all) assembler.evict();
   }
 }
 
 /** The accounting for one call, excluding partial messages. */
 export class CallFlow {
-  private readonly node: NodeFlow;
-  private readonly connection: ConnectionFlow;
+  readonly connection: ConnectionFlow;
   readonly inFlight: Usage;
   readonly outbound: Usage;
   private readonly names: Usage;
   private isClosed = false;
 
-  constructor(node: NodeFlow, connection: ConnectionFlow) {
-    this.node = node;
+  constructor(connection: ConnectionFlow) {
     this.connection = connection;
     this.inFlight = new Usage(connection.inFlight);
     this.outbound = new Usage(connection.outbound);
@@ -202,7 +232,7 @@ export class CallFlow {
    * continue.
    */
   get isFull(): boolean {
-    const { inFlight, connection, node } = this;
+    const { inFlight, connection } = this;
     if (
       inFlight.bytes > constants.grpcInboundBytes ||
       inFlight.frames > constants.grpcInboundFrames
@@ -210,8 +240,7 @@ export class CallFlow {
       return true;
     if (inFlight.bytes <= constants.grpcInboundShare) return false;
     return (
-      connection.inFlight.bytes > constants.grpcInboundBytesConnection ||
-      node.inFlight.bytes > constants.grpcInboundBytesNode
+      connection.inFlight.bytes > constants.grpcInboundBytesConnection || connection.owner.isFull
     );
   }
 
@@ -225,7 +254,7 @@ export class CallFlow {
     if (bytes <= constants.grpcOutboundShare) return false;
     return (
       this.connection.outbound.bytes > constants.grpcOutboundBytesConnection ||
-      this.node.outbound.bytes > constants.grpcOutboundBytesNode
+      this.connection.owner.isCongested
     );
   }
 

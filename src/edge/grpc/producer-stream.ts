@@ -5,15 +5,21 @@
  * still gets its own ack, and each batch gets its own ack batch.
  */
 
-import { CreateAckWriter, encodeCreateAcks } from "../../api/protobuf/ack-coder.ts";
+import {
+  CreateAckWriter,
+  type CreateColumns,
+  encodeCreateAcks,
+} from "../../api/protobuf/ack-coder.ts";
 import { encodeProducerHelloAck } from "../../api/protobuf/control-messages.ts";
 import type { CreateFrame } from "../../api/protobuf/create-coder.ts";
 import type { ProducerClientEvent, ProducerHello } from "../../api/protobuf/events.ts";
+import { present } from "../../base/assert.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
 import type { WorkStep } from "../../base/fair-scheduler.ts";
 import type { CreateBatch, CreateResults } from "../../router/router.ts";
 import { createDraft, fillDraft, isSmall } from "./fields.ts";
+import { MergedResults } from "./merged-results.ts";
 import { protocolError, statusOf } from "./status.ts";
 import { type StreamContext, StreamCore, type StreamDeps } from "./stream-core.ts";
 
@@ -38,6 +44,9 @@ const noResults = {
   error: () => undefined,
 };
 
+/** Processes a frame in short steps. After it yields "suspend", it must arrange for `resume`. */
+type FrameSteps<Result = void> = Generator<"suspend" | undefined, Result, void>;
+
 export class ProducerHandler {
   readonly core: StreamCore<ProducerClientEvent>;
   private readonly deps: StreamDeps;
@@ -47,6 +56,8 @@ export class ProducerHandler {
   private singles: CreateFrame[] = [];
   private singlesBatch: CreateBatch | null = null;
   private singlesBytes = 0;
+  /** The frames that have not been sent to the router completely, in order. */
+  private readonly backlog: { readonly frame: CreateFrame; readonly steps: FrameSteps }[] = [];
   private denied: QueueError | null = null;
 
   constructor(deps: StreamDeps, context: StreamContext<ProducerClientEvent>) {
@@ -104,9 +115,9 @@ export class ProducerHandler {
   private receiveSingle(frame: CreateFrame): void {
     const { scheduler } = this.deps.router;
     // Preserve the order: an earlier batch is still being decoded.
-    if (scheduler.hasPending(this.tenant, this)) {
+    if (this.backlog.length > 0 || scheduler.hasPending(this.tenant, this)) {
       this.core.received(frame);
-      this.process(frame, () => this.sendOne(frame));
+      this.process(frame, this.sendOne(frame));
       return;
     }
     frame.next();
@@ -128,9 +139,10 @@ export class ProducerHandler {
   }
 
   /** Sends a single create that had to wait for the scheduler. */
-  private sendOne(frame: CreateFrame): WorkStep {
+  private *sendOne(frame: CreateFrame): FrameSteps {
     frame.next();
-    return this.sendFrame(frame, this.batchOf(frame));
+    const step = this.sendFrame(frame, this.batchOf(frame));
+    while (!step()) yield;
   }
 
   private flushSingles(): void {
@@ -163,12 +175,16 @@ export class ProducerHandler {
       this.core.end(protocolError("RESOURCE_EXHAUSTED", text));
       return;
     }
-    if (isSmall(frame) && this.deps.router.scheduler.canRunInline(this.tenant, this)) {
+    if (
+      isSmall(frame) &&
+      this.backlog.length === 0 &&
+      this.deps.router.scheduler.canRunInline(this.tenant, this)
+    ) {
       this.receiveSmall(frame);
       return;
     }
     this.core.received(frame);
-    this.process(frame, () => this.readBatch(frame));
+    this.process(frame, this.readBatch(frame));
   }
 
   private receiveSmall(frame: CreateFrame): void {
@@ -181,32 +197,94 @@ export class ProducerHandler {
   }
 
   /** Processes a frame in time-sliced steps, preserving the order of the client's frames. */
-  private process(frame: CreateFrame, begin: () => WorkStep): void {
-    let step: WorkStep | null = null;
-    this.deps.router.scheduler.run(this.tenant, this, () => {
-      if (this.core.isClosed) return true;
-      try {
-        step ??= begin();
-        return step();
-      } catch (error) {
-        this.core.fail(error);
-        this.core.acknowledged([frame], this.core.nowMs());
-        return true;
-      }
-    });
+  private process(frame: CreateFrame, steps: FrameSteps): void {
+    if (this.backlog.push({ frame, steps }) === 1) this.resume();
   }
 
-  private readBatch(frame: CreateFrame): WorkStep {
-    const batch = this.deps.router.createBatch(this.tenant);
-    const nowMs = this.deps.clock.wallMs();
-    let send: WorkStep | null = null;
-    return () => {
-      for (let i = 0; send === null && i < stepReads; i++) {
-        if (frame.next()) this.addTask(batch, frame, nowMs);
-        else send = this.sendFrame(frame, batch);
+  private readonly resume = (): void =>
+    this.deps.router.scheduler.run(this.tenant, this, () => this.step());
+
+  /** Returns true when the backlog is empty, or its first frame waits. */
+  private step(): boolean {
+    const { frame, steps } = present(this.backlog[0], "a frame is being processed");
+    try {
+      const { done, value } = this.core.isClosed ? steps.return() : steps.next();
+      if (!done) return value === "suspend";
+    } catch (error) {
+      this.core.fail(error);
+      this.core.acknowledged([frame], this.core.nowMs());
+    }
+    this.backlog.shift();
+    return this.backlog.length === 0;
+  }
+
+  /**
+   * Decodes and sends a batch. If its tasks form many blocks, for example because each has its own
+   * queue or key, it is sent in parts, each after the results of the previous one.
+   */
+  private *readBatch(frame: CreateFrame): FrameSteps {
+    const { owner } = this.core.flow.connection;
+    const blocks = owner.reserveBlocks(Math.min(frame.count, constants.grpcPartBlocks));
+    let isSent = false;
+    try {
+      if (!blocks.isGranted) {
+        blocks.onGranted = () => this.deps.timers.soon(this.resume);
+        yield "suspend";
       }
-      return send?.() ?? false;
-    };
+      const batch = this.deps.router.createBatch(this.tenant);
+      const nowMs = this.deps.clock.wallMs();
+      if (!(yield* this.readPart(frame, batch, nowMs)))
+        return yield* this.sendParts(frame, batch, nowMs);
+      blocks.reduceTo(batch.blocks);
+      const step = this.sendFrame(frame, batch, () => blocks.reduceTo(0));
+      while (!step()) yield;
+      isSent = true;
+    } finally {
+      if (!isSent) blocks.reduceTo(0);
+    }
+  }
+
+  /** Returns true at the end of the frame, and false if the batch is full. */
+  private *readPart(frame: CreateFrame, batch: CreateBatch, nowMs: number): FrameSteps<boolean> {
+    for (let i = 1; frame.next(); i++) {
+      this.addTask(batch, frame, nowMs);
+      if (batch.blocks >= constants.grpcPartBlocks) return false;
+      if (i % stepReads === 0) yield;
+    }
+    return true;
+  }
+
+  private *sendParts(frame: CreateFrame, first: CreateBatch, nowMs: number): FrameSteps {
+    const sinceMs = this.core.nowMs();
+    // A malformed task or a run id, which may come last, rejects the whole frame.
+    const rewind = frame.mark();
+    for (let i = 1; frame.next(); i++) if (i % stepReads === 0) yield;
+    rewind();
+    const merged = new MergedResults(frame.count);
+    let batch =
+      frame.runId === null ? first : this.rejectedBatch(frame, "at most 256 tasks of one queue");
+    for (;;) {
+      const results = yield* this.sendPart(batch);
+      for (let at = 0; at < results.count; at += stepTasks) {
+        merged.append(results, at, Math.min(at + stepTasks, results.count));
+        yield;
+      }
+      if (merged.count === frame.count) return this.acknowledge(frame, merged, sinceMs);
+      batch = batch.nextPart();
+      yield* this.readPart(frame, batch, nowMs);
+    }
+  }
+
+  private *sendPart(batch: CreateBatch): FrameSteps<CreateResults> {
+    const part = { results: null as CreateResults | null, isSuspended: false };
+    const step = batch.sendInSteps(null, (results) => {
+      part.results = results;
+      if (part.isSuspended) this.deps.timers.soon(this.resume);
+    });
+    while (!step()) yield;
+    part.isSuspended = part.results === null;
+    if (part.isSuspended) yield "suspend";
+    return present(part.results, "the results resume the frame");
   }
 
   /** Returns a batch with only the task at the frame's cursor. */
@@ -244,16 +322,17 @@ export class ProducerHandler {
     return this.denied;
   }
 
-  private sendFrame(frame: CreateFrame, batch: CreateBatch): WorkStep {
+  private sendFrame(frame: CreateFrame, batch: CreateBatch, onResults?: () => void): WorkStep {
     const sinceMs = this.core.nowMs();
     const isInvalid = frame.runId !== null && frame.runId.length !== runIdBytes;
-    const checked = isInvalid ? this.rejectedBatch(frame) : batch;
+    const checked = isInvalid ? this.rejectedBatch(frame, `${runIdBytes} bytes`) : batch;
     return checked.sendInSteps(isInvalid ? null : frame.runId, (results) => {
+      onResults?.();
       this.acknowledge(frame, results, sinceMs);
     });
   }
 
-  private acknowledge(frame: CreateFrame, results: CreateResults, sinceMs: number): void {
+  private acknowledge(frame: CreateFrame, results: CreateColumns, sinceMs: number): void {
     const acks = new CreateAckWriter(frame, results);
     const step = (): boolean => {
       const isDone = acks.write(stepTasks);
@@ -267,10 +346,9 @@ export class ProducerHandler {
     if (!step()) this.deps.router.scheduler.run(this.tenant, results, step);
   }
 
-  private rejectedBatch(frame: CreateFrame): CreateBatch {
+  private rejectedBatch(frame: CreateFrame, rule: string): CreateBatch {
     const batch = this.deps.router.createBatch(this.tenant);
-    const text = `run_id: ${runIdBytes} bytes`;
-    const error = new QueueError("invalid_argument", text, { field: "run_id" });
+    const error = new QueueError("invalid_argument", `run_id: ${rule}`, { field: "run_id" });
     for (let i = 0; i < frame.count; i++) batch.addRejected(error);
     return batch;
   }
@@ -279,7 +357,7 @@ export class ProducerHandler {
    * Redirects the client if this node leads no shard, since it would only get errors here. A node
    * that still leads other shards keeps its streams during a leadership transfer.
    */
-  private maybeRedirect(results: CreateResults): void {
+  private maybeRedirect(results: CreateColumns): void {
     const at = results.codes.indexOf(errorCodes.not_leader.number);
     const error = at < 0 ? undefined : results.error(at);
     if (error === undefined || !this.core.isOpen || this.deps.router.health().isLeader) return;

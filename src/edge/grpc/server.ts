@@ -16,6 +16,8 @@ import { constants } from "../../base/constants/index.ts";
 import { type Acceptor, fallbackHost } from "../../base/listener.ts";
 import type { Lease, WorkerOrigin } from "../../router/admin/lease-holders.ts";
 import type { LeaseCancellation } from "../../router/router.ts";
+import { TenantShares } from "../../router/tenant-shares.ts";
+import type { ConnectionTable } from "../connection-table.ts";
 import { type CallAdapters, createCallAdapters } from "./call-adapter.ts";
 import { HealthService } from "./health.ts";
 import { ProducerHandler } from "./producer-stream.ts";
@@ -26,7 +28,9 @@ import type { StreamContext, StreamDeps } from "./stream-core.ts";
 import { StreamSet } from "./stream-set.ts";
 import { WorkerHandler } from "./worker-stream.ts";
 
-export interface GrpcServerDeps extends Omit<StreamDeps, "rules" | "slowMs" | "logs"> {
+export interface GrpcServerDeps
+  extends Omit<StreamDeps, "rules" | "slowMs" | "logs" | "streamShares"> {
+  readonly connectionTable: ConnectionTable;
   /** The TLS acceptor; absent for plaintext. */
   readonly acceptor?: Acceptor<Socket> | undefined;
   /**
@@ -82,6 +86,7 @@ class StreamServer implements GrpcServer {
   private readonly acceptor: Acceptor<Socket>;
   private readonly dispatch: GrpcServerDeps["dispatch"];
   private onConnection: (socket: Socket) => void = (socket) => void socket.destroy();
+  private readonly connectionTable: ConnectionTable;
   private readonly streams: StreamSet;
   private readonly adapters: CallAdapters;
   private readonly grpcServer: grpc.Server;
@@ -100,11 +105,13 @@ class StreamServer implements GrpcServer {
   constructor(deps: GrpcServerDeps, options: GrpcServerOptions) {
     const { payloadBytes, defaultMaxAttempts, defaultLeaseMs, slowMs } = options;
     const rules = { payloadBytes, maxAttempts: defaultMaxAttempts, leaseMs: defaultLeaseMs };
-    this.deps = { ...deps, rules, slowMs, logs: createEdgeLogs(deps) };
+    const streamShares = new TenantShares(deps.router.nodeBudget.buffers.grpcStreams);
+    this.connectionTable = deps.connectionTable;
+    this.deps = { ...deps, rules, slowMs, streamShares, logs: createEdgeLogs(deps) };
     this.acceptor = deps.acceptor ?? ((ready) => ready);
     this.dispatch = deps.dispatch;
     this.options = options;
-    this.adapters = createCallAdapters(deps.router.budget);
+    this.adapters = createCallAdapters(deps.router, deps.connectionTable);
     // grpc-js would write client input to standard error, bypassing our log and its rate limit.
     grpc.setLogVerbosity(grpc.logVerbosity.NONE);
     this.streams = new StreamSet(this.deps);
@@ -138,7 +145,6 @@ class StreamServer implements GrpcServer {
       const listener = createServer(options, (socket) => {
         if (!dispatch?.(socket)) this.adopt(socket);
       });
-      listener.maxConnections = constants.grpcConnections;
       bound.push(await listenOn(listener, address));
       // For example, out of file descriptors: connections fail, but the listener keeps working.
       listener.on("error", (error) =>
@@ -157,11 +163,9 @@ class StreamServer implements GrpcServer {
   }
 
   adopt(socket: Socket): void {
-    if (this.sockets.size >= constants.grpcConnections) {
-      socket.destroy();
-      return;
-    }
     this.track(socket);
+    this.connectionTable.add(socket);
+    if (socket.destroyed) return;
     // Make a socket that was accepted paused start reading into its buffer.
     socket.read(0);
     this.onConnection(socket);

@@ -4,6 +4,7 @@
  *   greeting ──Hello──► open ──end(status)──► closing ──all responses written──► closed
  *       └──────────────────────────────────────┘          (or the client disconnects, at any time)
  */
+
 import type { ServerDuplexStream } from "@grpc/grpc-js";
 import {
   encodeCluster,
@@ -27,6 +28,7 @@ import type { Effects } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
 import { originOf, type WorkerOrigin } from "../../router/admin/lease-holders.ts";
 import type { Grant, Router } from "../../router/router.ts";
+import type { TenantShares } from "../../router/tenant-shares.ts";
 import type { CallAdapter } from "./call-adapter.ts";
 import type { CallFlow } from "./connection-flow.ts";
 import type { CreateRules } from "./fields.ts";
@@ -55,6 +57,8 @@ export interface StreamDeps extends Pick<Effects, "logger" | "clock" | "timers">
   /** Duration above which a frame is logged as slow. */
   readonly slowMs: number;
   readonly logs: EdgeLogs;
+  /** Counts the authenticated streams. */
+  readonly streamShares: TenantShares;
 }
 
 export type StreamCall<Event> = ServerDuplexStream<Event, Buffer>;
@@ -105,7 +109,7 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
   readonly requestId: string;
   identity: Identity | null = null;
   followsLeader = false;
-  private readonly flow: CallFlow;
+  readonly flow: CallFlow;
   private phase: Phase = "greeting";
   private status: EndStatus = okStatus;
   private readonly name: StreamName;
@@ -192,8 +196,15 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
   /**
    * Acknowledges the Hello and opens the stream.
    * @param helloAck - encodes the ack; called again for each later Hello
+   * @throws QueueError rate_limited if the tenant has too many streams
    */
   becomeOpen(identity: Identity, followsLeader: boolean, helloAck: () => Buffer): void {
+    const { streamShares } = this.deps;
+    if (!streamShares.tryAdd(identity.tenant)) {
+      const text = `the node has ${streamShares.total} streams, of which the tenant has ${streamShares.of(identity.tenant)}`;
+      throw new QueueError("rate_limited", text, { retryAfterSeconds: 1 });
+    }
+    this.context.adapter.identify(identity);
     this.identity = identity;
     this.followsLeader = followsLeader;
     this.phase = "open";
@@ -359,6 +370,7 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
   }
 
   private receive(event: Event, greet: (event: Event) => void): void {
+    this.context.adapter.connection.touch();
     try {
       if (this.early !== null) this.early.events.push(event);
       else if (this.phase === "greeting") {
@@ -450,6 +462,7 @@ export class StreamCore<Event extends { readonly kind: string; readonly token?: 
   }
 
   private cleanUp(): void {
+    if (this.identity) this.deps.streamShares.add(this.identity.tenant, -1);
     this.handler?.closed();
     this.flow.end();
     // Data that is still arriving must not block the connection's other streams.

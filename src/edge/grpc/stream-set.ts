@@ -7,7 +7,7 @@ import type { Clock, Effects, TimerHandle, Timers } from "../../base/effects.ts"
 import type { Lease } from "../../router/admin/lease-holders.ts";
 import type { LeaseCancellation, Router } from "../../router/router.ts";
 import type { ProducerHandler } from "./producer-stream.ts";
-import { type EndStatus, protocolError } from "./status.ts";
+import type { EndStatus } from "./status.ts";
 import { WorkerHandler } from "./worker-stream.ts";
 
 export type AnyStream = ProducerHandler | WorkerHandler;
@@ -37,9 +37,7 @@ export class StreamSet {
 
   /** The status with which new streams are rejected, or null if they are accepted. */
   get rejection(): EndStatus | null {
-    if (this.isDraining) return stopping;
-    if (this.streams.size < constants.grpcStreams) return null;
-    return protocolError("RESOURCE_EXHAUSTED", `over ${constants.grpcStreams} streams`);
+    return this.isDraining ? stopping : null;
   }
 
   /** Open streams of each service. */

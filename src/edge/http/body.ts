@@ -5,7 +5,7 @@
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { ByteBudget } from "../../base/byte-budget.ts";
 import { BufferPool, ByteCollector } from "../../base/byte-collector.ts";
-import { constants, KiB } from "../../base/constants/index.ts";
+import { KiB } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { RequestBudget } from "../../base/request-budget.ts";
 
@@ -17,17 +17,17 @@ const spareBlocks = 64;
 
 /**
  * Passes JSON bodies to their routes as bytes, because only the route knows which fields to parse.
- * @param largest - the largest body that any route accepts, in bytes
+ * @param partialBytes - the budget; at least the largest body that any route accepts
  */
 export function readBodies(
   app: FastifyInstance,
-  largest: number,
+  partialBytes: number,
   requestBudget: RequestBudget,
 ): void {
   const shared: BodyResources = {
     requestBudget,
     pool: new BufferPool(blockBytes, spareBlocks),
-    budget: new ByteBudget(Math.max(constants.httpBodiesBytes, 2 * largest)),
+    budget: new ByteBudget(partialBytes),
   };
   app.removeAllContentTypeParsers();
   app.addContentTypeParser("application/json", (request, _stream, done: Done) => {
@@ -64,6 +64,10 @@ class BodyReader {
     this.done = done;
     this.bytesMax = request.routeOptions.bodyLimit;
     this.contentLength = Number(request.headers["content-length"]);
+  }
+
+  get tenant(): string {
+    return this.request.identity?.tenant ?? "";
   }
 
   read(): void {

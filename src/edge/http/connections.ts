@@ -9,13 +9,16 @@
  *
  * States: open → closing (no new connections; each closes after its last response) → closed.
  */
+
 import type { Server, ServerResponse } from "node:http";
 import { Server as NetServer, type Socket } from "node:net";
 import { constants } from "../../base/constants/index.ts";
 import type { Timers } from "../../base/effects.ts";
+import type { ConnectionTable } from "../connection-table.ts";
 
 export class HttpConnections {
   private readonly timers: Timers;
+  private readonly table: ConnectionTable;
   private readonly servers: Server[] = [];
   /** The pending responses of each connection. */
   private readonly open = new Map<Socket, Set<ServerResponse>>();
@@ -24,7 +27,8 @@ export class HttpConnections {
   private isClosing = false;
   private closed: () => void = () => undefined;
 
-  constructor(timers: Timers) {
+  constructor(timers: Timers, table: ConnectionTable) {
+    this.table = table;
     this.timers = timers;
   }
 
@@ -44,8 +48,9 @@ export class HttpConnections {
     });
   }
 
-  /** Tracks a connection that was accepted but has not completed its handshake. */
-  trackHandshake(socket: Socket): void {
+  /** Tracks a connection that was just accepted, before any handshake. */
+  accept(socket: Socket): void {
+    this.table.add(socket);
     this.accepted.add(socket);
     socket.once("close", () => this.accepted.delete(socket));
   }
@@ -60,9 +65,12 @@ export class HttpConnections {
     if (pending === undefined) return true;
     if (socket.writableEnded) return false;
     pending.add(response);
+    const activity = this.table.of(socket);
+    activity.addCalls(1);
     if (this.isClosing) disableKeepAlive(pending);
     response.on("close", () => {
       pending.delete(response);
+      activity.addCalls(-1);
       if (!this.isClosing) return;
       if (pending.size === 0) void this.end(socket);
       else disableKeepAlive(pending);

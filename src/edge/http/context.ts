@@ -31,7 +31,9 @@ import type { LoadHistory } from "../../router/admin/samples.ts";
 import type { TaskHistories } from "../../router/admin/task-history.ts";
 import type { Router } from "../../router/router.ts";
 import { TenantSemaphore } from "../../router/scheduled-work.ts";
+import { TenantShares } from "../../router/tenant-shares.ts";
 import type { WriteTracker } from "../../router/write-tracker.ts";
+import type { ConnectionTable } from "../connection-table.ts";
 import type { DashboardFiles } from "./dashboard-files.ts";
 import { jsonType, ResponseBatch } from "./response-batch.ts";
 
@@ -70,6 +72,7 @@ export interface HttpDeps extends RoutedServices, Effects {
    */
   readonly openBackup: () => Promise<Readable & Recycler>;
   readonly authenticator: Authenticator;
+  readonly connectionTable: ConnectionTable;
   /** If absent, clients are not rate-limited. */
   readonly rates?: ClientRateLimiter;
   /** Performs the TLS handshake. If undefined, the server speaks plaintext. */
@@ -113,7 +116,6 @@ export interface HttpOptions {
 }
 
 export interface HttpServerLimits {
-  readonly connections: number;
   /**
    * Timeouts for the headers and for the whole request, and the interval at which they are checked.
    */
@@ -138,6 +140,9 @@ export interface HttpContext {
   readonly batches: TenantSemaphore;
   /** Long polls, event streams and admin actions. They are aborted when the node drains. */
   readonly waits: Set<AbortController>;
+  /** Counts the long polls, and in `heldBodies` the bytes of large bodies in progress. */
+  readonly longPolls: TenantShares;
+  readonly heldBodies: TenantShares;
   /** True once `drain` was called; new requests are then rejected. */
   isDraining: boolean;
   /**
@@ -153,6 +158,7 @@ export function createHttpContext(
 ): HttpContext {
   const seed = Buffer.alloc(4);
   deps.random.fill(seed);
+  const { buffers } = deps.router.nodeBudget;
   return {
     deps,
     options,
@@ -165,6 +171,8 @@ export function createHttpContext(
     openApi,
     batches: new TenantSemaphore(constants.batchesPerTenant),
     waits: new Set(),
+    longPolls: new TenantShares(buffers.waitingReads),
+    heldBodies: new TenantShares(Math.max(buffers.httpHeldBodiesBytes, options.bodyBytes)),
     isDraining: false,
     deferredRejections: null,
   };

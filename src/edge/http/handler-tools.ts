@@ -113,12 +113,14 @@ export async function paginate<Page extends { readonly next: string | null }>(
  * @throws QueueError overloaded if too many requests are waiting
  */
 export async function longPoll<T>(
-  { context: { waits }, request, reply }: HttpCall,
+  { context: { waits, longPolls }, tenant, request, reply }: HttpCall,
   waitMs: number,
   work: (wait: { readonly waitMs: number; readonly signal: AbortSignal }) => Promise<T>,
 ): Promise<T> {
-  if (waits.size >= constants.waitingReads) {
-    throw new QueueError("overloaded", `${constants.waitingReads} reads are already waiting`);
+  if (!longPolls.tryAdd(tenant)) {
+    throw new QueueError("overloaded", `${longPolls.total} reads are already waiting`, {
+      retryAfterSeconds: 1,
+    });
   }
   const wait = new AbortController();
   waits.add(wait);
@@ -128,6 +130,7 @@ export async function longPoll<T>(
     return await work({ waitMs, signal: wait.signal });
   } finally {
     waits.delete(wait);
+    longPolls.add(tenant, -1);
   }
 }
 

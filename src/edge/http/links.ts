@@ -64,6 +64,7 @@ export function authenticateLink(
   }
   request.identity = linkIdentity(input.latin1());
   request.linkUntilMs = untilMs;
+  deps.connectionTable.of(request.raw.socket).identify(request.identity);
   return true;
 }
 

@@ -16,11 +16,11 @@ export interface MetricsServer {
 export function createMetricsServer(
   deps: Pick<
     HttpDeps,
-    "random" | "clock" | "timers" | "renderMetrics" | "acceptor" | "requiresTls"
+    "random" | "clock" | "timers" | "renderMetrics" | "acceptor" | "requiresTls" | "connectionTable"
   >,
   options: HttpAddress,
 ): MetricsServer {
-  const connections = new HttpConnections(deps.timers);
+  const connections = new HttpConnections(deps.timers, deps.connectionTable);
   const ignore = () => undefined;
   const requestBudget = new RequestBudget(deps);
   const callbacks = { onRequestRejected: ignore, onConnectionRejected: ignore };

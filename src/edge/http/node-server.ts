@@ -68,7 +68,6 @@ export function createNodeServers(deps: NodeServerDeps, limits: HttpServerLimits
       deps.connections.watch(server);
       server.setTimeout(constants.httpInactivityMs);
       server.maxRequestsPerSocket = constants.httpSocketRequests;
-      server.maxConnections = limits.connections;
       // Node silently drops excess headers. One more lets the request guard detect them.
       server.maxHeadersCount = constants.httpHeaders + 1;
       server.on("clientError", (error, socket) => {
@@ -85,6 +84,7 @@ export function createNodeServers(deps: NodeServerDeps, limits: HttpServerLimits
         deps.onRequestRejected(requestId, error.code);
       });
       if (deps.acceptor !== undefined) installAcceptor(server, deps.acceptor, deps);
+      server.prependListener("connection", (socket: Socket) => deps.connections.accept(socket));
       return server;
     },
   };
@@ -114,21 +114,14 @@ function checkEncryption(
 function installAcceptor(
   server: Server,
   acceptor: Acceptor<Socket>,
-  {
-    onConnectionRejected,
-    connections,
-  }: Pick<NodeServerDeps, "onConnectionRejected" | "connections">,
+  { onConnectionRejected }: Pick<NodeServerDeps, "onConnectionRejected">,
 ): void {
   const listeners = server.listeners("connection");
   server.removeAllListeners("connection");
   const ready = (socket: Socket): void => {
     for (const listener of listeners) listener.call(server, socket);
   };
-  const enter = acceptor(ready, onConnectionRejected);
-  server.on("connection", (socket: Socket) => {
-    connections.trackHandshake(socket);
-    enter(socket);
-  });
+  server.on("connection", acceptor(ready, onConnectionRejected));
 }
 
 /** Returns a generator of request IDs: a random prefix per process, and a counter. */

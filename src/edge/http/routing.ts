@@ -223,6 +223,7 @@ function bodyParser(
       accept(request, reader.parse(bytes, shape));
       return done();
     }
+    holdBody(context, request, reply, bytes.length);
     let parseNext: (() => Record<string, unknown> | null) | null = null;
     const step = (): boolean => {
       parseNext ??= reader.parseInSteps(bytes, shape, parseStepBytes);
@@ -234,6 +235,25 @@ function bodyParser(
     if (isBatch) limitBatches(context, request, reply, start);
     else start();
   };
+}
+
+/**
+ * Counts a large body until its response has been sent.
+ * @throws QueueError overloaded
+ */
+function holdBody(
+  { heldBodies }: HttpContext,
+  { identity }: FastifyRequest,
+  reply: FastifyReply,
+  bytes: number,
+): void {
+  const tenant = identity?.tenant ?? "";
+  if (isDisconnected(reply)) return;
+  if (!heldBodies.tryAdd(tenant, bytes)) {
+    const text = "too much request data is in flight: wait for responses before sending more";
+    throw new QueueError("overloaded", text, { retryAfterSeconds: 1 });
+  }
+  reply.raw.once("close", () => heldBodies.add(tenant, -bytes));
 }
 
 /** Returns whether a body is `null`, which some libraries send in place of none. */
@@ -347,6 +367,7 @@ function authenticateRequest(
   const bytes = Number(request.headers["content-length"]) || 0;
   rates?.admitAddress(request.ip, bytes);
   const identity = authenticator.authenticate(tokenOf(request), role);
+  context.deps.connectionTable.of(request.raw.socket).identify(identity);
   rates?.admitClient(identity, bytes);
   if (scope !== null && !identity.can(scope)) {
     throw new QueueError("permission_denied", `the token has no scope ${scope}`);

@@ -55,7 +55,7 @@ export function createHttpServer(
     options,
     createOpenApi(allRoutes(features), options.version),
   );
-  const connections = new HttpConnections(deps.timers);
+  const connections = new HttpConnections(deps.timers, deps.connectionTable);
   const app = createApp(context, connections);
   addRoutes(app, context, [coreRoutes, ...features]);
   return {
@@ -86,7 +86,6 @@ export function serverOptions(
   overrides?: Partial<HttpServerLimits>,
 ): FastifyHttpOptions<Server> {
   const limits = {
-    connections: constants.httpConnections,
     headersMs: constants.httpHeadersMs,
     requestMs: constants.httpRequestMs,
     checkMs: constants.httpCheckMs,
@@ -133,7 +132,8 @@ function createApp(context: HttpContext, connections: HttpConnections): FastifyI
   app.decorateRequest("identity", null);
   app.decorateRequest("waitMs", 0);
   app.decorateRequest("linkUntilMs", 0);
-  readBodies(app, options.bodyBytes, requestBudget);
+  const { httpBodiesBytes } = deps.router.nodeBudget.buffers;
+  readBodies(app, Math.max(httpBodiesBytes, 2 * options.bodyBytes), requestBudget);
   handleErrors(app, context);
   handleUnknownRoutes(app, context);
   measureRequests(app, context);

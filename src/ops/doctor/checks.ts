@@ -1,10 +1,13 @@
 /** The doctor's local checks: versions, resource limits, memory and clock. */
+
 import { execFile } from "node:child_process";
-import { readFileSync } from "node:fs";
-import { availableParallelism, totalmem } from "node:os";
+import { availableParallelism } from "node:os";
+import type { NodeBudget } from "../../base/constants/budget.ts";
 import { GiB, MiB } from "../../base/constants/index.ts";
 import { formatTime } from "../../base/rfc3339.ts";
+import { budgetOf } from "../../cluster/node-budget.ts";
 import type { Config } from "../../config/keys.ts";
+import { readMachineLimits } from "../../platform/machine-limits.ts";
 import { checkMachine, readMachine } from "../../platform/preflight.ts";
 import { createClock } from "../../platform/system.ts";
 
@@ -54,9 +57,10 @@ export function checkConfig(problems: readonly string[]): DoctorCheck {
 /** Checks the open file limit, threads, data directory, memory and cores. */
 export function checkMachineFacts(config: Config): readonly DoctorCheck[] {
   const path = config.storage.path;
-  const facts = readMachine(path, createClock().wallMs());
+  const limits = readMachineLimits();
+  const budget = budgetOf(config, limits);
+  const facts = readMachine(path, createClock().wallMs(), budget);
   const { errors, warnings } = checkMachine(facts, path);
-  const memory = Math.min(totalmem(), readCgroupLimit());
   const cpus = availableParallelism();
   return [
     ...errors.map((detail): DoctorCheck => ({ name: "machine", level: "fail", detail })),
@@ -64,7 +68,8 @@ export function checkMachineFacts(config: Config): readonly DoctorCheck[] {
     ...(errors.length + warnings.length > 0
       ? []
       : [{ name: "machine", level: "ok", detail: `open files ${facts.openFilesMax}` } as const]),
-    checkMemory(memory),
+    checkMemory(limits.memoryBytes),
+    describeBudget(budget),
     cpus >= cpusMin
       ? { name: "cores", level: "ok", detail: String(cpus) }
       : {
@@ -85,17 +90,13 @@ export function checkMemory(bytes: number): DoctorCheck {
   return { name, level: "warn", detail, advice };
 }
 
-/** Returns the cgroup (v2 or v1) memory limit, or Infinity if there is none. */
-function readCgroupLimit(): number {
-  for (const path of ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"]) {
-    try {
-      const value = Number(readFileSync(path, "latin1").trim());
-      if (Number.isFinite(value)) return value;
-    } catch {
-      // Another cgroup version, or not Linux.
-    }
-  }
-  return Number.POSITIVE_INFINITY;
+function describeBudget(budget: NodeBudget): DoctorCheck {
+  const size = (bytes: number) => `${Math.round(bytes / MiB)} MiB`;
+  const detail =
+    `${budget.connections} client connections, ${budget.outboundSockets} webhook sockets; of a heap of ` +
+    `${size(budget.limits.heapBytes)}, ${size(budget.poolBytes)} for stored objects and ` +
+    `${size(budget.keyCacheBytes)} for keys`;
+  return { name: "budget", level: "ok", detail };
 }
 
 /** Checks that the clock is synchronized. Task ids and retention depend on it. */

@@ -36,6 +36,8 @@ const listRows = 2;
 export class ReadyWindows {
   /** The rows of all windows, plus the overhead of their lists. */
   rows = 0;
+  /** The size of the cache, which no command's result depends on. */
+  rowsMax: number = constants.windowRows;
   /**
    * In the order in which `evict` examines them. Do not keep an iterator between calls: V8
    * retains every table that a Set has outgrown until all older iterators have advanced.
@@ -43,7 +45,7 @@ export class ReadyWindows {
   private readonly lists = new Set<ReadyList>();
 
   get isTight(): boolean {
-    return this.rows > constants.windowRows;
+    return this.rows > this.rowsMax;
   }
 
   add(list: ReadyList): void {

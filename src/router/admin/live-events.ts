@@ -9,6 +9,7 @@ import { constants } from "../../base/constants/index.ts";
 import type { Effects, TimerHandle } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { Router, TaskView } from "../router.ts";
+import { TenantShares } from "../tenant-shares.ts";
 import type { Admin, QueueView } from "./admin.ts";
 import { type FeedDeps, QueueFeed } from "./queue-feed.ts";
 import type { TaskHistories, TaskHistoryView } from "./task-history.ts";
@@ -40,7 +41,7 @@ export interface LiveListener {
 export type LiveEvents = Pick<LiveEventPoller, "listen">;
 
 export interface LiveDeps extends FeedDeps, Pick<Effects, "clock" | "timers"> {
-  readonly router: Pick<Router, "task"> & FeedDeps["router"];
+  readonly router: Pick<Router, "task" | "nodeBudget"> & FeedDeps["router"];
   readonly admin: Pick<Admin, "queue" | "queues">;
   readonly histories: TaskHistories;
 }
@@ -72,6 +73,7 @@ export class LiveEventPoller {
   private readonly deps: LiveDeps;
   private readonly all = new Set<Subscriber>();
   private readonly feeds = new Map<string, QueueFeed>();
+  private readonly shares: TenantShares;
   private timer: TimerHandle | null = null;
   private committed = -1;
   private pollsLeft = 0;
@@ -80,6 +82,7 @@ export class LiveEventPoller {
 
   constructor(deps: LiveDeps) {
     this.deps = deps;
+    this.shares = new TenantShares(deps.router.nodeBudget.buffers.liveListeners);
   }
 
   /**
@@ -88,18 +91,18 @@ export class LiveEventPoller {
    * @throws QueueError overloaded if there are too many listeners
    */
   listen(listener: LiveListener): { readonly first: Promise<void>; stop(): void } {
-    const own = [...this.all].filter(({ listener: { tenant } }) => tenant === listener.tenant);
-    if (
-      this.all.size >= constants.liveListeners ||
-      own.length >= constants.liveListenersPerTenant
-    ) {
+    const { tenant } = listener;
+    if (this.shares.of(tenant) >= constants.liveListenersPerTenant || !this.shares.tryAdd(tenant)) {
       throw new QueueError("overloaded", "too many event listeners", { retryAfterSeconds: 5 });
     }
     const subscriber: Subscriber = { listener, position: listener.after ?? "", change: 0 };
     this.all.add(subscriber);
     const first = listener.task ? this.sendTask(subscriber) : this.beginQueues(subscriber);
     this.watch();
-    return { first, stop: () => this.all.delete(subscriber) };
+    const stop = () => {
+      if (this.all.delete(subscriber)) this.shares.add(tenant, -1);
+    };
+    return { first, stop };
   }
 
   private watch(): void {

@@ -1,5 +1,6 @@
 /** The claims waiting on this node, indexed by tenant and queue. */
-import { constants } from "../../base/constants/index.ts";
+import { type BufferBudget, defaultBudget } from "../../base/constants/budget.ts";
+import { TenantShares } from "../tenant-shares.ts";
 import { anyQueue } from "./work-source.ts";
 
 interface ClaimSize {
@@ -27,22 +28,32 @@ interface TenantLists<W extends WaitingClaim> {
 }
 
 export class WaitLists<W extends ListedClaim<W>> {
-  /** The number of waiting claims. */
-  count = 0;
-  /** The total number of list entries and, in `lists`, of per-queue lists. */
-  private entries = 0;
-  private lists = 0;
+  private readonly claims: TenantShares;
+  /** The number of list entries and, in `lists`, of per-queue lists. */
+  private readonly entries: TenantShares;
+  private readonly lists: TenantShares;
   private readonly tenants = new Map<string, TenantLists<W>>();
+
+  constructor(bounds: BufferBudget = defaultBudget.buffers) {
+    this.claims = new TenantShares(bounds.waitingClaims);
+    this.entries = new TenantShares(bounds.waitingQueueRefs);
+    this.lists = new TenantShares(bounds.waitingQueues);
+  }
+
+  /** The number of waiting claims. */
+  get count(): number {
+    return this.claims.total;
+  }
 
   /**
    * Returns whether another claim may wait. Clients choose the queue names, up to 1,000 per claim.
    */
-  hasCapacity({ request: { queues } }: W): boolean {
+  hasCapacity({ request: { tenant, queues } }: W): boolean {
     const names = queues?.length ?? 1;
     return (
-      this.count < constants.waitingClaims &&
-      this.entries + names <= constants.waitingQueueRefs &&
-      this.lists + names <= constants.waitingQueues
+      this.claims.hasCapacity(tenant) &&
+      this.entries.hasCapacity(tenant, names) &&
+      this.lists.hasCapacity(tenant, names)
     );
   }
 
@@ -60,21 +71,23 @@ export class WaitLists<W extends ListedClaim<W>> {
   add(claim: W): void {
     const { tenant, queues } = claim.request;
     const lists = this.of(tenant);
+    const listsBefore = lists.byQueue.size;
     const wanted = queues ? queues.map((name) => this.listOf(lists, name)) : [lists.any];
     claim.lists = wanted;
     for (const list of wanted) {
       list.add(claim);
       list.tasks += tasksWantedBy(claim.request);
     }
-    this.count++;
-    this.entries += wanted.length;
+    this.claims.add(tenant, 1);
+    this.entries.add(tenant, wanted.length);
+    this.lists.add(tenant, lists.byQueue.size - listsBefore);
   }
 
   /** Removes a claim whose state is no longer `waiting`. */
   remove(claim: W): void {
     const { tenant, queues } = claim.request;
-    this.count--;
-    this.entries -= claim.lists.length;
+    this.claims.add(tenant, -1);
+    this.entries.add(tenant, -claim.lists.length);
     for (const list of claim.lists) {
       list.left();
       list.tasks -= tasksWantedBy(claim.request);
@@ -86,7 +99,7 @@ export class WaitLists<W extends ListedClaim<W>> {
     for (const name of queues) {
       if (byQueue.get(name)?.live !== 0) continue;
       byQueue.delete(name);
-      this.lists--;
+      this.lists.add(tenant, -1);
     }
   }
 
@@ -123,7 +136,6 @@ export class WaitLists<W extends ListedClaim<W>> {
     if (!list) {
       list = new WaitList();
       byQueue.set(name, list);
-      this.lists++;
     }
     return list;
   }

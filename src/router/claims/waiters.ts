@@ -12,6 +12,7 @@
  *    claim in flight, another queue's turn (turns.ts), and the backoff after a shard's failure.
  */
 
+import type { BufferBudget } from "../../base/constants/budget.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle, Timers } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
@@ -45,6 +46,8 @@ export interface WaiterDeps {
   release(grants: readonly Grant[]): void;
   /** Returns whether a queue has limits or, for `anyQueue`, whether one of the tenant's may. */
   hasLimits(tenant: string, queue: string): boolean;
+  /** Defaults to those of `defaultBudget`. */
+  readonly bounds?: BufferBudget;
   /** Absent if every shard has a local replica. */
   readonly remoteWork?: RemoteWork;
 }
@@ -68,7 +71,7 @@ export class Waiters implements WaiterOwner {
   readonly demand: ClaimDemand;
   private readonly turns: Turns;
   private readonly deps: WaiterDeps;
-  private readonly lists = new WaitLists<Waiter>();
+  private readonly lists: WaitLists<Waiter>;
   /** The number of tasks requested by claims in flight, by the queue that triggered them. */
   private readonly reserved = new Map<WorkQueue, number>();
   /** The shards that waiting claims skip for now, each with the timer that ends its backoff. */
@@ -84,6 +87,7 @@ export class Waiters implements WaiterOwner {
 
   constructor(deps: WaiterDeps) {
     this.deps = deps;
+    this.lists = new WaitLists(deps.bounds);
     const waitingFor = (tenant: string, queue: string) => this.lists.tasksFor(tenant, queue);
     this.demand = new ClaimDemand({ ...deps, waitingFor });
     this.turns = new Turns({

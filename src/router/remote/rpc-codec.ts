@@ -29,6 +29,8 @@ export const rpcKinds = {
   holder: 12,
   /** The demand of the node's claims for limited queues (router/claims/demand.ts). */
   demand: 13,
+  /** The node is low on memory (monitoring/memory-monitor.ts). */
+  memory: 34,
 } as const;
 
 /** The kinds of request that concern the node or the cluster membership instead of a shard. */
@@ -38,6 +40,7 @@ export const nodeRpcKinds: readonly number[] = [
   rpcKinds.clock,
   rpcKinds.warnings,
   rpcKinds.holder,
+  rpcKinds.memory,
 ];
 
 export function encodeCommand(

@@ -3,9 +3,11 @@
  * newest ones are cached in memory. Conflicting entries are deleted in the batch that replaces
  * them. The log is compacted only in the batch of the checkpoint that covers the compacted entries.
  */
+
 import { assert } from "../../base/assert.ts";
 import { type LogIndex, type Term, toLogIndex, toTerm } from "../../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { keyBytes, prefixes, u64String } from "../../queue/state/keys.ts";
 import { readMembership, writeMembership } from "../../raft/conf-change-codec.ts";
@@ -27,8 +29,6 @@ export const logStartKey = keyBytes(`${prefixes.meta}log`);
 export const commitKey = keyBytes(`${prefixes.meta}commit`);
 const entryTypes: readonly EntryType[] = ["normal", "confChange", "confChangeV2"];
 const readRows = 256;
-/** The cache size for applied entries, bytes. It serves followers that are slightly behind. */
-const memoryBytes = 8 * 1024 * 1024;
 
 /** Log metadata, stored next to the entries. */
 export interface LogStart {
@@ -66,6 +66,8 @@ export class LogStore implements LogReader {
    * after it.
    */
   storedLevel: number = featureLevels.first;
+  /** The cache size for applied entries. It serves followers that are slightly behind. */
+  cacheBytes: number = constants.logCacheBytes;
   private readonly kv: Kv;
   private compactedIndex: number;
   private compactedTerm: number;
@@ -283,7 +285,7 @@ export class LogStore implements LogReader {
     let drop = 0;
     for (const entry of this.entriesInMemory) {
       if (entry.index > appliedIndex) break;
-      if (entry.index > this.compactedIndex && this.bytesInMemory <= memoryBytes) break;
+      if (entry.index > this.compactedIndex && this.bytesInMemory <= this.cacheBytes) break;
       this.bytesInMemory -= entry.data.length;
       drop++;
     }

@@ -184,7 +184,10 @@ export function createShardRaft(
     maxCommittedSizePerReady: constants.entryBytes,
     maxUncommittedSize: constants.uncommittedBytes,
     maxInflightMsgs: constants.inflightAppends,
-    maxInflightBytes: constants.proposerBytes,
+    maxInflightBytes: Math.min(
+      constants.proposerBytes,
+      options.budget?.proposerBytes ?? Number.POSITIVE_INFINITY,
+    ),
     readOnly: "safe",
     // Requests are routed to the leader above Raft, where their context is known.
     disableProposalForwarding: true,

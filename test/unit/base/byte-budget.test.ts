@@ -33,3 +33,12 @@ test("the holder that just grew can be evicted, and so can several at once", () 
   budget.hold(b, 120);
   assert.deepEqual([gone, budget.bytes], [["c", "b"], 60]);
 });
+
+test("a tenant with many small holders loses one before another tenant loses its large one", () => {
+  const budget = new ByteBudget(100);
+  const gone: string[] = [];
+  const of = (tenant: string) => ({ tenant, evict: () => gone.push(tenant) });
+  for (let i = 0; i < 7; i++) budget.hold(of("many"), 10);
+  budget.hold(of("one"), 40);
+  assert.deepEqual([gone, budget.bytes], [["many"], 100]);
+});

@@ -30,6 +30,12 @@ const cases: readonly (readonly [Error, number, number, RegExp])[] = [
   [errorOf("EXDEV", "link"), 74, 74, /file system supports/u],
   [new Error("cannot save", { cause: errorOf("EROFS") }), 74, 74, /cannot save: EROFS/u],
   [new StorageError("io", "/x", errorOf("EMFILE")), 71, 71, /ulimit -n/u],
+  [
+    new StorageError("io", "store /x: IO error: /x/12.log: Too many open files"),
+    71,
+    71,
+    /ulimit -n/u,
+  ],
 ];
 
 test("every system error has a next step and an exit code, and no stack trace", () => {

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
 import { describe, test } from "node:test";
+import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import type { Logger, Timers } from "../../../src/base/effects.ts";
 import { ConfigError } from "../../../src/config/config.ts";
 import { describeError, exitCodeOf } from "../../../src/config/exit-code.ts";
@@ -158,7 +159,8 @@ describe("exit codes", () => {
 describe("the machine", () => {
   const fine: MachineFacts = {
     poolThreads: 8,
-    openFilesMax: 4096,
+    openFilesMax: 1024,
+    openFilesReserved: 272,
     wallMs: 1_577_836_800_000,
     dataDirectory: "usable",
     userId: 1000,
@@ -182,11 +184,14 @@ describe("the machine", () => {
     const { errors } = check({ dataDirectory: "not writable", userId: 10_001, owner });
     const whose = "not writable for user 10001, since user 0 owns /data";
     assert.deepEqual(errors, [`storage.path: /d: ${whose}: chown -R 10001 that directory`]);
-    assert.equal(readMachine("/tmp/not-yet-there", 0).owner?.path, "/tmp");
+    assert.equal(readMachine("/tmp/not-yet-there", 0, defaultBudget).owner?.path, "/tmp");
   });
 
   test("5.4-21 is rejected for too few open files", () => {
-    assert.match(check({ openFilesMax: 4095 }).errors.join(), /^open files: the limit is 4095/);
+    assert.match(
+      check({ openFilesMax: 399 }).errors.join(),
+      /^open files: the limit is 399, raise it to 1024/,
+    );
   });
 
   test("5.4-22 is rejected for a clock that was never set", () => {
@@ -199,7 +204,7 @@ describe("the machine", () => {
   });
 
   test("5.4-08 distinguishes usable directories from unusable ones", () => {
-    const kind = (path: string) => readMachine(path, 0).dataDirectory;
+    const kind = (path: string) => readMachine(path, 0, defaultBudget).dataDirectory;
     assert.equal(kind("/tmp"), "usable");
     assert.equal(kind("/tmp/not-yet-there"), "usable");
     assert.equal(kind("/tmp/not/there"), "parent missing");

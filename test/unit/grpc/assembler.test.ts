@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
 import { BufferPool } from "../../../src/base/byte-collector.ts";
+import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import { constants, MiB } from "../../../src/base/constants/index.ts";
 import { MessageAssembler, type PartialMessageTracker } from "../../../src/edge/grpc/assembler.ts";
 import { ConnectionFlow, NodeFlow } from "../../../src/edge/grpc/connection-flow.ts";
@@ -163,4 +164,29 @@ test("5.2-09 if all connections together hold too much, the largest one loses it
   assert.deepEqual([one.messages.length, one.exhausted], [2, ""]);
   for (const call of flooding) call.assembler.drop();
   assert.equal(node.partial.bytes, 0);
+});
+
+test("a tenant with a backlog of frames waits to start a large message, and other tenants do not", () => {
+  const node = new NodeFlow({ ...defaultBudget.buffers, grpcInboundBytesNode: MiB });
+  const connect = (tenant: string) => {
+    const connection = new ConnectionFlow(node, null);
+    connection.streamOpened();
+    connection.identify(tenant);
+    return connection;
+  };
+  const busy = connect("greedy").call();
+  busy.addInFlight(1, 5 * MiB, 1);
+  const message = framed(Buffer.alloc(MiB));
+  const calls = ["greedy", "greedy", "modest"].map((tenant) => new Call(connect(tenant), pool));
+  for (const call of calls) {
+    call.send(framed(Buffer.from("hello")));
+    call.send(message.subarray(0, 16_384));
+  }
+  const paused = () => calls.map(({ isPaused }) => isPaused);
+  assert.deepEqual(paused(), [true, true, false]);
+  const modest = connect("modest").call();
+  modest.addInFlight(1, 64 * 1024, 1);
+  assert.equal(modest.isFull, false);
+  busy.end();
+  assert.deepEqual(paused(), [false, false, false]);
 });

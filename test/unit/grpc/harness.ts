@@ -1,12 +1,16 @@
 /** A gRPC server on loopback over a scripted router, and clients for it. */
+
 import * as grpc from "@grpc/grpc-js";
 import type { WireNode } from "../../../src/api/protobuf/events.ts";
 import type { StreamService } from "../../../src/api/protobuf/services.ts";
 import { type Authenticator, createAuthenticator } from "../../../src/auth/authenticator.ts";
 import { sha256OfToken } from "../../../src/auth/token-entries.ts";
 import type { ClientRateLimiter } from "../../../src/base/client-rate-limiter.ts";
+import { type BufferBudget, defaultBudget } from "../../../src/base/constants/budget.ts";
 import type { LogFields, Logger, TimerHandle, Timers } from "../../../src/base/effects.ts";
+import { ConnectionTable } from "../../../src/edge/connection-table.ts";
 import { createGrpcServer, type GrpcServer } from "../../../src/edge/grpc/server.ts";
+import { createClock } from "../../../src/platform/system.ts";
 import { wire } from "../proto/wire.ts";
 import { ScriptedRouter } from "./scripted-router.ts";
 
@@ -49,8 +53,10 @@ export function tokens() {
 
 export async function startServer(
   rates?: Pick<ClientRateLimiter, "count" | "appliesTo">,
+  buffers: Partial<BufferBudget> = {},
 ): Promise<TestServer> {
   const router = new ScriptedRouter();
+  router.nodeBudget = { ...defaultBudget, buffers: { ...defaultBudget.buffers, ...buffers } };
   const logged: string[] = [];
   const lines: { readonly text: string; readonly fields: LogFields }[] = [];
   const log = (text: string, fields: LogFields = {}): void => {
@@ -84,6 +90,7 @@ export async function startServer(
     {
       router,
       authenticator,
+      connectionTable: new ConnectionTable(router.nodeBudget.connections, createClock()),
       ...(rates && { rates }),
       logger,
       clock: { monotonicMs: () => performance.now() + offsetMs, wallMs: () => Date.now() },

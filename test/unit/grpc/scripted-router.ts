@@ -121,11 +121,17 @@ export class ScriptedRouter implements Router {
   createBatch(tenant: string): CreateBatch {
     if (this.bug !== null) throw this.bug;
     const tasks: (ScriptedTask | QueueError)[] = [];
+    const queues = new Set<string>();
     return {
       get count() {
         return tasks.length;
       },
+      get blocks() {
+        return queues.size;
+      },
+      nextPart: () => this.createBatch(tenant),
       add: (task, bytes, from, to) => {
+        queues.add(task.queue);
         const payload = Buffer.from(bytes.subarray(from, to));
         tasks.push({ id: this.nextId(), tenant, task: { ...task }, payload });
       },

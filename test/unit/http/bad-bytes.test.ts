@@ -2,24 +2,18 @@
  * Bad input over HTTP: invalid HTTP, data that arrives too slowly, too much data, and requests while the
  * node drains. The tests use raw sockets, because client libraries would not send such data.
  */
+
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, test } from "node:test";
 import { QueueError } from "../../../src/base/errors.ts";
+import { ConnectionTable } from "../../../src/edge/connection-table.ts";
 import { createMetricsServer } from "../../../src/edge/http/metrics-server.ts";
 import { createMetrics } from "../../../src/platform/metrics.ts";
 import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
 import { timeLimit } from "../../prerequisites.ts";
 import { granted } from "./fakes/router.ts";
-import {
-  assertRejected,
-  closeAll,
-  type Harness,
-  parseRaw,
-  readAll,
-  startHttp,
-  type TestResponse,
-} from "./harness.ts";
+import { assertRejected, closeAll, type Harness, parseRaw, readAll, startHttp } from "./harness.ts";
 
 let http: Harness;
 /** For tests that would hang if the server did not respond. */
@@ -157,23 +151,21 @@ test(
   },
 );
 
-test("5.1-25 connections above the limit are closed at once; those below continue", async () => {
-  const small = await startHttp({ limits: { connections: 20 } });
-  const sockets = await Promise.all(Array.from({ length: 40 }, () => small.connect()));
-  const closed = sockets.slice(20).map((socket) => readAll(socket));
-  for (const text of await Promise.all(closed)) assert.equal(text, "");
-  const [first] = sockets;
-  assert.ok(first);
-  first.write("GET /livez HTTP/1.1\r\nHost: a\r\n\r\n");
-  const [chunk] = (await once(first, "data")) as [Buffer];
-  assert.equal(parseRaw(chunk.toString()).status, 200);
-  for (const socket of sockets) socket.destroy();
-  // The server recovers as soon as the other connections are closed.
-  let response: TestResponse | undefined;
-  for (let i = 0; i < 100 && response?.status !== 200; i++) {
-    response = await small.raw("GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+test("5.1-25 a connection above the limit replaces the oldest idle one", async () => {
+  const small = await startHttp({ connections: 20 });
+  const sockets = [];
+  const closed = [];
+  for (let i = 0; i < 40; i++) {
+    const socket = await small.connect();
+    socket.write("GET /livez HTTP/1.1\r\nHost: a\r\n\r\n");
+    const [chunk] = (await once(socket, "data")) as [Buffer];
+    assert.equal(parseRaw(chunk.toString()).status, 200);
+    sockets.push(socket);
+    closed.push(new Promise((resolve) => socket.resume().once("close", resolve)));
   }
-  assert.equal(response?.status, 200);
+  await Promise.all(closed.slice(0, 20));
+  assert.ok(sockets.slice(20).every((socket) => !socket.destroyed));
+  for (const socket of sockets) socket.destroy();
   await small.server.close(0);
 });
 
@@ -251,6 +243,7 @@ test("the metrics have their own port, which serves nothing else", async () => {
       timers: createTimers(),
       renderMetrics: () => metrics.render(),
       acceptor: undefined,
+      connectionTable: new ConnectionTable(10, createClock()),
     },
     { host: "127.0.0.1", port: 0 },
   );

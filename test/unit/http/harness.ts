@@ -7,8 +7,10 @@ import { Readable } from "node:stream";
 import { createAuthenticator } from "../../../src/auth/authenticator.ts";
 import type { TokenEntry } from "../../../src/auth/token-entries.ts";
 import type { ClientRateLimiter } from "../../../src/base/client-rate-limiter.ts";
+import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import type { LogFields } from "../../../src/base/effects.ts";
 import type { HealthWarning } from "../../../src/base/health-warning.ts";
+import { ConnectionTable } from "../../../src/edge/connection-table.ts";
 import type { HttpDeps, HttpServerLimits } from "../../../src/edge/http/context.ts";
 import type { DashboardFiles } from "../../../src/edge/http/dashboard-files.ts";
 import { createHttpServer, type HttpServer } from "../../../src/edge/http/server.ts";
@@ -35,6 +37,7 @@ export interface Setup {
   /** If absent, the server requires no token. */
   readonly tokens?: readonly TokenEntry[];
   readonly limits?: Partial<HttpServerLimits>;
+  readonly connections?: number;
   readonly payloadBytes?: number;
   readonly bodyBytes?: number;
   readonly corsOrigins?: readonly string[];
@@ -138,6 +141,7 @@ export class Harness {
         dashboard: setup.dashboard,
         signIn: setup.signIn,
         acceptor: undefined,
+        connectionTable: new ConnectionTable(setup.connections ?? defaultBudget.connections, clock),
         ...(setup.rates && { rates: setup.rates }),
       },
       {

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import { constants } from "../../../src/base/constants/index.ts";
 import type { WaitList } from "../../../src/router/claims/wait-lists.ts";
 import { WaitLists } from "../../../src/router/claims/wait-lists.ts";
@@ -67,4 +68,20 @@ test("claims for the same queues are accepted until all list entries are used", 
   let count = 0;
   for (; lists.hasCapacity(claim(names)); count++) lists.add(claim(names));
   assert.equal(count, Math.floor(constants.waitingQueueRefs / 256));
+});
+
+test("tenants that fill any of the bounds leave capacity for another tenant's claim", () => {
+  const bounds = { waitingClaims: 400, waitingQueueRefs: 4000, waitingQueues: 2000 };
+  const names = (prefix: string) => Array.from({ length: 20 }, (_, j) => `${prefix}-${j}`);
+  for (const queuesOf of [() => null, () => names("same"), (i: number) => names(`q${i}`)]) {
+    const lists = new WaitLists<Claim>({ ...defaultBudget.buffers, ...bounds });
+    for (const tenant of ["a", "b", "c"]) {
+      for (let i = 0; lists.hasCapacity(claim(queuesOf(i), tenant)); i++) {
+        lists.add(claim(queuesOf(i), tenant));
+      }
+    }
+    assert.ok(lists.count <= 1.25 * bounds.waitingClaims);
+    assert.ok(!lists.hasCapacity(claim(queuesOf(-1), "a")));
+    assert.ok(lists.hasCapacity(claim(["mail"], "bystander")));
+  }
 });

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { beforeEach, test } from "node:test";
+import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import { constants } from "../../../src/base/constants/index.ts";
 import { schedulesOf } from "../../../src/features/schedules/state.ts";
 import { moduleRegistry, shardHooks } from "../../../src/node/features.ts";
@@ -40,6 +41,7 @@ beforeEach(() => {
     },
     collector: { suggest: () => suggested++ },
     hooks: shardHooks,
+    budget: defaultBudget.shard,
     payloads: new PayloadCache(1),
     boundary: () => ({ index: 1, term: 1 }),
     compactLog: () => undefined,

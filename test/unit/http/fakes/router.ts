@@ -99,6 +99,8 @@ export class FakeRouter implements Router {
       get count() {
         return items.length;
       },
+      blocks: 1,
+      nextPart: () => this.createBatch(tenant),
       add: (task, bytes, from, to) => {
         const payload = Buffer.from(bytes.subarray(from, to)).toString();
         items.push({ tenant, task: { ...task }, payload });

@@ -1,0 +1,145 @@
+/**
+ * The backstop behind the node's budget. When the live heap or the resident memory nears its limit,
+ * the admission step rejects new work, while claims, settles and purges continue and free memory.
+ *
+ *   normal ──above the high mark, also after a collection──► pressure ──below the low mark──► normal
+ *
+ * A follower cannot reject what its leader logs. A member whose heap is nearly full therefore asks
+ * the other members to reject new work too, for as long as it repeats the request.
+ */
+import type { MachineLimits } from "../base/constants/budget.ts";
+import { MiB } from "../base/constants/index.ts";
+import type { Effects, TimerHandle } from "../base/effects.ts";
+import type { HealthWarning } from "../base/health-warning.ts";
+import type { MemoryProbe } from "../platform/memory.ts";
+import type { PeerRequest } from "../router/remote/rpc-client.ts";
+import { decodeJson } from "../shard/queries/wire.ts";
+
+const sampleMs = 200;
+/** Fractions of the limits. V8 needs a fifth of the heap to collect at a bearable cost. */
+const marks = {
+  high: { heap: 0.75, resident: 0.9 },
+  low: { heap: 0.68, resident: 0.85 },
+} as const;
+/**
+ * The pause after a forced collection: this many times its duration, doubled for each further one
+ * that does not end the pressure, and at most `collectPauseMsMax`.
+ */
+const collectPauseFactor = 10;
+const collectPauseMsMin = 1_000;
+const collectPauseMsMax = 20_000;
+/** The interval between a member's reports of its pressure, and how long each one applies. */
+const reportMs = 1_000;
+const reportValidMs = 3_000;
+
+/** The request `rpcKinds.memory`. */
+export interface MemoryReport {
+  readonly text: string;
+}
+
+export interface MemoryMonitorDeps extends Pick<Effects, "clock" | "timers" | "logger"> {
+  readonly nodeId: string;
+  readonly limits: Pick<MachineLimits, "heapBytes" | "memoryBytes">;
+  readonly probe: MemoryProbe;
+  /** @param reason - why new work is rejected, or null if it is accepted again */
+  readonly setPressure: (reason: string | null) => void;
+  /** Sends a report to the nodes that replicate the same shards. */
+  readonly report: (report: MemoryReport) => void;
+}
+
+interface Pressure {
+  readonly isOfHeap: boolean;
+  readonly text: string;
+}
+
+export class MemoryMonitor {
+  private readonly deps: MemoryMonitorDeps;
+  private timer: TimerHandle;
+  private own: Pressure | null = null;
+  private reported = { text: "", untilMs: Number.NEGATIVE_INFINITY };
+  private reason: string | null = null;
+  private nextCollectMs = Number.NEGATIVE_INFINITY;
+  private collectPauseMs = 0;
+  private nextReportMs = Number.NEGATIVE_INFINITY;
+
+  constructor(deps: MemoryMonitorDeps) {
+    this.deps = deps;
+    this.timer = deps.timers.after(sampleMs, () => this.sample());
+  }
+
+  /** The warning while this node is short of memory. */
+  get warnings(): readonly HealthWarning[] {
+    if (this.own === null) return [];
+    const advice = "work off or purge tasks, delete unused objects, or give the node more memory";
+    const text = `${this.own.text}, so new work is rejected: ${advice}`;
+    return [{ kind: "low_memory", about: this.deps.nodeId, text }];
+  }
+
+  /** Receives another member's report. */
+  handleRequest(request: PeerRequest): void {
+    const { text } = decodeJson<MemoryReport>(request.body);
+    this.reported = { text, untilMs: this.deps.clock.monotonicMs() + reportValidMs };
+    this.update();
+    request.reply([Buffer.from("null")]);
+  }
+
+  stop(): void {
+    this.timer.cancel();
+    this.deps.probe.close();
+  }
+
+  private sample(): void {
+    const { clock, timers, report } = this.deps;
+    this.timer = timers.after(sampleMs, () => this.sample());
+    let found = this.measure();
+    if (found === null) this.collectPauseMs = 0;
+    else if (clock.monotonicMs() >= this.nextCollectMs) {
+      this.collect();
+      found = this.measure();
+      // Other threads return the freed pages to the kernel, so the next sample decides.
+      if (this.own === null && found?.isOfHeap === false) found = null;
+    }
+    // The text keeps the numbers of its start, so that it is logged once.
+    if (found?.isOfHeap !== this.own?.isOfHeap) this.own = found;
+    if (this.own?.isOfHeap && clock.monotonicMs() >= this.nextReportMs) {
+      this.nextReportMs = clock.monotonicMs() + reportMs;
+      report({ text: this.own.text });
+    }
+    this.update();
+  }
+
+  private measure(): Pressure | null {
+    const { nodeId, limits, probe } = this.deps;
+    const { liveHeapBytes, residentBytes } = probe.read();
+    const describe = (what: string, used: number, limit: number) =>
+      `node ${nodeId} is low on memory (${what}: ${Math.round(used / MiB)} of ${Math.round(limit / MiB)} MiB)`;
+    if (liveHeapBytes >= limits.heapBytes * marks[this.own?.isOfHeap ? "low" : "high"].heap) {
+      return { isOfHeap: true, text: describe("heap", liveHeapBytes, limits.heapBytes) };
+    }
+    if (residentBytes < limits.memoryBytes * marks[this.own ? "low" : "high"].resident) return null;
+    return { isOfHeap: false, text: describe("resident", residentBytes, limits.memoryBytes) };
+  }
+
+  /** Removes garbage, which an idle process would otherwise keep for a long time. */
+  private collect(): void {
+    const { clock, probe } = this.deps;
+    const fromMs = clock.monotonicMs();
+    probe.collect();
+    const nowMs = clock.monotonicMs();
+    const pauseMs = Math.max(collectPauseFactor * (nowMs - fromMs), 2 * this.collectPauseMs);
+    this.collectPauseMs = Math.min(Math.max(pauseMs, collectPauseMsMin), collectPauseMsMax);
+    this.nextCollectMs = nowMs + this.collectPauseMs;
+  }
+
+  private update(): void {
+    const { clock, logger, setPressure } = this.deps;
+    const isReported = clock.monotonicMs() < this.reported.untilMs;
+    const text = this.own?.text ?? (isReported ? this.reported.text : null);
+    const reason = text && `${text}: new work is rejected until memory is freed`;
+    if (reason === this.reason) return;
+    if (reason === null) logger.info("memory pressure has ended");
+    else if (this.reason === null) logger.warn(reason, { finding: "low_memory" });
+    this.reason = reason;
+    setPressure(reason);
+  }
+}
