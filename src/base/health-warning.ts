@@ -16,6 +16,7 @@ export type HealthWarningKind =
   | "missing_limit"
   | "failing_webhooks"
   | "late_schedule"
+  | "blocked_schedule"
   | "undelivered_settings"
   | "full_pool"
   | "expiring_certificate"
@@ -30,6 +31,7 @@ const queueKinds: readonly HealthWarningKind[] = [
   "failing_webhooks",
   "late_schedule",
   "full_pool",
+  "blocked_schedule",
 ];
 
 /**

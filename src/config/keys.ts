@@ -326,7 +326,7 @@ export const configKeys = {
   "tenants.queues": key(
     integer(1, constants.queuesPerShard),
     constants.queuesPerTenant,
-    "maximum queues per tenant and shard, not counting those that have been empty for a minute",
+    "maximum queues per tenant, not counting those that have been empty for a minute",
   ),
   "tenants.lists": key(
     integer(1, 64),
@@ -336,7 +336,7 @@ export const configKeys = {
   "tenants.tasks": key(
     integer(0, 1_000_000_000),
     0,
-    "maximum unfinished tasks per tenant, including dead letters; excess creates fail with rate_limited; 0: unlimited",
+    "maximum unfinished tasks per tenant, including dead letters and webhook calls; excess creates fail with rate_limited, and schedules wait; 0: unlimited",
   ),
   "tenants.requestsPerSecond": key(
     integer(0, 10_000_000),

@@ -9,7 +9,7 @@ export function shardGauge(
   { metrics, shards }: FeatureContext,
   name: string,
   help: string,
-  read: (state: State, shard: Pick<Shard, "wallMs">) => number | readonly GaugeSample[],
+  read: (state: State, shard: Pick<Shard, "leads" | "wallMs">) => number | readonly GaugeSample[],
 ): void {
   metrics.gaugeFrom(name, help, () =>
     shards.routes.replicas().flatMap((shard) => {

@@ -21,8 +21,13 @@ export interface DiskMonitorDeps extends Pick<Effects, "logger" | "timers"> {
   readonly setLevel: (level: SpaceLevel, isTransferring: boolean) => void;
 }
 
+export interface DiskMonitor extends TimerHandle {
+  /** Samples ahead of time, and acts on the sample if its level has changed. */
+  sampleNow(): void;
+}
+
 /** Starts monitoring and takes the first sample immediately. Cancel the returned handle to stop. */
-export function startDiskMonitor(deps: DiskMonitorDeps): TimerHandle {
+export function startDiskMonitor(deps: DiskMonitorDeps): DiskMonitor {
   let lastLevel: SpaceLevel = "ok";
   let goodSamples = recoverySamples;
   let timer: TimerHandle;
@@ -44,5 +49,16 @@ export function startDiskMonitor(deps: DiskMonitorDeps): TimerHandle {
     timer = deps.timers.after(sampleMs, check);
   };
   check();
-  return { cancel: () => timer.cancel() };
+  let isCanceled = false;
+  return {
+    cancel() {
+      isCanceled = true;
+      timer.cancel();
+    },
+    sampleNow() {
+      if (isCanceled || deps.sample().level === lastLevel) return;
+      timer.cancel();
+      check();
+    },
+  };
 }

@@ -338,7 +338,7 @@ export class QueueNode implements ManagedNode {
 
   private watchSpace(): void {
     const { files, config, effects } = this;
-    this.spaceWatch = startDiskMonitor({
+    const monitor = startDiskMonitor({
       ...effects,
       sample: () => {
         this.disk = sampleFreeSpace(files, config.storage.path);
@@ -350,6 +350,8 @@ export class QueueNode implements ManagedNode {
       setLevel: (level, isTransferring) =>
         this.router?.admission.setSpaceLevel(level, isTransferring),
     });
+    this.spaceWatch = monitor;
+    if (this.router) this.router.admission.sampleSpace = monitor.sampleNow;
   }
 
   private watchMemory({ admission, routes }: ShardRouter): void {

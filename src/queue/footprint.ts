@@ -2,6 +2,7 @@
  * What a command may add to a shard. Commands and leader jobs declare it (module.ts), and the
  * shard's leader admits or rejects it before logging (router/admission.ts).
  */
+
 import type { QueueError } from "../base/errors.ts";
 import { copyTargetOf } from "../base/task/queue-settings.ts";
 import type { TaskBlock } from "./state/block.ts";
@@ -16,13 +17,14 @@ export interface Footprint {
   /** The approximate bytes that it stores. More than 0 needs free disk space and memory. */
   readonly bytes: number;
   /**
-   * Whether one free task of the quota admits all `tasks`. Only for a single block, which bounds
-   * the excess.
+   * Whether one free task of the quota admits all `tasks`. Only for a single block, or for as
+   * many tasks as `JobAdmission.freeTasks` allowed, which bounds the excess.
    */
   readonly mayExceed?: boolean;
   /**
    * Returns a tighter bound from the store, such as `noFootprint` for a repeated request. It is called
-   * only before a rejection, so accepted commands do not pay for the reads.
+   * only before a rejection, so accepted commands do not pay for the reads. With `tasks: Infinity`,
+   * it is called whenever there is a task quota.
    */
   refine?(store: StoreReader): Footprint;
 }
@@ -40,16 +42,35 @@ export function footprintOfBytes(bytes: number): Footprint {
   return { tasks: 0, queues: [], bytes: Math.max(1, bytes) };
 }
 
-/** Returns the footprint of `count` new tasks with `bytes` in total, and of their `copyTo` copies. */
+/** Returns the footprint of a command that names queues, and so creates them. */
+export function footprintOfQueues(queues: readonly string[]): Footprint {
+  return { tasks: 0, queues, bytes: 0 };
+}
+
+interface QueueAddress {
+  readonly tenant: string;
+  readonly queue: string;
+}
+
+function copyToOf(state: State, { tenant, queue }: QueueAddress): readonly string[] | undefined {
+  const own = state.tenants.get(tenant);
+  return own?.hasSettings ? own.queues.get(queue)?.settings?.copyTo : undefined;
+}
+
+/** Returns how many tasks each new task of a queue may become, with its `copyTo` copies. */
+export function fanOutOf(state: State, address: QueueAddress): number {
+  return 1 + (copyToOf(state, address)?.length ?? 0);
+}
+
+/** Returns the footprint of `count` new tasks with `bytes` in total, and of their copies. */
 export function footprintOfTasks(
   state: State,
-  { tenant, queue }: { readonly tenant: string; readonly queue: string },
+  address: QueueAddress,
   count: number,
   bytes: number,
 ): Footprint {
-  const copyTo = state.findQueue(tenant, queue)?.settings?.copyTo;
-  if (!copyTo) return { tasks: count, queues: [queue], bytes };
-  const queues = [queue, ...copyTo.map((text) => copyTargetOf(text).queue)];
+  const queues = [address.queue];
+  for (const text of copyToOf(state, address) ?? []) queues.push(copyTargetOf(text).queue);
   return { tasks: count * queues.length, queues, bytes: bytes * queues.length };
 }
 

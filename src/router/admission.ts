@@ -3,22 +3,24 @@
  * that other nodes forward, and those of leader jobs.
  *
  * A command that adds nothing needs only capacity in the proposer and a disk that is not completely
- * full. A command that declares a `Footprint` (queue/footprint.ts) also needs a node that is not draining
- * or short of memory, a disk above its reserve, and capacity in its tenant's quotas.
+ * full. A command that declares a `Footprint` (queue/footprint.ts) also needs a node that is not
+ * draining or short of memory, a disk above its reserve, and capacity in its tenant's quotas.
  * Whatever stays in memory needs capacity in a pool (pool-guard.ts).
  *
  * The shard's leader decides, with its own disk and its own replicas. A node that forwards a
- * command checks only that it is not draining or short of memory itself.
+ * command checks that it is not draining or short of memory itself. For creates it also checks the
+ * quotas, because one batch may go to several leaders at once.
  */
 
-import { assert } from "../base/assert.ts";
 import { constants } from "../base/constants/index.ts";
 import type { TenantQuotas } from "../base/constants/tenancy.ts";
 import { QueueError } from "../base/errors.ts";
+import { systemTenant } from "../base/webhooks.ts";
 import type { CreateCommand } from "../queue/command.ts";
 import { footprintOfCreate } from "../queue/commands/create.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../queue/footprint.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../queue/registry.ts";
+import type { State } from "../queue/state/state.ts";
 import type { JobTicket } from "../shard/job-scheduler.ts";
 import type { CommandCallback } from "../shard/proposer.ts";
 import type { Shard } from "../shard/shard-port.ts";
@@ -39,9 +41,16 @@ export interface AdmissionDeps {
 /** New tasks of one queue, which become one block. */
 type NewTasks = Pick<CreateCommand, "tenant" | "queue" | "count" | "records">;
 
+interface CommandOwner {
+  readonly tenant: string;
+  readonly queue?: string;
+}
+
 export class Admission {
   readonly usage: TenantUsage;
   readonly pools: PoolGuard;
+  /** Samples the free space now, and calls `setSpaceLevel` if its level has changed. */
+  sampleSpace: (() => void) | null = null;
   private readonly deps: AdmissionDeps;
   /** `tenants.tasks`; 0 = unlimited. */
   private readonly tasksMax: number;
@@ -49,6 +58,9 @@ export class Admission {
   private readonly tooManyQueues: QueueError;
   private spaceLevel: SpaceLevel = "ok";
   private isTransferring = false;
+  /** The bytes admitted since the free space was sampled. */
+  private unsampledBytes = 0;
+  private reserveError: QueueError | null = null;
   private memoryError: QueueError | null = null;
   private drainError: QueueError | null = null;
 
@@ -77,6 +89,8 @@ export class Admission {
   setSpaceLevel(level: SpaceLevel, isTransferring = false): void {
     this.spaceLevel = level;
     this.isTransferring = isTransferring;
+    this.unsampledBytes = 0;
+    this.reserveError = level === "ok" ? null : this.diskError("the disk reserve is reached");
   }
 
   /**
@@ -163,27 +177,23 @@ export class Admission {
       if (!isInternal) this.admitSettle(target, tenant, bytes);
       return null;
     }
-    if (!shard) return this.admitForwarding();
-    const footprint =
-      typeof rule === "function"
-        ? rule(shard.state, command)
-        : footprintOfCreate(shard.state, command as CreateCommand);
-    return this.admitFootprint(shard, tenant, footprint, bytes);
+    if (typeof rule !== "function") {
+      const create = command as CreateCommand;
+      if (!shard) return this.admitForwardedTasks(target, create, footprintOfCreate);
+      return this.admitFootprint(shard, create, footprintOfCreate(shard.state, create), bytes);
+    }
+    if (shard)
+      return this.admitFootprint(shard, command as CommandOwner, rule(shard.state, command), bytes);
+    this.admitForwarding();
+    return null;
   }
 
   /** Admits new tasks to which the shard assigns ids. See `admit`. */
   admitDraft(target: ShardTarget, tasks: NewTasks): Reservation | null {
     const shard = this.leaderOf(target);
-    if (!shard) return this.admitForwarding();
-    const { length } = tasks.records;
-    const footprint = footprintOfTasks(shard.state, tasks, tasks.count, length);
-    const isLimited = this.tasksMax > 0;
-    return this.admitFootprint(
-      shard,
-      tasks.tenant,
-      isLimited ? { ...footprint, mayExceed: true } : footprint,
-      length,
-    );
+    if (!shard) return this.admitForwardedTasks(target, tasks, footprintOfDraft);
+    const footprint = footprintOfDraft(shard.state, tasks);
+    return this.admitFootprint(shard, tasks, footprint, tasks.records.length);
   }
 
   /** Admits a command that adds nothing. @throws QueueError insufficient_storage, overloaded */
@@ -198,7 +208,7 @@ export class Admission {
     const level = this.spaceLevel;
     if (level === "ok" || bytes <= 0 || !this.leadsAny) return null;
     if (level !== "last" && bytes <= constants.reserveResultBytes) return null;
-    if (this.isTransferring) return this.diskError("the disk reserve is reached");
+    if (this.isTransferring) return this.reserveError;
     return level === "last" ? noSpaceForResults : resultTooLargeForDisk;
   }
 
@@ -223,12 +233,12 @@ export class Admission {
   openTicket(shard: Shard): JobTicket {
     const reservations: Reservation[] = [];
     return {
+      isDiskFull: () => this.isDiskFull,
       check: (tenant, footprint) => this.check(shard, tenant, footprint),
       freeTasks: (tenant) => this.freeTasks(tenant),
       admit: (tenant, footprint) => {
-        assert(shard.leads, "only a leader runs jobs");
         const error = this.check(shard, tenant, footprint);
-        const reservation = error ? null : this.reserve(shard, tenant, footprint);
+        const reservation = error ? null : this.accept(shard, tenant, footprint);
         if (reservation) reservations.push(reservation);
         return error;
       },
@@ -246,37 +256,81 @@ export class Admission {
 
   // The checks
 
-  private admitForwarding(): null {
+  private admitForwarding(): void {
     const error = this.drainError ?? this.memoryError;
     if (error) throw error;
-    return null;
+  }
+
+  private admitForwardedTasks<Tasks extends NewTasks>(
+    target: ShardTarget,
+    tasks: Tasks,
+    footprintOf: (state: State, tasks: Tasks) => Footprint,
+  ): Reservation | null {
+    this.admitForwarding();
+    const { shards, quotas } = this.deps;
+    const replica = shards[target.id];
+    // Every shard stores the settings.
+    const state = (replica ?? shards.find((shard) => shard !== null))?.state;
+    const { tenant } = tasks;
+    if (!state || tenant === systemTenant) return null;
+    const footprint = footprintOf(state, tasks);
+    const knowsQueues = replica || quotas.queues <= constants.usageReportQueues;
+    const queues = knowsQueues ? this.newQueues(tenant, footprint) : noFootprint.queues;
+    const error = this.checkQuotas(tenant, footprint, queues);
+    if (!error) return this.reserve(tenant, footprint.tasks, queues, true);
+    // Without a replica, only the leader can recognize a repeated request.
+    if (footprint.refine && (!replica || footprint.refine(replica.store).tasks === 0)) return null;
+    throw error;
   }
 
   private admitFootprint(
     shard: Shard,
-    tenant: string,
+    owner: CommandOwner,
     declared: Footprint,
     bytes: number,
   ): Reservation | null {
-    let footprint = declared;
+    // Webhook calls count against the tenant after which their queue is named.
+    const isCalls = owner.tenant === systemTenant;
+    const tenant = isCalls ? (owner.queue ?? "") : owner.tenant;
+    let footprint = isCalls ? { ...declared, queues: [] } : declared;
     let error = this.check(shard, tenant, footprint);
     if (error && footprint.refine) {
       footprint = footprint.refine(shard.store);
       error = this.check(shard, tenant, footprint);
     }
     if (error) throw error;
-    this.admitSettle(shard, tenant, bytes);
-    return this.reserve(shard, tenant, footprint);
+    this.admitSettle(shard, owner.tenant, bytes);
+    return this.accept(shard, tenant, footprint);
   }
 
   /** Returns why a footprint is rejected now, or null. */
   private check(shard: Shard, tenant: string, footprint: Footprint): QueueError | null {
     const queues = this.newQueues(tenant, footprint);
-    const { tasks } = footprint;
-    if (tasks === 0 && footprint.bytes === 0 && queues.length === 0) return null;
-    const error = this.drainError ?? this.memoryError;
+    if (footprint.tasks === 0 && footprint.bytes === 0 && queues.length === 0) return null;
+    if (this.unsampledBytes >= constants.admissionSampleBytes) {
+      this.unsampledBytes = 0;
+      this.sampleSpace?.();
+    }
+    const error = this.drainError ?? this.reserveError ?? this.memoryError;
     if (error) return error;
-    if (this.spaceLevel !== "ok") return this.diskError("the disk reserve is reached");
+    const exceeded = this.checkQuotas(tenant, footprint, queues);
+    if (exceeded) return exceeded;
+    const request = this.queueRequest(shard, tenant, footprint);
+    return request && this.pools.check(tenant, request);
+  }
+
+  /** Returns the memory of the queues that new tasks add to a shard. Settings declare their own. */
+  private queueRequest({ state }: Shard, tenant: string, { tasks, queues }: Footprint) {
+    return tasks > 0 ? this.pools.requestForQueues(state, tenant, queues) : null;
+  }
+
+  /** @param queues - the footprint's queues that are not in use */
+  private checkQuotas(
+    tenant: string,
+    footprint: Footprint,
+    queues: readonly string[],
+  ): QueueError | null {
+    const { tasks } = footprint;
     const free = tasks > 0 ? this.freeTasks(tenant) : Number.POSITIVE_INFINITY;
     if (free <= 0) return this.tooManyTasks;
     if (free < tasks && !footprint.mayExceed) {
@@ -287,21 +341,12 @@ export class Admission {
     }
     const isOver =
       queues.length > 0 && this.usage.exceedsQueues(tenant, queues, this.deps.quotas.queues);
-    if (isOver) return this.tooManyQueues;
-    const request = this.queueRequest(shard, tenant, footprint);
-    return request && this.pools.check(tenant, request);
+    return isOver ? this.tooManyQueues : null;
   }
 
-  /** Returns the memory of the queues that new tasks add to a shard. Settings declare their own. */
-  private queueRequest({ state }: Shard, tenant: string, { tasks, queues }: Footprint) {
-    return tasks > 0 ? this.pools.requestForQueues(state, tenant, queues) : null;
-  }
-
-  private reserve(shard: Shard, tenant: string, footprint: Footprint): Reservation | null {
-    const tasks = this.tasksMax > 0 ? footprint.tasks : 0;
-    const queues = this.newQueues(tenant, footprint);
-    const quota =
-      tasks > 0 || queues.length > 0 ? this.usage.reserve(tenant, { tasks, queues }) : null;
+  private accept(shard: Shard, tenant: string, footprint: Footprint): Reservation | null {
+    this.unsampledBytes += footprint.bytes;
+    const quota = this.reserve(tenant, footprint.tasks, this.newQueues(tenant, footprint), false);
     const request = this.queueRequest(shard, tenant, footprint);
     if (!request) return quota;
     const memory = this.pools.reserve(tenant, request);
@@ -311,6 +356,17 @@ export class Admission {
         memory.release();
       },
     };
+  }
+
+  private reserve(
+    tenant: string,
+    count: number,
+    queues: readonly string[],
+    isForwarded: boolean,
+  ): Reservation | null {
+    const tasks = this.tasksMax > 0 ? count : 0;
+    if (tasks === 0 && queues.length === 0) return null;
+    return this.usage.reserve(tenant, tasks, queues, isForwarded);
   }
 
   private newQueues(tenant: string, { queues }: Footprint): readonly string[] {
@@ -358,6 +414,16 @@ export function releasing(
       callback.failed(error);
     },
   };
+}
+
+function footprintOfDraft(state: State, draft: NewTasks): Footprint {
+  const { tasks, queues, bytes } = footprintOfTasks(
+    state,
+    draft,
+    draft.count,
+    draft.records.length,
+  );
+  return { tasks, queues, bytes, mayExceed: true };
 }
 
 function capacityError(target: ShardTarget, tenant: string, bytes: number): QueueError | null {

@@ -21,8 +21,9 @@ import {
 import { hasOnlyWebhook, rulesIn, taskKeyIn } from "../base/task/metadata.ts";
 import { keepsKeyOrder, type QueueSettings } from "../base/task/queue-settings.ts";
 import type { CreateCommand, CreateResult } from "../queue/command.ts";
+import { fanOutOf } from "../queue/footprint.ts";
 import type { CommandResult } from "../queue/registry.ts";
-import { encodeTaskRecord } from "../queue/state/task-record.ts";
+import { encodeTaskRecord, RecordCursor } from "../queue/state/task-record.ts";
 import { type CommandCallback, canShareBlock, openBlockName } from "../shard/proposer.ts";
 import type { Admission } from "./admission.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
@@ -78,11 +79,28 @@ class Group {
   /** The encoded task fields that the state machine interprets, or null. */
   readonly rules: Buffer | null;
 
-  constructor(task: TaskToCreate, rules: Buffer | null) {
+  constructor(task: Pick<TaskToCreate, "queue" | "priority">, rules: Buffer | null) {
     this.queue = task.queue;
     this.priority = task.priority;
     this.key = taskKeyIn(rules);
     this.rules = rules;
+  }
+
+  /** Returns a group of the first `count` tasks, and a group of the rest. */
+  split(count: number): readonly [Group, Group] {
+    const records = this.writer.finish();
+    const cursor = new RecordCursor(records);
+    for (let i = 0; i < count; i++) cursor.next();
+    const part = (bytes: Buffer, items: readonly number[]) => {
+      const group = new Group(this, this.rules);
+      group.writer.bytes(bytes);
+      group.items.push(...items);
+      return group;
+    };
+    return [
+      part(records.subarray(0, cursor.at), this.items.slice(0, count)),
+      part(records.subarray(cursor.at), this.items.slice(count)),
+    ];
   }
 }
 
@@ -229,6 +247,7 @@ export class CreateBatchBuilder implements CreateBatch {
     return () => {
       let bytes = 0;
       for (const to = Math.min(groups.length, sent + stepGroups); sent < to; sent++) {
+        if (runId === null) this.splitAtQuota(sent);
         const group = groups[sent] as Group;
         bytes += group.writer.length;
         if (bytes > stepBytes && bytes > group.writer.length) return false;
@@ -249,6 +268,18 @@ export class CreateBatchBuilder implements CreateBatch {
       wait.start(this.deps);
       return true;
     };
+  }
+
+  /** Splits a group after the last task that the quota allows, because a block is admitted whole. */
+  private splitAtQuota(index: number): void {
+    const { deps, tenant, groups } = this;
+    const free = deps.admission.freeTasks(tenant);
+    if (free === Number.POSITIVE_INFINITY || free <= 0) return;
+    const group = groups[index] as Group;
+    // Every shard stores the settings.
+    const state = deps.routes.any()?.state;
+    const count = Math.ceil(free / (state ? fanOutOf(state, { tenant, queue: group.queue }) : 1));
+    if (count < group.items.length) groups.splice(index, 1, ...group.split(count));
   }
 
   /** Returns why the frame cannot form one block with this run id, or null if it can. */

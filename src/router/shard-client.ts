@@ -7,6 +7,7 @@ import type { Command, CommandResult, ResultOf } from "../queue/registry.ts";
 import { type PageArgs, pageLength, type Query, type ShardData } from "../shard/queries/query.ts";
 import type { Admission } from "./admission.ts";
 import { errorOfCode } from "./create-batch.ts";
+import { remoteReads } from "./remote/remote-queries.ts";
 import type { ForwardPolicy, ShardRoutes } from "./shard-routes.ts";
 import type { TopicWatch, TopicWatches } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
@@ -96,7 +97,13 @@ export class ShardClient {
         codeOf(result) === 0 && options.hasEffect?.(result as ResultOf<C>) !== false;
       const callback = { done, failed: reject };
       const tracked = router.writes?.track(target, callback, hasEffect) ?? callback;
-      router.admission.submit(target, command, bytes, tracked, isInternal);
+      try {
+        router.admission.submit(target, command, bytes, tracked, isInternal);
+      } catch (error) {
+        if (!(error instanceof QueueError)) throw error;
+        // The tracker must learn that the command had no effect.
+        tracked.failed(error);
+      }
     });
   }
 
@@ -132,6 +139,19 @@ export class ShardClient {
     args: NoInfer<Args>,
   ): Promise<Result> {
     return this.routes.reads(shard).query(query, args);
+  }
+
+  /** Runs a query on the shard's leader, for what it knows beyond the replicated state. */
+  async queryLeader<Args, Result>(
+    shard: number,
+    query: Query<Args, Result>,
+    args: NoInfer<Args>,
+  ): Promise<Result> {
+    const { routes } = this;
+    if (routes.leads(shard)) return routes.reads(shard).query(query, args);
+    const remote = routes.remote(shard);
+    if (!remote) throw routes.notLeader(shard);
+    return remoteReads(remote).query(query, args);
   }
 
   /** Runs a linearizable query on every shard, and returns the results by shard number. */

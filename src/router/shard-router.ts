@@ -62,6 +62,7 @@ import { QueueFinder } from "./settle-guard.ts";
 import { ShardClient } from "./shard-client.ts";
 import { type ClusterView, type ForwardPolicy, noLeader, ShardRoutes } from "./shard-routes.ts";
 import { locateTask, type ResultOptions, TaskReads } from "./task-reads.ts";
+import { UsageExchange } from "./usage-exchange.ts";
 import { TopicWatches } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
 
@@ -105,6 +106,7 @@ export class ShardRouter implements Router, ShardListener {
   readonly finder: QueueFinder;
   private readonly reads: TaskReads;
   private readonly exchange: WorkExchange | null;
+  private readonly usageExchange: UsageExchange | null;
   private readonly cancelListeners = new Set<(event: LeaseCancellation) => void>();
   private readonly leadershipListeners = new Set<() => void>();
   private readonly caughtUp = new CatchUpTracker();
@@ -152,6 +154,8 @@ export class ShardRouter implements Router, ShardListener {
       remoteQueueOf: async (shard, args) => (await this.readRemote(shard, args)).queue,
     });
     this.exchange = deps.cluster?.owners ? this.createExchange(deps.cluster.owners) : null;
+    const shared = { clock, timers, routes: this.routes, usage: this.admission.usage, quotas };
+    this.usageExchange = this.exchange && new UsageExchange(shared);
     this.waiters = new Waiters({
       bounds: buffers,
       timers,
@@ -390,6 +394,8 @@ export class ShardRouter implements Router, ShardListener {
       this.queryServer.serve(shard.reads, request);
     } else if (request.kind === rpcKinds.demand) {
       this.demand.serve(request);
+    } else if (request.kind === rpcKinds.usage && this.usageExchange) {
+      this.usageExchange.serve(request);
     } else if (deps.otherRequests && nodeRpcKinds.includes(request.kind)) {
       deps.otherRequests(request);
     } else rejectUnknownKind(request);
@@ -489,6 +495,7 @@ export class ShardRouter implements Router, ShardListener {
     const error = this.admission.drain();
     this.leaderlessTimer?.cancel();
     this.exchange?.stop();
+    this.usageExchange?.stop();
     this.waiters.stop(error);
     this.reads.wakeAll();
   }

@@ -1,9 +1,9 @@
 /**
- * Counts each tenant's tasks and queues for its quotas: those in the local replicas, plus those of
- * the commands that this node has admitted and not yet applied.
+ * Counts each tenant's tasks and queue names for its quotas: those in the local replicas, those of
+ * the commands that this node has admitted and not yet applied, and those that the owners of other
+ * shards have reported (usage-exchange.ts).
  */
-import type { Footprint } from "../queue/footprint.ts";
-import type { State } from "../queue/state/state.ts";
+import { systemTenant } from "../base/webhooks.ts";
 import type { Shard } from "../shard/shard-port.ts";
 
 /** The part of a quota that a command holds while it is in flight. */
@@ -14,101 +14,167 @@ export interface Reservation {
 
 /** What a tenant's commands in flight will add. */
 interface Reserved {
+  commands: number;
   tasks: number;
-  /** The number of reservations for each queue that did not exist. */
+  /** The tasks of commands that were forwarded, which their leader counts too. */
+  forwardedTasks: number;
+  /** The number of reservations for each name that is not in use. */
   readonly queues: Map<string, number>;
 }
 
+/** The queue names in one shard. See `QueueNames`. */
+interface ShardNames {
+  readonly size: number;
+  has(name: string): boolean;
+  forEach(visit: (name: string) => void): void;
+  observer?: ((name: string, change: 1 | -1) => void) | null;
+}
+
+/** The number of distinct names in some shards. */
+interface NameCount {
+  readonly parts: readonly ShardNames[];
+  count: number;
+}
+
+/** A tenant's usage in a shard that has no local replica. */
+export interface ReportedUsage {
+  readonly tasks: number;
+  readonly queues: ReadonlySet<string>;
+  /** The monotonic time of the report, in ms. */
+  readonly atMs: number;
+}
+
 export class TenantUsage {
+  /** By tenant and shard. */
+  readonly reported = new Map<string, Map<number, ReportedUsage>>();
+  /** Called after a command has reserved tasks, and perhaps queue names. */
+  onReserved: ((tenant: string, hasQueues: boolean) => void) | null = null;
   /** By shard number, with null where this node has no replica. */
   private readonly shards: readonly (Shard | null)[];
   private readonly reserved = new Map<string, Reserved>();
-  /** The states whose queues are observed, by shard number. A snapshot replaces a state. */
-  private readonly observed: (State | undefined)[] = [];
-  /** The number of distinct queue names, for the tenants that have come near their quota. */
-  private readonly distinct = new Map<string, number>();
+  /** The counts of the tenants that have come near their quota, by their first part. */
+  private readonly nameCounts = new WeakMap<ShardNames, NameCount>();
 
   constructor(shards: readonly (Shard | null)[]) {
     this.shards = shards;
   }
 
-  /** Returns the tenant's unfinished tasks and dead letters. */
+  /** Returns the tenant's unfinished tasks and dead letters, including its webhook calls. */
   tasks(tenant: string): number {
-    let tasks = this.reserved.get(tenant)?.tasks ?? 0;
-    for (const shard of this.shards) tasks += shard?.state.tenants.get(tenant)?.tasks ?? 0;
+    let tasks = this.localTasks(tenant) + (this.reserved.get(tenant)?.forwardedTasks ?? 0);
+    for (const usage of this.reported.get(tenant)?.values() ?? []) tasks += usage.tasks;
     return tasks;
   }
 
-  /** Returns the names of the tenants that have queues on this node. */
-  tenants(): Set<string> {
-    return new Set(this.shards.flatMap((shard) => [...(shard?.state.tenants.keys() ?? [])]));
+  /** Like `tasks`, for the shards that have a local replica. */
+  localTasks(tenant: string): number {
+    let tasks = this.reserved.get(tenant)?.tasks ?? 0;
+    for (const shard of this.shards) {
+      if (shard === null) continue;
+      tasks += shard.state.tenants.get(tenant)?.tasks ?? 0;
+      tasks += shard.state.findQueue(systemTenant, tenant)?.storedTasks ?? 0;
+    }
+    return tasks;
   }
 
-  /** Returns whether any shard has the queue. */
-  hasQueue(tenant: string, queue: string): boolean {
-    for (const shard of this.shards) if (shard?.state.findQueue(tenant, queue)) return true;
+  /** Returns the names that the tenant uses in the local replicas, or has reserved. */
+  localQueues(tenant: string): Set<string> {
+    const names = new Set(this.reserved.get(tenant)?.queues.keys());
+    for (const part of this.localParts(tenant)) part.forEach((name) => void names.add(name));
+    return names;
+  }
+
+  /** Returns the tenants that have queues or webhook calls. */
+  tenants(): Set<string> {
+    const names = new Set(this.reported.keys());
+    for (const shard of this.shards) {
+      for (const name of shard?.state.tenants.keys() ?? []) names.add(name);
+      for (const name of shard?.state.tenants.get(systemTenant)?.queues.keys() ?? []) {
+        names.add(name);
+      }
+    }
+    names.delete(systemTenant);
+    return names;
+  }
+
+  /** Returns whether the tenant uses the name in any shard. */
+  hasQueue(tenant: string, name: string): boolean {
+    for (const shard of this.shards) {
+      if (shard?.state.tenants.get(tenant)?.names.has(name)) return true;
+    }
+    for (const { queues } of this.reported.get(tenant)?.values() ?? []) {
+      if (queues.has(name)) return true;
+    }
     return false;
   }
 
-  /** Returns whether the tenant would have more than `max` queue names with these new ones. */
+  /** Returns whether the tenant would use more than `max` names with these new ones. */
   exceedsQueues(tenant: string, names: readonly string[], max: number): boolean {
     const reserved = this.reserved.get(tenant)?.queues;
     const added = new Set(names.filter((name) => !reserved?.has(name))).size;
     if (added === 0) return false;
-    const free = max - added - (reserved?.size ?? 0);
-    // A queue may be in several shards, so the sum is an upper bound.
-    let sum = 0;
-    for (const shard of this.shards) sum += shard?.state.tenants.get(tenant)?.queues.size ?? 0;
-    return sum > free && this.distinctQueues(tenant) > free;
+    const parts: ShardNames[] = this.localParts(tenant);
+    for (const { queues } of this.reported.get(tenant)?.values() ?? []) parts.push(queues);
+    const exceeds = (used: number) => used + (reserved?.size ?? 0) + added > max;
+    // A name may be in several shards, so the sum is an upper bound.
+    const sum = parts.reduce((total, { size }) => total + size, 0);
+    return exceeds(sum) && exceeds(this.distinctNames(tenant, parts));
   }
 
-  /** Counts the names once, and then follows the queues that the shards add and drop. */
-  private distinctQueues(tenant: string): number {
-    this.observeStates();
-    const known = this.distinct.get(tenant);
-    if (known !== undefined) return known;
-    const maps = this.shards.flatMap((shard) => shard?.state.tenants.get(tenant)?.queues ?? []);
-    maps.sort((a, b) => b.size - a.size);
-    let count = maps[0]?.size ?? 0;
-    for (let i = 1; i < maps.length; i++) {
-      const earlier = maps.slice(0, i);
-      for (const name of maps[i]?.keys() ?? []) if (!earlier.some((map) => map.has(name))) count++;
+  private localParts(tenant: string): ShardNames[] {
+    return this.shards.flatMap((shard) => shard?.state.tenants.get(tenant)?.names ?? []);
+  }
+
+  /** Counts the names once, and then follows their changes until one of the parts is replaced. */
+  private distinctNames(tenant: string, parts: readonly ShardNames[]): number {
+    const [first] = parts;
+    if (!first) return 0;
+    const known = this.nameCounts.get(first);
+    const isCurrent = known?.parts.length === parts.length;
+    if (isCurrent && parts.every((part, i) => part === known.parts[i])) return known.count;
+    const counted = { parts, count: 0 };
+    const count = (name: string, change: number, others: readonly ShardNames[]) => {
+      for (const other of others) if (other.has(name)) return;
+      counted.count += change;
+      // A name that is in use no longer needs its reservations.
+      if (change > 0) this.reserved.get(tenant)?.queues.delete(name);
+    };
+    for (const [i, part] of parts.entries()) {
+      const earlier = parts.slice(0, i);
+      part.forEach((name) => void count(name, 1, earlier));
+      const others = parts.filter((other) => other !== part);
+      if ("observer" in part) part.observer = (name, change) => count(name, change, others);
     }
-    if (count > 0) this.distinct.set(tenant, count);
-    return count;
+    this.nameCounts.set(first, counted);
+    return counted.count;
   }
 
-  private observeStates(): void {
-    for (const [id, shard] of this.shards.entries()) {
-      const state = shard?.state;
-      if (!state || this.observed[id] === state) continue;
-      this.observed[id] = state;
-      this.distinct.clear();
-      state.onQueueCount = ({ tenant: { name: tenant }, name }, change) => {
-        const count = this.distinct.get(tenant);
-        if (count === undefined) return;
-        if (this.observed.some((other) => other !== state && other?.findQueue(tenant, name)))
-          return;
-        if (count + change > 0) this.distinct.set(tenant, count + change);
-        else this.distinct.delete(tenant);
-      };
-    }
-  }
-
-  /** @param queues - only those that do not exist */
-  reserve(tenant: string, { tasks, queues }: Pick<Footprint, "tasks" | "queues">): Reservation {
-    const own = this.reserved.get(tenant) ?? { tasks: 0, queues: new Map<string, number>() };
+  /** @param queues - names that are not in use */
+  reserve(
+    tenant: string,
+    tasks: number,
+    queues: readonly string[],
+    isForwarded: boolean,
+  ): Reservation {
+    const own = this.reserved.get(tenant) ?? {
+      commands: 0,
+      tasks: 0,
+      forwardedTasks: 0,
+      queues: new Map(),
+    };
     this.reserved.set(tenant, own);
     const add = (sign: number) => {
-      own.tasks += sign * tasks;
+      own.commands += sign;
+      own[isForwarded ? "forwardedTasks" : "tasks"] += sign * tasks;
       for (const name of queues) {
         const count = (own.queues.get(name) ?? 0) + sign;
         if (count > 0) own.queues.set(name, count);
         else own.queues.delete(name);
       }
-      if (own.tasks === 0 && own.queues.size === 0) this.reserved.delete(tenant);
+      if (own.commands === 0) this.reserved.delete(tenant);
     };
     add(1);
+    if (!isForwarded) this.onReserved?.(tenant, queues.length > 0);
     return { release: () => add(-1) };
   }
 }

@@ -9,7 +9,7 @@ import { constants } from "../base/constants/index.ts";
 import type { Clock, TimerHandle, Timers } from "../base/effects.ts";
 import { nextExpiryMs } from "../queue/commands/expire.ts";
 import type { JobAdmission } from "../queue/footprint.ts";
-import type { LeaderJob, LeaderTime } from "../queue/module.ts";
+import type { LeaderJob } from "../queue/module.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { State } from "../queue/state/state.ts";
 import type { LeaderClock } from "./leader-clock.ts";
@@ -23,6 +23,8 @@ const retryMs = 100;
 
 /** The admission of one command of a job. */
 export interface JobTicket extends JobAdmission {
+  /** Returns whether the disk is so full that no job may write, not even one that only settles. */
+  isDiskFull(): boolean;
   /** Releases what was admitted, once the command has been applied or has failed. */
   release(): void;
 }
@@ -62,10 +64,20 @@ export class LeaderJobScheduler {
     const { state, clock, wall, calendar, poolBytes } = this.deps;
     if (!this.deps.isServing()) return;
     const now = { queueMs: clock.now(), wallMs: wall.wallMs(), calendar, poolBytes };
+    this.ticket ??= this.deps.openTicket?.();
+    if (this.ticket?.isDiskFull()) {
+      this.sleep(now.queueMs + constants.admissionRetryMs, constants.admissionRetryMs);
+      return;
+    }
     let wait = Number.POSITIVE_INFINITY;
     for (const job of this.jobs) {
       if (this.busy.has(job)) continue;
-      const time = job.admission === "create" ? this.withTicket(now) : now;
+      const isCreating = job.admission === "create";
+      if (isCreating) this.ticket ??= this.deps.openTicket?.();
+      const admission = isCreating ? this.ticket : undefined;
+      const time = admission
+        ? { queueMs: now.queueMs, wallMs: now.wallMs, calendar, poolBytes, admission }
+        : now;
       const dueInMs = job.wait(state, time);
       if (dueInMs <= 0) this.submit(job, job.command(state, time) as Command);
       else if (dueInMs < Number.POSITIVE_INFINITY) {
@@ -73,11 +85,6 @@ export class LeaderJobScheduler {
       }
     }
     if (wait < Number.POSITIVE_INFINITY) this.sleep(now.queueMs + wait, wait);
-  }
-
-  private withTicket({ queueMs, wallMs, calendar }: LeaderTime): LeaderTime {
-    this.ticket ??= this.deps.openTicket?.();
-    return { queueMs, wallMs, calendar, admission: this.ticket };
   }
 
   private sleep(until: number, wait: number): void {

@@ -371,3 +371,36 @@ test("every process uses TLS, and reloads tokens on SIGHUP", async () => {
   const tls = { ca: readFileSync(`${certs}/ca.pem`) };
   for (const producer of await producersOf(node, { tls, token: after })) await producer.close();
 });
+
+test("a tenant's quotas hold for all processes together", async () => {
+  const quotas = { QUORUMQ_TENANTS_TASKS: "30", QUORUMQ_TENANTS_QUEUES: "2" };
+  node = await startMultiProcess(`${directory.path}/data`, quotas);
+  const producers = await producersOf(node);
+  closers.push(...producers.map((producer) => () => producer.close()));
+  await producers[0].enqueueMany("second", Array(20).fill(0));
+  // These workflows never fit. They go to all shards, and each error states the remaining capacity.
+  const steps = Array.from({ length: 31 }, (_, i) => ({
+    name: `s${i}`,
+    command: "first",
+    payload: 0,
+  }));
+  for (let i = 0; i < 20; i++) {
+    await until("every process counts the tasks of all", async () => {
+      const response = await fetch(`${node.url}/v1/workflows`, {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify({ key: `w${i}`, tasks: steps }),
+      });
+      return (await response.text()).includes("capacity for 7 of 30");
+    });
+  }
+  const errorsOf = async (command: string) => {
+    const tasks = Array(20).fill({ command, payload: 0 });
+    const response = await call<{ results: { error?: string }[] }>(node, "/v1/tasks/batch", {
+      tasks,
+    });
+    return response.results.flatMap(({ error }) => error ?? []);
+  };
+  assert.match((await errorsOf("third"))[0] ?? "", /tenants\.queues/);
+  assert.equal((await errorsOf("second")).length, 13);
+});

@@ -148,6 +148,7 @@ export const healthSchema = namedObject("Health", {
           "failing_webhooks",
           "late_schedule",
           "full_pool",
+          "blocked_schedule",
           "undelivered_settings",
           "expiring_certificate",
           "unreachable_issuer",

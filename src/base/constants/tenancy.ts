@@ -57,10 +57,7 @@ export const tenancyConstants = {
   proposerShareCommands: 256,
   /** Weight that a tenant may add to an entry before the round robin moves to the next tenant. */
   proposerQuantum: 64 * KiB,
-  /**
-   * Queues per tenant in a shard: a tenth of the total, so that one tenant cannot exhaust the
-   * shard.
-   */
+  /** Queues per tenant: a tenth of a shard's total, so that one tenant cannot exhaust a shard. */
   queuesPerTenant: 100_000,
   /**
    * Breakers per shard, and as many revoked leases and progress reports (queue/pools.ts). A leader
@@ -78,6 +75,22 @@ export const tenancyConstants = {
   workflowDeadlinesLegacy: 200_000,
   schedulesLegacy: 100_000,
   scheduleBytesLegacy: 64 * MiB,
+  /** The pause before a leader job asks again for work that was not admitted. */
+  admissionRetryMs: 1000,
+  /** Admitted bytes after which free space is sampled at once, and not only every second. */
+  admissionSampleBytes: 4 * MiB,
+  /** The minimum interval between reports of usage to the owners of unreplicated shards. */
+  usageReportMs: 5,
+  /** How often an owner finds changed usage, and how often it repeats all of it. */
+  usageScanMs: 200,
+  usageRepeatMs: 2000,
+  /** The age at which a report is dropped, because its sender is down. */
+  usageExpiryMs: 30_000,
+  /**
+   * The largest `tenants.queues` for which owners report queue names. A larger quota applies to each
+   * owner separately. Also the number of tenants and names after which a report ends.
+   */
+  usageReportQueues: 2000,
   /** Concurrent list requests per tenant. Each may scan 20,000 rows. */
   listsPerTenant: 1,
   /** HTTP batches per tenant that are processed concurrently. The rest wait unparsed. */
@@ -93,7 +106,7 @@ export interface TenantQuotas {
   /** Bytes and commands waiting to be written, per shard. A single command may be larger. */
   readonly waitingBytes: number;
   readonly waitingCommands: number;
-  /** Queues per shard. */
+  /** Distinct queue names in all shards. */
   readonly queues: number;
   /** Concurrent list requests. */
   readonly lists: number;

@@ -172,6 +172,7 @@ function parseName(name: string): string {
 function show({ output }: CliSession, schedule: ScheduleRecord): void {
   output.print(schedule, () => [
     output.table(columns, [row(schedule)]),
+    ...(schedule.blockedReason ? [`blocked: ${schedule.blockedReason}`] : []),
     ...schedule.lastRuns.map(runLine),
   ]);
 }

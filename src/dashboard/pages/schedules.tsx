@@ -235,6 +235,7 @@ export function ScheduleDetailPage({ name }: { readonly name: string }) {
             of={[
               ["Rule", <code key="rule">{ruleOf(data)}</code>],
               ["Next", data.nextAt && <PlannedTime at={data.nextAt} />],
+              ["Blocked because", data.blockedReason],
               ["Time zone", zoneOf(data)],
               ["Queue", <QueueLink key="queue" name={data.command} />],
               ["Runs", count(data.runsMade)],

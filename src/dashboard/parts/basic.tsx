@@ -20,6 +20,7 @@ const stateWords: Readonly<Record<string, string>> = {
   waiting: "Waiting",
   removed: "Removed",
   active: "Active",
+  blocked: "Blocked",
   paused: "Paused",
   ended: "Ended",
 };

@@ -12,7 +12,7 @@ import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { checkQueuePriority } from "../../queue/commands/closed-queues.ts";
 import { enumOf, field, recordOf, structCodec } from "../../queue/field-codec.ts";
-import { footprintOfTasks, noFootprint } from "../../queue/footprint.ts";
+import { noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -24,6 +24,7 @@ import {
 } from "../../queue/module.ts";
 import type { Prefetch } from "../../queue/prefetch.ts";
 import type { State } from "../../queue/state/state.ts";
+import { footprintOfRuns, RunAdmission } from "./blocking.ts";
 import { continueAfterEdit, continueAfterPause, holdDueRuns } from "./edit.ts";
 import {
   requestRuns,
@@ -48,6 +49,7 @@ import {
   encodedDefinition,
   exhausted,
   formerTimingBytes,
+  hasDueRun,
   isHeldByWait,
   pauseBytes,
   prepaidPauses,
@@ -259,10 +261,8 @@ const runSchedule: CommandType<RunScheduleCommand, ScheduleResult> = {
   number: 34,
   level,
   admission(state, { tenant, name }) {
-    const { definition } = schedulesOf(state).find(tenant, name) ?? {};
-    return definition
-      ? footprintOfTasks(state, definition, 1, definition.record.length)
-      : noFootprint;
+    const schedule = schedulesOf(state).find(tenant, name);
+    return schedule ? footprintOfRuns(state, schedule, 1) : noFootprint;
   },
   result: resultCodec,
   stamp: (command, atMs) => ({ ...command, atMs }),
@@ -437,7 +437,7 @@ function hasOlderWaitingRun({ backlog }: Schedule, atMs: number): boolean {
 const movesJob: LeaderJob<MoveSchedulesCommand> = {
   admission: "create",
   wait(state, now) {
-    const { wallMs, calendar } = now;
+    const { wallMs, calendar, admission } = now;
     const schedules = schedulesOf(state);
     const { due } = schedules;
     if (!due.first || !calendar || state.counters.featureLevel < level) {
@@ -453,18 +453,23 @@ const movesJob: LeaderJob<MoveSchedulesCommand> = {
     }
     const slowMs = continueSlowPlans(schedules, now);
     let polls = 0;
-    for (let first = due.first; first.isHeld && first.dueMs <= wallMs; first = due.first) {
+    for (let first = due.first; first.dueMs <= wallMs; first = due.first) {
       polls += 1 + first.runs.length / constants.scheduleTaskRuns;
       if (polls > constants.scheduleOverlapPolls) return 1;
       // If the previous run is in memory, its state can be polled without logging a command.
-      if (!isStillHeld(state, first)) break;
-      due.set(first, wallMs + constants.scheduleOverlapPollMs);
+      let deferMs = first.isHeld && isStillHeld(state, first) ? constants.scheduleOverlapPollMs : 0;
+      if (deferMs === 0 && (first.isHeld || hasDueRun(first, wallMs))) {
+        deferMs = new RunAdmission(state, admission).block(first);
+      }
+      if (deferMs === 0) break;
+      due.set(first, wallMs + deferMs);
     }
     return Math.min(due.first.dueMs - wallMs, slowMs);
   },
   command(state, now) {
     const { wallMs, calendar } = now;
-    const moves = calendar ? planMoves(schedulesOf(state), now, calendar) : [];
+    const admission = new RunAdmission(state, now.admission);
+    const moves = calendar ? planMoves(schedulesOf(state), now, calendar, admission) : [];
     return { kind: "moveSchedules", wallMs, rules: calendar?.rules ?? "", moves };
   },
 };

@@ -2,9 +2,9 @@ import type { Feature } from "../feature.ts";
 import { ZoneCalendar } from "./calendar/calendar.ts";
 import { readZoneRules } from "./calendar/zone-rules-file.ts";
 import { scheduleModule } from "./commands.ts";
-import { findLateSchedules } from "./health.ts";
+import { findScheduleProblems } from "./health.ts";
 import { registerScheduleMetrics } from "./metrics.ts";
-import { schedulesQuery } from "./queries.ts";
+import { blockedSchedulesQuery, schedulesQuery } from "./queries.ts";
 import { scheduleRoutes } from "./routes.ts";
 import { ScheduleService } from "./service.ts";
 import { schedulesOf } from "./state.ts";
@@ -12,14 +12,14 @@ import { schedulesOf } from "./state.ts";
 export const schedulesFeature: Feature<ScheduleService> = {
   name: "schedules",
   modules: [scheduleModule],
-  queries: [schedulesQuery],
+  queries: [schedulesQuery, blockedSchedulesQuery],
   createService: (context) => new ScheduleService(context),
   routes: scheduleRoutes,
   registerMetrics: registerScheduleMetrics,
   checkHealth: ({ shards }) =>
     shards.routes
       .replicas()
-      .flatMap((shard) => (shard.leads ? findLateSchedules(shard.state, shard.wallMs()) : [])),
+      .flatMap((shard) => (shard.leads ? findScheduleProblems(shard.state, shard.wallMs()) : [])),
   // Early collections cost throughput. They pay off only if many schedules can be due at once.
   shardHooks: { prefersEarlyCollection: (state) => schedulesOf(state).size >= 1000 },
   createCalendar: (config, files) =>

@@ -9,7 +9,7 @@ import { featureLevels } from "../../base/feature-level.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { prefetchCreate } from "../../queue/commands/create.ts";
 import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
-import { footprintOfTasks, noFootprint } from "../../queue/footprint.ts";
+import { type Footprint, noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -19,6 +19,7 @@ import {
 } from "../../queue/module.ts";
 import type { Prefetch } from "../../queue/prefetch.ts";
 import type { State } from "../../queue/state/state.ts";
+import { footprintOfRuns, RunAdmission } from "./blocking.ts";
 import {
   cancelRun,
   isUnfinished,
@@ -100,13 +101,7 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
   }),
   number: 115,
   level: featureLevels.rules,
-  admission(state, { tenant, name, backfill }) {
-    const { definition } = schedulesOf(state).find(tenant, name) ?? {};
-    const count = Math.max(1, backfill.length);
-    return definition
-      ? footprintOfTasks(state, definition, count, definition.record.length)
-      : noFootprint;
-  },
+  admission: footprintOfRequest,
   result: {
     ...structCodec<RequestRunsResult>("runsRequested", {
       code: field.u8,
@@ -155,6 +150,24 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
     };
   },
 };
+
+/** Only `allow` creates several tasks at once. A repeated backfill adds only the missing ones. */
+function footprintOfRequest(state: State, command: RequestRunsCommand): Footprint {
+  const { tenant, name, overlap, toMs, backfill } = command;
+  const schedule = schedulesOf(state).find(tenant, name);
+  if (!schedule) return noFootprint;
+  if (toMs === null) return footprintOfRuns(state, schedule, 1);
+  const max = (overlap ?? schedule.definition.overlap) === "allow" ? backfill.length : 1;
+  const footprintOf = ({ length }: readonly ManualRun[]) =>
+    length === 0 ? noFootprint : footprintOfRuns(state, schedule, Math.min(length, max));
+  return {
+    ...footprintOf(backfill),
+    refine(store) {
+      const waiting = new Set(schedule.backlog?.runs.map(identityOf));
+      return footprintOf(backfill.filter(({ key }) => !waiting.has(key) && !store.block(key)));
+    },
+  };
+}
 
 /** Returns the blocks of earlier runs, of the oldest waiting run, and of the requested ones. */
 function missingBlocks(state: State, schedule: Schedule, asked: readonly ManualRun[]): Prefetch[] {
@@ -301,26 +314,34 @@ function namedSchedules(state: State, { schedules }: StartWaitingRunsCommand): S
 /** Polls the schedules that have waiting manual runs. */
 export const waitingRunsJob: LeaderJob<StartWaitingRunsCommand> = {
   admission: "create",
-  wait(state, { queueMs }) {
+  wait(state, { queueMs, admission }) {
     const { backlogs } = schedulesOf(state);
     let polls = 0;
     for (let first = backlogs.first; first; first = backlogs.first) {
       polls += 1 + first.schedule.runs.length / constants.scheduleTaskRuns;
       if (polls > constants.scheduleOverlapPolls) return 1;
-      if (first.dueMs > queueMs || !isBlocked(state, first.schedule)) return first.dueMs - queueMs;
-      backlogs.set(first, queueMs + constants.scheduleOverlapPollMs);
+      if (first.dueMs > queueMs) return first.dueMs - queueMs;
+      const deferMs = awaitsEarlierRun(state, first.schedule)
+        ? constants.scheduleOverlapPollMs
+        : new RunAdmission(state, admission).block(first.schedule);
+      if (deferMs === 0) return first.dueMs - queueMs;
+      backlogs.set(first, queueMs + deferMs);
     }
     return Number.POSITIVE_INFINITY;
   },
-  command(state, { queueMs }) {
+  command(state, now) {
+    const admission = new RunAdmission(state, now.admission);
     const schedules: Schedule["definition"][] = [];
-    for (const { schedule } of schedulesOf(state).backlogs.upTo(queueMs)) {
+    for (const { schedule } of schedulesOf(state).backlogs.upTo(now.queueMs)) {
+      // `wait` defers it.
+      if (admission.capacity(schedule) === 0) break;
+      admission.admit(schedule, 1);
       if (schedules.push(schedule.definition) === constants.scheduleStepTasksMin) break;
     }
     return { kind: "startWaitingRuns", schedules };
   },
 };
 
-function isBlocked(state: State, schedule: Schedule): boolean {
+function awaitsEarlierRun(state: State, schedule: Schedule): boolean {
   return heldRunIsFirst(schedule) || schedule.runs.some((run) => isUnfinished(state, run));
 }

@@ -1,6 +1,6 @@
 import type { FeatureContext } from "../feature.ts";
 import { shardGauge } from "../gauges.ts";
-import { scheduleStats } from "./state.ts";
+import { scheduleStats, schedulesOf } from "./state.ts";
 
 const counts = [
   ["quorumq_schedules", "Number of schedules", "count"],
@@ -21,6 +21,12 @@ export function registerScheduleMetrics(context: FeatureContext): void {
   for (const [name, help, field] of counts) {
     shardGauge(context, name, help, (state, shard) => scheduleStats(state, shard.wallMs())[field]);
   }
+  shardGauge(
+    context,
+    "quorumq_schedules_blocked",
+    "Schedules whose due runs are not admitted, as reported by the shard's leader",
+    (state, shard) => (shard.leads ? schedulesOf(state).blocked.size : 0),
+  );
   shardGauge(
     context,
     "quorumq_schedule_late_seconds",

@@ -2,13 +2,16 @@
  * The leader's planning: which runs of a schedule are due, and when the next one is. Only this step
  * consults the calendar. The command carries the results to the replicas.
  */
+
 import type { Calendar } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import type { LeaderTime } from "../../queue/module.ts";
+import type { RunAdmission } from "./blocking.ts";
 import {
   exhausted,
+  hasDueRun,
   isHeldByWait,
   type Schedule,
   type ScheduleMove,
@@ -21,6 +24,7 @@ export function planMoves(
   schedules: Schedules,
   now: LeaderTime,
   calendar: Calendar,
+  admission: RunAdmission,
 ): ScheduleMove[] {
   const { due } = schedules;
   const { wallMs } = now;
@@ -29,21 +33,24 @@ export function planMoves(
   const computedMax = calendar.computed + constants.scheduleStepTimes;
   const tasksMax = stepTasks(wallMs - (due.first?.dueMs ?? wallMs));
   let tasks = 0;
+  let visited = 0;
   // Schedules stay in the heap until the command is applied, because it may fail.
   for (const schedule of due.upTo(wallMs)) {
-    const count = moves.length + unknown.length;
-    if (tasks >= tasksMax || count >= constants.stepTasks) break;
+    if (tasks >= tasksMax || visited++ >= constants.stepTasks) break;
     // Computing next times has a budget. Schedules with due tasks come first in the heap.
     const needsPlanning = schedule.nextMs === unplanned || schedule.rules !== calendar.rules;
     // The missed-run policy needs the calendar for those too.
     const spareSteps = needsPlanning ? 0 : constants.scheduleStepTimes;
     if (calendar.computed >= computedMax + spareSteps) break;
     const weight = weightOf(schedule);
-    const capacity = Math.ceil((tasksMax - tasks) / weight);
+    const capacity = Math.min(Math.ceil((tasksMax - tasks) / weight), admission.capacity(schedule));
+    // The job's `wait` defers it.
+    if (capacity === 0 && (schedule.isHeld || hasDueRun(schedule, wallMs))) continue;
     const move = planOrSetAside(schedules, schedule, { calendar, wallMs, capacity, computedMax });
     if (move) moves.push(move);
     else unknown.push(schedule);
     tasks += Math.max(weight - 1, weight * (move?.runs.length ?? 0));
+    admission.admit(schedule, move?.runs.length ?? 0);
   }
   for (const schedule of unknown) due.set(schedule, wallMs + constants.scheduleRetryMs);
   return moves;
@@ -64,7 +71,8 @@ function planOrSetAside(
   context: PlanContext,
 ): ScheduleMove | null {
   const finished = slowMoves.get(schedule);
-  if (finished && slowMoves.delete(schedule)) return finished;
+  slowMoves.delete(schedule);
+  if (finished && (context.capacity > 0 || finished.runs.length === 0)) return finished;
   if (slowPlans.has(schedule)) return null;
   const move = advance(planMove(schedule, context), constants.schedulePlanSteps);
   // It starts again, because thousands of suspended plans would hold too much memory.
@@ -131,7 +139,7 @@ function stepTasks(lateMs: number): number {
 interface PlanContext {
   readonly calendar: Calendar;
   readonly wallMs: number;
-  /** The number of tasks that still fit into this command. */
+  /** The number of tasks that still fit into this command. With 0, only the next time is computed. */
   readonly capacity: number;
   /** The value of `calendar.computed` at which further times are left to a later command. */
   readonly computedMax: number;
@@ -168,9 +176,17 @@ class Planner {
   *move(): Steps<ScheduleMove> {
     const { schedule, context } = this;
     const { definition, revision, nextMs: expectedMs } = schedule;
-    const nowMs = context.wallMs - definition.shiftMs;
     const hasOtherRules = schedule.rules !== context.calendar.rules && !schedule.isHeld;
     if (this.nextMs === unplanned || hasOtherRules) this.nextMs = yield* this.after(this.lastMs);
+    if (context.capacity > 0) yield* this.addDueRuns(context.wallMs - definition.shiftMs);
+    const { runs, lastMs, nextMs, isMissed } = this;
+    const { tenant, name } = definition;
+    return { tenant, name, revision, expectedMs, runs, lastMs, nextMs, isMissed };
+  }
+
+  private *addDueRuns(nowMs: number): Steps<void> {
+    const { schedule } = this;
+    const { definition } = schedule;
     if (schedule.isHeld) yield* this.addRun();
     if (isHeldByWait(schedule, definition)) {
       yield* this.skipBefore(nowMs - Math.max(definition.missedMs, constants.scheduleWaitMaxMs));
@@ -179,9 +195,6 @@ class Planner {
       yield* this.handleMissed(nowMs);
     }
     yield* this.addRunsUntil(nowMs);
-    const { runs, lastMs, nextMs, isMissed } = this;
-    const { tenant, name } = definition;
-    return { tenant, name, revision, expectedMs, runs, lastMs, nextMs, isMissed };
   }
 
   private *addRunsUntil(timeMs: number): Steps<void> {

@@ -1,6 +1,11 @@
 import { firstByName } from "../../base/fair-scheduler.ts";
 import { pageArgsCodec } from "../../shard/queries/core-queries.ts";
-import { type PageArgs, pagePart, type Query } from "../../shard/queries/query.ts";
+import {
+  type PageArgs,
+  pagePart,
+  type Query,
+  subtypedQueryNumber,
+} from "../../shard/queries/query.ts";
 import { wire } from "../../shard/queries/wire.ts";
 import { encodedDefinition, encodeRunProgress, type Schedule, schedulesOf } from "./state.ts";
 
@@ -32,3 +37,19 @@ function rowsOf(schedule: Schedule): ScheduleRows {
   const definition = encodedDefinition(schedule.definition);
   return { definition, progress: encodeRunProgress(schedule) };
 }
+
+/** Returns why each of the named schedules is blocked, or "". Only the leader knows. */
+export const blockedSchedulesQuery: Query<
+  { readonly tenant: string; readonly names: readonly string[] },
+  readonly string[]
+> = {
+  number: subtypedQueryNumber,
+  subtype: "blockedSchedules",
+  run({ state }, { tenant, names }) {
+    const schedules = schedulesOf(state);
+    return names.map((name) => {
+      const schedule = schedules.find(tenant, name);
+      return (schedule && schedules.blocked.get(schedule)) ?? "";
+    });
+  },
+};

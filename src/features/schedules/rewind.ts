@@ -23,8 +23,8 @@ export const schedulePositions: WallPositions = {
     const schedules = schedulesOf(state);
     for (const schedule of schedules.all()) {
       if (mustRewind(state, schedule, isRepair)) rewind(state, schedule, isRepair);
-      // The next poll of a held run is a wall time too.
-      else if (schedule.isHeld) schedules.reschedule(schedule);
+      // The next poll of a held or blocked run is a wall time too.
+      else if (schedule.isHeld || schedules.blocked.has(schedule)) schedules.reschedule(schedule);
     }
   },
   stepForward(state) {

@@ -242,6 +242,7 @@ function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
     missedWithinSeconds: view.missedMs / 1000,
     ...(view.maxRuns > 0 && { maxRuns: view.maxRuns }),
     state: stateOf(view),
+    ...(view.blockedReason !== undefined && { blockedReason: view.blockedReason }),
     nextAt: view.nextMs === 0 || view.isPaused ? null : formatTime(view.nextMs),
     runsMade: view.runCount,
     waitingRuns: view.waitingRuns,
@@ -250,9 +251,10 @@ function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
   return new JsonText(`${head.slice(0, -1)},${call.json.payload(payload)},${tail.slice(1)}`);
 }
 
-function stateOf({ isPaused, isHeld, nextMs }: ScheduleView): string {
+function stateOf({ isPaused, isHeld, nextMs, blockedReason }: ScheduleView): string {
   if (isPaused) return "paused";
   if (nextMs === 0) return "ended";
+  if (blockedReason !== undefined) return "blocked";
   return isHeld ? "waiting" : "active";
 }
 

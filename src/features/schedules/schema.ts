@@ -119,8 +119,11 @@ export const scheduleSchema = namedObject("Schedule", {
   missedWithinSeconds: count("Missed runs older than this many seconds are skipped"),
   maxRuns: Optional(count("Number of runs after which the schedule ends")),
   state: oneOf(
-    ["active", "waiting", "paused", "ended"],
-    "State of the schedule; waiting: a run is due but the previous one is unfinished",
+    ["active", "waiting", "blocked", "paused", "ended"],
+    "State of the schedule; waiting: a run is due but the previous one is unfinished; blocked: a run is due but is not admitted",
+  ),
+  blockedReason: Optional(
+    string("Why a due run is not admitted, such as a quota or the disk reserve"),
   ),
   nextAt: Type.Union([time("Time of the next run; null if paused or ended"), Type.Null()]),
   runsMade: count("Number of scheduled runs so far"),

@@ -15,6 +15,7 @@ import { queueClosedMessage } from "../../router/create-batch.ts";
 import { keyedTaskId } from "../../router/request-hash.ts";
 import {
   type CommandWith,
+  ignoreQueueError,
   mergePage,
   type PageBounds,
   pageArgs,
@@ -23,7 +24,12 @@ import type { FeatureContext } from "../feature.ts";
 import type { ScheduleResult, scheduleActions } from "./commands.ts";
 import type { RequestedRun, RequestRunsCommand } from "./manual-runs.ts";
 import { nextTime } from "./plan.ts";
-import { type ScheduleRows, scheduleRowBytes, schedulesQuery } from "./queries.ts";
+import {
+  blockedSchedulesQuery,
+  type ScheduleRows,
+  scheduleRowBytes,
+  schedulesQuery,
+} from "./queries.ts";
 import {
   decodeDefinition,
   exhausted,
@@ -57,6 +63,8 @@ export interface RequestedRunView extends Pick<RequestedRun, "outcome" | "atMs">
 }
 
 export interface ScheduleView extends ScheduleDefinition {
+  /** The shard that stores it. */
+  readonly shard: number;
   /** See `Schedule.incarnation`. */
   readonly incarnation: number;
   readonly isPaused: boolean;
@@ -68,6 +76,8 @@ export interface ScheduleView extends ScheduleDefinition {
   readonly runCount: number;
   /** The number of manual runs that wait for earlier runs. */
   readonly waitingRuns: number;
+  /** Why a due run is not admitted; absent unless the schedule is blocked. */
+  readonly blockedReason?: string;
   /** The latest runs, newest first. */
   readonly runs: readonly RunView[];
 }
@@ -129,7 +139,8 @@ export class ScheduleService {
       limit: 0,
     });
     if (!rows) throw new QueueError("not_found", errors.not_found);
-    return this.deps.shards.inSteps(tenant, this.view(rows, shard));
+    const view = await this.deps.shards.inSteps(tenant, this.view(rows, shard));
+    return (await this.withBlockedReasons(tenant, [view]))[0] as ScheduleView;
   }
 
   async list(tenant: string, page: PageBounds) {
@@ -143,7 +154,28 @@ export class ScheduleService {
       ({ name }) => name,
       ({ rows }) => scheduleRowBytes(rows),
     );
-    return { schedules: await this.deps.shards.inSteps(tenant, this.views(items)), next };
+    const views = await this.deps.shards.inSteps(tenant, this.views(items));
+    return { schedules: await this.withBlockedReasons(tenant, views), next };
+  }
+
+  /** Asks the leaders which schedules are blocked. One that does not respond is ignored. */
+  private async withBlockedReasons(
+    tenant: string,
+    views: readonly ScheduleView[],
+  ): Promise<ScheduleView[]> {
+    const { shards } = this.deps;
+    const reasons = new Map<string, string>();
+    const ask = async (shard: number) => {
+      const names = views.flatMap((view) => (view.shard === shard ? [view.name] : []));
+      if (names.length === 0) return;
+      const found = await shards.queryLeader(shard, blockedSchedulesQuery, { tenant, names });
+      for (const [i, name] of names.entries()) reasons.set(name, found[i] ?? "");
+    };
+    await Promise.all(shards.ids.map((shard) => ask(shard).catch(ignoreQueueError)));
+    return views.map((view) => {
+      const blockedReason = reasons.get(view.name);
+      return blockedReason ? { ...view, blockedReason } : view;
+    });
   }
 
   private *views(items: readonly { rows: ScheduleRows; shard: number }[]): Steps<ScheduleView[]> {
@@ -267,6 +299,7 @@ export class ScheduleService {
       nextMs = yield* nextTime(schedule, this.deps.calendar, schedule.lastMs);
     return {
       ...definition,
+      shard,
       incarnation,
       isPaused,
       isHeld,

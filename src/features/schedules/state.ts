@@ -179,6 +179,11 @@ export function scheduleBytes(schedule: Schedule): number {
   return bytes + runBytes * Math.max(prepaidRuns, runCountOf(schedule));
 }
 
+/** Returns whether the time of the schedule's next run is known and has come. */
+export function hasDueRun({ nextMs, definition }: Schedule, wallMs: number): boolean {
+  return nextMs > unplanned && nextMs + definition.shiftMs <= wallMs;
+}
+
 /** Returns whether `overlap: wait` holds back a run, and with it all later times. */
 export function isHeldByWait({ isHeld }: Schedule, { overlap }: ScheduleDefinition): boolean {
   return isHeld && overlap === "wait";
@@ -214,6 +219,8 @@ export class Schedules {
   private readonly tenants = new Map<string, Map<string, Schedule>>();
   readonly due = new DueHeap<Schedule>();
   readonly backlogs = new DueHeap<Backlog>();
+  /** Why the due runs of schedules were not admitted (blocking.ts). Only a leader's is current. */
+  readonly blocked = new Map<Schedule, string>();
   size = 0;
   /** The total size of the task records, which is bounded below the feature level `admission`. */
   legacyBytes = 0;
@@ -254,6 +261,7 @@ export class Schedules {
     if (own?.size === 0) this.tenants.delete(tenant);
     this.forgetPlan(schedule);
     this.due.remove(schedule);
+    this.blocked.delete(schedule);
     if (schedule.backlog) this.backlogs.remove(schedule.backlog);
     this.size--;
     this.legacyBytes -= schedule.definition.record.length;
@@ -282,6 +290,7 @@ export class Schedules {
     const { nextMs, lastMs, isPaused, definition, backlog } = schedule;
     this.forgetPlan(schedule);
     this.ledger.recharge(schedulePool, definition.tenant, schedule, scheduleBytes(schedule));
+    this.blocked.delete(schedule);
     if (backlog?.runs.length === 0) {
       this.backlogs.remove(backlog);
       schedule.backlog = null;

@@ -10,7 +10,7 @@ import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { enumOf, field, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
-import { type Footprint, noFootprint } from "../../queue/footprint.ts";
+import { noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
   type FollowUp,
@@ -26,6 +26,7 @@ import { enqueueTasks, operations } from "../../queue/transition.ts";
 import { accessCodec, findDenial, type WorkflowAccess } from "./access.ts";
 import { setDeadline, WorkflowAdvancer } from "./advance.ts";
 import { createWorkflowTasks } from "./create-tasks.ts";
+import { footprintOfCreation, footprintOfExtension, footprintOfRedrive } from "./footprints.ts";
 import { workflowGuard } from "./guard.ts";
 import { checkWorkflows } from "./invariants.ts";
 import { type NewWorkflowTask, newTasksCodec, validateGraph } from "./new-tasks.ts";
@@ -114,26 +115,6 @@ function saveDefinition(state: State, flow: Workflow): void {
   workflowsOf(state).keep(flow, state.slotsMax);
 }
 
-/** All tasks count from the start, so an accepted workflow needs no further admission. */
-function footprintOfMembers(tasks: readonly NewWorkflowTask[]): Footprint {
-  const bytes = tasks.reduce((sum, { record }) => sum + record.length, 0);
-  return { tasks: tasks.length, queues: [...new Set(tasks.map(({ queue }) => queue))], bytes };
-}
-
-/** A repeated request adds only the tasks that the workflow lacks. */
-function footprintOfWorkflow(command: CreateWorkflowCommand | ExtendWorkflowCommand): Footprint {
-  const { kind, tenant, key, tasks } = command;
-  const footprint = footprintOfMembers(tasks);
-  return {
-    ...footprint,
-    refine(store) {
-      const row = store.row(definitionPrefix + workflowId(tenant, key));
-      if (kind === "createWorkflow") return row ? noFootprint : footprint;
-      return footprint;
-    },
-  };
-}
-
 const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
   ...structCodec<CreateWorkflowCommand>("createWorkflow", {
     tenant: field.latin1,
@@ -143,7 +124,7 @@ const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
   }),
   number: 60,
   level,
-  admission: (_, command) => footprintOfWorkflow(command),
+  admission: (_, { tenant, key, tasks }) => footprintOfCreation(workflowId(tenant, key), tasks),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflowRows(state, workflowId(tenant, key)),
   growth(state, { tenant, key, options }) {
@@ -213,7 +194,7 @@ const extendWorkflow: CommandType<ExtendWorkflowCommand, WorkflowResult> = {
   },
   number: 61,
   level,
-  admission: (_, command) => footprintOfWorkflow(command),
+  admission: (_, { tenant, key, tasks }) => footprintOfExtension(workflowId(tenant, key), tasks),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflow(state, workflowId(tenant, key)),
   apply(state, command, at) {
@@ -348,7 +329,8 @@ const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {
   }),
   number: 62,
   level,
-  admission: "settle",
+  admission: (_, { tenant, key, action }) =>
+    action === "redrive" ? footprintOfRedrive(workflowId(tenant, key)) : noFootprint,
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflow(state, workflowId(tenant, key)),
   apply(state, { tenant, key, action }) {

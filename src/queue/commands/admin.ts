@@ -16,6 +16,7 @@ import type {
   PurgeResult,
 } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
+import { footprintOfQueues } from "../footprint.ts";
 import type { CommandType, LeaderJob, QueueModule } from "../module.ts";
 import { queuePool } from "../pools.ts";
 import { cancelReasonOf, col, isFinished, type TaskBlock, taskState } from "../state/block.ts";
@@ -123,7 +124,7 @@ const pauseCommand: CommandType<PauseCommand, PauseResult> = {
   kind: "pause",
   number: 8,
   level: featureLevels.first,
-  admission: (_, { queue }) => ({ tasks: 0, queues: [queue], bytes: 0 }),
+  admission: (_, { queue }) => footprintOfQueues([queue]),
   growth: (state, { tenant, queue }) => ({
     pool: queuePool,
     bytes: state.findQueue(tenant, queue) ? 0 : queueBytes(queue),

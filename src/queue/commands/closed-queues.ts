@@ -8,6 +8,7 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { field, structCodec } from "../field-codec.ts";
+import { footprintOfQueues, noFootprint } from "../footprint.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
 import { parseNamedKey } from "../named-objects.ts";
 import { queuePool, stringBytes } from "../pools.ts";
@@ -80,7 +81,10 @@ const closeQueue: CommandType<CloseQueueCommand, CloseQueueResult> = {
   }),
   number: 24,
   level: featureLevels.second,
-  admission: "settle",
+  admission: (state, { tenant, queue, closed }) =>
+    closed && queue !== "" && !isClosed(state, tenant, queue)
+      ? footprintOfQueues([queue])
+      : noFootprint,
   growth(state, { tenant, queue, closed }) {
     const name = nameOf(tenant, queue);
     if (!closed || state.closed?.has(name)) return null;

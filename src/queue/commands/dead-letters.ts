@@ -2,13 +2,18 @@
  * Copies dead tasks to their queue's dead-letter queue. Thousands of tasks with large payloads can
  * die in one command, so the leader copies them afterwards, in separate commands. The dead tasks
  * stay in their own queue until their retention ends.
+ *
+ * Copies wait while the node is short of disk space or memory, but not for a quota: the dead tasks
+ * count against it too, so a tenant whose quota they fill would never get their copies.
  */
+
 import { asBuffer, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { type TaskFields, taskFields } from "../../base/task/fields.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { decodeMetadata, encodeMetadata } from "../../base/task/metadata.ts";
+import { footprintOfBytes } from "../footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -149,8 +154,11 @@ function idOf({ home }: State, { key }: TaskBlock, offset: number): string {
 
 const leaderJob: LeaderJob<CopyDeadLettersCommand> = {
   admission: "create",
-  wait: (state) => (pendingDeadLetters(state).size > 0 ? 0 : Number.POSITIVE_INFINITY),
-  command(state) {
+  wait(state, { admission }) {
+    if (pendingDeadLetters(state).size === 0) return Number.POSITIVE_INFINITY;
+    return admission?.check("", footprintOfBytes(1)) ? constants.admissionRetryMs : 0;
+  },
+  command(state, { admission }) {
     const keys: string[] = [];
     let bytes = 0;
     for (const key of pendingDeadLetters(state).keys()) {
@@ -160,6 +168,7 @@ const leaderJob: LeaderJob<CopyDeadLettersCommand> = {
       if (keys.length > 0 && isFull) break;
       keys.push(key);
     }
+    admission?.admit("", footprintOfBytes(bytes));
     return { kind: "copyDeadLetters", keys };
   },
 };

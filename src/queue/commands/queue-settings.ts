@@ -7,7 +7,6 @@ import { errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { queueSettingsETag } from "../../base/settings-etag.ts";
 import {
-  copyTargetOf,
   decodeQueueSettings,
   encodeQueueSettings,
   hasDeadLetterCycle,
@@ -16,10 +15,11 @@ import {
 import { noTopic, settingsWithTopic } from "../../base/topics.ts";
 import { keepSecretGeneration } from "../../base/webhook-secrets.ts";
 import { field, structCodec } from "../field-codec.ts";
-import { noFootprint } from "../footprint.ts";
+import { footprintOfQueues, noFootprint } from "../footprint.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
 import { queuePool } from "../pools.ts";
 import { queueBytes } from "../state/queue.ts";
+import { targetQueuesOf } from "../state/queue-names.ts";
 import type { State } from "../state/state.ts";
 
 /** Replaces all settings of a queue. */
@@ -44,13 +44,8 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
   kind: "setQueue",
   number: 16,
   level: featureLevels.second,
-  // The queues that it names must fit as well, although their first tasks will create them.
-  admission(_, { queue, settings }) {
-    if (settings === null) return noFootprint;
-    const { copyTo = [], deadLetterQueue = queue } = settings;
-    const targets = copyTo.map((text) => copyTargetOf(text).queue);
-    return { tasks: 0, queues: [queue, deadLetterQueue, ...targets], bytes: 0 };
-  },
+  admission: (_, { queue, settings }) =>
+    settings ? footprintOfQueues([queue, ...targetQueuesOf(settings)]) : noFootprint,
   encode(out, { tenant, queue, settings }) {
     out.latin1(tenant);
     out.latin1(queue);

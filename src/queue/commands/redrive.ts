@@ -5,6 +5,7 @@ import { featureLevels } from "../../base/feature-level.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
 import { type RedriveCommand, type RedriveResult, refusedFlag } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
+import type { Footprint } from "../footprint.ts";
 import type { TaskGroup } from "../guard.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
@@ -19,12 +20,13 @@ import { findTasks, prefetchBlock, prefetchTasks } from "./task-refs.ts";
 /** Returns the tasks that a command would rerun. Their blocks must be in memory. */
 type Selector<C> = (state: State, command: C) => TaskGroup[];
 
+/** Returns whether a task is rerun, given its state and the wall time of its last change. */
+type TaskFilter = (was: number, endedMs: number) => boolean;
+
+const isDead: TaskFilter = (was) => was === taskState.dead;
+
 /** Selects tasks by id, each once and as a group of its own. */
-function selectByIds(
-  state: State,
-  refs: TaskRefs,
-  isSelected: (was: number, endedMs: number) => boolean,
-): TaskGroup[] {
+function selectByIds(state: State, refs: TaskRefs, isSelected: TaskFilter): TaskGroup[] {
   const groups = new Map<string, TaskGroup>();
   for (const [block, offset] of findTasks(state, refs)) {
     const endedMs = state.wall.of(block.get(col.UPDATED, offset));
@@ -46,6 +48,44 @@ function rerunning<C>(load: (state: State, command: C) => Prefetch[] | null, sel
       return { kind: "redriven", count, ...(refused > 0 && { refused }) };
     },
   };
+}
+
+/**
+ * Returns the footprint of rerunning tasks. A dead task already counts against the quota, unless its
+ * queue has a dead-letter queue, to which each further death would add a copy.
+ */
+function footprintOfRerun(state: State, refs: TaskRefs, isSelected: TaskFilter): Footprint {
+  const countsDead = hasDeadLetterQueue(state, refs);
+  const footprint = { tasks: refs.ids.length / taskIdBytes, queues: [], bytes: refs.ids.length };
+  return {
+    ...footprint,
+    refine(store) {
+      const blocks = new Map<string, TaskBlock | null>();
+      const blockOf = (key: string) => {
+        if (!blocks.has(key)) blocks.set(key, store.block(key));
+        return blocks.get(key);
+      };
+      let [selected, tasks] = [0, 0];
+      for (const [block, offset] of findTasks(state, refs, blockOf)) {
+        const was = block.get(col.STATE, offset);
+        if (!isSelected(was, state.wall.of(block.get(col.UPDATED, offset)))) continue;
+        selected++;
+        if (was !== taskState.dead || countsDead) tasks++;
+      }
+      return { tasks, queues: [], bytes: selected * taskIdBytes };
+    },
+  };
+}
+
+function footprintOfDead(state: State, command: RedriveCommand): Footprint {
+  if (command.ids.length > 0) return footprintOfRerun(state, command, isDead);
+  const count = Math.min(command.limit, state.findQueue(command.tenant, command.queue)?.dead ?? 0);
+  const tasks = hasDeadLetterQueue(state, command) ? count : 0;
+  return { tasks, queues: [], bytes: count * taskIdBytes };
+}
+
+function hasDeadLetterQueue(state: State, { tenant, queue }: TaskRefs): boolean {
+  return state.findQueue(tenant, queue)?.settings?.deadLetterQueue !== undefined;
 }
 
 function prefetchDead(state: State, command: RedriveCommand): Prefetch[] | null {
@@ -94,7 +134,7 @@ function deadBlocks(state: State, queue: Queue, limit: number): string[] {
 function selectDead(state: State, command: RedriveCommand): TaskGroup[] {
   const queue = state.findQueue(command.tenant, command.queue);
   if (!queue) return [];
-  if (command.ids.length > 0) return selectByIds(state, command, (was) => was === taskState.dead);
+  if (command.ids.length > 0) return selectByIds(state, command, isDead);
   const groups: TaskGroup[] = [];
   let left = command.limit;
   for (const key of deadBlocks(state, queue, command.limit)) {
@@ -147,16 +187,24 @@ export interface ReplayCommand extends TaskRefs {
   readonly toMs: number;
 }
 
-function selectReplayed(state: State, command: ReplayCommand): TaskGroup[] {
-  return selectByIds(state, command, (was, endedMs) => {
-    const isSelected = isFinished(was) && (command.states & (1 << was)) !== 0;
-    const isOutside = endedMs < command.fromMs || endedMs > command.toMs;
+function replayFilter({ states, fromMs, toMs }: ReplayCommand): TaskFilter {
+  return (was, endedMs) => {
+    const isSelected = isFinished(was) && (states & (1 << was)) !== 0;
+    const isOutside = endedMs < fromMs || endedMs > toMs;
     return isSelected && !isOutside;
-  });
+  };
+}
+
+function endedFilter({ states }: RedriveEndedCommand): TaskFilter {
+  return (was) => (states & redrivable & (1 << was)) !== 0;
+}
+
+function selectReplayed(state: State, command: ReplayCommand): TaskGroup[] {
+  return selectByIds(state, command, replayFilter(command));
 }
 
 function selectEnded(state: State, command: RedriveEndedCommand): TaskGroup[] {
-  return selectByIds(state, command, (was) => (command.states & redrivable & (1 << was)) !== 0);
+  return selectByIds(state, command, endedFilter(command));
 }
 
 function redriveEnded(state: State, command: RedriveEndedCommand): RedriveEndedResult {
@@ -191,7 +239,7 @@ const redriveCommand: CommandType<RedriveCommand, RedriveResult> = {
   }),
   number: 6,
   level: featureLevels.first,
-  admission: "settle",
+  admission: footprintOfDead,
   ...rerunning(prefetchDead, selectDead),
   result: {
     kind: "redriven",
@@ -219,7 +267,7 @@ const redriveEndedCommand: CommandType<RedriveEndedCommand, RedriveEndedResult> 
   }),
   number: 14,
   level: featureLevels.versioned,
-  admission: "settle",
+  admission: (state, command) => footprintOfRerun(state, command, endedFilter(command)),
   ...rerunning<RedriveEndedCommand>(prefetchTasks, selectEnded),
   apply: redriveEnded,
   result: {
@@ -247,7 +295,7 @@ const replayCommand: CommandType<ReplayCommand, RedriveResult> = {
   }),
   number: 18,
   level: featureLevels.second,
-  admission: "settle",
+  admission: (state, command) => footprintOfRerun(state, command, replayFilter(command)),
   ...rerunning<ReplayCommand>(prefetchTasks, selectReplayed),
   result: redriveCommand.result,
 };

@@ -23,12 +23,19 @@ export function prefetchBlock(
   return all;
 }
 
-/** Yields the block and offset of each id that belongs to the queue. */
-export function* findTasks(state: State, refs: TaskRefs): Iterable<[TaskBlock, number]> {
+/**
+ * Yields the block and offset of each id that belongs to the queue.
+ * @param blockOf - defaults to the blocks that are in memory
+ */
+export function* findTasks(
+  state: State,
+  refs: TaskRefs,
+  blockOf = (key: string): TaskBlock | null | undefined => state.block(key),
+): Iterable<[TaskBlock, number]> {
   const { ids } = refs;
   const queue = state.findQueue(refs.tenant, refs.queue);
   for (let at = 0; at + taskIdBytes <= ids.length; at += taskIdBytes) {
-    const block = state.block(ids.toString("latin1", at, at + blockKeyLength(ids, at)));
+    const block = blockOf(ids.toString("latin1", at, at + blockKeyLength(ids, at)));
     const offset = taskIdVersion(ids, at) === 8 ? 0 : (ids[at + 14] as number);
     if (block && block.queue === queue && offset < block.count) yield [block, offset];
   }

@@ -28,7 +28,7 @@ export function onTaskFinished(state: State, block: TaskBlock, offset: number): 
 export const deadLetterPrefix = "y";
 
 export const pendingCopies = {
-  memory: { boundedBy: "the leader job, which copies them at once" },
+  memory: { boundedBy: "the leader job, which copies them whenever new tasks are admitted" },
   create: () => new Map<string, readonly number[]>(),
 };
 

@@ -2,11 +2,13 @@
 
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
 import { stringBytes, valueBytes } from "../pools.ts";
+import { QueueNames } from "./queue-names.ts";
 import { packedOldest, type ReadyList } from "./ready-list.ts";
 
 export class Tenant {
   readonly name: string;
   readonly queues = new Map<string, Queue>();
+  readonly names = new QueueNames(this.queues);
   /** By priority, the queues from which tasks can be claimed, sorted by id. */
   readonly claimable: Queue[][] = Array.from({ length: 10 }, () => []);
   /**
@@ -15,7 +17,7 @@ export class Tenant {
   cursor = 0;
   /** Whether any of its queues has settings, or had some since the process started. */
   hasSettings = false;
-  /** The ready, delayed, leased and dead tasks of all its queues, which keep the sum current. */
+  /** The sum of its queues' `storedTasks`, which they keep current. */
   tasks = 0;
   dirty = false;
 
@@ -116,12 +118,18 @@ export class Queue {
     this.deadCount = count;
   }
 
+  /** The tasks that count against `tenants.tasks`: the unfinished and the dead ones. */
+  get storedTasks(): number {
+    return this.readyTotal + this.delayed + this.leased + this.dead;
+  }
+
   /** The queue's settings, including its default task options; null = the server's defaults. */
   get settings(): QueueSettings | null {
     return this.ownSettings;
   }
 
   set settings(settings: QueueSettings | null) {
+    this.tenant.names.settingsChanged(this.ownSettings, settings);
     this.ownSettings = settings;
     if (settings !== null) this.tenant.hasSettings = true;
   }

@@ -183,8 +183,6 @@ export class State {
    */
   lastingRows = 0;
   events: ApplyEvents = silentEvents;
-  /** Called after a queue was added (1) or dropped (-1). Not part of the state. */
-  onQueueCount: ((queue: Queue, change: 1 | -1) => void) | null = null;
   private readonly parts = new Map<ModuleState<unknown>, unknown>();
 
   /** @param empty - true for a new shard, whose store has no rows */
@@ -325,7 +323,7 @@ export class State {
     queue.tenant.queues.set(name, queue);
     this.chargeQueue(queue, 1);
     this.touchQueue(queue);
-    this.onQueueCount?.(queue, 1);
+    queue.tenant.names.queueChanged(name, 1);
     return queue;
   }
 
@@ -348,7 +346,7 @@ export class State {
     while (queue.lists !== null) this.windows.drop(queue.lists);
     this.dirtyQueues.delete(queue);
     this.overlay.remove(prefixes.queue + u32String(queue.id));
-    this.onQueueCount?.(queue, -1);
+    queue.tenant.names.queueChanged(queue.name, -1);
     if (queue.tenant.queues.size === 0 && hasLevel(this, "admission"))
       this.dropTenant(queue.tenant);
   }

@@ -29,6 +29,8 @@ export const rpcKinds = {
   holder: 12,
   /** The demand of the node's claims for limited queues (router/claims/demand.ts). */
   demand: 13,
+  /** The tenants' usage of an unreplicated shard (router/usage-exchange.ts). */
+  usage: 14,
   /** The node is low on memory (monitoring/memory-monitor.ts). */
   memory: 34,
 } as const;

@@ -1,4 +1,5 @@
 /** Real shards, router and admin router on a simulated disk, with real time. */
+
 import { toShardId } from "../../../src/base/brand.ts";
 import type { QueueError } from "../../../src/base/errors.ts";
 import { firstLevels } from "../../../src/base/feature-level.ts";
@@ -191,7 +192,7 @@ export class Shards {
   }
 }
 
-const plain: TaskToCreate = {
+export const plain: TaskToCreate = {
   queue: "q",
   priority: 0,
   maxAttempts: 5,

@@ -109,8 +109,13 @@ export interface ScheduleRecord extends Omit<TaskFields, "schedule" | "scheduled
   readonly missed: NonNullable<ScheduleOptions["missed"]>;
   readonly missedWithinSeconds: number;
   readonly maxRuns: number | undefined;
-  /** `waiting` means that a run is due and is waiting for the previous one to finish. */
-  readonly state: "active" | "waiting" | "paused" | "ended";
+  /**
+   * `waiting` means that a run is due and is waiting for the previous one to finish. `blocked` means
+   * that a run is due and the server has no capacity for its task.
+   */
+  readonly state: "active" | "waiting" | "blocked" | "paused" | "ended";
+  /** Why a due run is not admitted, such as a quota or the disk reserve; otherwise undefined. */
+  readonly blockedReason: string | undefined;
   /** The next run time in RFC 3339 format, or undefined if the schedule is paused or has ended. */
   readonly nextAt: string | undefined;
   /** The number of tasks created at scheduled times. */

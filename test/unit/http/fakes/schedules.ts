@@ -42,7 +42,16 @@ export class FakeSchedules implements Pick<ScheduleService, keyof ScheduleServic
     this.sets.push(schedule);
     const when = finishSteps(calendar.normalize(schedule.when));
     const progress = { isPaused: false, isHeld: false, nextMs: run.atMs, runCount: 1, runs: [run] };
-    return { ...schedule, tenant, when, shiftMs: 0, incarnation: 1, waitingRuns: 0, ...progress };
+    return {
+      ...schedule,
+      tenant,
+      when,
+      shiftMs: 0,
+      shard: 0,
+      incarnation: 1,
+      waitingRuns: 0,
+      ...progress,
+    };
   }
 
   get(tenant: string, name: string): Promise<ScheduleView> {

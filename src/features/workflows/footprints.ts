@@ -1,0 +1,57 @@
+/**
+ * What the commands of workflows add. All tasks count from the start, including those that wait for
+ * others, so a workflow that was accepted needs no further admission to finish.
+ */
+import { type Footprint, noFootprint, type StoreReader } from "../../queue/footprint.ts";
+import { taskState } from "../../queue/state/block.ts";
+import type { NewWorkflowTask } from "./new-tasks.ts";
+import {
+  decodeWorkflowRows,
+  definitionPrefix,
+  isFailure,
+  progressPrefix,
+  type Workflow,
+} from "./state.ts";
+
+/** A repeated request adds nothing. */
+export function footprintOfCreation(id: string, tasks: readonly NewWorkflowTask[]): Footprint {
+  const footprint = footprintOfMembers(tasks);
+  const refine = (store: StoreReader) =>
+    store.row(definitionPrefix + id) ? noFootprint : footprint;
+  return { ...footprint, refine };
+}
+
+/** Only the tasks whose names the workflow lacks are added. */
+export function footprintOfExtension(id: string, tasks: readonly NewWorkflowTask[]): Footprint {
+  return {
+    ...footprintOfMembers(tasks),
+    refine(store) {
+      const flow = readWorkflow(store, id);
+      return footprintOfMembers(flow ? tasks.filter(({ name }) => !flow.byName.has(name)) : []);
+    },
+  };
+}
+
+/** A redrive reruns the tasks that did not complete. The dead ones already count. */
+export function footprintOfRedrive(id: string): Footprint {
+  return {
+    tasks: Number.POSITIVE_INFINITY,
+    queues: [],
+    bytes: 1,
+    refine(store) {
+      const failed = readWorkflow(store, id)?.members.filter(({ outcome }) => isFailure(outcome));
+      const tasks = failed?.filter(({ outcome }) => outcome !== taskState.dead).length ?? 0;
+      return { tasks, queues: [], bytes: failed?.length ?? 0 };
+    },
+  };
+}
+
+function footprintOfMembers(tasks: readonly NewWorkflowTask[]): Footprint {
+  const bytes = tasks.reduce((sum, { record }) => sum + record.length, 0);
+  return { tasks: tasks.length, queues: [...new Set(tasks.map(({ queue }) => queue))], bytes };
+}
+
+function readWorkflow(store: StoreReader, id: string): Workflow | null {
+  const [definition, progress] = [store.row(definitionPrefix + id), store.row(progressPrefix + id)];
+  return definition && progress ? decodeWorkflowRows(definition, progress) : null;
+}
