@@ -27,8 +27,8 @@ export function assignResources(
   owners: ReadonlyMap<string, string>,
 ): Map<string, string> {
   const assignments = new Map<string, Assignment>();
-  for (const member of [...members].sort(byId))
-    assignments.set(member.id, { ...member, names: [] });
+  for (const { id, weight, cap, isStandby } of [...members].sort(byId))
+    assignments.set(id, { id, weight, cap, isStandby, names: [] });
   const free: string[] = [];
   for (const name of [...owners.keys()].sort()) {
     const member = assignments.get(owners.get(name) as string);
@@ -74,34 +74,76 @@ function isFull({ cap, names }: Assignment): boolean {
  */
 function spread(assignments: readonly Assignment[], names: readonly string[]): string[] {
   const left: string[] = [];
+  const targets = new Ranking(assignments, targetRank);
   for (const name of names) {
-    const target = leastLoaded(assignments);
-    if (target) target.names.push(name);
-    else left.push(name);
+    const { first } = targets;
+    const target = assignments[first];
+    if (!target) left.push(name);
+    else {
+      target.names.push(name);
+      targets.update(first);
+    }
   }
   return left;
 }
 
 /** Moves one resource at a time for as long as that evens out the load. */
 function balance(assignments: readonly Assignment[]): void {
+  const targets = new Ranking(assignments, targetRank);
+  const sources = new Ranking(assignments, (member) => -loadOf(member, 0));
   for (;;) {
-    const target = leastLoaded(assignments);
-    let source: Assignment | undefined;
-    for (const member of assignments) {
-      if (source === undefined || loadOf(member, 0) > loadOf(source, 0)) source = member;
-    }
+    const [to, from] = [targets.first, sources.first];
+    const [target, source] = [assignments[to], assignments[from]];
     if (!target || !source || loadOf(target, 1) >= loadOf(source, 0)) return;
     target.names.push(source.names.pop() as string);
+    for (const ranking of [targets, sources]) {
+      ranking.update(to);
+      ranking.update(from);
+    }
   }
 }
 
-function leastLoaded(assignments: readonly Assignment[]): Assignment | undefined {
-  let found: Assignment | undefined;
-  for (const member of assignments) {
-    if (isFull(member)) continue;
-    if (found === undefined || loadOf(member, 1) < loadOf(found, 1)) found = member;
+/** The least loaded member that has capacity gets the next resource. */
+function targetRank(member: Assignment): number {
+  return isFull(member) ? Number.POSITIVE_INFINITY : loadOf(member, 1);
+}
+
+/** A tournament tree, which finds the first member with the lowest rank in logarithmic time. */
+class Ranking {
+  private readonly members: readonly Assignment[];
+  private readonly rankOf: (member: Assignment) => number;
+  private readonly ranks: Float64Array;
+  /** The index of the winner below each node. The root is node 1, and the leaves come last. */
+  private readonly winners: Int32Array;
+
+  constructor(members: readonly Assignment[], rankOf: (member: Assignment) => number) {
+    const leaves = 2 ** Math.ceil(Math.log2(members.length + 1));
+    this.members = members;
+    this.rankOf = rankOf;
+    this.ranks = new Float64Array(leaves).fill(Number.POSITIVE_INFINITY);
+    this.winners = new Int32Array(2 * leaves);
+    for (const [i, member] of members.entries()) this.ranks[i] = rankOf(member);
+    for (let i = 0; i < leaves; i++) this.winners[leaves + i] = i;
+    for (let node = leaves - 1; node > 0; node--) this.play(node);
   }
-  return found;
+
+  /** The member's index, or -1 if all ranks are infinite. */
+  get first(): number {
+    const winner = this.winners[1] as number;
+    return this.ranks[winner] === Number.POSITIVE_INFINITY ? -1 : winner;
+  }
+
+  update(index: number): void {
+    this.ranks[index] = this.rankOf(this.members[index] as Assignment);
+    for (let node = (this.ranks.length + index) >> 1; node > 0; node >>= 1) this.play(node);
+  }
+
+  private play(node: number): void {
+    const { ranks, winners } = this;
+    const left = winners[2 * node] as number;
+    const right = winners[2 * node + 1] as number;
+    winners[node] = (ranks[right] as number) < (ranks[left] as number) ? right : left;
+  }
 }
 
 function loadOf({ names, weight }: Assignment, extra: number): number {
