@@ -4,8 +4,12 @@
  */
 
 import { DecodeError } from "../base/bytes.ts";
-import { firstByName, type Steps } from "../base/fair-scheduler.ts";
+import { constants } from "../base/constants/index.ts";
+import { finishSteps, firstByName, type Steps } from "../base/fair-scheduler.ts";
+import { hasLevel } from "../base/feature-level.ts";
 import { TenantCounts } from "./pools.ts";
+import { u48String } from "./state/keys.ts";
+import type { State } from "./state/state.ts";
 
 export interface NamedObject {
   /** Tenant, 0, name. */
@@ -40,6 +44,17 @@ export function decodeChildId(rest: string): string {
   return Buffer.from(rest, "latin1").toString("utf8");
 }
 
+/** The rows that a command may still change. It finishes the object at which they run out. */
+export interface RowBudget {
+  left: number;
+}
+
+/** Returns the budget of one command. Earlier feature levels do all work at once. */
+export function createRowBudget(state: State): RowBudget {
+  const isBounded = hasLevel(state, "admission");
+  return { left: isBounded ? constants.namedObjectRows : Number.POSITIVE_INFINITY };
+}
+
 /** All objects of one kind in a shard. */
 export class NamedSet<T extends NamedObject> {
   readonly byKey = new Map<string, T>();
@@ -57,6 +72,34 @@ export class NamedSet<T extends NamedObject> {
   page(bounds: { tenant: string; after: string; limit: number }): Steps<T[]> {
     const nameOf = ({ tenant, name }: T) => (tenant === bounds.tenant ? name : "");
     return firstByName(this.byKey.values(), nameOf, bounds);
+  }
+
+  /** Returns the earliest due time, or Infinity. */
+  firstDueMs(dueMsOf: (one: T) => number): number {
+    let firstMs = Number.POSITIVE_INFINITY;
+    for (const one of this.byKey.values()) firstMs = Math.min(firstMs, dueMsOf(one));
+    return firstMs;
+  }
+
+  /**
+   * Handles the objects that are due until one command's budget is used up. The order is by due
+   * time and key, because that of `byKey` differs between replicas.
+   */
+  handleDue(
+    state: State,
+    dueMsOf: (one: T) => number,
+    handle: (one: T, budget: RowBudget) => void,
+  ): void {
+    const budget = createRowBudget(state);
+    const rankOf = (one: T) => {
+      const dueMs = dueMsOf(one);
+      return dueMs <= state.counters.timeMs ? u48String(dueMs) + one.key : "";
+    };
+    const bounds = { after: "", limit: budget.left };
+    for (const one of finishSteps(firstByName(this.byKey.values(), rankOf, bounds))) {
+      handle(one, budget);
+      if (--budget.left <= 0) return;
+    }
   }
 
   add(one: T): T {

@@ -40,8 +40,8 @@ export const electionBugs: readonly Planted[] = [
     id: "O1",
     what: "a resource goes to its next owner before the current one has released it",
     file: "src/features/ownership/owners.ts",
-    find: '  if (resource.owner !== "" && members.has(resource.owner)) return;\n',
-    put: '  if (resource.owner !== "" && resource.owner === resource.next) return;\n',
+    find: '  if (resource.owner !== "") return !presentMember(group, resource.owner);\n',
+    put: '  if (resource.owner !== "") return resource.owner !== resource.next;\n',
   },
   {
     id: "O2",
@@ -60,8 +60,8 @@ export const electionBugs: readonly Planted[] = [
     also: [
       {
         file: "src/features/ownership/owners.ts",
-        find: "const isGiven = next !== undefined && now >= heldUntil(state, next.leaseMs);",
-        put: "const isGiven = next !== undefined && now >= 0;",
+        find: "const isGiven = next !== undefined && state.counters.timeMs >= heldUntil(state, next.leaseMs);",
+        put: "const isGiven = next !== undefined;",
       },
     ],
   },

@@ -46,4 +46,12 @@ export const electionConstants = {
    */
   rebalanceDelayMs: 200,
   ownerWeightMax: 100,
+  /**
+   * Rows of elections or groups that one command changes before it leaves the rest to the next, and
+   * the resources that are read in the time of one such change. Replicas must agree on both.
+   */
+  namedObjectRows: 1_000,
+  resourcesPerRow: 5,
+  /** Commands per shard into which one renewal of memberships is split. */
+  renewalCommands: 20,
 } as const;

@@ -243,16 +243,23 @@ function resign(state: State, tenant: string, candidacy: Candidacy, at: LogPosit
 function endTerms(state: State, at: LogPosition): number {
   const now = state.counters.timeMs;
   let count = 0;
-  for (const election of [...electionsOf(state).byKey.values()]) {
-    if (election.holder !== "" && now >= freeFromMs(state, election, 0)) {
-      endTerm(state, election, at, election.isDeposed);
-      count++;
-    }
-    for (const candidate of election.candidates.values()) {
-      if (now >= expiryOf(candidate)) removeCandidate(state, election, candidate);
-    }
-    if (isUnused(election)) dropElection(state, election);
-  }
+  const rowsOf = ({ candidates, notifications }: Election) => candidates.size + notifications.size;
+  electionsOf(state).handleDue(
+    state,
+    (one) => nextExpiry(state, one),
+    (election, budget) => {
+      const rowsBefore = rowsOf(election);
+      if (election.holder !== "" && now >= freeFromMs(state, election, 0)) {
+        endTerm(state, election, at, election.isDeposed);
+        count++;
+      }
+      for (const candidate of election.candidates.values()) {
+        if (now >= expiryOf(candidate)) removeCandidate(state, election, candidate);
+      }
+      if (isUnused(election)) dropElection(state, election);
+      budget.left -= Math.max(0, rowsBefore - rowsOf(election));
+    },
+  );
   return count;
 }
 
@@ -272,15 +279,11 @@ function isUnused({ holder, candidates, notifications }: Election): boolean {
   return holder === "" && candidates.size === 0 && notifications.size === 0;
 }
 
-/** Returns the queue time at which the next term or candidate expires, or Infinity. */
-function nextExpiry(state: State): number {
-  let next = Number.POSITIVE_INFINITY;
-  for (const election of electionsOf(state).byKey.values()) {
-    if (election.holder !== "") next = Math.min(next, freeFromMs(state, election, 0));
-    else if (isUnused(election)) return 0;
-    for (const candidate of election.candidates.values())
-      next = Math.min(next, expiryOf(candidate));
-  }
+/** Returns the queue time at which the term or a candidate expires, or Infinity. */
+function nextExpiry(state: State, election: Election): number {
+  if (isUnused(election)) return 0;
+  let next = election.holder === "" ? Number.POSITIVE_INFINITY : freeFromMs(state, election, 0);
+  for (const candidate of election.candidates.values()) next = Math.min(next, expiryOf(candidate));
   return next;
 }
 
@@ -290,7 +293,8 @@ export const endTermsJob: LeaderJob<EndTermsCommand> = {
     const all = electionsOf(state);
     if (all.byKey.size === 0) return Number.POSITIVE_INFINITY;
     // Renewals only postpone expiries, so the full scan runs once per lease, not per renewal.
-    if (all.nextExpiryMs <= queueMs) all.nextExpiryMs = nextExpiry(state);
+    if (all.nextExpiryMs <= queueMs)
+      all.nextExpiryMs = all.firstDueMs((one) => nextExpiry(state, one));
     return all.nextExpiryMs - queueMs;
   },
   command: () => ({ kind: "endTerms" }),

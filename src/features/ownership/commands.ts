@@ -30,7 +30,7 @@ import {
   type RenewOwnersCommand,
   type ResourcesResult,
   release,
-  renew,
+  renewAll,
   resourceActions,
   revokeAll,
 } from "./owners.ts";
@@ -116,9 +116,7 @@ const renewOwners: CommandType<RenewOwnersCommand, HoldingsResult> = {
       complete: (result) => ({ ...result, holdings: part.complete(result.holdings) }),
     };
   },
-  apply(state, { tenant, heartbeats }, at) {
-    return { kind: "holdings", holdings: heartbeats.map((one) => renew(state, tenant, one, at)) };
-  },
+  apply: (state, command, at) => ({ kind: "holdings", holdings: renewAll(state, command, at) }),
 };
 
 const releaseResources: CommandType<ReleaseCommand, ResourcesResult> = {

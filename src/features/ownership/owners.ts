@@ -8,10 +8,11 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
+import { finishSteps, firstByName } from "../../base/fair-scheduler.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import { heldUntil } from "../../queue/commands/time-anchor.ts";
 import type { LeaderJob, LogPosition } from "../../queue/module.ts";
-import { namedKey } from "../../queue/named-objects.ts";
+import { createRowBudget, namedKey, type RowBudget } from "../../queue/named-objects.ts";
 import { sumGrowth } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import { assignResources } from "./assignment.ts";
@@ -129,20 +130,77 @@ export interface ResourcesResult {
 
 // Rebalancing
 
-function rebalance(state: State, group: Group, at: LogPosition): void {
-  setRebalanceTime(state, group, 0);
+/** Rebalances as far as the budget allows, and leaves the rest to the leader's job. */
+function rebalance(state: State, group: Group, at: LogPosition, budget: RowBudget): void {
+  const max = budget.left;
+  let isDone = false;
+  if (max > 0) {
+    const moves = planMoves(state, group, at, max);
+    isDone = grantAll(state, group, at, budget) && moves <= max;
+    budget.left -= Math.min(moves, max);
+  }
+  setRebalanceTime(state, group, isDone ? 0 : state.counters.timeMs);
+  if (!isDone) scheduleExpiry(state, state.counters.timeMs);
+}
+
+/** Changes the planned owners of up to `max` resources. Returns how many should change. */
+function planMoves(state: State, group: Group, at: LogPosition, max: number): number {
   const owners = new Map<string, string>();
   for (const { name, next, isPaused } of group.resources.values()) {
     if (!isPaused) owners.set(name, next);
   }
-  for (const [name, next] of assignResources([...group.members.values()], owners)) {
+  const moves = assignResources([...group.members.values()].filter(isPresent), owners);
+  let left = max;
+  for (const [name, next] of moves) {
+    if (left-- <= 0) break;
     const resource = group.resources.get(name) as Resource;
     resource.next = next;
     putResource(state, group, resource);
     // The current owner must now release it, or may keep it after all.
     bumpVersion(state, group, resource.owner, at);
   }
-  for (const resource of [...group.resources.values()]) grantIfFree(state, group, resource, at);
+  return moves.size;
+}
+
+/**
+ * Grants the free resources, and removes the departed members that have none left.
+ * @returns false if the budget did not suffice
+ */
+function grantAll(state: State, group: Group, at: LogPosition, budget: RowBudget): boolean {
+  const free = [...group.resources.values()].filter((one) => isFree(state, group, one));
+  // The order of `resources` differs between replicas.
+  const bounds = { after: "", limit: Math.ceil(budget.left) };
+  const some = finishSteps(firstByName(free, ({ name }) => name, bounds));
+  for (const resource of some) grantIfFree(state, group, resource, at);
+  budget.left -= some.length + group.resources.size / constants.resourcesPerRow;
+  for (const member of group.members.values()) {
+    if (isPresent(member) || member.owned.size > 0) continue;
+    removeMember(state, group, member.id);
+    budget.left--;
+  }
+  return some.length === free.length;
+}
+
+/**
+ * Marks a member that has left or expired, by a weight of 0. It stays in the group until all its
+ * resources have been taken from it, which may take several commands. If it renews before that, the
+ * new version makes it learn which ones it still owns.
+ * @returns false if there is no such member
+ */
+function depart(state: State, group: Group, id: string, at: LogPosition): boolean {
+  const member = presentMember(group, id);
+  if (!member) return false;
+  member.weight = 0;
+  member.version = state.tokenAt(at.index, at.position);
+  putMember(state, group, member);
+  return true;
+}
+
+const isPresent = ({ weight }: ResourceOwner): boolean => weight > 0;
+
+function presentMember({ members }: Group, id: string): ResourceOwner | undefined {
+  const member = members.get(id);
+  return member && isPresent(member) ? member : undefined;
 }
 
 /** Schedules a rebalance after a short delay, so that a burst of changes causes only one. */
@@ -153,21 +211,30 @@ function scheduleRebalance(state: State, group: Group): void {
   scheduleExpiry(state, atMs);
 }
 
+/** Returns the planned owner, if it may be granted a resource now. */
+function granteeOf(state: State, group: Group, resource: Resource): ResourceOwner | undefined {
+  const next = presentMember(group, resource.next);
+  const isGiven = next !== undefined && state.counters.timeMs >= heldUntil(state, next.leaseMs);
+  return isGiven ? next : undefined;
+}
+
+/** Returns whether a resource must be taken from a departed member, granted or deleted. */
+function isFree(state: State, group: Group, resource: Resource): boolean {
+  if (resource.owner !== "") return !presentMember(group, resource.owner);
+  return resource.isRemoved || granteeOf(state, group, resource) !== undefined;
+}
+
 /** Grants an unowned resource to its planned owner. */
 function grantIfFree(state: State, group: Group, resource: Resource, at: LogPosition): void {
-  const { members } = group;
-  const now = state.counters.timeMs;
-  if (resource.owner !== "" && members.has(resource.owner)) return;
-  const next = members.get(resource.next);
-  const isGiven = next !== undefined && now >= heldUntil(state, next.leaseMs);
-  if (resource.owner === "" && !isGiven && !resource.isRemoved) return;
+  if (!isFree(state, group, resource)) return;
+  const next = granteeOf(state, group, resource);
   setOwner(group, resource, "");
-  resource.sinceMs = now;
+  resource.sinceMs = state.counters.timeMs;
   if (resource.isRemoved) {
     dropResource(state, group, resource.name);
     return;
   }
-  if (isGiven) {
+  if (next) {
     setOwner(group, resource, next.id);
     resource.token = state.tokenAt(at.index, at.position);
     groupsOf(state).moves++;
@@ -178,7 +245,7 @@ function grantIfFree(state: State, group: Group, resource: Resource, at: LogPosi
 
 /** Increases the version of a member's assignment and wakes its watchers. */
 function bumpVersion(state: State, group: Group, id: string, at: LogPosition): void {
-  const member = group.members.get(id);
+  const member = presentMember(group, id);
   const version = state.tokenAt(at.index, at.position);
   if (!member || member.version === version) return;
   member.version = version;
@@ -193,12 +260,26 @@ function scheduleExpiry(state: State, atMs: number): void {
 
 // Members
 
-export function renew(
-  state: State,
-  tenant: string,
-  beat: OwnerHeartbeat,
-  at: LogPosition,
-): Holding {
+/**
+ * Applies renewals in order. Once the budget is used up, those that would add or list resources are
+ * rejected with `rate_limited`, and the service sends them again.
+ */
+export function renewAll(state: State, command: RenewOwnersCommand, at: LogPosition): Holding[] {
+  const { tenant, heartbeats } = command;
+  const budget = createRowBudget(state);
+  return heartbeats.map((beat) => {
+    const member = findGroup(state, tenant, beat.group)?.members.get(beat.member);
+    const listed = member && member.version !== beat.version ? member.owned.size : 0;
+    const cost = beat.resources.length + listed / constants.resourcesPerRow;
+    if (cost > 0 && budget.left <= 0) {
+      return { code: errorCodes.rate_limited.number, version: 0, resources: null };
+    }
+    budget.left -= cost;
+    return renew(state, tenant, beat, at);
+  });
+}
+
+function renew(state: State, tenant: string, beat: OwnerHeartbeat, at: LogPosition): Holding {
   const key = namedKey(tenant, beat.group);
   if (!hasCapacity(state, tenant, key, beat)) return noCapacity;
   const group = ensureGroup(state, key);
@@ -305,12 +386,13 @@ export function leave(state: State, command: LeaveGroupCommand, at: LogPosition)
   const left = new Set<Group>();
   for (const { group: name, member } of memberships) {
     const group = findGroup(state, tenant, name);
-    if (!group || !removeMember(state, group, member)) continue;
+    if (!group || !depart(state, group, member, at)) continue;
     count++;
     left.add(group);
   }
+  const budget = createRowBudget(state);
   for (const group of left) {
-    rebalance(state, group, at);
+    rebalance(state, group, at, budget);
     dropIfEmpty(state, group);
   }
   return count;
@@ -319,16 +401,20 @@ export function leave(state: State, command: LeaveGroupCommand, at: LogPosition)
 export function endOwners(state: State, at: LogPosition): number {
   const now = state.counters.timeMs;
   let count = 0;
-  for (const group of [...groupsOf(state).byKey.values()]) {
-    const expired = [...group.members.values()].filter((one) => now >= memberExpiryMs(state, one));
-    for (const { id } of expired) removeMember(state, group, id);
-    count += expired.length;
-    const isDue = group.rebalanceMs > 0 && now >= group.rebalanceMs;
-    if (expired.length > 0 || isDue) rebalance(state, group, at);
-    else
-      for (const resource of [...group.resources.values()]) grantIfFree(state, group, resource, at);
-    dropIfEmpty(state, group);
-  }
+  groupsOf(state).handleDue(
+    state,
+    (group) => nextExpiry(state, group),
+    (group, budget) => {
+      const expired = [...group.members.values()].filter(
+        (one) => now >= memberExpiryMs(state, one),
+      );
+      count += expired.filter(({ id }) => depart(state, group, id, at)).length;
+      const isDue = group.rebalanceMs > 0 && now >= group.rebalanceMs;
+      if (expired.length > 0 || isDue) rebalance(state, group, at, budget);
+      else grantAll(state, group, at, budget);
+      dropIfEmpty(state, group);
+    },
+  );
   return count;
 }
 
@@ -353,15 +439,19 @@ export function revokeAll(state: State, at: LogPosition): void {
  * Returns the next queue time at which a lease expires, a rebalance is due, or a grant that was
  * deferred by `heldUntil` becomes possible.
  */
-function nextExpiry(state: State): number {
-  let next = Number.POSITIVE_INFINITY;
-  for (const { members, resources, rebalanceMs } of groupsOf(state).byKey.values()) {
-    if (rebalanceMs > 0) next = Math.min(next, rebalanceMs);
-    for (const member of members.values()) next = Math.min(next, memberExpiryMs(state, member));
-    for (const resource of resources.values()) {
-      const to = resource.owner === "" ? members.get(resource.next) : undefined;
-      if (to) next = Math.min(next, heldUntil(state, to.leaseMs));
-    }
+function nextExpiry(state: State, { members, resources, rebalanceMs }: Group): number {
+  let next = rebalanceMs > 0 ? rebalanceMs : Number.POSITIVE_INFINITY;
+  let owned = 0;
+  for (const member of members.values()) {
+    next = Math.min(next, memberExpiryMs(state, member));
+    owned += member.owned.size;
+  }
+  if (owned === resources.size) return next;
+  for (const resource of resources.values()) {
+    if (resource.owner !== "") continue;
+    if (resource.isRemoved) return 0;
+    const to = resource.next === "" ? undefined : members.get(resource.next);
+    if (to && isPresent(to)) next = Math.min(next, heldUntil(state, to.leaseMs));
   }
   return next;
 }
@@ -371,7 +461,8 @@ export const endOwnersJob: LeaderJob<EndOwnersCommand> = {
   wait(state, { queueMs }) {
     const all = groupsOf(state);
     if (all.byKey.size === 0) return Number.POSITIVE_INFINITY;
-    if (all.nextExpiryMs <= queueMs) all.nextExpiryMs = nextExpiry(state);
+    if (all.nextExpiryMs <= queueMs)
+      all.nextExpiryMs = all.firstDueMs((one) => nextExpiry(state, one));
     return all.nextExpiryMs - queueMs;
   },
   command: () => ({ kind: "endOwners" }),
@@ -409,7 +500,7 @@ export function edit(
     return action === "add" ? addResource(state, group, one) : change(state, group, one, action);
   });
   for (const one of changed) bumpVersion(state, group, group.resources.get(one)?.owner ?? "", at);
-  if (changed.length > 0) rebalance(state, group, at);
+  if (changed.length > 0) rebalance(state, group, at, createRowBudget(state));
   dropIfEmpty(state, group);
   return { kind: "resources", code: 0, count: changed.length };
 }

@@ -32,6 +32,7 @@ export interface KnownMember extends GroupMembership {
 /** The approximate size of a renewal in the log, without the names of new resources. */
 const renewalBytes = 96;
 const errors = {
+  rate_limited: "the request adds or returns too many resources: renew this member in another one",
   overloaded:
     `too many groups, members or resources: a tenant can have ${constants.groups} groups per shard, ` +
     `each with ${constants.groupMembers} members and ${constants.groupResources} resources; ` +
@@ -52,6 +53,23 @@ export class OwnershipService {
     tenant: string,
     heartbeats: readonly OwnerHeartbeat[],
   ): Promise<(Holding | QueueError)[]> {
+    const outcomes: (Holding | QueueError)[] = [];
+    let pending = [...heartbeats.entries()];
+    for (let i = 0; i < constants.renewalCommands && pending.length > 0; i++) {
+      const results = await this.renewOnce(
+        tenant,
+        pending.map(([, beat]) => beat),
+      );
+      pending = pending.filter(([index], at) => {
+        const outcome = results[at] as Holding | QueueError;
+        outcomes[index] = outcome;
+        return outcome instanceof QueueError && outcome.code === "rate_limited";
+      });
+    }
+    return outcomes;
+  }
+
+  private renewOnce(tenant: string, heartbeats: readonly OwnerHeartbeat[]) {
     return this.shards.submitEach(
       tenant,
       heartbeats,

@@ -29,6 +29,7 @@ import type { Assignee } from "./assignment.ts";
 export const ownershipPrefixes = { member: "m", resource: "r", rebalance: "g" } as const;
 
 export interface ResourceOwner extends Assignee {
+  /** 0 once it has left or expired, while its resources are being taken from it. */
   weight: number;
   cap: number;
   isStandby: boolean;

@@ -129,7 +129,7 @@ async function ownership(): Promise<void> {
   const membersOf = (i: number, count: number) =>
     times(count, (n) => ({ group: `g${i}`, member: `member-${n}` }));
   const join = (members: readonly object[]) =>
-    send("POST /owners/renew", { members: members.map((one) => ({ ...one, ttlSeconds: 3600 })) });
+    send("POST /owners/renew", { members: members.map((one) => ({ ...one, ttlSeconds: 15 })) });
   const untilUnowned = (i: number, count: number) =>
     until(async () => (await send(`GET /groups/g${i}`)).unowned === count);
   await measure("ownership, add resources", async (i) => {
@@ -226,6 +226,6 @@ describe("no event-loop iteration takes more than 20 ms", () => {
   });
   afterEach(() => assert.deepEqual(slow, []));
   for (const run of [workflows, ownership, elections, limits, schedules, tasksAndQueues]) {
-    test(run.name, { timeout: 600_000 }, run);
+    test(run.name, { timeout: 240_000 }, run);
   }
 });
