@@ -54,8 +54,8 @@ export const limitBugs: readonly Planted[] = [
     id: "L7",
     what: "a restart closes an open breaker",
     file: "src/features/breakers/state.ts",
-    find: "    this.add(limiter, breaker);\n",
-    put: "    if (breaker.untilMs === 0) this.add(limiter, breaker);\n",
+    find: "    if (breaker.failures > 0) this.keep(limiter, breaker);\n",
+    put: "    if (breaker.failures > 0 && breaker.untilMs === 0) this.keep(limiter, breaker);\n",
     world: "node",
   },
   {

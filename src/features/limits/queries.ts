@@ -1,7 +1,9 @@
 /** Queries on limits. Arguments and results are JSON, so property names are wire names. */
+
 import { firstByName, mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import type { LimitRule, LimitSettings } from "../../base/limit-rules.ts";
+import { interleaveTenants } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import { pagePart, type Query } from "../../shard/queries/query.ts";
 import { wire } from "../../shard/queries/wire.ts";
@@ -103,7 +105,8 @@ function backlogsOf({ wall }: State, limit: Limit): QueueBacklog[] {
 /** Returns the running and waiting tasks of the first `max` limits, for metrics. */
 export function limitStats(state: State, max = Number.POSITIVE_INFINITY) {
   const limits = [...limitersOf(state).limits.values()].filter(({ settings }) => settings !== null);
-  return limits.slice(0, max).map((limit) => {
+  const ranked = interleaveTenants(limits, ({ tenant }) => tenant);
+  return ranked.slice(0, max).map((limit) => {
     const { tenant, name } = limit;
     let running = 0;
     for (const { queue } of limit.limiters) running += queue.occupied;

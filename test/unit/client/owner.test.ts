@@ -70,3 +70,37 @@ test("a released resource is not reacquired from a stale assignment", async () =
   server.closeAllConnections();
   server.close();
 });
+
+test("a member renews without its resources after they were rejected, and offers them again", async () => {
+  const offers: boolean[] = [];
+  let onRenewal: () => void = () => undefined;
+  const server = createServer(async (request, response) => {
+    const body = (await json(request)) as {
+      members?: { member: string; resources?: string[] }[];
+      waitSeconds?: number;
+    };
+    response.setHeader("content-type", "application/json");
+    if (!request.url?.endsWith("/renew")) {
+      if (!body.waitSeconds) response.end("{}");
+      return;
+    }
+    const { member, resources } = body.members?.[0] ?? {};
+    offers.push(resources !== undefined);
+    const outcome = resources ? { code: "overloaded", error: "full" } : { version: "1" };
+    response.end(JSON.stringify({ members: [{ group: "g", member, ...outcome }] }));
+    onRenewal();
+  });
+  server.listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const { port } = server.address() as AddressInfo;
+  const options = { group: "g", ttlSeconds: 1, resources: ["part"], onAcquire: () => undefined };
+  const owner = createOwner({ endpoints: `http://127.0.0.1:${port}`, ...options });
+  void owner.start();
+  await new Promise<void>((resolve) => {
+    onRenewal = () => void (offers.filter(Boolean).length >= 2 && resolve());
+  });
+  await owner.stop();
+  server.closeAllConnections();
+  server.close();
+  assert.equal(offers[offers.indexOf(true) + 1], false);
+});

@@ -25,3 +25,16 @@ test("the totals include the queues without their own series", async () => {
   assert.equal(sum, queues + 50);
   assert.equal(rows.filter(([, labels]) => labels?.includes("(others)")).length, 2);
 });
+
+test("a tenant's small queue has its own series beside the many larger queues of another", async () => {
+  const tasks = Array.from({ length: constants.metricQueues + 1 }, (_, i) => ({ queue: `b${i}` }));
+  await node.create("busy", [...tasks, ...tasks]);
+  await node.create("quiet", [{ queue: "q" }]);
+  const metrics = createMetrics();
+  const effects = { metrics, clock: createClock(), timers: createTimers() };
+  const { stop } = startQueueMetrics(effects as unknown as NodeEffects, () => node.shards);
+  const text = await metrics.render();
+  stop();
+  assert.match(text, /^quorumq_queue_tasks\{.*tenant="quiet"/m);
+  assert.match(text, /^quorumq_queue_events_total\{.*tenant="quiet"/m);
+});

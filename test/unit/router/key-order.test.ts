@@ -1,7 +1,7 @@
 /** The shard and the order in which the router stores the tasks of a key, with four shards. */
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
+import { featureLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { homeShardOfKey } from "../../../src/base/task/home-shard.ts";
 import { formatTaskId, shardOfTask, writeTaskId } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
@@ -43,7 +43,7 @@ async function raiseLevel(level: number): Promise<void> {
 
 before(async () => {
   shards = await openShards(count);
-  await raiseLevel(newestFeatureLevel - 1);
+  await raiseLevel(featureLevels.journal);
   [oldId] = await shards.create(tenant, [task("old", "a", { idempotencyKey: oldKey })]);
   await shards.admin.setQueue(tenant, "mail", { maxAttempts: 7 });
   oldMailIds = await createMail();
