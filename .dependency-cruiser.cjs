@@ -27,6 +27,8 @@ const layers = {
       "shard/(queries/|shard-port|grants|proposer)",
       "queue/(command|command-codec|registry|commands/settle-groups|state/task-record)\\.ts",
       "transport/transport\\.ts",
+      // The admission step reads what commands declare, and what the state is charged.
+      "queue/(module|pools|state/queue|state/state)\\.ts",
     ],
     core: ["buffer", "crypto"],
   },
