@@ -3,7 +3,7 @@ import { MiB } from "../base/constants/index.ts";
 import type { GaugeSample } from "../base/effects.ts";
 import type { HealthWarning } from "../base/health-warning.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
-import type { Pool } from "../queue/pools.ts";
+import { type Pool, queuePool } from "../queue/pools.ts";
 import type { PoolGuard } from "../router/pool-guard.ts";
 
 /** The tenants with their own series and warnings: the largest, if they hold this part or more. */
@@ -49,11 +49,13 @@ export function registerPoolMetrics(
   metrics.gaugeFrom(
     "quorumq_tenant_pool_bytes",
     "Memory that the largest tenants use in each pool, and may still add",
-    () =>
-      largestUses(guard, pools).flatMap(({ tenant, pool, usedBytes, freeBytes }) => [
+    () => [
+      { value: guard.freeBytesOf("")(queuePool), labels: { tenant: "", pool: "", kind: "free" } },
+      ...largestUses(guard, pools).flatMap(({ tenant, pool, usedBytes, freeBytes }) => [
         { value: usedBytes, labels: { tenant, pool: pool.name, kind: "used" } },
         { value: freeBytes, labels: { tenant, pool: pool.name, kind: "free" } },
       ]),
+    ],
   );
   metrics.counterFrom(
     "quorumq_pool_rejections_total",
