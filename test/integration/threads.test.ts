@@ -401,6 +401,6 @@ test("a tenant's quotas hold for all processes together", async () => {
     });
     return response.results.flatMap(({ error }) => error ?? []);
   };
-  assert.match((await errorsOf("third"))[0] ?? "", /tenants\.queues/);
+  await assert.rejects(errorsOf("third"), /tenants\.queues/);
   assert.equal((await errorsOf("second")).length, 13);
 });
