@@ -148,14 +148,14 @@ export class EntryApplier {
    * Continues in the next event-loop iteration. Immediates run at the end of an iteration, so one
    * scheduled from an earlier phase would still run in this iteration, which has had its slice.
    */
-  private runLater(): void {
+  private runLater(work = () => this.run(true)): void {
     const { timers } = this.deps;
-    if (this.isImmediate || this.isShort) timers.soon(() => this.run(true));
-    else timers.soon(() => timers.soon(() => this.run(true)));
+    if (this.isImmediate || this.isShort) timers.soon(work);
+    else timers.soon(() => timers.soon(work));
   }
 
   private run(isImmediate = false): void {
-    const { clock, timers } = this.deps;
+    const { clock } = this.deps;
     if (this.stopped) return;
     this.isImmediate = isImmediate;
     this.isShort = false;
@@ -171,7 +171,7 @@ export class EntryApplier {
       this.isShort = !isLong;
       const mayWait = pause === "done" || pause === "yield";
       if (isLong && mayWait && this.deps.checkpoints().isReady) {
-        timers.soon(() => {
+        this.runLater(() => {
           this.isImmediate = true;
           this.endSlice(pause);
         });
@@ -250,9 +250,13 @@ export class EntryApplier {
       }
       this.deferredResult?.();
       this.deferredResult = null;
+      const isNew = this.command === null;
       this.command ??= this.reader.next();
       if (!this.command) break;
       if (this.yieldsToResponses(this.command)) return "yield";
+      // Decoding a large command, or the follow-ups before it, may have used up the slice.
+      const mayBeLong = !isHotPath(this.command);
+      if (isNew && mayBeLong && this.deps.clock.monotonicMs() > untilMs) return "yield";
       if (this.command.kind === "raiseLevel") this.deps.levelRaised(this.command.level);
       const needs = this.queue.prefetch(this.command);
       if (needs) {
@@ -262,8 +266,7 @@ export class EntryApplier {
       }
       const position = this.reader.position - 1;
       const result = this.queue.apply(this.command, entry.index, position);
-      const readsClock =
-        position % clockCheckInterval === clockCheckInterval - 1 || !isHotPath(this.command);
+      const readsClock = mayBeLong || position % clockCheckInterval === clockCheckInterval - 1;
       this.command = null;
       this.deliverResult(this.callbacks?.[position], result);
       if (readsClock && this.deps.clock.monotonicMs() > untilMs) return "yield";

@@ -8,7 +8,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { finishSteps, firstByName } from "../../base/fair-scheduler.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import { heldUntil } from "../../queue/commands/time-anchor.ts";
 import type { LeaderJob, LogPosition } from "../../queue/module.ts";
@@ -37,6 +36,7 @@ import {
   resourceBytes,
   setOwner,
   setRebalanceTime,
+  sortedResources,
 } from "./state.ts";
 
 /** Renews a member's lease and states how many resources it may own. */
@@ -146,7 +146,7 @@ function rebalance(state: State, group: Group, at: LogPosition, budget: RowBudge
 /** Changes the planned owners of up to `max` resources. Returns how many should change. */
 function planMoves(state: State, group: Group, at: LogPosition, max: number): number {
   const owners = new Map<string, string>();
-  for (const { name, next, isPaused } of group.resources.values()) {
+  for (const { name, next, isPaused } of sortedResources(group)) {
     if (!isPaused) owners.set(name, next);
   }
   const moves = assignResources([...group.members.values()].filter(isPresent), owners);
@@ -167,10 +167,11 @@ function planMoves(state: State, group: Group, at: LogPosition, max: number): nu
  * @returns false if the budget did not suffice
  */
 function grantAll(state: State, group: Group, at: LogPosition, budget: RowBudget): boolean {
-  const free = [...group.resources.values()].filter((one) => isFree(state, group, one));
-  // The order of `resources` differs between replicas.
-  const bounds = { after: "", limit: Math.ceil(budget.left) };
-  const some = finishSteps(firstByName(free, ({ name }) => name, bounds));
+  const free: Resource[] = [];
+  for (const resource of sortedResources(group)) {
+    if (isFree(state, group, resource) && free.push(resource) > Math.ceil(budget.left)) break;
+  }
+  const some = free.slice(0, Math.ceil(budget.left));
   for (const resource of some) grantIfFree(state, group, resource, at);
   budget.left -= some.length + group.resources.size / constants.resourcesPerRow;
   for (const member of group.members.values()) {

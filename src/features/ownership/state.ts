@@ -61,6 +61,8 @@ export interface Resource {
 export interface Group extends NamedObject {
   readonly members: Map<string, ResourceOwner>;
   readonly resources: Map<string, Resource>;
+  /** A cache for `sortedResources`. */
+  sorted?: readonly Resource[] | undefined;
   /** The queue time of the pending rebalance; 0 if there is none. */
   rebalanceMs: number;
 }
@@ -136,14 +138,22 @@ export function createResource(state: State, group: Group, name: string): Resour
     isRemoved: false,
   };
   group.resources.set(name, resource);
+  group.sorted = undefined;
   state.memory.charge(ownershipPool, group.tenant, resourceBytes(name));
   return resource;
 }
 
 export function dropResource(state: State, group: Group, name: string): void {
   group.resources.delete(name);
+  group.sorted = undefined;
   state.memory.charge(ownershipPool, group.tenant, -resourceBytes(name));
   state.overlay.remove(resourceKey(group, name));
+}
+
+/** Returns the resources by name. The order of `resources` differs between replicas. */
+export function sortedResources(group: Group): readonly Resource[] {
+  group.sorted ??= [...group.resources.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
+  return group.sorted;
 }
 
 /** Removes a group that has no members and no resources. */

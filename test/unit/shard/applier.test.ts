@@ -84,6 +84,16 @@ test("a checkpoint and a long apply slice never share an event-loop iteration", 
   turns.shift()?.();
   assert.deepEqual(log, ["applied", "checkpoint"]);
   assert.equal(turns.length, 1, "applying goes on in the turn after it");
+
+  isReady = false;
+  while (turns.length > 0) turns.shift()?.();
+  log.length = 0;
+  applier.add([entry(3, "confChangeV2")], () => undefined);
+  await Promise.resolve();
+  turns.shift()?.();
+  assert.deepEqual(log, ["applied"], "the same holds for a slice that began after a write");
+  turns.shift()?.();
+  assert.deepEqual(log, ["applied", "checkpoint"]);
 });
 
 /**

@@ -140,6 +140,8 @@ function* serializeTasks(
       }
       tasks.push(json.granted(grant, i));
       bytes += (grant.payloadTo[i] ?? 0) - (grant.payloadFrom[i] ?? 0);
+      // The results of a task's dependencies are part of its metadata.
+      bytes += grant.metadata?.[i]?.length ?? 0;
     }
   }
   return tasks;
