@@ -4,7 +4,7 @@ import { openDialog, run } from "./parts/dialog.tsx";
 import { plural } from "./pure/format.ts";
 import { refreshSummary } from "./summary.ts";
 
-export interface Steps {
+export interface ActionOutcome {
   readonly more?: boolean;
 }
 
@@ -12,7 +12,7 @@ export interface Steps {
 export const stepTasks = 10_000;
 
 /** Repeats an action until nothing is left. @returns the number of affected tasks */
-export async function inSteps<T extends Steps>(
+export async function repeatAction<T extends ActionOutcome>(
   step: () => Promise<T>,
   numberOf: (response: T) => number,
   report: (progress: string) => void,
@@ -67,8 +67,8 @@ export function redriveQueue(queue: string, dead: number): void {
     action: "Run again",
     run: async (_, report) => {
       const path = `admin/queues/${pathOf(queue)}/redrive`;
-      const step = () => send<{ redriven: number } & Steps>(path, { limit: stepTasks });
-      const all = await inSteps(step, ({ redriven }) => redriven, report);
+      const step = () => send<{ redriven: number } & ActionOutcome>(path, { limit: stepTasks });
+      const all = await repeatAction(step, ({ redriven }) => redriven, report);
       refreshSummary();
       return `${plural(all, "task")} of ${queue} ready again`;
     },
@@ -84,8 +84,8 @@ export function purgeQueue(queue: string, state: string, number: number): void {
     run: async (_, report) => {
       const path = `admin/queues/${pathOf(queue)}/purge`;
       const body = { states: [state], limit: stepTasks };
-      const step = () => send<{ purged: number } & Steps>(path, body);
-      const all = await inSteps(step, ({ purged }) => purged, report);
+      const step = () => send<{ purged: number } & ActionOutcome>(path, body);
+      const all = await repeatAction(step, ({ purged }) => purged, report);
       refreshSummary();
       return `${plural(all, "task")} of ${queue} deleted`;
     },

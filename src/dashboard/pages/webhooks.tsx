@@ -23,7 +23,7 @@ import { usePolling } from "../polling.ts";
 import { count, plural } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
 import type { QueueJson, TaskJson } from "../pure/types.ts";
-import { inSteps, type Steps, stepTasks } from "../queue-actions.tsx";
+import { type ActionOutcome, repeatAction, stepTasks } from "../queue-actions.tsx";
 
 /** The API's name for the queue in which each delivery is a task. */
 const calls = "$webhook";
@@ -87,8 +87,8 @@ function redriveAll(dead: number, reload: () => void): void {
     action: "Call again",
     run: async (_, report) => {
       const path = `admin/queues/${pathOf(calls)}/redrive`;
-      const step = () => send<{ redriven: number } & Steps>(path, { limit: stepTasks });
-      const all = await inSteps(step, ({ redriven }) => redriven, report);
+      const step = () => send<{ redriven: number } & ActionOutcome>(path, { limit: stepTasks });
+      const all = await repeatAction(step, ({ redriven }) => redriven, report);
       reload();
       return `${plural(all, "call")} queued for retry`;
     },
