@@ -28,6 +28,8 @@ export interface NodeOptions {
   readonly execArgv: readonly string[];
   /** The build to run. Defaults to the build under test. */
   readonly dist?: URL;
+  /** The directory of a cgroup in which the node runs. */
+  readonly cgroup?: string;
   /** The node's token, if the nodes of a cluster must share one. */
   readonly token?: string;
   readonly ports?: { readonly http: number; readonly grpc: number };
@@ -109,14 +111,14 @@ export class NodeProcess {
   async launch(): Promise<number> {
     const entry = fileURLToPath(new URL("main.cjs", this.options.dist ?? distFolder));
     const from = performance.now();
-    const child = spawn(
-      process.execPath,
-      [...startFlags(this.options.dist), ...this.options.execArgv, entry, "serve"],
-      {
-        env: { PATH: process.env["PATH"] ?? "", ...this.settings },
-        stdio: ["ignore", "ignore", "pipe"],
-      },
-    );
+    const { cgroup, dist, execArgv } = this.options;
+    // Node.js sizes its heap at startup, so the process must join the cgroup first.
+    const shell = cgroup ? ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', cgroup] : [];
+    const [program = "", ...args] = [...shell, process.execPath, ...startFlags(dist), ...execArgv];
+    const child = spawn(program, [...args, entry, "serve"], {
+      env: { PATH: process.env["PATH"] ?? "", ...this.settings },
+      stdio: ["ignore", "ignore", "pipe"],
+    });
     child.stderr.setEncoding("utf8").on("data", (text: string) => {
       this.stderr = (this.stderr + text).slice(-stderrTailLength);
     });

@@ -5,6 +5,8 @@
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex } from "../base/brand.ts";
+import { constants } from "../base/constants/index.ts";
+import type { ClaimCommand } from "./command.ts";
 import { claim, planClaim } from "./commands/claim.ts";
 import { createForClient, prefetchCreate } from "./commands/create.ts";
 import { type ExpirePlan, expire, planExpire } from "./commands/expire.ts";
@@ -21,6 +23,7 @@ export function beginEntry(state: State, leaderTimeMs: number): void {
   if (leaderTimeMs > state.counters.timeMs) state.counters.timeMs = leaderTimeMs;
   state.revoked.advanceTime();
   state.limiters.advanceTime();
+  state.order.trimCache();
 }
 
 /** Applies commands in order. Call `prefetch` until it returns null, then `apply`. */
@@ -33,6 +36,8 @@ export class Applier {
   /** The block of each group of the planned settle, so that keys are looked up only once. */
   private readonly settleBlocks: (TaskBlock | undefined)[] = [];
   private claimPlan: ClaimPlan | null = null;
+  /** The number of keys that the planned claim may still unpark. Some may turn out to be blocked. */
+  private unparksLeft = 0;
   private expirePlan: ExpirePlan | null = null;
   /** The position of the last applied command. */
   private readonly at = { index: 0, position: 0, blockCount: 0 };
@@ -53,6 +58,7 @@ export class Applier {
   private begin(command: Command): void {
     this.planned = command;
     if (command.kind === "create") this.createKey = command.key.toString("latin1");
+    if (command.kind === "claim") this.unparksLeft = command.count + constants.parkedKeysPerCommand;
   }
 
   private findMissing(command: Command): Prefetch[] | null {
@@ -61,7 +67,7 @@ export class Applier {
       case "create":
         return prefetchCreate(state, this.createKey);
       case "claim":
-        this.claimPlan = planClaim(state, command);
+        this.claimPlan = this.planClaim(command);
         return nullIfEmpty(this.claimPlan.prefetch);
       case "settle":
         this.settleBlocks.length = 0;
@@ -71,6 +77,19 @@ export class Applier {
         return nullIfEmpty(this.expirePlan.prefetch);
       default:
         return this.commandType(command).prefetch?.(state, command) ?? null;
+    }
+  }
+
+  /**
+   * Unparks the keys that a claim reaches. That changes the state, so it happens only for a plan
+   * without missing rows, which is the same on every replica.
+   */
+  private planClaim(command: ClaimCommand): ClaimPlan {
+    for (;;) {
+      const plan = planClaim(this.state, command);
+      if (!plan.limited?.needsKeys || plan.prefetch.length > 0 || this.unparksLeft === 0)
+        return plan;
+      this.unparksLeft -= plan.limited.unparkKeys(this.unparksLeft);
     }
   }
 

@@ -9,6 +9,10 @@ import type { Queue } from "./state/queue.ts";
 export interface KeyOrder {
   /** The number of keys whose tasks have positions. */
   readonly keyCount: number;
+  /** The number of those that are always in memory. */
+  readonly residentCount: number;
+  /** Bounds the cache of the other keys. Called at the start of each log entry. */
+  trimCache(): void;
   /**
    * Assigns or clears the POSITION of a task that is about to move to the state `to`.
    * @returns whether an earlier task of its key holds it back
@@ -16,7 +20,7 @@ export interface KeyOrder {
   beforeMove(block: TaskBlock, offset: number, to: number): boolean;
   /** Applies `ordered` and `onDead` to the tasks that already have positions. */
   settingsChanged(queue: Queue): void;
-  /** Returns the queue's keys that a dead or failed task blocks, in no particular order. */
+  /** Returns the queue's keys that a dead or failed task blocks; of thousands, only some. */
   blockedKeys(queue: Queue): readonly string[];
   /**
    * Records that a key of an ordered queue begins (1) or ceases (-1) to be in use in this shard. Its
@@ -38,6 +42,8 @@ export interface BlockedQueue {
 /** Stands in if no module provides ordered keys. */
 export const noKeyOrder: KeyOrder = {
   keyCount: 0,
+  residentCount: 0,
+  trimCache: () => undefined,
   beforeMove: () => false,
   settingsChanged: () => undefined,
   blockedKeys: () => [],

@@ -36,6 +36,7 @@ export interface LimiterHost extends BlockSource {
   readonly events: { readyAdded(queue: Queue): void };
   readonly order: Pick<KeyOrder, "countKey">;
   nextSeq(): number;
+  readRow(key: string): Uint8Array | undefined;
   list(queue: Queue, priority: number): ReadyList;
 }
 
@@ -46,7 +47,7 @@ export interface MissingLimit {
 
 /** The limiters of all queues in one shard. */
 export interface Limiters {
-  /** The number of key queues: (queue, priority, key) triples with ready or leased tasks. */
+  /** The number of key queues in memory. A key queue is a (queue, priority, key) triple with tasks. */
   readonly keyQueueCount: number;
   /** The number of rows that `save` would write. */
   readonly unsavedRows: number;
@@ -96,8 +97,8 @@ export interface Limiters {
 
 /** Recounts the key queues of a damaged store from its blocks, for `quorumq recover`. */
 export interface KeyQueueRebuilder {
-  /** The prefix of the rows to pass to `read`. */
-  readonly prefix: string;
+  /** The prefixes of the rows to pass to `read`, in order. */
+  readonly prefixes: readonly string[];
   /** The highest sequence number in the rows that were read. */
   readonly maxSeq: number;
   /** Reads an old row, so that its key queue keeps its id. Ignores a malformed row. */

@@ -139,6 +139,7 @@ export async function readState(
   const meta = await kv.get(stateKey);
   const state = registry.createState(meta === undefined);
   state.home = home;
+  state.readStored = (key) => kv.getSync(keyBytes(key));
   if (!meta) return { state, applied: { index: first.compactedIndex, term: first.compactedTerm } };
   const applied = decodeStateRow(state, meta);
   await forEachRow(kv, prefixes.queue, (key, value) => {

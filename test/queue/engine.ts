@@ -66,6 +66,7 @@ export class Engine {
 
   constructor(options: EngineOptions) {
     this.options = options;
+    this.state.readStored = (key) => this.kv.rows.get(key);
   }
 
   /** Log index of the last entry. */

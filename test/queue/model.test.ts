@@ -6,6 +6,7 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import fc from "fast-check";
+import { constants } from "../../src/base/constants/index.ts";
 import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { col, taskState } from "../../src/queue/state/block.ts";
 import { iterations } from "../prerequisites.ts";
@@ -39,7 +40,11 @@ class Pair {
   private readonly tokens = new Map<string, number>();
   private now = startMs;
 
-  constructor(options: EngineOptions) {
+  private readonly adapt: (op: Op) => Op;
+
+  /** @param adapt - replaces the operations that the run must not contain */
+  constructor(options: EngineOptions, adapt = (op: Op) => op) {
+    this.adapt = adapt;
     this.engine = new Engine(options);
   }
 
@@ -56,7 +61,8 @@ class Pair {
       this.now += first.dt;
       await this.before(first.event);
       const ops: Op[] = [];
-      for (const step of entry) ops.push(toOp(step, this.model, this.tokens, ops.length));
+      for (const step of entry)
+        ops.push(this.adapt(toOp(step, this.model, this.tokens, ops.length)));
       await this.run(ops);
       await this.after(first.event);
     }
@@ -154,6 +160,35 @@ function property(name: string, options: EngineOptions, runs: number): void {
 property("agrees with the model when nothing stays in memory", tiny, 1000);
 property("agrees with the model when some blocks stay in memory", some, 700);
 property("agrees with the model when all stays in memory", plenty, 500);
+
+/**
+ * Removes what blocks single keys. A key on disk is found to be blocked only when a claim reaches
+ * it, so it keeps a place that it loses in the model. See parked-keys.test.ts for those rules.
+ */
+function withoutKeyRules(op: Op): Op {
+  const isKeyRule = op.kind === "setLimitKey" || (op.kind === "setLimit" && op.settings?.perKey);
+  if (isKeyRule) return { kind: "openLimits" };
+  if (op.kind !== "setQueue" || op.settings === null) return op;
+  const { keyBreakerFailures: _, keyWeights, ...settings } = op.settings;
+  const weights = keyWeights?.filter((text) => !text.endsWith("=0"));
+  return { ...op, settings: { ...settings, ...(weights && { keyWeights: weights }) } };
+}
+
+it("agrees with the model when keys are parked on disk", async (t) => {
+  const { residentKeys } = constants;
+  t.after(() => void Object.assign(constants, { residentKeys }));
+  const any = fc.asyncProperty(
+    steps(50),
+    fc.nat(2),
+    fc.constantFrom(tiny, plenty),
+    (all, max, options) => {
+      Object.assign(constants, { residentKeys: max });
+      return new Pair(options, withoutKeyRules).runScenario(all);
+    },
+  );
+  const numRuns = Number(process.env["QUEUE_RUNS"] ?? iterations(500));
+  await fc.assert(any, { numRuns, includeErrorInReport: true });
+});
 
 it("counts a schedule's task as running again after a redrive", async () => {
   const step = { a: 0, b: 0, c: 0, d: 0, dt: 0, event: "none", joined: false } as const;

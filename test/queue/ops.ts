@@ -261,6 +261,7 @@ export type Op =
   | { readonly kind: "configure"; readonly settings: Settings }
   | CopyDeadLettersCommand
   | AdvanceKeysCommand
+  | Extract<Command, { readonly kind: "loadOrderedKeys" | "wakeKeys" | "evictPools" | "parkKeys" }>
   | SkipHeadCommand
   | SubscribeCommand
   | EndSubscriptionsCommand

@@ -94,7 +94,14 @@ export const scheduleConstants = {
   queueLimits: 8,
   /** Key weights per queue. They are stored in the queue's row. */
   keyWeights: 100,
-  /** Keys with ready or leased tasks per shard; 500 bytes of memory each. */
+  /**
+   * Waiting keys per shard that stay in memory, at about 750 bytes each; further ones are on disk.
+   * Attaching a limit visits each of them. `apply` reads it, so changing it needs a feature level.
+   */
+  residentKeys: 5_000,
+  /** Keys or pools that one command moves between memory and disk; about 20 µs each. */
+  parkedKeysPerCommand: 256,
+  /** Keys in memory per shard, such as those with leased tasks, at which creates are rejected. */
   taskKeys: 1_000_000,
   /** Positions and tasks of one ordered key that a command passes. A leader job does the rest. */
   orderedKeySteps: 64,

@@ -10,9 +10,9 @@ import type { Queue } from "../../queue/state/queue.ts";
 import type { ReadyList, Segment } from "../../queue/state/ready-list.ts";
 import {
   type ClaimPlan,
+  type LimitedPlan,
   type QueueWalker,
   ReadyListWalker,
-  readAheadBlocks,
 } from "../../queue/state/ready-walker.ts";
 import {
   type CostlyTask,
@@ -28,15 +28,31 @@ interface ClaimRecorder {
   recordShortfall(pool: PermitPool, plan: number, task: CostlyTask): void;
   endTurn(keyQueue: KeyQueue): void;
   suspendTurn(keyQueue: KeyQueue, taken: number): void;
+  unpark(limiter: Limiter, priority: number, count: number): number;
+  refresh(): void;
 }
 
+/** A request for the next parked keys of a round robin. */
+interface KeyShortage {
+  readonly limiter: Limiter;
+  readonly priority: number;
+  readonly count: number;
+}
+
+/** The number of keys whose first tasks are prefetched at once. */
+const readAheadKeys = 256;
+
+/** The fewest keys to unpark at once, since each time the claim is planned again. */
+const unparkedMin = 16;
+
 /** The limiters' part of a claim plan. */
-export class LimitedClaim {
+export class LimitedClaim implements LimitedPlan {
   readonly host: LimiterHost;
   /** Identifies this claim to pools and breakers, which track what it has reserved. */
   readonly id: number;
   /** The pools and breakers that had no permit, each with the first task that it refused. */
   readonly exhausted = new Map<PermitSource, CostlyTask>();
+  readonly shortages: KeyShortage[] = [];
   private readonly recorder: ClaimRecorder;
   private readonly roundRobins: RoundRobinWalker[] = [];
 
@@ -57,6 +73,20 @@ export class LimitedClaim {
     const walker = new RoundRobinWalker(this, limiter, priority);
     this.roundRobins.push(walker);
     return walker;
+  }
+
+  get needsKeys(): boolean {
+    return this.shortages.length > 0;
+  }
+
+  unparkKeys(max: number): number {
+    const min = Math.ceil(unparkedMin / this.shortages.length);
+    let left = max;
+    for (const { limiter, priority, count } of this.shortages) {
+      left -= this.recorder.unpark(limiter, priority, Math.min(left, Math.max(count, min)));
+    }
+    this.recorder.refresh();
+    return max - left;
   }
 
   /** Returns whether the claim has run out of permits of a limit that covers the whole queue. */
@@ -130,6 +160,7 @@ interface Visit {
 class RoundRobinWalker implements QueueWalker {
   private readonly claim: LimitedClaim;
   private readonly limiter: Limiter;
+  private readonly priority: number;
   private readonly keyQueues: Iterator<KeyQueue>;
   /** The keys that have completed a turn, in the order of their next one. */
   private readonly nextRound: Visit[] = [];
@@ -139,6 +170,7 @@ class RoundRobinWalker implements QueueWalker {
   constructor(claim: LimitedClaim, limiter: Limiter, priority: number) {
     this.claim = claim;
     this.limiter = limiter;
+    this.priority = priority;
     this.keyQueues = (limiter.roundRobins[priority] ?? []).values();
   }
 
@@ -147,7 +179,11 @@ class RoundRobinWalker implements QueueWalker {
     while (left > 0) {
       this.current ??= this.next();
       const visit = this.current;
-      if (visit === null) return false;
+      if (visit === null) {
+        const { limiter, priority } = this;
+        if (this.hasParkedKeys) this.claim.shortages.push({ limiter, priority, count: left });
+        return false;
+      }
       const before = plan.left;
       const hasMore = visit.walker.take(plan, Math.min(left, visit.keyQueue.weight - visit.taken));
       const taken = before - plan.left;
@@ -166,10 +202,13 @@ class RoundRobinWalker implements QueueWalker {
     return true;
   }
 
+  private get hasParkedKeys(): boolean {
+    return (this.limiter.parked[this.priority]?.waiting.size ?? 0) > 0;
+  }
+
   /** Prefetches for the next keys too, because planning restarts after each load. */
   private readAhead(plan: ClaimPlan): void {
-    const max = Math.min(readAheadBlocks, plan.left);
-    for (let i = 0; i < max; i++) {
+    for (let i = Math.min(readAheadKeys, plan.left); i > 0; i--) {
       const visit = this.next();
       if (visit === null || visit.hasHadTurn) return;
       visit.walker.prefetchFirst(plan);
@@ -187,6 +226,8 @@ class RoundRobinWalker implements QueueWalker {
 
   private next(): Visit | null {
     const { done, value: keyQueue } = this.keyQueues.next();
+    // The parked keys have their turn before the next round.
+    if (done && this.hasParkedKeys) return null;
     if (done) return this.nextRound[this.nextRoundAt++] ?? null;
     const { claim, limiter } = this;
     const { host } = claim;

@@ -298,7 +298,7 @@ export const limitModule = {
     },
     {
       prefix: limiterPrefixes.keyQueue,
-      memory: { boundedBy: "constants.taskKeys" },
+      memory: { boundedBy: "constants.residentKeys, and constants.taskKeys for keys with leases" },
       load(state, rowKey, row) {
         const queue = state.queues.get(readU32(rowKey, 1));
         if (!queue) return;

@@ -5,6 +5,7 @@ import { limitModule } from "./commands.ts";
 import { startDemandJob } from "./demand-job.ts";
 import { startAllocator } from "./jobs.ts";
 import { registerLimitMetrics } from "./metrics.ts";
+import { parkingModule } from "./parking/commands.ts";
 import { allocationsQuery, limitsQuery } from "./queries.ts";
 import { limitRoutes } from "./routes.ts";
 import { LimitService } from "./service.ts";
@@ -13,7 +14,7 @@ import { settleAtCostModule } from "./settle-at-cost.ts";
 /** Rate limits, concurrency limits and task keys. `PermitPool.fits` (limiter.ts) enforces them. */
 export const limitsFeature: Feature<LimitService> = {
   name: "limits",
-  modules: [limitModule, settleAtCostModule, allocationModule, keyAllocationModule],
+  modules: [limitModule, settleAtCostModule, allocationModule, keyAllocationModule, parkingModule],
   queries: [limitsQuery, allocationsQuery],
   createService: ({ shards }) => new LimitService(shards),
   routes: limitRoutes,

@@ -14,6 +14,7 @@ import {
   limiterPrefixes,
   type PermitPool,
 } from "./limiter.ts";
+import { decodeParkedKey, parkedRowKey, parkingPrefixes } from "./parking/parked-keys.ts";
 import { encodeKeyQueue } from "./rows.ts";
 import { limitersOf } from "./state.ts";
 
@@ -69,6 +70,11 @@ export function checkLimiters(state: State, rows: Rows): void {
   }
   for (const name of counts.keys()) {
     const isKeyed = name.length > 5;
+    const evicted = rows.get(parkingPrefixes.name + name);
+    if (evicted) {
+      checkEvicted(rows.get(parkedRowKey(asBuffer(evicted).readUInt32BE(0), 0)), counts.get(name));
+      continue;
+    }
     assert(
       !isKeyed || keyQueues.has(limiterPrefixes.keyQueue + name),
       "tasks with a key have a key queue",
@@ -78,8 +84,16 @@ export function checkLimiters(state: State, rows: Rows): void {
   for (const key of rows.keys()) {
     const isStray = key.startsWith(limiterPrefixes.keyQueue) && !keyQueues.has(key);
     assert(!isStray, "a key queue row has a key queue", key.length);
+    const hasTasks = !key.startsWith(parkingPrefixes.name) || counts.has(key.slice(2));
+    assert(hasTasks, "an evicted key has tasks", key.length);
   }
   for (const [pool, count] of leased) checkPool(pool, count);
+}
+
+function checkEvicted(row: Uint8Array | undefined, counts: Counts | undefined): void {
+  assert(row !== undefined, "an evicted key has a row");
+  const { key, ready } = decodeParkedKey(row);
+  assert(ready === counts?.ready && counts.leased === 0, "tasks of an evicted key", key, ready);
 }
 
 function checkKeyQueue(keyQueue: KeyQueue, counts: Counts | undefined, rows: Rows): void {
@@ -90,11 +104,12 @@ function checkKeyQueue(keyQueue: KeyQueue, counts: Counts | undefined, rows: Row
     assert(ready + leased > 0, "a key queue has tasks", keyQueue.key);
   }
   assert(
-    keyQueue.isActive === keyQueue.turn > 0,
+    keyQueue.isActive === keyQueue.hasTurn,
     "exactly the active keys have a turn",
     keyQueue.key,
     keyQueue.turn,
   );
+  assert(!keyQueue.isParked || !keyQueue.isEvictable, "a parked key is evicted", keyQueue.key);
   const row = rows.get(keyQueue.rowKey);
   assert(
     row !== undefined && encodeKeyQueue(keyQueue).equals(row),
@@ -103,7 +118,7 @@ function checkKeyQueue(keyQueue: KeyQueue, counts: Counts | undefined, rows: Row
   );
 }
 
-function checkRoundRobins({ roundRobins, queue, available, keyQueues }: Limiter): void {
+function checkRoundRobins({ roundRobins, queue, available, keyQueues, parked }: Limiter): void {
   for (const [priority, roundRobin] of roundRobins.entries()) {
     const own = [...keyQueues.values()].filter((keyQueue) => keyQueue.priority === priority);
     if (roundRobin === null) {
@@ -120,7 +135,10 @@ function checkRoundRobins({ roundRobins, queue, available, keyQueues }: Limiter)
     const inTurn = own.filter(({ turn }) => turn > 0).map(({ turn }) => turn);
     const isSame = turns.join() === inTurn.sort((a, b) => a - b).join();
     assert(isSame, "the round robin is in order", queue.name, priority);
-    const open = own.reduce((sum, keyQueue) => sum + keyQueue.available, 0);
+    const users = own.length - 1 + (parked[priority]?.evicted ?? 0);
+    assert(roundRobin.users === users, "keys of a round robin", queue.name, priority);
+    const evicted = parked[priority]?.waiting.ready ?? 0;
+    const open = own.reduce((sum, keyQueue) => sum + keyQueue.available, evicted);
     assert(
       available[priority] === open,
       "available tasks",

@@ -28,6 +28,7 @@ import { KeyAllocations, type ShardPosition } from "./allocation/key-state.ts";
 import { type Allocation, Ledger, type Permits } from "./allocation/state.ts";
 import type { KeyLock } from "./key-lock.ts";
 import { type KeyOverride, keyRuleOf } from "./key-override.ts";
+import type { ParkedKeys } from "./parking/parked-keys.ts";
 import type { RoundRobin } from "./round-robin.ts";
 import { type Rate, SlidingWindow, windowEnd } from "./sliding-window.ts";
 
@@ -211,6 +212,17 @@ export class PermitPool implements DueItem, PermitSource {
     return Math.min(this.tasks, this.permits) < Number.POSITIVE_INFINITY;
   }
 
+  /** Whether the allocator moves the key's permits between shards, for which it must be in memory. */
+  get isShared(): boolean {
+    const { key, limit } = this;
+    return limit.remotePools.has(this) || (key !== null && limit.keyAllocations.ledgers.has(key));
+  }
+
+  /** Whether the pool only remembers the used rate permits of a key. */
+  get isEvictable(): boolean {
+    return this.key !== null && this.keyQueues.length === 0 && !this.override && !this.isShared;
+  }
+
   /** The number of ready tasks with this key, except those whose queue or key is paused. */
   get waiting(): number {
     let waiting = 0;
@@ -314,8 +326,12 @@ export class KeyQueue {
   ready = 0;
   /** Includes revoked leases, like `PermitPool.leased`. */
   leased = 0;
-  /** The position in the round robin, lowest first; 0 = not in it. */
+  /** The position in the round robin, lowest first; 0 = not in it, or parked. */
   turn = 0;
+  /** Whether it is in a list on disk (parking/parked-keys.ts). */
+  isParked = false;
+  /** Whether every replica has its whole ready list in memory. Set only during a command. */
+  isListKnown = false;
   /** The number of tasks taken in the current turn. */
   taken = 0;
   /** The number of ready tasks for which there are permits. */
@@ -363,6 +379,15 @@ export class KeyQueue {
     return this.ready > 0 && !this.isBlocked;
   }
 
+  get hasTurn(): boolean {
+    return this.turn > 0 || this.isParked;
+  }
+
+  /** Whether it may leave memory while it is parked. */
+  get isEvictable(): boolean {
+    return this.key !== "" && this.leased === 0 && !this.pools.some((pool) => pool.isShared);
+  }
+
   /** Returns the key queue's ready list, and creates it if it is not in memory. */
   list(windows: ReadyWindows): ReadyList {
     let { loaded } = this;
@@ -382,6 +407,7 @@ export class KeyQueue {
 
   forgetList(): void {
     this.loaded = null;
+    this.limiter.evictedWithList.delete(this.id);
   }
 
   get rowKey(): string {
@@ -406,10 +432,14 @@ export class Limiter implements QueueLimiter {
   limits: readonly Limit[] = [];
   /** The pools from which every task of the queue needs a permit. */
   pools: readonly PermitPool[] = [];
-  /** By `keyQueueName`. */
+  /** The key queues in memory, by `keyQueueName`. */
   readonly keyQueues = new Map<string, KeyQueue>();
   /** By priority; null where no task has a key. */
   readonly roundRobins: (RoundRobin<KeyQueue> | null)[] = zeros.map(() => null);
+  /** By priority; null where no key is parked. */
+  readonly parked: (ParkedKeys | null)[] = zeros.map(() => null);
+  /** A cache, by id: evicted key queues, for as long as `ReadyWindows` keeps their ready lists. */
+  readonly evictedWithList = new Map<number, KeyQueue>();
   /** The round-robin weights of the keys for which one is set. */
   weights: ReadonlyMap<string, number> | null = null;
   breakerRule: BreakerRule | null = null;
@@ -417,7 +447,7 @@ export class Limiter implements QueueLimiter {
   readonly breakers = new Map<string, Breaker>();
   /** By key, if the queue is ordered. */
   locks: Map<string, KeyLock<KeyQueue>> | null = null;
-  /** By priority, the number of ready tasks that no per-key limit or breaker blocks. */
+  /** By priority, the number of ready tasks that no per-key limit or breaker is known to block. */
   readonly available: number[] = [...zeros];
   /** Bit p is set while tasks of priority p can be claimed. */
   claimable = 0;
@@ -481,7 +511,11 @@ export class Limiter implements QueueLimiter {
   }
 
   get keyCount(): number {
-    return this.roundRobins.reduce((sum, roundRobin) => sum + (roundRobin?.size ?? 0), 0);
+    let count = 0;
+    for (let p = 0; p < 10; p++) {
+      count += (this.roundRobins[p]?.size ?? 0) + (this.parked[p]?.waiting.size ?? 0);
+    }
+    return count;
   }
 
   get isLimited(): boolean {
@@ -499,7 +533,7 @@ export class Limiter implements QueueLimiter {
   heldBy(priority: number, key: string): string {
     const own = this.keyQueues.get(keyQueueName(priority, key))?.pools ?? [];
     const pool = [...this.pools, ...own].find(({ isBlocked }) => isBlocked);
-    return pool?.limit.name ?? "";
+    return pool?.limit.name ?? this.parked[priority]?.limitOf(key) ?? "";
   }
 
   get restingTasks(): number {
@@ -518,10 +552,12 @@ export class Limiter implements QueueLimiter {
   listIds(priority: number): readonly number[] {
     const ids = [this.queue.id];
     for (const { id } of this.firstKeyQueues(priority)) if (id !== this.queue.id) ids.push(id);
-    return ids;
+    const next = this.nextParked(priority);
+    return next === 0 || next === this.queue.id ? ids : [...ids, next];
   }
 
   oldestReady(priority: number): number | undefined {
+    if (this.nextParked(priority) !== 0) return undefined;
     let oldest: number | undefined;
     for (const keyQueue of this.firstKeyQueues(priority)) {
       const { queue } = this;
@@ -531,6 +567,12 @@ export class Limiter implements QueueLimiter {
       oldest = Math.min(oldest ?? since, since);
     }
     return oldest;
+  }
+
+  /** Returns the id of the first parked key if it is among the next keys; otherwise 0. */
+  private nextParked(priority: number): number {
+    const isNear = (this.roundRobins[priority]?.size ?? 0) < keyQueuesExaminedMax;
+    return isNear ? (this.parked[priority]?.waiting.head ?? 0) : 0;
   }
 
   private *firstKeyQueues(priority: number): Iterable<KeyQueue> {
@@ -570,6 +612,3 @@ export function compareKeyQueues(a: KeyQueue, b: KeyQueue): number {
   const order = a.limiter.queue.id - b.limiter.queue.id || a.priority - b.priority;
   return order || (a.key < b.key ? -1 : 1);
 }
-
-/** The lowest id of a key queue. All queue ids are lower. */
-export const firstKeyQueueId = 2 ** 31;

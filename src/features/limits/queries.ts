@@ -156,7 +156,7 @@ function* viewOf(state: State, limit: Limit, key: string | null): Steps<LimitVie
   const requested =
     key === null
       ? yield* firstByName(keys.values(), overriddenKey, namesShown)
-      : [keys.get(key) ?? null];
+      : [limitersOf(state).peekPool(limit, key)];
   const keyViews = yield* mapInSteps(requested, (pool) => keyView(state, pool, key ?? ""));
   let running = 0;
   for (const { queue } of limiters) running += queue.occupied;

@@ -63,6 +63,20 @@ export class RoundRobin<T extends RoundRobinItem> {
     return item.turn !== turn;
   }
 
+  /** Returns up to `count` items from the end, the last one first. */
+  last(count: number): T[] {
+    this.sort();
+    const items: T[] = [];
+    while (this.entries.length > this.head && this.isStale(this.entries.length - 1)) {
+      this.entries.pop();
+      this.staleCount--;
+    }
+    for (let at = this.entries.length - 1; at >= this.head && items.length < count; at--) {
+      if (!this.isStale(at)) items.push((this.entries[at] as Entry<T>).item);
+    }
+    return items;
+  }
+
   /** Yields the items in order. None may be added or removed during the iteration. */
   *values(): IterableIterator<T> {
     this.sort();

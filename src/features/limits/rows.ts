@@ -9,11 +9,12 @@ import { KeyQueue, type PermitPool } from "./limiter.ts";
 
 const scratch = new ByteWriter(256);
 
-/** Format: id u32, then turn, taken, ready and leased as varints. */
-export function encodeKeyQueue({ id, turn, taken, ready, leased }: KeyQueueRow): Buffer {
+/** Format: id u32, then turn, taken, ready and leased as varints, then a 1 if it is parked. */
+export function encodeKeyQueue({ id, turn, taken, ready, leased, isParked }: KeyQueueRow): Buffer {
   scratch.reset();
   scratch.u32(id);
   for (const number of [turn, taken, ready, leased]) scratch.varint(number);
+  if (isParked) scratch.u8(1);
   return scratch.copy();
 }
 
@@ -23,6 +24,7 @@ export interface KeyQueueRow {
   readonly taken: number;
   readonly ready: number;
   readonly leased: number;
+  readonly isParked: boolean;
 }
 
 /** @throws DecodeError */
@@ -30,7 +32,14 @@ export function decodeKeyQueue(row: Buffer): KeyQueueRow {
   const input = new ByteReader(row);
   const id = input.u32();
   const [turn, taken] = [input.varint(), input.varint()];
-  return { id, turn, taken, ready: input.varint(), leased: input.varint() };
+  return {
+    id,
+    turn,
+    taken,
+    ready: input.varint(),
+    leased: input.varint(),
+    isParked: input.left > 0,
+  };
 }
 
 /** The JSON at the end of a pool's row, from `featureLevels.rules` on. */

@@ -36,7 +36,6 @@ import {
   type CostlyTask,
   compareKeyQueues,
   costOf,
-  firstKeyQueueId,
   KeyQueue,
   keyQueueName,
   Limit,
@@ -47,6 +46,10 @@ import {
   limitPool,
   PermitPool,
 } from "./limiter.ts";
+import { EvictedPools } from "./parking/evicted-pools.ts";
+import { firstKeyQueueId, parkedRowKey } from "./parking/parked-keys.ts";
+import { Parking } from "./parking/parking.ts";
+import { KeyTimers } from "./parking/timers.ts";
 import { KeyQueueRebuild } from "./rebuild.ts";
 import { RoundRobin } from "./round-robin.ts";
 import { type KeyQueueRow, putRow } from "./rows.ts";
@@ -66,6 +69,9 @@ export class ShardLimiters implements Limiters {
   private readonly keyQueueIds = new Set<number>();
   private readonly due = new DueHeap<PermitPool>();
   readonly breakers: Breakers;
+  readonly timers: KeyTimers;
+  readonly parking: Parking;
+  readonly evictedPools: EvictedPools;
   /** Changed since the last `refresh`. */
   private readonly pools = new Set<PermitPool>();
   private readonly keyQueues = new Set<KeyQueue>();
@@ -76,6 +82,9 @@ export class ShardLimiters implements Limiters {
   constructor(host: LimiterHost) {
     this.host = host;
     this.breakers = new Breakers(host);
+    this.timers = new KeyTimers(host);
+    this.parking = new Parking(host, this, this.timers);
+    this.evictedPools = new EvictedPools(host, this.timers);
   }
 
   get keyQueueCount(): number {
@@ -83,7 +92,7 @@ export class ShardLimiters implements Limiters {
   }
 
   get unsavedRows(): number {
-    return this.unsaved.size + this.breakers.unsavedRows;
+    return this.unsaved.size + this.breakers.unsavedRows + this.parking.unsavedRows;
   }
 
   /** The next queue time at which a pool or breaker is due, in ms; Infinity = none. */
@@ -121,13 +130,22 @@ export class ShardLimiters implements Limiters {
     return this.byQueue.get(block.queue)?.keyQueueOf(priority, taskKeyOf(block)) ?? null;
   }
 
+  /** Like `keyQueueOf`, but returns an evicted key queue to memory. */
+  private loadKeyQueue(block: TaskBlock, priority: number): KeyQueue | null {
+    const limiter = this.byQueue.get(block.queue);
+    const key = taskKeyOf(block);
+    if (!limiter) return null;
+    return limiter.keyQueueOf(priority, key) ?? this.parking.load(limiter, priority, key) ?? null;
+  }
+
   listOf(block: TaskBlock, priority: number): ReadyList | null {
-    const keyQueue = this.keyQueueOf(block, priority);
+    const keyQueue = this.loadKeyQueue(block, priority);
     return keyQueue === null || keyQueue.key === "" ? null : keyQueue.list(this.host.windows);
   }
 
   listIdOf(block: TaskBlock, priority: number): number {
-    return this.keyQueueOf(block, priority)?.id ?? block.queue.id;
+    const parked = this.byQueue.get(block.queue)?.parked[priority];
+    return (this.keyQueueOf(block, priority) ?? parked?.find(taskKeyOf(block)) ?? block.queue).id;
   }
 
   createWalker(plan: ClaimPlan, queue: Queue, priority: number): QueueWalker {
@@ -137,7 +155,7 @@ export class ShardLimiters implements Limiters {
 
   openKeyQueue(block: TaskBlock, priority: number): void {
     const key = taskKeyOf(block);
-    if (key === "" || this.keyQueueOf(block, priority)) return;
+    if (key === "" || this.loadKeyQueue(block, priority)) return;
     this.addKeyQueue(this.getOrCreate(block.queue), priority, key);
   }
 
@@ -155,27 +173,34 @@ export class ShardLimiters implements Limiters {
       this.keyQueues.add(unkeyed);
     }
     const keyQueue = new KeyQueue(limiter, priority, key, this.nextKeyQueueId());
-    this.admit(keyQueue, roundRobin);
+    roundRobin.users++;
+    this.attach(keyQueue);
+    this.parking.touch(keyQueue, true);
     return keyQueue;
   }
 
-  private admit(keyQueue: KeyQueue, roundRobin: RoundRobin<KeyQueue>): void {
-    roundRobin.users++;
+  /** Adds a key queue to memory. */
+  attach(keyQueue: KeyQueue): void {
     keyQueue.limiter.keyQueues.set(keyQueueName(keyQueue.priority, keyQueue.key), keyQueue);
     this.keyQueueIds.add(keyQueue.id);
     this.join(keyQueue);
   }
 
   private nextKeyQueueId(): number {
-    let id = firstKeyQueueId + (this.host.nextSeq() % firstKeyQueueId);
-    while (this.keyQueueIds.has(id)) id = id + 1 === 2 * firstKeyQueueId ? firstKeyQueueId : id + 1;
+    const { host } = this;
+    const seq = host.nextSeq();
+    // Only ids that have wrapped around can meet that of an evicted key queue.
+    const isTaken = (id: number) =>
+      this.keyQueueIds.has(id) || (seq >= firstKeyQueueId && host.readRow(parkedRowKey(id, 0)));
+    let id = firstKeyQueueId + (seq % firstKeyQueueId);
+    while (isTaken(id)) id = id + 1 === 2 * firstKeyQueueId ? firstKeyQueueId : id + 1;
     return id;
   }
 
   readyChanged(block: TaskBlock, priority: number, count: number): void {
     const limiter = this.byQueue.get(block.queue);
     if (!limiter) return;
-    const keyQueue = this.keyQueueOf(block, priority);
+    const keyQueue = this.loadKeyQueue(block, priority);
     if (this.saving.size > 0) {
       for (const pool of [...limiter.pools, ...(keyQueue?.pools ?? [])]) {
         if (pool.savesFor && isDisplaced(pool.savesFor, block, priority, count))
@@ -189,6 +214,7 @@ export class ShardLimiters implements Limiters {
     }
     keyQueue.ready += count;
     this.keyQueues.add(keyQueue);
+    this.parking.touch(keyQueue);
   }
 
   leasedChanged(block: TaskBlock, count: number): void {
@@ -206,6 +232,7 @@ export class ShardLimiters implements Limiters {
     for (const pool of limiter.pools) this.lease(pool, count);
     if (keyQueue === null || keyQueue.key === "") return;
     keyQueue.leased += count;
+    if (count < 0) this.parking.touch(keyQueue);
     for (const other of keyQueue.lock?.keyQueues ?? []) this.keyQueues.add(other);
     this.keyQueues.add(keyQueue);
     for (const pool of keyQueue.pools) this.lease(pool, count);
@@ -284,8 +311,19 @@ export class ShardLimiters implements Limiters {
   endTurn(keyQueue: KeyQueue): void {
     keyQueue.taken = 0;
     this.keyQueues.add(keyQueue);
-    if (keyQueue.ready > 0)
-      keyQueue.limiter.roundRobins[keyQueue.priority]?.add(keyQueue, this.host.nextSeq());
+    if (keyQueue.ready > 0) this.parking.enqueue(keyQueue, false);
+  }
+
+  /** See `Parking.unpark`. */
+  unpark(limiter: Limiter, priority: number, count: number): number {
+    const moved = this.parking.unpark(limiter, priority, count);
+    // If all of them are blocked, the claim gets nothing, and another one must continue.
+    this.host.events.readyAdded(limiter.queue);
+    return moved;
+  }
+
+  markChanged(keyQueue: KeyQueue): void {
+    this.keyQueues.add(keyQueue);
   }
 
   /** Records that a claim ended during a key queue's turn, after `taken` tasks. */
@@ -311,6 +349,9 @@ export class ShardLimiters implements Limiters {
     const { tenant, settings: before } = limit;
     this.host.memory.charge(limitPool, tenant, valueBytes(settings) - valueBytes(before));
     this.defined.add(tenant, (settings ? 1 : 0) - (before ? 1 : 0));
+    const isKeyRuleNew =
+      JSON.stringify(limit.settings?.perKey) !== JSON.stringify(settings?.perKey);
+    if (isKeyRuleNew) for (const limiter of limit.limiters) this.parking.unblockAll(limiter);
     limit.settings = settings;
     for (const pool of [limit.all, ...limit.keys.values()]) {
       // Overrides are deleted with their limit, because they could not be removed afterwards.
@@ -374,6 +415,10 @@ export class ShardLimiters implements Limiters {
   /** @param override - null removes the key's override */
   override(limit: Limit, key: string, override: KeyOverride | null): void {
     this.setOverride(this.poolOf(limit, key), override);
+    // Set order depends on history, and the order of loading decides which keys are parked again.
+    for (const limiter of [...limit.limiters].sort((a, b) => a.queue.id - b.queue.id)) {
+      for (let priority = 0; priority < 10; priority++) this.parking.load(limiter, priority, key);
+    }
     this.relinkQueues(limit);
   }
 
@@ -398,8 +443,36 @@ export class ShardLimiters implements Limiters {
       pool = new PermitPool(limit, key);
       pool.applyRule();
       limit.keys.set(key, pool);
+      if (this.evictedPools.take(pool)) this.pools.add(pool);
     }
     return pool;
+  }
+
+  /** Returns a key's pool if it has one, and returns an evicted one to memory. */
+  findPool(limit: Limit, key: string): PermitPool | undefined {
+    const exists = limit.keys.has(key) || this.evictedPools.has(limit, key);
+    return exists ? this.poolOf(limit, key) : undefined;
+  }
+
+  /** Like `findPool`, for queries: it returns a copy of an evicted pool. */
+  peekPool(limit: Limit, key: string): PermitPool | null {
+    if (limit.keys.has(key) || !this.evictedPools.has(limit, key))
+      return limit.keys.get(key) ?? null;
+    const pool = new PermitPool(limit, key);
+    pool.applyRule();
+    this.evictedPools.read(pool);
+    pool.isBlocked = pool.free < 1;
+    return pool;
+  }
+
+  /** Moves an evictable pool to disk. */
+  evictPool(pool: PermitPool): void {
+    pool.expire(this.host.counters.timeMs);
+    if (!pool.window.isEmpty) this.evictedPools.store(pool);
+    if (pool.isSaved) this.host.overlay.remove(pool.rowKey);
+    this.unsaved.delete(pool);
+    this.due.remove(pool);
+    this.dropPool(pool);
   }
 
   *missingLimits(): Iterable<MissingLimit> {
@@ -422,6 +495,11 @@ export class ShardLimiters implements Limiters {
     const limiter = this.getOrCreate(queue);
     this.stopSavingFor(queue);
     limiter.weights = weights;
+    const attached = limiter.limits.map(({ name }) => name);
+    const isSame =
+      JSON.stringify([attached, limiter.breakerRule]) ===
+      JSON.stringify([[...new Set(names)], rule]);
+    if (!isSame) this.parking.unblockAll(limiter);
     this.breakers.setRule(limiter, rule);
     this.limiters.add(limiter);
     const before = limiter.limits;
@@ -496,16 +574,18 @@ export class ShardLimiters implements Limiters {
     this.pools.clear();
     const moved: KeyQueue[] = [];
     for (const keyQueue of this.keyQueues) {
-      const hadTurn = keyQueue.turn > 0;
+      const hadTurn = keyQueue.hasTurn;
       if (this.refreshKeyQueue(keyQueue) !== hadTurn) moved.push(keyQueue);
+      if (keyQueue.isParked && keyQueue.isEvictable) this.parking.evict(keyQueue);
     }
     this.keyQueues.clear();
     // Set order depends on history, which differs on a replica that has restarted.
     if (moved.length > 1) moved.sort(compareKeyQueues);
     for (const keyQueue of moved) {
-      if (keyQueue.isActive)
-        keyQueue.limiter.roundRobins[keyQueue.priority]?.add(keyQueue, this.host.nextSeq());
+      if (keyQueue.isActive && keyQueue.limiter.roundRobins[keyQueue.priority])
+        this.parking.enqueue(keyQueue, true);
     }
+    this.parking.parkBlocked();
     for (const limiter of this.limiters) this.refreshLimiter(limiter);
     this.limiters.clear();
     return moved;
@@ -539,9 +619,17 @@ export class ShardLimiters implements Limiters {
 
   /** Drops the pool of a key that has no tasks, no used permits and no override. */
   private dropPoolIfIdle(pool: PermitPool): void {
-    const { key, limit, keyQueues, window, override } = pool;
-    if (key === null || keyQueues.length > 0 || !window.isEmpty || override) return;
-    limit.keys.delete(key);
+    const { key, keyQueues, window, override } = pool;
+    if (key === null) return;
+    if (keyQueues.length === 0 && window.isEmpty && !override) this.dropPool(pool);
+    else if (pool.isEvictable) this.evictedPools.idle.add(pool);
+    else this.evictedPools.idle.delete(pool);
+  }
+
+  private dropPool(pool: PermitPool): void {
+    const { key, limit } = pool;
+    this.evictedPools.idle.delete(pool);
+    limit.keys.delete(key ?? "");
     limit.remotePools.delete(pool);
     this.saving.delete(pool);
     this.dropLimitIfUnused(limit);
@@ -558,7 +646,7 @@ export class ShardLimiters implements Limiters {
     const { limiter, priority, key, isActive } = keyQueue;
     const roundRobin = limiter.roundRobins[priority] ?? null;
     // The key queue was dropped together with its round robin.
-    if (roundRobin === null) return keyQueue.turn > 0;
+    if (roundRobin === null) return keyQueue.hasTurn;
     this.limiters.add(limiter);
     this.unsaved.add(keyQueue);
     let open = isActive ? keyQueue.ready : 0;
@@ -566,7 +654,7 @@ export class ShardLimiters implements Limiters {
     open = Math.min(open, keyQueue.breaker?.free ?? open, keyQueue.lock ? 1 : open);
     (limiter.available[priority] as number) += open - keyQueue.available;
     keyQueue.available = open;
-    if (!isActive) roundRobin.remove(keyQueue);
+    if (!isActive) this.parking.dequeue(keyQueue);
     keyQueue.taken = isActive ? keyQueue.taken : 0;
     if (key !== "" && keyQueue.ready + keyQueue.leased === 0)
       this.dropKeyQueue(keyQueue, roundRobin);
@@ -575,29 +663,34 @@ export class ShardLimiters implements Limiters {
 
   private dropKeyQueue(keyQueue: KeyQueue, roundRobin: RoundRobin<KeyQueue>): void {
     const { limiter, priority } = keyQueue;
-    this.forget(keyQueue);
+    if (keyQueue.listInMemory) this.host.windows.forget(keyQueue.listInMemory);
+    this.detach(keyQueue);
+    if (--roundRobin.users > 0) return;
+    const unkeyed = limiter.keyQueues.get(keyQueueName(priority, "")) as KeyQueue;
+    this.parking.dequeue(unkeyed);
+    this.detach(unkeyed);
+    limiter.roundRobins[priority] = null;
+    limiter.available[priority] = limiter.queue.ready[priority] as number;
+  }
+
+  /** Removes a key queue without leases from memory, and its row from the store. */
+  detach(keyQueue: KeyQueue): void {
+    keyQueue.limiter.deleteKeyQueue(keyQueue);
+    if (keyQueue.isSaved) this.host.overlay.remove(keyQueue.rowKey);
+    keyQueue.isSaved = false;
+    this.unsaved.delete(keyQueue);
     detachLock(this.host, keyQueue);
     for (const pool of keyQueue.pools) {
       pool.keyQueues = pool.keyQueues.filter((other) => other !== keyQueue);
       this.dropPoolIfIdle(pool);
     }
+    keyQueue.pools = [];
     this.keyQueueIds.delete(keyQueue.id);
-    if (--roundRobin.users > 0) return;
-    const unkeyed = limiter.keyQueues.get(keyQueueName(priority, "")) as KeyQueue;
-    this.forget(unkeyed);
-    limiter.roundRobins[priority] = null;
-    limiter.available[priority] = limiter.queue.ready[priority] as number;
-  }
-
-  private forget(keyQueue: KeyQueue): void {
-    keyQueue.limiter.deleteKeyQueue(keyQueue);
-    if (keyQueue.listInMemory) this.host.windows.drop(keyQueue.listInMemory);
-    if (keyQueue.isSaved) this.host.overlay.remove(keyQueue.rowKey);
-    this.unsaved.delete(keyQueue);
   }
 
   private refreshLimiter(limiter: Limiter): void {
     const { queue, open } = limiter;
+    this.parking.measure(limiter);
     let claimable = 0;
     if (!queue.paused) {
       for (let p = 0; p < 10; p++) if ((open[p] as number) > 0) claimable |= 1 << p;
@@ -622,6 +715,7 @@ export class ShardLimiters implements Limiters {
     for (const item of this.unsaved) putRow(this.host.overlay, item);
     this.unsaved.clear();
     this.breakers.save();
+    this.parking.save();
   }
 
   /** Loads a key queue from its row. */
@@ -639,9 +733,11 @@ export class ShardLimiters implements Limiters {
     keyQueue.leased = row.leased;
     keyQueue.taken = row.taken;
     keyQueue.turn = row.turn;
+    keyQueue.isParked = row.isParked;
     if (row.turn > 0) roundRobin.restore(keyQueue);
     if (key !== "") {
-      this.admit(keyQueue, roundRobin);
+      roundRobin.users++;
+      this.attach(keyQueue);
       return;
     }
     limiter.keyQueues.set(keyQueueName(priority, ""), keyQueue);
@@ -665,7 +761,9 @@ export class ShardLimiters implements Limiters {
     this.unsaved.clear();
     this.breakers.loaded();
     // After `recover`, a key queue's position may differ from the one in its row.
-    for (const keyQueue of moved) this.unsaved.add(keyQueue);
+    for (const keyQueue of moved) {
+      if (keyQueue.limiter.keyQueueOf(keyQueue.priority, keyQueue.key)) this.unsaved.add(keyQueue);
+    }
   }
 
   createRebuilder(): KeyQueueRebuilder {

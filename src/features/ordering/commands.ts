@@ -2,7 +2,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { field, structCodec } from "../../queue/field-codec.ts";
 import type { RedriveGuard } from "../../queue/guard.ts";
 import {
@@ -14,9 +14,11 @@ import {
   type QueueModule,
 } from "../../queue/module.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
+import { readU32, u32String } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 import { advanceFollowUp, prefetchFirst, releaseTask } from "./advance.ts";
 import { checkKeyOrder } from "./invariants.ts";
+import { idsIn, keyRange } from "./key-range.ts";
 import { KeyOrderRebuild } from "./rebuild.ts";
 import {
   firstAt,
@@ -111,12 +113,69 @@ const advanceKeys: CommandType<AdvanceKeysCommand, DoneResult> = {
   },
 };
 
-const leaderJob: LeaderJob<AdvanceKeysCommand> = {
+/** Makes stored keys resident if they need it: the blocked ones, or all of an unordered queue. */
+export interface LoadKeysCommand {
+  readonly kind: "loadOrderedKeys";
+  readonly queueId: number;
+  /** The key after which to start; "" = from the first. */
+  readonly after: string;
+  readonly limit: number;
+}
+
+function rangeToLoad(state: State, { queueId, after, limit }: LoadKeysCommand) {
+  const isOrdered = state.queues.get(queueId)?.settings?.ordered === true;
+  return keyRange(state, isOrdered ? "blocked" : "stored", { queueId, after, limit });
+}
+
+const loadKeys: CommandType<LoadKeysCommand, DoneResult> = {
+  ...structCodec<LoadKeysCommand>("loadOrderedKeys", {
+    queueId: field.varint,
+    after: field.latin1,
+    limit: field.varint,
+  }),
+  number: 178,
+  level: featureLevels.admission,
+  admission: "leader",
+  result: doneCodec,
+  prefetch(state, command) {
+    const range = rangeToLoad(state, command);
+    return state.loadedRanges.has(range.gte) ? null : [{ kind: "range", ...range }];
+  },
+  apply(state, command) {
+    const order = keyOrderOf(state);
+    const range = rangeToLoad(state, command);
+    const ids = idsIn(state, range, state.loadedRanges.get(range.gte) ?? []).slice(
+      0,
+      command.limit,
+    );
+    for (const id of ids) order.save(order.findById(id) as OrderedKey);
+    order.lastLoadedId = ids.at(-1) ?? "";
+    return doneResult;
+  },
+};
+
+/** Returns the keys to advance. Advancing a key also moves it to disk, if it need not be resident. */
+function keysToAdvance(state: State): ReadonlySet<OrderedKey> {
+  const { pending, unconverted } = keyOrderOf(state);
+  const hasExcess = unconverted.size > constants.residentKeys && hasLevel(state, "admission");
+  return pending.size === 0 && hasExcess ? unconverted : pending;
+}
+
+const leaderJob: LeaderJob<AdvanceKeysCommand | LoadKeysCommand> = {
   admission: "settle",
-  wait: (state) => (keyOrderOf(state).pending.size > 0 ? 0 : Number.POSITIVE_INFINITY),
+  wait: (state) =>
+    keysToAdvance(state).size + keyOrderOf(state).toLoad.size > 0 ? 0 : Number.POSITIVE_INFINITY,
   command(state) {
+    const keys = keysToAdvance(state);
+    if (keys.size === 0) {
+      const { toLoad, lastLoadedId } = keyOrderOf(state);
+      const [queueId = 0] = toLoad;
+      // Starting from the first key each time would scan the rows that were just deleted.
+      const after = lastLoadedId.startsWith(u32String(queueId)) ? lastLoadedId.slice(4) : "";
+      return { kind: "loadOrderedKeys", queueId, after, limit: constants.parkedKeysPerCommand };
+    }
     const ids: string[] = [];
-    for (const { id } of keyOrderOf(state).pending) {
+    for (const { id } of keys) {
       if (ids.push(id) === constants.orderedKeysPerCommand) break;
     }
     return { kind: "advanceKeys", ids };
@@ -132,13 +191,19 @@ const guard: RedriveGuard<State> = {
 };
 
 export const orderingModule = {
-  commands: [skipHead, advanceKeys],
+  commands: [skipHead, advanceKeys, loadKeys],
   rows: [
     {
       prefix: orderPrefixes.key,
-      memory: { boundedBy: "constants.taskKeys" },
+      memory: { boundedBy: "constants.residentKeys, and constants.taskKeys for misplaced keys" },
       load: (state, key, row) => keyOrderOf(state).provide(key.slice(1), row),
     },
+    {
+      prefix: orderPrefixes.counts,
+      memory: { boundedBy: "one per queue" },
+      load: (state, key, row) => keyOrderOf(state).provideCounts(readU32(key, 1), row),
+    },
+    { prefix: orderPrefixes.stored.charAt(0) },
     { prefix: orderPrefixes.position },
   ],
   leaderJob,

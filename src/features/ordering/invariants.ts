@@ -11,14 +11,16 @@ import {
   taskState,
 } from "../../queue/state/block.ts";
 import { decodeBlock } from "../../queue/state/block-codec.ts";
-import { prefixes, readU64 } from "../../queue/state/keys.ts";
+import { prefixes, readU32, readU64, u32String } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 import {
   encodeOrderedKey,
+  encodeStoredCounts,
   keyOrderOf,
   type OrderedKey,
   orderPrefixes,
   positionRowKey,
+  type StoredCounts,
 } from "./state.ts";
 
 type Rows = ReadonlyMap<string, Uint8Array>;
@@ -41,15 +43,45 @@ export function checkKeyOrder(state: State, rows: Rows): void {
       const position = readU64(key, key.length - 8);
       const isInRange = ordered && ordered.first <= position && position < ordered.next;
       assert(isInRange === true, "a position row belongs to a key", position);
-    } else if (key.startsWith(orderPrefixes.key)) {
-      const ordered = order.findById(key.slice(1));
-      assert(ordered !== undefined, "a stored ordered key is in memory", key.slice(5));
+    } else if (key.startsWith(orderPrefixes.key) || key.startsWith(orderPrefixes.stored)) {
+      const isResident = key.startsWith(orderPrefixes.key);
+      const ordered = order.findById(key.slice(isResident ? 1 : 2));
+      assert(ordered !== undefined, "the row of an ordered key is found", key.slice(5));
+      assert(
+        isResident === (ordered.rows === "resident"),
+        "an ordered key has one row",
+        ordered.key,
+      );
+      const isIndexed = rows.has(orderPrefixes.blocked + ordered.id);
+      assert(
+        isIndexed === (!isResident && ordered.isBlocked),
+        "index of blocked keys",
+        ordered.key,
+      );
       assert(encodeOrderedKey(ordered).equals(row), "an ordered key matches its row", ordered.key);
       checkKey(state, ordered, tasks?.get(ordered) ?? []);
       keys++;
     }
   }
   assert(keys === order.keyCount, "ordered keys", keys, order.keyCount);
+  checkCounts(state, rows);
+}
+
+function checkCounts(state: State, rows: Rows): void {
+  const counted = new Map<number, StoredCounts>();
+  for (const key of rows.keys()) {
+    const isCounts = key.startsWith(orderPrefixes.counts);
+    if (!isCounts && key.charAt(0) !== orderPrefixes.stored.charAt(0)) continue;
+    const queueId = readU32(key, isCounts ? 1 : 2);
+    const counts = counted.get(queueId) ?? { all: 0, blocked: 0 };
+    counted.set(queueId, counts);
+    if (!isCounts) counts[key.startsWith(orderPrefixes.stored) ? "all" : "blocked"]++;
+  }
+  for (const [queueId, counts] of counted) {
+    const row = rows.get(orderPrefixes.counts + u32String(queueId)) ?? Buffer.alloc(0);
+    const known = encodeStoredCounts(keyOrderOf(state).storedCounts(queueId));
+    assert(known.equals(row) && known.equals(encodeStoredCounts(counts)), "stored keys", queueId);
+  }
 }
 
 function positionedTasks(state: State, rows: Rows): Map<OrderedKey, PositionedTask[]> {
@@ -83,7 +115,9 @@ function checkKey(state: State, ordered: OrderedKey, tasks: readonly PositionedT
     assert(block.get(col.STATE, offset) === taskState.delayed, "only the head can start", key);
   }
   if (order.needsJob(ordered)) {
-    assert(order.pending.has(ordered), "the leader job knows of a key that needs it", key);
+    const isKnown =
+      ordered.rows === "resident" ? order.pending.has(ordered) : order.toLoad.has(ordered.queueId);
+    assert(isKnown, "the leader job knows of a key that needs it", key);
     return;
   }
   assert(head?.position === ordered.first, "a key has a head", key);

@@ -1,7 +1,8 @@
-import { firstByName, mapInSteps } from "../../base/fair-scheduler.ts";
+import { firstByName, mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { col, taskState } from "../../queue/state/block.ts";
 import { keyBytes } from "../../queue/state/keys.ts";
+import type { Queue } from "../../queue/state/queue.ts";
 import {
   type PageArgs,
   type Query,
@@ -9,7 +10,8 @@ import {
   subtypedQueryNumber,
 } from "../../shard/queries/query.ts";
 import { findBlock } from "../../shard/queries/task-reads.ts";
-import { firstAt, keyOrderOf, type OrderedKey, positionRowKey } from "./state.ts";
+import { idsIn, keyRange } from "./key-range.ts";
+import { firstAt, keyOrderOf, type OrderedKey, orderPrefixes, positionRowKey } from "./state.ts";
 
 /** A blocked key in one shard. The property names are wire names. */
 export interface BlockedKeyView {
@@ -26,13 +28,40 @@ export interface BlockedKeyView {
 export const blockedKeysQuery: Query<PageArgs & { readonly queue: string }, BlockedKeyView[]> = {
   number: subtypedQueryNumber,
   subtype: "blockedKeys",
-  *run(shard, args) {
+  async run(shard, args) {
     const queue = shard.state.findQueue(args.tenant, args.queue);
-    const blocked = queue ? keyOrderOf(shard.state).blocked(queue) : [];
-    const found = yield* firstByName(blocked, ({ key }) => key, args);
-    return (yield* mapInSteps(found, (ordered) => viewOf(shard, ordered) ?? [])).flat();
+    if (!queue) return [];
+    const stored = await readBlockedIds(shard, { ...args, queueId: queue.id });
+    return shard.inSteps(args.tenant, viewPage(shard, queue, stored, args));
   },
 };
+
+/** @param storedIds - the page's candidates among the keys that are not resident */
+function* viewPage(
+  shard: ShardData,
+  queue: Queue,
+  storedIds: readonly string[],
+  page: PageArgs,
+): Steps<BlockedKeyView[]> {
+  const order = keyOrderOf(shard.state);
+  const stored = yield* mapInSteps(storedIds, (id) => order.readStored(id) ?? []);
+  const blocked = [...order.blocked(queue), ...stored.flat().filter(({ isBlocked }) => isBlocked)];
+  const found = yield* firstByName(blocked, ({ key }) => key, page);
+  return (yield* mapInSteps(found, (ordered) => viewOf(shard, ordered) ?? [])).flat();
+}
+
+/** Reads the ids of at least a page of the blocked keys that are not resident. */
+async function readBlockedIds(
+  { state, kv }: ShardData,
+  page: { readonly queueId: number; readonly after: string; readonly limit: number },
+): Promise<string[]> {
+  if (keyOrderOf(state).storedCounts(page.queueId).blocked === 0) return [];
+  const range = keyRange(state, "blocked", page);
+  // A checkpoint during the read takes rows out of the overlay that the read may not see.
+  const before = idsIn(state, range, []).map((id) => orderPrefixes.blocked + id);
+  const rows = await kv.range({ ...range, gte: keyBytes(range.gte), lt: keyBytes(range.lt) });
+  return idsIn(state, range, [...before, ...rows.map(({ key }) => key.toString("latin1"))]);
+}
 
 /** Returns null if the key has just been unblocked by a command whose follow-up is still loading. */
 function viewOf(shard: ShardData, { id, key, first, tasks }: OrderedKey): BlockedKeyView | null {

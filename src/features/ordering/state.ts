@@ -12,10 +12,13 @@
  *   tasks       │ head, held   │ held  │ (canceled)│
  *               └──────────────┴───────┴───────────┘
  *
- * Memory holds one `OrderedKey` per key. The position rows stay in the store, and are removed when
- * `first` passes them (advance.ts).
+ * The position rows stay in the store, and are removed when `first` passes them (advance.ts). From
+ * feature level 6 so do the keys: they are read on demand and cached. Only *resident* keys are always
+ * in memory: those that the leader job must advance, misplaced ones, and the first blocked ones.
  */
 import { asBuffer, ByteReader, latin1Bytes } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
+import { hasLevel } from "../../base/feature-level.ts";
 import { homeShardOfKey } from "../../base/task/home-shard.ts";
 import { encodeRow, field, recordOf } from "../../queue/field-codec.ts";
 import type { BlockedQueue, KeyOrder } from "../../queue/key-order.ts";
@@ -27,10 +30,19 @@ import type { State } from "../../queue/state/state.ts";
 
 /**
  * Row prefixes, and what follows them in the row's key:
- * - key: queue id u32, task key. These two are the key's id.
+ * - key: queue id u32, task key. These two are the key's id. The row of a resident key.
+ * - stored: the key's id. The row of any other key.
+ * - blocked: the key's id. An empty row for each stored key that is blocked.
+ * - counts: queue id u32. The numbers of the queue's stored keys.
  * - position: the key's id, 0, position u64. The value is a block key.
  */
-export const orderPrefixes = { key: "O", position: "Y" } as const;
+export const orderPrefixes = {
+  key: "O",
+  stored: "Zk",
+  blocked: "Zb",
+  counts: "F",
+  position: "Y",
+} as const;
 
 /** The stored part of an ordered key. */
 export interface OrderedKeyRow {
@@ -57,6 +69,21 @@ export const encodeOrderedKey = (row: OrderedKeyRow) => encodeRow(keyRow, row);
 
 /** @throws DecodeError */
 export const decodeOrderedKey = (row: Uint8Array) => keyRow.read(new ByteReader(asBuffer(row)));
+
+/** The numbers of a queue's keys that are not resident. */
+export interface StoredCounts {
+  all: number;
+  blocked: number;
+}
+
+const countsRow = recordOf<StoredCounts>({ all: field.varint, blocked: field.varint });
+
+export const encodeStoredCounts = (counts: StoredCounts) => encodeRow(countsRow, counts);
+
+/** The blocked keys of a queue that are resident in any case, for its statistics to name them. */
+const residentBlockedMin = 100;
+
+const noValue = Buffer.alloc(0);
 
 export function orderedKeyId(queueId: number, key: string): string {
   return u32String(queueId) + key;
@@ -98,6 +125,8 @@ export class OrderedKey implements OrderedKeyRow {
   firstBlock = "";
   /** The work that the current command has done to find the head. */
   steps = 0;
+  /** Which rows it has. A `blocked` key has a `stored` row too. */
+  rows: "none" | "resident" | "stored" | "blocked" = "none";
 
   constructor(id: string) {
     this.id = id;
@@ -108,15 +137,27 @@ export class OrderedKey implements OrderedKeyRow {
 
 /** The ordered keys of one queue. */
 interface QueueKeys {
+  /** The resident keys, and those of them that are blocked. */
   readonly all: Map<string, OrderedKey>;
   readonly blocked: Set<OrderedKey>;
+  readonly stored: StoredCounts;
 }
 
 export class ShardKeyOrder implements KeyOrder {
   keyCount = 0;
+  residentCount = 0;
+  /** The queues for which the leader job must make stored keys resident. Derived like `pending`. */
+  readonly toLoad = new Set<number>();
+  /** The last key that was loaded, from which the leader job continues. Not replicated. */
+  lastLoadedId = "";
+  /** Resident keys that may have been saved below level 6. Not replicated. */
+  readonly unconverted = new Set<OrderedKey>();
   /** The keys that the leader job must advance. Derived from the rows and the queues' settings. */
   readonly pending = new Set<OrderedKey>();
   private readonly state: State;
+  /** Stored keys by id. Every change is also written to the overlay. */
+  private readonly cache = new Map<string, OrderedKey>();
+  private residentBlocked = 0;
   /** By queue id, because an empty queue may be dropped before its last keys are. */
   private readonly queues = new Map<number, QueueKeys>();
   /** By queue id, the sum of `countKey` for the keys outside their home shard; never 0. */
@@ -127,7 +168,30 @@ export class ShardKeyOrder implements KeyOrder {
   }
 
   find(queueId: number, key: string): OrderedKey | undefined {
-    return this.queues.get(queueId)?.all.get(key);
+    const keys = this.queues.get(queueId);
+    const resident = keys?.all.get(key);
+    if (resident || !keys?.stored.all) return resident;
+    const id = orderedKeyId(queueId, key);
+    const cached = this.cache.get(id);
+    const ordered = cached ?? this.readStored(id);
+    if (ordered && !cached) this.cache.set(id, ordered);
+    return ordered;
+  }
+
+  /** Reads a key that is not resident, without caching it. */
+  readStored(id: string): OrderedKey | undefined {
+    const row = this.state.readRow(orderPrefixes.stored + id);
+    const ordered = row && Object.assign(new OrderedKey(id), decodeOrderedKey(row));
+    if (ordered) ordered.rows = ordered.isBlocked ? "blocked" : "stored";
+    return ordered;
+  }
+
+  trimCache(): void {
+    if (this.cache.size > 2 * constants.residentKeys) this.cache.clear();
+  }
+
+  storedCounts(queueId: number): StoredCounts {
+    return this.queues.get(queueId)?.stored ?? { all: 0, blocked: 0 };
   }
 
   findById(id: string): OrderedKey | undefined {
@@ -187,14 +251,9 @@ export class ShardKeyOrder implements KeyOrder {
     this.state.overlay.remove(positionRowKey(ordered.id, ordered.first++));
     ordered.firstBlock = "";
     if (ordered.first < ordered.next) return;
-    const keys = this.queues.get(ordered.queueId) as QueueKeys;
-    keys.all.delete(ordered.key);
-    keys.blocked.delete(ordered);
+    this.moveTo(ordered, "none");
     this.countKey(ordered.queueId, ordered.key, -1);
-    if (keys.all.size === 0) this.queues.delete(ordered.queueId);
     this.keyCount--;
-    this.pending.delete(ordered);
-    this.state.overlay.remove(orderPrefixes.key + ordered.id);
   }
 
   /** Records the outcome of a search for the key's head. */
@@ -202,7 +261,6 @@ export class ShardKeyOrder implements KeyOrder {
     ordered.isBlocked = status === "blocked";
     ordered.isBehind = status === "behind";
     ordered.steps = 0;
-    this.index(ordered);
     this.save(ordered);
   }
 
@@ -210,15 +268,26 @@ export class ShardKeyOrder implements KeyOrder {
     const keys = this.queues.get(queue.id);
     if (!keys) return;
     const affected = queue.settings?.ordered === true ? keys.blocked : keys.all.values();
-    for (const ordered of affected) this.index(ordered);
+    for (const ordered of affected) this.index(keys, ordered);
+    this.indexQueue(queue.id, keys);
   }
 
-  private index(ordered: OrderedKey): void {
-    const { blocked } = this.queues.get(ordered.queueId) as QueueKeys;
-    if (ordered.isBlocked) blocked.add(ordered);
+  private index({ blocked }: QueueKeys, ordered: OrderedKey): void {
+    const isResident = ordered.rows === "resident";
+    this.residentBlocked -= blocked.size;
+    if (isResident && ordered.isBlocked) blocked.add(ordered);
     else blocked.delete(ordered);
-    if (this.needsJob(ordered)) this.pending.add(ordered);
+    this.residentBlocked += blocked.size;
+    if (isResident && this.needsJob(ordered)) this.pending.add(ordered);
     else this.pending.delete(ordered);
+  }
+
+  private indexQueue(queueId: number, { stored, blocked }: QueueKeys): void {
+    const queue = this.state.queues.get(queueId);
+    const wantsBlocked = !blocksOnDead(queue) || blocked.size < residentBlockedMin;
+    const wanted = queue?.settings?.ordered === true ? wantsBlocked && stored.blocked : stored.all;
+    if (wanted) this.toLoad.add(queueId);
+    else this.toLoad.delete(queueId);
   }
 
   /** Returns whether the key's head, or the lack of one, disagrees with the queue's settings. */
@@ -227,6 +296,7 @@ export class ShardKeyOrder implements KeyOrder {
     return isBehind || queue?.settings?.ordered !== true || (isBlocked && !blocksOnDead(queue));
   }
 
+  /** Returns the queue's blocked keys that are resident. */
   blocked(queue: Queue): readonly OrderedKey[] {
     return [...(this.queues.get(queue.id)?.blocked ?? [])];
   }
@@ -236,9 +306,10 @@ export class ShardKeyOrder implements KeyOrder {
   }
 
   *blockedQueues(): Iterable<BlockedQueue> {
-    for (const [id, { blocked }] of this.queues) {
-      const queue = blocked.size > 0 ? this.state.queues.get(id) : undefined;
-      if (queue) yield { queue, blocked: blocked.size };
+    for (const [id, keys] of this.queues) {
+      const blocked = keys.blocked.size + keys.stored.blocked;
+      const queue = blocked > 0 ? this.state.queues.get(id) : undefined;
+      if (queue) yield { queue, blocked };
     }
   }
 
@@ -255,24 +326,95 @@ export class ShardKeyOrder implements KeyOrder {
 
   private add(id: string): OrderedKey {
     const ordered = new OrderedKey(id);
-    let keys = this.queues.get(ordered.queueId);
-    if (!keys) {
-      keys = { all: new Map(), blocked: new Set() };
-      this.queues.set(ordered.queueId, keys);
-    }
-    keys.all.set(ordered.key, ordered);
     this.countKey(ordered.queueId, ordered.key, 1);
     this.keyCount++;
     return ordered;
   }
 
-  private save(ordered: OrderedKey): void {
-    this.state.overlay.replace(orderPrefixes.key + ordered.id, encodeOrderedKey(ordered));
+  private keysOf(queueId: number): QueueKeys {
+    let keys = this.queues.get(queueId);
+    if (!keys) {
+      keys = { all: new Map(), blocked: new Set(), stored: { all: 0, blocked: 0 } };
+      this.queues.set(queueId, keys);
+    }
+    return keys;
   }
 
-  /** Loads a key from its row. @throws DecodeError */
+  /** Writes a key's row, and decides whether it is resident. */
+  save(ordered: OrderedKey): void {
+    const isOld = !hasLevel(this.state, "admission");
+    const stored = ordered.isBlocked ? "blocked" : "stored";
+    this.moveTo(ordered, isOld || this.needsMemory(ordered) ? "resident" : stored);
+    if (isOld) this.unconverted.add(ordered);
+    const prefix = ordered.rows === "resident" ? orderPrefixes.key : orderPrefixes.stored;
+    this.state.overlay.replace(prefix + ordered.id, encodeOrderedKey(ordered));
+  }
+
+  private needsMemory(ordered: OrderedKey): boolean {
+    if (this.needsJob(ordered) || isMisplaced(this.state, ordered.key)) return true;
+    if (!ordered.isBlocked) return false;
+    const { blocked } = this.keysOf(ordered.queueId);
+    const hasCapacity = this.residentBlocked < constants.residentKeys;
+    return blocked.has(ordered) || blocked.size < residentBlockedMin || hasCapacity;
+  }
+
+  /** Updates the indexes and counts, and removes the rows that the key no longer has. */
+  private moveTo(ordered: OrderedKey, rows: OrderedKey["rows"]): void {
+    const { queueId, rows: before } = ordered;
+    const keys = this.keysOf(queueId);
+    if (this.unconverted.size > 0) this.unconverted.delete(ordered);
+    if (rows === before && rows !== "resident") return;
+    if (rows !== before) {
+      this.count(keys, ordered, -1);
+      ordered.rows = rows;
+      this.count(keys, ordered, 1);
+      this.updateRows(keys, ordered, before);
+    }
+    this.index(keys, ordered);
+    this.indexQueue(queueId, keys);
+    if (keys.all.size + keys.stored.all === 0) this.queues.delete(queueId);
+  }
+
+  private count({ all, stored }: QueueKeys, ordered: OrderedKey, change: 1 | -1): void {
+    const { id, key, rows } = ordered;
+    if (rows === "none") return;
+    const [map, name] = rows === "resident" ? [all, key] : [this.cache, id];
+    if (change > 0) map.set(name, ordered);
+    else map.delete(name);
+    if (rows === "resident") this.residentCount += change;
+    else stored.all += change;
+    if (rows === "blocked") stored.blocked += change;
+  }
+
+  private updateRows(
+    { stored }: QueueKeys,
+    { id, queueId, rows }: OrderedKey,
+    before: OrderedKey["rows"],
+  ): void {
+    const { overlay } = this.state;
+    const isStored = (kind: OrderedKey["rows"]) => kind === "stored" || kind === "blocked";
+    if (before === "resident") overlay.remove(orderPrefixes.key + id);
+    if (!isStored(before) && !isStored(rows)) return;
+    if (!isStored(rows)) overlay.remove(orderPrefixes.stored + id);
+    if (before === "blocked") overlay.remove(orderPrefixes.blocked + id);
+    if (rows === "blocked") overlay.put(orderPrefixes.blocked + id, noValue);
+    const countsKey = orderPrefixes.counts + u32String(queueId);
+    if (stored.all === 0) overlay.remove(countsKey);
+    else overlay.replace(countsKey, encodeStoredCounts(stored));
+  }
+
+  /** Loads a resident key from its row. @throws DecodeError */
   provide(id: string, row: Buffer): void {
-    this.index(Object.assign(this.add(id), decodeOrderedKey(row)));
+    const ordered = Object.assign(this.add(id), decodeOrderedKey(row));
+    this.moveTo(ordered, "resident");
+    this.unconverted.add(ordered);
+  }
+
+  /** Loads the counts of a queue's stored keys. @throws DecodeError */
+  provideCounts(queueId: number, row: Buffer): void {
+    const keys = this.keysOf(queueId);
+    this.keyCount += Object.assign(keys.stored, countsRow.read(new ByteReader(row))).all;
+    this.indexQueue(queueId, keys);
   }
 }
 

@@ -52,6 +52,7 @@ export function planClaim(state: State, command: ClaimCommand): ClaimPlan {
       takeFromOthers(state, plan, others, priority);
     }
     if (plan.prefetch.length > 0) return plan;
+    if (plan.limited?.needsKeys) break;
   }
   // The worker starts tasks in the order of the response, so limited ones get its free slots.
   if (plan.slotsLeft < slots) plan.picks.sort((a, b) => startRank(a) - startRank(b));
@@ -59,7 +60,7 @@ export function planClaim(state: State, command: ClaimCommand): ClaimPlan {
 }
 
 function wantsMore(plan: ClaimPlan): boolean {
-  return plan.left > 0 && !plan.full && plan.prefetch.length === 0;
+  return plan.left > 0 && !plan.full && plan.prefetch.length === 0 && !plan.limited?.needsKeys;
 }
 
 function startRank({ block }: ClaimPick): number {

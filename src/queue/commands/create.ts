@@ -86,7 +86,7 @@ function checkHomeShard(state: State, { tenant, queue, rules }: CreateCommand): 
 
 /** Returns the number of task keys in memory. Most ordered keys also have a key queue. */
 function keyCountOf({ limiters, order }: State): number {
-  return Math.max(limiters.keyQueueCount, order.keyCount);
+  return Math.max(limiters.keyQueueCount, order.residentCount);
 }
 
 /** The contents of a block that a module creates. */

@@ -72,10 +72,15 @@ export class ReadyWindows {
   /** Evicts a list. A short one is packed into a string on its queue. */
   drop(list: ReadyList): void {
     const { queue } = list;
+    this.forget(list);
+    if (queue.packed === "") queue.packed = list.pack();
+  }
+
+  /** Evicts a list without packing it. */
+  forget(list: ReadyList): void {
     this.lists.delete(list);
     this.rows -= listRows + list.rows;
-    queue.forgetList(list);
-    if (queue.packed === "") queue.packed = list.pack();
+    list.queue.forgetList(list);
   }
 }
 

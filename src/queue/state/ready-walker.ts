@@ -40,7 +40,16 @@ export interface ClaimPlan {
   /** The queue that was served last. */
   last: Queue | null;
   /** The limiters' part of the plan; null if no queue so far has a limiter. */
-  limited: { commit(): void; hasUsedUp(queue: Queue): boolean } | null;
+  limited: LimitedPlan | null;
+}
+
+export interface LimitedPlan {
+  /** Whether the claim has reached keys that are parked on disk. */
+  readonly needsKeys: boolean;
+  /** Brings up to `max` of them into memory, which invalidates the plan. Returns their number. */
+  unparkKeys(max: number): number;
+  hasUsedUp(queue: Queue): boolean;
+  commit(): void;
 }
 
 export interface QueueWalker {

@@ -183,6 +183,8 @@ export class State {
    */
   lastingRows = 0;
   events: ApplyEvents = silentEvents;
+  /** Reads a row of the last durable checkpoint. The shard sets it; see `readRow`. */
+  readStored: (key: string) => Uint8Array | undefined = () => undefined;
   private readonly parts = new Map<ModuleState<unknown>, unknown>();
 
   /** @param empty - true for a new shard, whose store has no rows */
@@ -237,6 +239,15 @@ export class State {
   loadedRow(key: string): Uint8Array | null | undefined {
     const unsaved = this.overlay.get(key);
     return unsaved === undefined ? this.loadedRows.get(key) : unsaved;
+  }
+
+  /**
+   * Returns a small row without a prefetch; undefined if it does not exist. It is for the rows of
+   * task keys, which any move of a task may need. The result depends only on the applied commands.
+   */
+  readRow(key: string): Uint8Array | undefined {
+    const unsaved = this.overlay.get(key);
+    return unsaved === undefined ? this.readStored(key) : (unsaved ?? undefined);
   }
 
   /** Adds a block that was read from the store; `row` is undefined if the store has none. */

@@ -146,9 +146,11 @@ class BlocksRebuild {
     });
     this.report.queues = this.queues.size;
     const { keyQueues } = this;
-    await forEachRow(this.source, keyQueues.prefix, (key, row) =>
-      keyQueues.read(key.toString("latin1"), row),
-    );
+    for (const prefix of keyQueues.prefixes) {
+      await forEachRow(this.source, prefix, (key, row) =>
+        keyQueues.read(key.toString("latin1"), row),
+      );
+    }
     this.report.maxSeq = keyQueues.maxSeq;
   }
 

@@ -4,7 +4,9 @@
  * acknowledged task must finish, even if a minority of nodes stays broken. Finally all nodes stop
  * and their replicas are compared.
  */
+
 import { type ShardId, toShardId } from "../../../src/base/brand.ts";
+import { constants } from "../../../src/base/constants/index.ts";
 import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import type { ShardRouter } from "../../../src/router/shard-router.ts";
 import { shardFrames } from "../../../src/shard/replication/replica-frames.ts";
@@ -454,8 +456,15 @@ export async function simulateCluster(
   scenario: ClusterScenario,
   log: ((line: string) => void) | null = null,
 ): Promise<ClusterReport> {
-  const sim = new ClusterSim(scenario, log);
-  const report = await sim.run();
-  sim.compare();
-  return report;
+  const { residentKeys } = constants;
+  // In two of five seeds, nearly all task keys are stored on disk.
+  if (scenario.seed % 5 < 2) Object.assign(constants, { residentKeys: scenario.seed % 5 });
+  try {
+    const sim = new ClusterSim(scenario, log);
+    const report = await sim.run();
+    sim.compare();
+    return report;
+  } finally {
+    Object.assign(constants, { residentKeys });
+  }
 }

@@ -60,7 +60,7 @@ const allocateKeys = keyCommand<AllocateKeysCommand>(
     const { timeMs: nowMs } = state.counters;
     for (const { key, notes } of keys) {
       if (limit.keyAllocations.isRemote(key)) continue;
-      const pool = limit.keys.get(key);
+      const pool = limitersOf(state).findPool(limit, key);
       const rule = limit.keyRule(key);
       const used = { tasks: pool?.leased ?? 0, permits: pool?.window.usedAt(nowMs) ?? 0 };
       const backlogs = keyBacklogsOf(pool);

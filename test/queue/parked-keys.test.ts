@@ -1,0 +1,234 @@
+/** Keys beyond `constants.residentKeys` are stored on disk, and behave like those in memory. */
+import { deepEqual, equal, ok } from "node:assert/strict";
+import { after, before, describe, test } from "node:test";
+import { constants } from "../../src/base/constants/index.ts";
+import { finishSteps, type Steps } from "../../src/base/fair-scheduler.ts";
+import { featureLevels } from "../../src/base/feature-level.ts";
+import type { LimitRule } from "../../src/base/limit-rules.ts";
+import { parkingModule } from "../../src/features/limits/parking/commands.ts";
+import { limitersOf } from "../../src/features/limits/state.ts";
+import { orderingModule } from "../../src/features/ordering/commands.ts";
+import { blockedKeysQuery } from "../../src/features/ordering/queries.ts";
+import { runQuery, type ShardData } from "../../src/shard/queries/query.ts";
+import { Driver, tenant } from "./driver.ts";
+import { blockKeyOf, type Grant, type SettleOp } from "./ops.ts";
+
+const queue = "mail";
+const residentKeys = 2;
+const keysOf = (count: number) => Array.from({ length: count }, (_, i) => `k${100 + i}`);
+
+class Mailing extends Driver {
+  private readonly keys = new Map<string, string>();
+
+  static async open(level: number = featureLevels.admission): Promise<Mailing> {
+    const mailing = new Mailing();
+    await mailing.run({ kind: "raiseLevel", level });
+    return mailing;
+  }
+
+  get limiters() {
+    return limitersOf(this.engine.state);
+  }
+
+  /** Creates one task for each key, and returns their block keys. */
+  async create(keys: readonly string[], { priority = 0, delayMs = 0 } = {}): Promise<string[]> {
+    const ops = keys.map((taskKey) => {
+      const key = blockKeyOf(this.keys.size + 1, false);
+      this.keys.set(key, taskKey);
+      const tasks = [{ payload: "", max: 3, delayMs, runAtMs: 0 }];
+      const rules = taskKey === "" ? {} : { rules: { key: taskKey } };
+      return { kind: "create", tenant, queue, priority, key, hash: null, tasks, ...rules } as const;
+    });
+    await this.engine.run(this.now, ops);
+    this.engine.check();
+    return ops.map(({ key }) => key);
+  }
+
+  async limit(perKey: LimitRule): Promise<void> {
+    await this.run({ kind: "setLimit", tenant, name: "api", settings: { perKey } });
+    await this.setQueue(queue, { limits: ["api"] });
+  }
+
+  /** Claims and settles tasks, runs the leader jobs, and returns the tasks' keys. */
+  async work(count = 1000, op: SettleOp = "complete"): Promise<string[]> {
+    const grants: readonly Grant[] = await this.claim(queue, count);
+    const items = grants.map((grant) => ({ ...grant, op, ms: 0, result: null, error: "" }));
+    if (items.length > 0) await this.run({ kind: "settle", tenant, worker: "w", items });
+    await this.wait(0);
+    return grants.map(({ key }) => this.keys.get(key) ?? "?");
+  }
+
+  async wait(ms: number): Promise<void> {
+    if (ms > 0) await this.advance(ms);
+    const now = { queueMs: this.now, wallMs: this.now };
+    for (const { leaderJob } of [parkingModule, orderingModule]) {
+      while (leaderJob.wait(this.engine.state, now) <= 0) {
+        await this.engine.run(this.now, [leaderJob.command(this.engine.state, now)]);
+      }
+    }
+    this.engine.check();
+  }
+
+  /** Asserts that few keys are in memory, also after a restart. */
+  async assertBounded(): Promise<void> {
+    for (const restarts of [false, true]) {
+      if (restarts) await this.restart();
+      const { keyQueueCount, limits } = this.limiters;
+      const pools = [...limits.values()].reduce((sum, { keys }) => sum + keys.size, 0);
+      ok(keyQueueCount <= 2 * residentKeys, `${keyQueueCount} key queues`);
+      ok(pools <= 3 * residentKeys, `${pools} pools`);
+      ok(this.engine.state.order.residentCount <= residentKeys, "ordered keys");
+    }
+  }
+
+  assertNoRowsLeft(): void {
+    const rows = [...this.engine.exported().keys()].filter((key) => /^(G.|[CFHKOZh])/s.test(key));
+    deepEqual(rows, []);
+  }
+}
+
+describe("with more keys than stay in memory", () => {
+  const saved = { ...constants };
+  before(() => void Object.assign(constants, { residentKeys, parkedKeysPerCommand: 8 }));
+  after(() => void Object.assign(constants, saved));
+  const keys = keysOf(20);
+
+  test("every key has its turn before a key with a backlog has its second", async () => {
+    const mailing = await Mailing.open();
+    await mailing.create(["big", "big", "big", ...keys, "", "", "late", "late"]);
+    await mailing.assertBounded();
+    const served: string[] = [];
+    for (const count of [1, 7, 100]) served.push(...(await mailing.work(count)));
+    deepEqual(served, ["big", ...keys, "", "late", "big", "", "late", "big"]);
+    mailing.assertNoRowsLeft();
+  });
+
+  test("a parked key of a higher priority goes before keys in memory", async () => {
+    const mailing = await Mailing.open();
+    await mailing.create(["a", "b"]);
+    await mailing.create(keys, { priority: 5 });
+    deepEqual(await mailing.work(21), [...keys, "a"]);
+  });
+
+  test("delayed and retried tasks return to disk, and canceled ones leave it", async () => {
+    const mailing = await Mailing.open();
+    const blocks = await mailing.create(keys, { delayMs: 500 });
+    await mailing.wait(500);
+    await mailing.assertBounded();
+    equal((await mailing.work(1000, "abandon")).length, keys.length);
+    await mailing.wait(60_000);
+    await mailing.assertBounded();
+    for (const key of blocks) await mailing.run({ kind: "cancel", tenant, key, offset: 0 });
+    mailing.assertNoRowsLeft();
+  });
+
+  test("keys that have used their rate wait on disk, and a new key passes them", async () => {
+    const mailing = await Mailing.open();
+    await mailing.limit({ rate: 1, periodSeconds: 60 });
+    await mailing.create([...keys, ...keys]);
+    deepEqual(await mailing.work(), keys);
+    await mailing.assertBounded();
+    equal(mailing.engine.state.findQueue(tenant, queue)?.limiter?.heldBy(0, "k110"), "api");
+    await mailing.create(["new"]);
+    deepEqual(await mailing.work(1), ["new"]);
+    await mailing.wait(59_000);
+    deepEqual(await mailing.work(), []);
+    await mailing.wait(2_000);
+    deepEqual((await mailing.work()).sort(), keys);
+    await mailing.assertBounded();
+    await mailing.wait(65_000);
+    mailing.assertNoRowsLeft();
+  });
+
+  test("a key without tasks keeps its used rate permits, under a longer period too", async () => {
+    const mailing = await Mailing.open();
+    await mailing.limit({ rate: 1, periodSeconds: 60 });
+    await mailing.create(keys);
+    await mailing.work();
+    await mailing.assertBounded();
+    await mailing.limit({ rate: 1, periodSeconds: 600 });
+    await mailing.wait(100_000);
+    await mailing.create(keys);
+    deepEqual(await mailing.work(), []);
+    await mailing.wait(510_000);
+    deepEqual((await mailing.work()).sort(), keys);
+  });
+
+  test("a limit, an override and an edit reach the keys on disk", async () => {
+    const mailing = await Mailing.open();
+    await mailing.create(keys);
+    await mailing.limit({ concurrency: 0 });
+    deepEqual(await mailing.work(), []);
+    await mailing.assertBounded();
+    const rule = { concurrency: 1 };
+    await mailing.run({ kind: "setLimitKey", tenant, name: "api", key: "k110", rule, forMs: 0 });
+    deepEqual(await mailing.work(), ["k110"]);
+    await mailing.limit(rule);
+    equal((await mailing.work()).length, keys.length - 1);
+  });
+
+  test("keys with an open breaker wait on disk until it is half-open", async () => {
+    const mailing = await Mailing.open();
+    await mailing.setQueue(queue, { keyBreakerFailures: 1, breakerSeconds: 30 });
+    await mailing.create([...keys, ...keys]);
+    await mailing.work(keys.length, "fail");
+    await mailing.assertBounded();
+    await mailing.create(["new"]);
+    deepEqual(await mailing.work(), ["new"]);
+    await mailing.wait(30_000);
+    deepEqual((await mailing.work()).sort(), keys);
+  });
+
+  test("an ordered queue runs one task per key, until it is no longer ordered", async () => {
+    const mailing = await Mailing.open();
+    await mailing.setQueue(queue, { ordered: true });
+    await mailing.create([...keys, ...keys, ...keys]);
+    await mailing.assertBounded();
+    deepEqual(await mailing.work(), keys);
+    await mailing.setQueue(queue, null);
+    await mailing.wait(0);
+    equal((await mailing.work()).length, 2 * keys.length);
+    mailing.assertNoRowsLeft();
+  });
+
+  test("blocked keys of an ordered queue are listed, skipped and released from disk", async () => {
+    const many = keysOf(120);
+    const mailing = await Mailing.open();
+    await mailing.setQueue(queue, { ordered: true });
+    await mailing.create([...many, ...many]);
+    await mailing.work(1000, "fail");
+    await mailing.restart();
+    const { state, kv } = mailing.engine;
+    equal(state.order.residentCount, 100);
+    const inSteps = async <T>(_: string, steps: Steps<T>) => finishSteps(steps);
+    const shard = { state, kv, inSteps, id: 0, shardCount: 1 } as unknown as ShardData;
+    const page = await runQuery(shard, blockedKeysQuery, {
+      tenant,
+      queue,
+      after: "k194",
+      limit: 10,
+    });
+    deepEqual(
+      page.map(({ key }) => key),
+      many.slice(95, 105),
+    );
+    for (const key of ["k100", "k219"]) await mailing.run({ kind: "skipHead", tenant, queue, key });
+    deepEqual(await mailing.work(), ["k100", "k219"]);
+    await mailing.setQueue(queue, { ordered: true, onDead: "skip" });
+    await mailing.wait(0);
+    equal((await mailing.work()).length, many.length - 2);
+    mailing.assertNoRowsLeft();
+  });
+
+  test("keys from an earlier feature level move to disk and keep their order", async () => {
+    const mailing = await Mailing.open(featureLevels.rules);
+    await mailing.setQueue(queue, { ordered: true });
+    await mailing.create(keys);
+    await mailing.wait(0);
+    equal(mailing.limiters.keyQueueCount, keys.length);
+    await mailing.run({ kind: "raiseLevel", level: featureLevels.admission });
+    await mailing.wait(0);
+    await mailing.assertBounded();
+    deepEqual(await mailing.work(), keys);
+  });
+});
