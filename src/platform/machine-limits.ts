@@ -11,12 +11,12 @@ interface MemoryCgroup {
 }
 
 export function readMachineLimits(): MachineLimits {
-  const openFiles = /^Max open files\s+(\d+)/m.exec(readText("/proc/self/limits"))?.[1];
+  const openFiles = /^Max open files\s+(\d+)/m.exec(readSystemFile("/proc/self/limits"))?.[1];
   const flags = [process.env["NODE_OPTIONS"] ?? "", ...process.execArgv].join(" ");
   return {
     descriptors: Number(openFiles ?? Number.POSITIVE_INFINITY),
     heapBytes: oldGenerationBytes(getHeapStatistics().heap_size_limit, flags),
-    memoryBytes: findMemoryCgroup(readText)?.limitBytes ?? totalmem(),
+    memoryBytes: findMemoryCgroup(readSystemFile)?.limitBytes ?? totalmem(),
   };
 }
 
@@ -67,7 +67,7 @@ export function cgroupAnonymousBytes(read: (path: string) => string, directory: 
 }
 
 /** Returns a file's contents, or "" if it cannot be read. */
-export function readText(path: string): string {
+export function readSystemFile(path: string): string {
   try {
     return readFileSync(path, "latin1");
   } catch {

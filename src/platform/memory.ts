@@ -2,7 +2,7 @@
 import { constants, type PerformanceEntry, PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8";
 import { exposeCollector } from "./gc.ts";
-import { cgroupAnonymousBytes, findMemoryCgroup, readText } from "./machine-limits.ts";
+import { cgroupAnonymousBytes, findMemoryCgroup, readSystemFile } from "./machine-limits.ts";
 import { readResidentMemory } from "./process-metrics.ts";
 
 export interface MemoryUsage {
@@ -25,7 +25,7 @@ interface GcEntry extends PerformanceEntry {
 
 /** @param youngBytes - the size beyond which the young generation must not grow */
 export function openMemoryProbe(youngBytes: number): MemoryProbe {
-  const cgroup = findMemoryCgroup(readText);
+  const cgroup = findMemoryCgroup(readSystemFile);
   let liveHeapBytes = 0;
   let mayGrow = true;
   const measure = (isAfterFullCollection: boolean): void => {
@@ -45,7 +45,7 @@ export function openMemoryProbe(youngBytes: number): MemoryProbe {
   return {
     read: () => {
       const { anonymous, shared } = readResidentMemory();
-      const ofCgroup = cgroup === null ? 0 : cgroupAnonymousBytes(readText, cgroup.directory);
+      const ofCgroup = cgroup === null ? 0 : cgroupAnonymousBytes(readSystemFile, cgroup.directory);
       return { liveHeapBytes, residentBytes: Math.max(anonymous + shared, ofCgroup) };
     },
     collect: () => {

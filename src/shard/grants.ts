@@ -41,7 +41,7 @@ function grantFromStore(
   workerId: string,
 ): Promise<Grant | null> {
   const header = headerOf(shard, claimed, workerId);
-  return shard.records.read(claimed.block.key).then((records) => {
+  return shard.records.read(claimed.block).then((records) => {
     return records ? withRecords(header, claimed, records) : null;
   });
 }

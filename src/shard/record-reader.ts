@@ -1,16 +1,25 @@
+import { KiB } from "../base/constants/index.ts";
 import { Slab } from "../base/slab.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
 import { keyBytes, prefixes } from "../queue/state/keys.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv } from "../storage/kv.ts";
 
+/** Reads up to this size never wait for others. */
+const smallReadBytes = 64 * KiB;
+
 export class RecordReader {
   readonly cache: PayloadCache;
   private readonly state: State;
   private readonly kv: Kv;
+  private readonly readingBytesMax: number;
+  /** The size of the large reads in progress, and those that wait for them, in order. */
+  private readingBytes = 0;
+  private readonly waiting: { readonly bytes: number; start(): void }[] = [];
 
   constructor(state: State, kv: Kv, cacheBytes: number) {
     this.cache = new PayloadCache(cacheBytes);
+    this.readingBytesMax = cacheBytes;
     this.state = state;
     this.kv = kv;
   }
@@ -23,8 +32,33 @@ export class RecordReader {
     return Buffer.from(unsaved.buffer, unsaved.byteOffset, unsaved.length);
   }
 
-  /** Reads records that are not in memory. Returns undefined if the block no longer exists. */
-  async read(blockKey: string): Promise<Buffer | undefined> {
+  /**
+   * Reads records that are not in memory. Returns undefined if the block no longer exists. Large
+   * reads take turns, because the claims of one log entry can ask for a gigabyte.
+   */
+  read({ key, recordBytes: bytes }: TaskBlock): Promise<Buffer | undefined> {
+    if (bytes <= smallReadBytes) return this.readNow(key);
+    return new Promise<void>((start) => {
+      this.waiting.push({ bytes, start });
+      this.startReads();
+    })
+      .then(() => this.cache.get(key) ?? this.readNow(key))
+      .finally(() => {
+        this.readingBytes -= bytes;
+        this.startReads();
+      });
+  }
+
+  private startReads(): void {
+    for (let next = this.waiting[0]; next; next = this.waiting[0]) {
+      if (this.readingBytes > 0 && this.readingBytes + next.bytes > this.readingBytesMax) return;
+      this.waiting.shift();
+      this.readingBytes += next.bytes;
+      next.start();
+    }
+  }
+
+  private async readNow(blockKey: string): Promise<Buffer | undefined> {
     const records = await this.kv.get(keyBytes(prefixes.payload + blockKey));
     if (records) this.cache.put(blockKey, records);
     return records;

@@ -4,7 +4,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync } from "node:fs";
 import { connect as connectHttp2 } from "node:http2";
-import { connect } from "node:net";
+import { connect, type Socket } from "node:net";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
@@ -12,7 +12,14 @@ import { callOn, framed } from "../unit/grpc/raw-http2.ts";
 import { sized } from "./attacks/hostile-frames.ts";
 import { fetchJson, RawStream, request, targetEnv, tokens } from "./attacks/target.ts";
 import { Cluster } from "./cluster/cluster.ts";
-import { type Env, freePorts, makeDirectory, type Ports, portsEnv } from "./process.ts";
+import {
+  type Env,
+  freePorts,
+  makeDirectory,
+  type Ports,
+  portsEnv,
+  startServer,
+} from "./process.ts";
 
 const directory = makeDirectory();
 after(() => directory.remove());
@@ -111,6 +118,38 @@ for (const [mode, settings] of Object.entries(modes)) {
     assert.deepEqual(await ended, [0, null]);
   });
 }
+
+test("a tenant that reads no responses is rejected, and another tenant is not", async () => {
+  const env = { ...authEnv, NODE_OPTIONS: "--max-old-space-size=128" };
+  const server = await startServer(`${directory.path}/unread`, env);
+  const sockets: Socket[] = [];
+  try {
+    const create = async (token: string) => {
+      const body = { command: "large", payload: "x".repeat(1_000_000) };
+      const { id } = (await fetchJson(server.url, "/v1/tasks", body, 202, token)) as { id: string };
+      return `/v1/tasks/${id}`;
+    };
+    const path = await create(tokens.attacker);
+    const get = `GET ${path} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer ${tokens.attacker}\r\n\r\n`;
+    await until("the tenant is rejected", async () => {
+      const socket = connect(server.ports.http, "127.0.0.1").on("error", () => undefined);
+      sockets.push(socket);
+      // More responses than the kernel buffers.
+      socket.write(get.repeat(16));
+      const { status, text } = await request(server.url, path, null, tokens.attacker);
+      return status === 503 && text.includes("too many large requests and responses");
+    });
+    await fetchJson(server.url, await create(tokens.bystander), null, 200);
+    for (const socket of sockets) socket.destroy();
+    await until("the tenant is served again", async () => {
+      return (await request(server.url, path, null, tokens.attacker)).status === 200;
+    });
+  } finally {
+    for (const socket of sockets) socket.destroy();
+    server.signal("SIGKILL");
+    await server.ended;
+  }
+});
 
 test("a cluster rejects creates while one member's heap is nearly full, and serves workers", async () => {
   const cluster = await Cluster.start({

@@ -83,6 +83,8 @@ const fullMemoryBytes = 4 * GiB;
 
 /** The lowest value of each buffer's bound, with which a request of the maximum size still works. */
 const bufferMinimums = {
+  claimHttpBytes: 1 * MiB,
+  claimGrpcBytes: 1 * MiB,
   httpBodiesBytes: 2 * constants.bodyBytes,
   httpHeldBodiesBytes: 2 * constants.bodyBytes,
   grpcCreateBlocks: 2 * constants.grpcPartBlocks,

@@ -309,7 +309,9 @@ export const constants = {
    * chunk are not counted. Above this, the largest is rejected.
    */
   httpBodiesBytes: 24 * MiB,
-  /** Total bytes of large, fully received bodies whose requests await their responses. */
+  /** Bodies up to this size are bounded by the number of connections. */
+  httpSmallBodyBytes: 16 * KiB,
+  /** Total bytes of larger request bodies that await their responses, and of unread responses. */
   httpHeldBodiesBytes: 256 * MiB,
   /** Size of a request's JSON excluding the payload: names, key, webhook and trace context. */
   httpEnvelopeBytes: 64 * KiB,

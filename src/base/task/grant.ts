@@ -28,3 +28,12 @@ export interface Grant {
   /** Each task's encoded metadata, or null if no task in the grant has any. */
   readonly metadata: readonly (Buffer | null)[] | null;
 }
+
+/** Returns the total size of the granted payloads. */
+export function payloadBytesOf(grants: readonly Grant[]): number {
+  let bytes = 0;
+  for (const { count, payloadFrom, payloadTo } of grants) {
+    for (let i = 0; i < count; i++) bytes += (payloadTo[i] ?? 0) - (payloadFrom[i] ?? 0);
+  }
+  return bytes;
+}

@@ -22,6 +22,7 @@ import { createDraft, fillDraft, isSmall } from "./fields.ts";
 import { MergedResults } from "./merged-results.ts";
 import { protocolError, statusOf } from "./status.ts";
 import { type StreamContext, StreamCore, type StreamDeps } from "./stream-core.ts";
+import type { TenantFlow } from "./tenant-flow.ts";
 
 /** Maximum number of single creates that are sent together. */
 const mergedCreates = 256;
@@ -73,6 +74,10 @@ export class ProducerHandler {
   /** Sends the outstanding acks and then ends the stream, because the node is stopping. */
   drain(): void {
     this.core.endWithError(new QueueError("draining", "the node is stopping"));
+  }
+
+  private get tenantFlow(): TenantFlow {
+    return this.core.flow.connection.owner;
   }
 
   private greet(hello: ProducerHello): void {
@@ -175,11 +180,8 @@ export class ProducerHandler {
       this.core.end(protocolError("RESOURCE_EXHAUSTED", text));
       return;
     }
-    if (
-      isSmall(frame) &&
-      this.backlog.length === 0 &&
-      this.deps.router.scheduler.canRunInline(this.tenant, this)
-    ) {
+    const isNext = this.backlog.length === 0 && this.tenantFlow.hasFreeBlocks(frame.count);
+    if (isSmall(frame) && isNext && this.deps.router.scheduler.canRunInline(this.tenant, this)) {
       this.receiveSmall(frame);
       return;
     }
@@ -192,7 +194,9 @@ export class ProducerHandler {
     const nowMs = this.deps.clock.wallMs();
     while (frame.next()) this.addTask(batch, frame, nowMs);
     this.core.received(frame);
-    const step = this.sendFrame(frame, batch);
+    // The limits on frames suffice for the usual single block.
+    const blocks = batch.blocks > 1 ? this.tenantFlow.reserveBlocks(batch.blocks) : null;
+    const step = this.sendFrame(frame, batch, () => blocks?.reduceTo(0));
     while (!step());
   }
 
@@ -223,8 +227,7 @@ export class ProducerHandler {
    * queue or key, it is sent in parts, each after the results of the previous one.
    */
   private *readBatch(frame: CreateFrame): FrameSteps {
-    const { owner } = this.core.flow.connection;
-    const blocks = owner.reserveBlocks(Math.min(frame.count, constants.grpcPartBlocks));
+    const blocks = this.tenantFlow.reserveBlocks(Math.min(frame.count, constants.grpcPartBlocks));
     let isSent = false;
     try {
       if (!blocks.isGranted) {

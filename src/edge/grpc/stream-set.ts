@@ -87,7 +87,9 @@ export class StreamSet {
       const nowMs = this.clock.monotonicMs();
       for (const stream of this.streams) {
         stream.core.check(nowMs);
-        if (stream instanceof WorkerHandler) stream.notifyPaused();
+        if (!(stream instanceof WorkerHandler)) continue;
+        stream.notifyPaused();
+        stream.resumeClaims();
       }
       if (this.isDraining) this.drainStreams();
       onSweep();

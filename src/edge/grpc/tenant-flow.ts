@@ -44,8 +44,8 @@ interface NodeUsage {
 /** The fraction of a node's limit that a tenant may use, whatever the others hold. */
 const guaranteedShare = 1 / 8;
 /**
- * A stream whose reading is paused still completes one message. At this multiple of the node's limit,
- * large messages are paused too.
+ * Every stream may have one message of any size in each direction. At this multiple of the node's
+ * limit, even that one waits if it is large.
  */
 const backlogFactor = 4;
 
@@ -80,6 +80,12 @@ export class TenantFlow {
     return this.node.outbound.bytes > max && this.outbound.bytes > max * guaranteedShare;
   }
 
+  /** Whether so much output is unread that no large task may be delivered. */
+  get isFlooded(): boolean {
+    const max = this.node.bounds.grpcOutboundBytesNode;
+    return this.node.outbound.bytes > max * backlogFactor && this.outbound.bytes > max;
+  }
+
   /** Whether a call that starts a large message must wait. */
   get isBacklogged(): boolean {
     const max = this.node.bounds.grpcInboundBytesNode;
@@ -96,6 +102,11 @@ export class TenantFlow {
       assembler.resume();
       if (this.inFlight.frames > 0) return;
     }
+  }
+
+  /** Returns whether a reservation of this size would be granted at once. */
+  hasFreeBlocks(blocks: number): boolean {
+    return this.waiting.size === 0 && this.blocks + blocks <= this.node.bounds.grpcCreateBlocks;
   }
 
   /** Reserves blocks for a part of a create batch. Reservations are granted in order. */

@@ -20,6 +20,7 @@ import { parseTaskIdAscii } from "../../api/protobuf/task-id.ts";
 import type { Identity } from "../../auth/authenticator.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
+import { payloadBytesOf } from "../../base/task/grant.ts";
 import { parseTaskId } from "../../base/task/id.ts";
 import { provisionalMs } from "../../base/task/provisional-lease.ts";
 import type { Lease } from "../../router/admin/lease-holders.ts";
@@ -73,6 +74,8 @@ export class WorkerHandler {
    */
   private hasStopped = false;
   private isDraining = false;
+  /** Whether claims wait until the tenant's other streams have read their output. */
+  private waitsForTenant = false;
   /**
    * Consecutive sweeps in which a Ready waited, and the number after which paused queues are
    * reported.
@@ -240,7 +243,7 @@ export class WorkerHandler {
   }
 
   private get defersClaims(): boolean {
-    return this.core.isCongested || this.isolation.isActive;
+    return this.core.isCongested || this.waitsForTenant || this.isolation.isActive;
   }
 
   private validateReady(ready: ReadyEvent): QueueError | null {
@@ -273,7 +276,7 @@ export class WorkerHandler {
       tenant: this.tenant,
       queues: ready.queues.length > 0 ? ready.queues : allowed === null ? null : [...allowed],
       count,
-      bytesMax: constants.claimGrpcBytes,
+      bytesMax: this.deps.router.nodeBudget.buffers.claimGrpcBytes,
       leaseMs: this.confirmsLastAttempt ? provisionalMs(leaseMs) : leaseMs,
       isLeaseOpen: ready.leaseSeconds <= 0,
       workerId: this.workerId,
@@ -290,7 +293,11 @@ export class WorkerHandler {
   private claimed(entry: PendingReady, outcome: ClaimOutcome): void {
     entry.handle = null;
     const { isolation } = this;
-    if (outcome.kind === "granted") {
+    if (outcome.kind === "granted" && this.isTooLarge(outcome.grants)) {
+      this.releaseGrants(outcome.grants);
+      this.waitsForTenant = true;
+      this.deferClaims();
+    } else if (outcome.kind === "granted") {
       this.removeReady(entry);
       isolation.granted(outcome.grants[0] as Grant);
       this.deliver(entry.request, outcome.grants, outcome.needsSlots === true);
@@ -312,6 +319,18 @@ export class WorkerHandler {
       this.deferred.push(entry);
     }
     if (this.deferred.length > 0) this.flowChanged();
+  }
+
+  private isTooLarge(grants: readonly Grant[]): boolean {
+    if (!this.core.flow.connection.owner.isFlooded || this.isolation.isActive) return false;
+    return payloadBytesOf(grants) > constants.grpcOutboundShare;
+  }
+
+  /** Called on every sweep. Claims again once the tenant's streams have read their output. */
+  resumeClaims(): void {
+    if (!this.waitsForTenant || this.core.flow.connection.owner.isFlooded) return;
+    this.waitsForTenant = false;
+    this.flowChanged();
   }
 
   private removeReady(entry: PendingReady): void {
@@ -369,7 +388,7 @@ export class WorkerHandler {
       this.cancelClaims();
       return;
     }
-    if (this.core.isCongested || this.deferred.length === 0) return;
+    if (this.core.isCongested || this.waitsForTenant || this.deferred.length === 0) return;
     if (this.isolation.isActive) {
       this.claimSuspect();
       return;

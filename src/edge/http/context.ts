@@ -140,7 +140,7 @@ export interface HttpContext {
   readonly batches: TenantSemaphore;
   /** Long polls, event streams and admin actions. They are aborted when the node drains. */
   readonly waits: Set<AbortController>;
-  /** Counts the long polls, and in `heldBodies` the bytes of large bodies in progress. */
+  /** Counts the long polls, and in `heldBodies` the bytes of large requests and responses. */
   readonly longPolls: TenantShares;
   readonly heldBodies: TenantShares;
   /** True once `drain` was called; new requests are then rejected. */
@@ -172,7 +172,7 @@ export function createHttpContext(
     batches: new TenantSemaphore(constants.batchesPerTenant),
     waits: new Set(),
     longPolls: new TenantShares(buffers.waitingReads),
-    heldBodies: new TenantShares(Math.max(buffers.httpHeldBodiesBytes, options.bodyBytes)),
+    heldBodies: new TenantShares(buffers.httpHeldBodiesBytes),
     isDraining: false,
     deferredRejections: null,
   };
@@ -202,6 +202,31 @@ declare module "fastify" {
 
 export function sendJson(reply: FastifyReply, status: number, text: string | Buffer): void {
   reply.code(status).header("content-type", jsonType).send(text);
+}
+
+export const tooManyBodies = new QueueError(
+  "overloaded",
+  "too many large requests and responses are in flight: read the responses before sending more",
+  { retryAfterSeconds: 1 },
+);
+
+/**
+ * Counts a large request or response body until the response has been sent.
+ * @returns false if the tenant has no capacity for it
+ */
+export function tryHoldBody(
+  { heldBodies }: HttpContext,
+  { identity }: FastifyRequest,
+  reply: FastifyReply,
+  bytes: number,
+): boolean {
+  if (bytes <= constants.httpSmallBodyBytes || isDisconnected(reply)) return true;
+  const tenant = identity?.tenant ?? "";
+  // A tenant's only body is accepted whatever its size, so that the maximum always works.
+  if (heldBodies.of(tenant) > 0 && !heldBodies.hasCapacity(tenant, bytes)) return false;
+  heldBodies.add(tenant, bytes);
+  reply.raw.once("close", () => heldBodies.add(tenant, -bytes));
+  return true;
 }
 
 /** Sets the headers that every response has, including responses to requests that ran no hook. */

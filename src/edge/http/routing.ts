@@ -28,6 +28,8 @@ import {
   isDisconnected,
   sendError,
   sendJson,
+  tooManyBodies,
+  tryHoldBody,
 } from "./context.ts";
 import { inSteps, serializeBody } from "./handler-tools.ts";
 import { authenticateLink } from "./links.ts";
@@ -156,6 +158,9 @@ export async function runHandler(
     const isFinal = body === undefined || body instanceof JsonText;
     const json = isFinal ? body : await inSteps(call, serializeBody(body));
     if (isDisconnected(reply)) return;
+    // Only the response to a read can be dropped.
+    const droppableBytes = endpoint.startsWith("GET ") ? (json?.text.length ?? 0) : 0;
+    if (!tryHoldBody(call.context, call.request, reply, droppableBytes)) throw tooManyBodies;
     if (json === undefined) reply.send();
     else sendJson(reply, reply.statusCode, json.text);
   } catch (thrown) {
@@ -223,7 +228,7 @@ function bodyParser(
       accept(request, reader.parse(bytes, shape));
       return done();
     }
-    holdBody(context, request, reply, bytes.length);
+    if (!tryHoldBody(context, request, reply, bytes.length)) throw tooManyBodies;
     let parseNext: (() => Record<string, unknown> | null) | null = null;
     const step = (): boolean => {
       parseNext ??= reader.parseInSteps(bytes, shape, parseStepBytes);
@@ -235,25 +240,6 @@ function bodyParser(
     if (isBatch) limitBatches(context, request, reply, start);
     else start();
   };
-}
-
-/**
- * Counts a large body until its response has been sent.
- * @throws QueueError overloaded
- */
-function holdBody(
-  { heldBodies }: HttpContext,
-  { identity }: FastifyRequest,
-  reply: FastifyReply,
-  bytes: number,
-): void {
-  const tenant = identity?.tenant ?? "";
-  if (isDisconnected(reply)) return;
-  if (!heldBodies.tryAdd(tenant, bytes)) {
-    const text = "too much request data is in flight: wait for responses before sending more";
-    throw new QueueError("overloaded", text, { retryAfterSeconds: 1 });
-  }
-  reply.raw.once("close", () => heldBodies.add(tenant, -bytes));
 }
 
 /** Returns whether a body is `null`, which some libraries send in place of none. */

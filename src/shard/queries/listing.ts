@@ -364,7 +364,7 @@ export async function readTasks(
     head: headOf(shard.state.wall, block, offset),
     result: block.get(col.RESULT, offset),
   }));
-  const records = shard.records.inMemory(block) ?? (await shard.records.read(blockKey));
+  const records = shard.records.inMemory(block) ?? (await shard.records.read(block));
   const views: (TaskRead | null)[] = [];
   for (const [i, { offset }] of refs.entries()) {
     const { head, result } = seen[i] ?? { head: null, result: 0 };

@@ -1,8 +1,11 @@
 /** The bounds that a node's budget sets for streams and for large batches. */
+
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
+import { encodeReady } from "../../../src/api/protobuf/ready-coder.ts";
 import { sha256OfToken } from "../../../src/auth/token-entries.ts";
-import { constants } from "../../../src/base/constants/index.ts";
+import { constants, KiB } from "../../../src/base/constants/index.ts";
+import { sized } from "../../integration/attacks/hostile-frames.ts";
 import { encodeCreate, encodeCreateBatch } from "../proto/encoders.ts";
 import {
   openProducer,
@@ -12,6 +15,7 @@ import {
   tokens,
   until,
   wire,
+  worker,
 } from "./harness.ts";
 import { callOn, framed, rawCall } from "./raw-http2.ts";
 
@@ -107,4 +111,27 @@ test("calls without a token replace each other, and no authenticated stream", as
   assert.equal((await stream.next()).kind, "create_ack");
   oldest.close();
   stream.cancel();
+});
+
+test("large tasks stay in their queue while the tenant's other streams do not read", async () => {
+  on = await startServer(undefined, { grpcOutboundBytesNode: 64 * KiB });
+  const large = { queue: "mail", payload: Buffer.alloc(900 * KiB, 49) };
+  const stream = await producer(on);
+  for (const seq of [1, 2]) await stream.send(encodeCreate({ ...large, seq }, null)).next();
+  const ready = encodeReady({ queues: ["mail"], leaseSeconds: 60, count: 1 });
+  const deaf = rawCall(on, wire.worker.Stream.path);
+  deaf.stream.write(Buffer.concat([framed(sized(1, sized(1, "worker"))), framed(ready)]));
+  await until(() => on.router.readyCount === 1, "the first task is granted");
+  const reader = (await worker(on)).send(ready);
+  await until(() => on.router.settled.some(({ kind }) => kind === "release"), "it is released");
+  assert.equal(reader.events.length, 0);
+  const { claimsMade } = on.router;
+  on.advance(500);
+  assert.equal(on.router.claimsMade, claimsMade);
+  deaf.close();
+  await until(() => {
+    on.advance(0);
+    return on.router.claimsMade > claimsMade;
+  }, "the worker claims again");
+  for (const one of [stream, reader]) one.cancel();
 });

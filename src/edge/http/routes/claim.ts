@@ -1,4 +1,5 @@
 /** Routes that claim tasks. They are hot, so they use callbacks instead of promises. */
+
 import type Type from "typebox";
 import { taskSchema } from "../../../api/schemas/tasks.ts";
 import { claimTaskBody, claimTasksBody, taskListSchema } from "../../../api/schemas/workers.ts";
@@ -6,8 +7,16 @@ import type { Identity } from "../../../auth/authenticator.ts";
 import { constants, KiB } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
 import type { Grant } from "../../../base/task/grant.ts";
+import { payloadBytesOf } from "../../../base/task/grant.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
-import { type HttpDeps, isDisconnected, originOfRequest, sendError } from "../context.ts";
+import {
+  type HttpDeps,
+  isDisconnected,
+  originOfRequest,
+  sendError,
+  tooManyBodies,
+  tryHoldBody,
+} from "../context.ts";
 import { clampOrDefault, queueForbidden, waitMsOf } from "../fields.ts";
 import { type HttpCall, routeFactory, routeTags } from "../route.ts";
 import type { TaskSerializer } from "../task-json.ts";
@@ -61,7 +70,7 @@ function claim(
     tenant: call.tenant,
     queues: queuesOf(identity, body.commands),
     count: isBatch ? clampOrDefault(body.count, constants.claimTasks, defaultBatchCount) : 1,
-    bytesMax: constants.claimHttpBytes,
+    bytesMax: call.deps.router.nodeBudget.buffers.claimHttpBytes,
     leaseMs:
       clampOrDefault(body.leaseSeconds, constants.leaseSecondsMax, leaseSecondsDefault) * 1000,
     isLeaseOpen,
@@ -99,6 +108,11 @@ function queuesOf(identity: Identity, commands?: readonly string[]): readonly st
 
 function sendTasks(call: HttpCall, grants: readonly Grant[], isBatch: boolean): void {
   const { context, deps, request, reply } = call;
+  if (!tryHoldBody(context, request, reply, payloadBytesOf(grants))) {
+    for (const grant of grants) release(deps, grant);
+    sendError(context, call, tooManyBodies);
+    return;
+  }
   const serializer = serializeTasks(call.json, grants);
   const step = (): boolean => {
     if (isDisconnected(reply)) {
@@ -147,7 +161,7 @@ function* serializeTasks(
   return tasks;
 }
 
-/** Releases the tasks of a client that disconnected before it received them. */
+/** Releases the tasks that a client will not receive. */
 function release({ router, logger }: HttpDeps, grant: Grant): void {
   const batch = router.settleBatch(grant.tenant, grant.workerId);
   for (let i = 0; i < grant.count; i++) batch.release(grant.ids, i * 16, grant.leaseToken);
