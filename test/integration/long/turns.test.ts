@@ -133,7 +133,7 @@ async function ownership(): Promise<void> {
   const membersOf = (i: number, count: number) =>
     times(count, (n) => ({ group: `g${i}`, member: `member-${n}` }));
   const join = (members: readonly object[]) =>
-    send("POST /owners/renew", { members: members.map((one) => ({ ...one, ttlSeconds: 15 })) });
+    send("POST /owners/renew", { members: members.map((one) => ({ ...one, ttlSeconds: 60 })) });
   const untilUnowned = (i: number, count: number) =>
     until(async () => (await send(`GET /groups/g${i}`)).unowned === count);
   await measure("ownership, add resources", async (i) => {
