@@ -16,6 +16,8 @@ export const absentETag = "";
 /** In a precondition, matches every object that exists. */
 export const anyETag = "*";
 
+export const staleETagMessage = "the settings have changed: read them again for their current ETag";
+
 export function satisfies(tag: string, precondition: Precondition): boolean {
   if (precondition.length === 0 || precondition.includes(tag)) return true;
   return tag !== absentETag && precondition.includes(anyETag);

@@ -5,7 +5,7 @@
 import { present } from "../base/assert.ts";
 import { QueueError } from "../base/errors.ts";
 import { featureLevels } from "../base/feature-level.ts";
-import type { Precondition } from "../base/settings-etag.ts";
+import { type Precondition, staleETagMessage } from "../base/settings-etag.ts";
 import { encodeChange } from "../queue/command-codec.ts";
 import type { Command } from "../queue/registry.ts";
 import { settingsChangesQuery, settingsVersionQuery } from "../shard/queries/core-queries.ts";
@@ -72,7 +72,7 @@ function publish(
     ...(isShared && {
       overloaded: `${overloaded}, or too many changes await an unavailable shard`,
     }),
-    precondition_failed: "the settings have changed: read them again for their current ETag",
+    precondition_failed: staleETagMessage,
   };
   const { tenant } = command;
   const published = { kind: "publishChange", tenant, precondition, isShared, change } as const;

@@ -2,6 +2,7 @@
 
 import { QueueError } from "../base/errors.ts";
 import type { Steps } from "../base/fair-scheduler.ts";
+import { featureLevels } from "../base/feature-level.ts";
 import { fnvModOfString } from "../base/fnv1a64.ts";
 import type { Command, CommandResult, ResultOf } from "../queue/registry.ts";
 import { type PageArgs, pageLength, type Query, type ShardData } from "../shard/queries/query.ts";
@@ -98,13 +99,20 @@ export class ShardClient {
       const callback = { done, failed: reject };
       const tracked = router.writes?.track(target, callback, hasEffect) ?? callback;
       try {
-        router.admission.submit(target, command, bytes, tracked, isInternal);
+        router.admission.submit(target, this.confined(command), bytes, tracked, isInternal);
       } catch (error) {
         if (!(error instanceof QueueError)) throw error;
         // The tracker must learn that the command had no effect.
         tracked.failed(error);
       }
     });
+  }
+
+  /** Adds the queues of a restricted token, for the commands of queue/allowed-queues.ts. */
+  private confined(command: Command): Command {
+    const allowed = this.router.writes?.allowed;
+    if (!allowed || this.routes.featureLevel < featureLevels.admission) return command;
+    return { ...command, allowed: [...allowed] } as Command;
   }
 
   /** Submits a command of a periodic job. Resolves with null if it failed or its outcome is unknown. */

@@ -12,6 +12,12 @@ export class WriteTracker {
   /** The number of commands that have had an effect, or may still have one. */
   private possible = 0;
   private readonly applied = new Set<ShardTarget | null>();
+  /** The queues to which the request's commands are confined; null for all. */
+  readonly allowed: ReadonlySet<string> | null;
+
+  constructor(allowed: ReadonlySet<string> | null = null) {
+    this.allowed = allowed;
+  }
 
   /**
    * Counts a command that is about to be submitted to `target`.

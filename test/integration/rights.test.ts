@@ -2,6 +2,7 @@
  * Authorization matrix: calls every route of the OpenAPI document and sends every message of the
  * protos with each role, without each scope, with a token for other queues, and as another tenant.
  * The lists come from those documents, so a new route or message is either covered or fails here.
+ * Then every field that declares a named object is given one that the token does not allow.
  *
  * Each caller has two tokens, a static one and a signed one (JWT). Each route has two paths, and
  * the signed token is used for those below /v1/codeq.
@@ -16,6 +17,11 @@ import { fileURLToPath } from "node:url";
 import * as grpc from "@grpc/grpc-js";
 import { type AnyDefinition, loadSync } from "@grpc/proto-loader";
 import type { JWK } from "jose";
+import type { Reference } from "../../src/base/task/references.ts";
+import { eachItem, type NamedField } from "../../src/edge/http/named-fields.ts";
+import type { HttpRoute } from "../../src/edge/http/route.ts";
+import { allRoutes } from "../../src/edge/http/routes/index.ts";
+import { features } from "../../src/node/features.ts";
 import { makeKey, sign, type TestKey } from "../unit/auth/issuer.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
@@ -95,6 +101,10 @@ before(async () => {
     ),
     entry("owner", { roles: all }),
     entry("guest", { roles: all, eventTypes: ["open"] }),
+    entry("tenant-reader", { roles: ["producer"] }),
+    entry("tenant-reader", { roles: ["admin"], eventTypes: ["open"] }),
+    entry("mixed", { roles: ["admin"], eventTypes: ["shut"] }),
+    entry("mixed", { roles: ["worker"], eventTypes: ["open"] }),
     entry("outsider", { roles: all, tenantId: "other" }),
   ];
   writeFileSync(file, JSON.stringify(entries));
@@ -139,12 +149,14 @@ async function send(
   path: string,
   token: string | null,
   body?: unknown,
+  headers: Readonly<Record<string, string>> = {},
 ): Promise<Reply> {
   const isSigned = path.startsWith("/v1/codeq/");
   const secretOf = (name: string) => (isSigned ? signed.get(name) : tokenOf(name));
   const response = await fetch(`${server.url}${path}`, {
     method,
     headers: {
+      ...headers,
       ...(token !== null && { authorization: `Bearer ${secretOf(token)}` }),
       ...(body !== undefined && { "content-type": "application/json" }),
     },
@@ -372,6 +384,208 @@ describe("tasks of a queue that a token may not access", () => {
     assert.equal((await send("POST", `/v1/tasks/${leased}/heartbeat`, "owner", wrong)).status, 409);
     const right = { leaseToken };
     assert.equal((await send("POST", `/v1/tasks/${leased}/heartbeat`, "owner", right)).status, 200);
+  });
+});
+
+type Location = "path" | "query" | "header" | "body" | "item";
+
+/** A value that the caller may not name, and the response that proves it. */
+interface Probe {
+  readonly value: string;
+  readonly expected: RegExp;
+  /** Default: the guest. */
+  readonly who?: string;
+}
+
+/** Returns a copy of `object` with `value` at `path`. */
+function withValue(object: unknown, [name, ...rest]: readonly string[], value: string): unknown {
+  if (name === undefined) return value;
+  if (name === eachItem) return [withValue((object as unknown[] | undefined)?.[0], rest, value)];
+  const fields = (object ?? {}) as Readonly<Record<string, unknown>>;
+  return { ...fields, [name]: withValue(fields[name], rest, value) };
+}
+
+/** Sends the route's example for the queue `open`, with one field replaced. */
+function sendProbe(
+  prefix: string,
+  route: HttpRoute,
+  [location, { path }]: readonly [Location, Pick<NamedField, "path">],
+  { value, who = "guest" }: Omit<Probe, "expected">,
+): Promise<Reply> {
+  const [method = "", pattern = ""] = route.endpoint.split(" ");
+  const given = (wanted: Location) => (location === wanted ? { [path.join()]: value } : {});
+  const parameters = { id: nobody, key: "mixed", ...given("path") } as Record<string, string>;
+  const url = pattern.replace(/:(\w+)/gu, (_, name) => parameters[name] ?? "open");
+  const ending = url.endsWith("/events") ? { seconds: "0" } : {};
+  const query = new URLSearchParams({ ...ending, ...given("query") });
+  let body = route.body && aim(route.example ?? {}, {});
+  if (location === "body") body = withValue(body, path, value);
+  if (location === "item") {
+    const list = Object.keys(body ?? {}).find((name) =>
+      Array.isArray(Reflect.get(Object(body), name)),
+    );
+    body = withValue(body, [list ?? "", eachItem, ...path], value);
+  }
+  if (route.id === "extendWorkflow" && path[0] === "taskId")
+    body = { ...Object(body), leaseToken: "1" };
+  return send(method, `${prefix}${url}?${query}`, who, body, given("header"));
+}
+
+const routes = allRoutes(features).filter(({ role }) => role !== "none");
+const namedFields = routes.flatMap((route) =>
+  (["path", "query", "header", "body", "item"] as const).flatMap((location) =>
+    route.named[location].map((field) => ({ route, location, field })),
+  ),
+);
+
+async function jsonOf<T>(reply: Promise<Reply>): Promise<T> {
+  const { status, text } = await reply;
+  assert.ok(status < 300, text);
+  return JSON.parse(text) as T;
+}
+
+describe("each field that names something", () => {
+  let snapshot: () => Promise<string>;
+  let probeOf: (field: NamedField) => Probe;
+  before(async () => {
+    await jsonOf(send("PUT", "/v1/queues/open", "owner", {}));
+    const hidden = { command: "hidden", payload: secret };
+    const { id } = await jsonOf<{ id: string }>(send("POST", "/v1/tasks", "owner", hidden));
+    await jsonOf(send("POST", "/v1/tasks/claim", "owner", { commands: ["hidden"] }));
+    await jsonOf(send("PUT", "/v1/schedules/hidden", "owner", { ...hidden, cron: "0 0 1 1 *" }));
+    await jsonOf(send("PUT", "/v1/limits/hidden", "owner", { concurrency: 9 }));
+    const tasks = [{ name: "hidden", ...hidden }];
+    await jsonOf(send("POST", "/v1/workflows", "owner", { key: "hidden", tasks }));
+    const mixed = { key: "mixed", tasks: [...tasks, { name: "own", command: "open", payload: 1 }] };
+    const flow = await jsonOf<{ tasks: { taskId: string }[] }>(
+      send("POST", "/v1/workflows", "owner", mixed),
+    );
+    const url = "http://127.0.0.1:9/";
+    const terms = { callbackUrl: url, eventTypes: ["unused"] };
+    const { subscriptionId } = await jsonOf<{ subscriptionId: string }>(
+      send("POST", "/v1/workers/subscriptions", "owner", terms),
+    );
+    const paths = [`tasks/${id}`, "schedules/hidden", "limits/hidden", "queues/hidden"];
+    snapshot = async () => {
+      const all = [...paths, "workflows/hidden", "workflows/mixed"];
+      return JSON.stringify(
+        await Promise.all(all.map((one) => send("GET", `/v1/${one}`, "owner"))),
+      );
+    };
+    probeOf = ({ reference, path }) => {
+      const name = path.findLast((part) => part !== eachItem);
+      const denied = new RegExp(`"permission_denied".*"field":"[^"]*${name}`, "u");
+      const [forbidden, absent] = [/"permission_denied"/u, /"not_found"/u];
+      const step = name === "taskId" ? (flow.tasks[0]?.taskId ?? "") : "hidden";
+      const probes: Readonly<Record<Exclude<Reference, "nothing">, Probe>> = {
+        queue: { value: "hidden", expected: denied },
+        managedQueue: { value: "hidden", expected: denied },
+        limit: { value: "hidden", expected: denied },
+        coordination: { value: "hidden", expected: denied },
+        idempotencyKey: { value: "$backfill/hidden/2026-01-01T00:00:00.000Z", expected: denied },
+        webhook: { value: url, expected: forbidden, who: "worker" },
+        callback: { value: url, expected: forbidden, who: "without-codeq:subscribe" },
+        node: { value: "n9", expected: forbidden },
+        task: { value: id, expected: absent },
+        schedule: { value: "hidden", expected: absent },
+        workflow: { value: "hidden", expected: absent },
+        subscription: { value: subscriptionId, expected: absent },
+        leasedTask: { value: id, expected: absent },
+        selectedTask: { value: id, expected: /"(purged|redriven|changed)":0/u },
+        workflowTask: { value: step, expected: denied },
+        newId: { value: "hidden", expected: /"idempotency_conflict"/u },
+      };
+      return probes[reference as keyof typeof probes];
+    };
+  });
+
+  for (const prefix of ["/v1", "/v1/codeq"]) {
+    test(`rejects what the token does not allow, under ${prefix}`, async () => {
+      const before = await snapshot();
+      const wrong: string[] = [];
+      for (const { route, location, field } of namedFields) {
+        // A new workflow has no tasks but those of the request.
+        if (route.id === "createWorkflow" && field.reference === "workflowTask") continue;
+        const probe = probeOf(field);
+        const { status, text } = await sendProbe(prefix, route, [location, field], probe);
+        if (probe.expected.test(text) && !text.includes(secret)) continue;
+        wrong.push(`${route.endpoint} ${field.path.join(".")}: ${status} ${text}`);
+      }
+      assert.deepEqual(wrong, []);
+      assert.ok(namedFields.length > 100, `${namedFields.length}`);
+      assert.equal(await snapshot(), before);
+    });
+
+    test(`accepts $webhook only if it is declared, from an admin of all queues, under ${prefix}`, async () => {
+      const queues = namedFields.filter(({ field }) => /queue/iu.test(field.reference));
+      const undeclared = routes
+        .filter(({ query, mount }) => !query?.["command"] && mount === undefined)
+        .map((route) => ({ route, location: "query", field: { path: ["command"] } }) as const);
+      const wrong: string[] = [];
+      for (const { route, location, field } of [...queues, ...undeclared]) {
+        const isDeclared = "reference" in field && field.reference === "managedQueue";
+        // The JWT of a token with two entries has only the last.
+        for (const who of isDeclared ? ["guest", "tenant-reader"] : ["owner"]) {
+          const probe = { value: "$webhook", who };
+          const { status, text } = await sendProbe(prefix, route, [location, field], probe);
+          const expected = isDeclared
+            ? /"permission_denied"/u
+            : /"(invalid_argument|permission_denied)"/u;
+          if (!expected.test(text)) wrong.push(`${route.endpoint} for ${who}: ${status} ${text}`);
+        }
+      }
+      assert.deepEqual(wrong, []);
+      const deliveries = await send("GET", `${prefix}/tasks?command=$webhook`, "owner");
+      assert.deepEqual(deliveries, { status: 200, text: '{"tasks":[]}' });
+    });
+  }
+
+  test("the settings of $webhook cannot name a URL, a limit or another queue", async () => {
+    const set = (body: object) => send("PUT", "/v1/queues/$webhook", "owner", body);
+    const url = "http://127.0.0.1:9/";
+    for (const body of [{ webhook: url }, { limits: ["a"] }, { copyTo: ["other"] }]) {
+      assert.match((await set(body)).text, /is not allowed for \$webhook/u);
+    }
+    assert.equal((await set({ maxAttempts: 3 })).status, 200);
+  });
+
+  test("an entry's queues do not count for the roles of the token's other entries", async () => {
+    const tasks = [{ name: "more", command: "shut", payload: 1 }];
+    const elections = [{ election: "shut", noticesAfter: 0 }];
+    const notice = { channel: "a", payload: 1 };
+    const replies = [
+      await send("POST", "/v1/workflows/mixed/tasks", "mixed", { tasks }),
+      await send("POST", "/v1/elections/shut/notices", "mixed", notice),
+      await send("POST", "/v1/elections/watch", "tenant-reader", { elections }),
+      await send("GET", "/v1/elections/shut/notices", "tenant-reader"),
+    ];
+    assert.deepEqual(
+      replies.map(({ status }) => status),
+      [403, 403, 403, 403],
+    );
+  });
+
+  test("a link does not show a later task of another queue that has the same ID", async () => {
+    const task = { command: "open", payload: 1, idempotencyKey: "reused" };
+    const { id } = await jsonOf<{ id: string }>(send("POST", "/v1/tasks", "guest", task));
+    const { link } = await jsonOf<{ link: string }>(send("POST", `/v1/tasks/${id}/link`, "guest"));
+    const read = (part: string) => send("GET", `/v1/tasks/${id}${part}?link=${link}`, null);
+    assert.equal((await read("")).status, 200);
+    await jsonOf(send("POST", "/v1/admin/queues/open/purge", "guest", { ids: [id] }));
+    await jsonOf(send("POST", "/v1/tasks", "owner", { ...task, command: "hidden" }));
+    for (const part of ["", "/result", "/log", "/events"]) {
+      assert.equal((await read(part)).status, 404, part);
+    }
+  });
+
+  test("gRPC applies the same rights to an idempotency key", async () => {
+    const task = { seq: 1, command: "open", idempotency_key: "$backfill/hidden/1" };
+    for (const event of [{ create: task }, { create_batch: { tasks: [task] } }]) {
+      assert.match(
+        JSON.stringify(await sendEvent("producer", "guest", event)),
+        /permission_denied/u,
+      );
+    }
   });
 });
 

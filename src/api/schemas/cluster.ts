@@ -1,7 +1,7 @@
 /** Schemas for the cluster: membership, Raft status, health and the overview. */
 import Type, { Optional } from "typebox";
 import { constants } from "../../base/constants/index.ts";
-import { apiField, namedObject, strictObject } from "./common.ts";
+import { apiField, namedObject, naming, strictObject } from "./common.ts";
 import { taskCountFields } from "./queues.ts";
 
 const { boolean, count, list, number, oneOf, string, time } = apiField;
@@ -10,20 +10,22 @@ const nodeIdPattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$";
 const addressPattern = "^[A-Za-z0-9_.\\-\\[\\]:]{1,255}:[0-9]{1,5}$";
 const urlPattern = "^https?://[^/]+/?$";
 
+const nodeField = (options: Type.TStringOptions) => naming("node", Type.String(options));
+
 export const addMemberBody = strictObject({
-  id: Type.String({ pattern: nodeIdPattern, description: "ID of the new node" }),
-  raft: Type.String({ pattern: addressPattern, description: "host:port for other nodes" }),
-  http: Optional(Type.String({ maxLength: 300, pattern: urlPattern, description: "HTTP URL" })),
-  grpc: Optional(Type.String({ pattern: addressPattern, description: "host:port for gRPC" })),
+  id: nodeField({ pattern: nodeIdPattern, description: "ID of the new node" }),
+  raft: nodeField({ pattern: addressPattern, description: "host:port for other nodes" }),
+  http: Optional(nodeField({ maxLength: 300, pattern: urlPattern, description: "HTTP URL" })),
+  grpc: Optional(nodeField({ pattern: addressPattern, description: "host:port for gRPC" })),
 });
 
 export const updateMemberBody = strictObject({
-  raft: Type.String({ pattern: addressPattern, description: "New host:port for other nodes" }),
+  raft: nodeField({ pattern: addressPattern, description: "New host:port for other nodes" }),
 });
 
 export const transferLeaderBody = strictObject({
   shard: Optional(apiField.clamped(0, constants.shards - 1, "Number of the shard; default: all")),
-  to: Optional(Type.String({ pattern: nodeIdPattern, description: "Target node; default: any" })),
+  to: Optional(nodeField({ pattern: nodeIdPattern, description: "Target node; default: any" })),
 });
 
 const voters = list(Type.String(), "IDs of the voting members");

@@ -4,10 +4,14 @@
  * Request schemas are written for the strict `v1` dialect, which rejects unknown fields and values
  * out of range. The `codeq` dialect ignores the former and clamps some of the latter; `forDialect`
  * derives its schemas. Key order matters: a validation error names the first invalid field.
+ *
+ * In a request, every string that is not an enumeration must declare what it names, with `naming`
+ * or `plain`. The declaration determines the right that the field needs (auth/rights.ts).
  */
 import Type, { Optional } from "typebox";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
+import type { Reference } from "../../base/task/references.ts";
 import type { RawJson } from "../json/reader.ts";
 
 export type Dialect = "v1" | "codeq";
@@ -24,6 +28,21 @@ interface Range {
   readonly maximum: number;
 }
 
+/** The schema keyword that holds a field's `Reference`. It appears in the OpenAPI document. */
+export const referenceKeyword = "x-names";
+
+/** Declares what a string field of a request names. */
+export function naming<T extends Type.TSchema>(reference: Reference, schema: T): T {
+  // TypeBox keeps its own keywords in properties that a spread would drop.
+  const copy = Object.defineProperties({} as T, Object.getOwnPropertyDescriptors(schema));
+  return Object.assign(copy, { [referenceKeyword]: reference });
+}
+
+/** Declares that a field of a request names nothing, and so needs no right. */
+export function plain<T extends Type.TSchema>(schema: T): T {
+  return naming("nothing", schema);
+}
+
 /** Constructors of field schemas. Each takes the field's description. */
 export const apiField = {
   string: (description: string) => Type.String({ description }),
@@ -36,6 +55,20 @@ export const apiField = {
   name: (description: string) => Type.String({ pattern: queueNamePattern, description }),
   json: (description: string) => Type.Unsafe<unknown>({ description }),
 
+  /** The name of a queue in a request. */
+  queue: (description: string) =>
+    naming("queue", Type.String({ pattern: queueNamePattern, description })),
+
+  /** Like `queue`, but an admin of all queues may also name `$webhook`. */
+  managedQueue: (description: string) =>
+    naming(
+      "managedQueue",
+      Type.String({
+        pattern: `${queueNamePattern}|^\\$webhook$`,
+        description: `${description}; $webhook selects the tenant's webhook deliveries`,
+      }),
+    ),
+
   oneOf: <const T extends string>(values: readonly T[], description: string) =>
     Type.Unsafe<T>({ type: "string", enum: [...values], description }),
 
@@ -44,6 +77,10 @@ export const apiField = {
   /** A list of 1 to `maxItems` items. */
   batch: <T extends Type.TSchema>(item: T, maxItems: number, description: string) =>
     Type.Array(item, { minItems: 1, maxItems, description }),
+
+  /** A batch whose items the handler validates and authorizes one by one, with `parseItem`. */
+  items: (maxItems: number, description: string) =>
+    Type.Array(plain(Type.Unknown()), { minItems: 1, maxItems, description }),
 
   /** A string of 1 to `maxLength` characters. */
   nonEmpty: (maxLength: number, description: string) =>
@@ -54,15 +91,16 @@ export const apiField = {
     Type.String({ minLength: 1, maxLength, pattern: "^[^\\x00-\\x1f\\x7f]+$", description }),
 
   /** A lease or fencing token: digits without a leading zero. */
-  token: (description: string) => Type.String({ pattern: "^[1-9][0-9]{0,19}$", description }),
+  token: (description: string) =>
+    plain(Type.String({ pattern: "^[1-9][0-9]{0,19}$", description })),
 
   /** A time in a request. The handler parses it. */
   timeInput: (description: string) =>
-    Type.String({ maxLength: 40, description: `${description} (RFC 3339)` }),
+    plain(Type.String({ maxLength: 40, description: `${description} (RFC 3339)` })),
 
   /** A value that the JSON reader validates but leaves as bytes. */
   raw: (description: string) =>
-    Type.Unsafe<RawJson>({ description: `${description}: any JSON value, stored verbatim` }),
+    plain(Type.Unsafe<RawJson>({ description: `${description}: any JSON value, stored verbatim` })),
 
   /** An integer whose range only `v1` enforces. The handler must clamp it. */
   clamped: (minimum: number, maximum: number, description: string) =>
@@ -96,6 +134,7 @@ export function namedObject<P extends Type.TProperties>(
 /** Returns the JSON Schema that validates a request in a dialect, without annotations. */
 export function forDialect(schema: object, dialect: Dialect): object {
   const { description, title, $comment, ...rules } = schema as Record<string, unknown>;
+  delete rules[referenceKeyword];
   if (dialect === "codeq") {
     delete rules["additionalProperties"];
     if ($comment === clampedComment) return { type: rules["type"] };

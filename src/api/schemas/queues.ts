@@ -17,19 +17,20 @@ import {
   apiField,
   exampleTime,
   namedObject,
+  naming,
   nextCursorField,
-  queueNamePattern,
+  plain,
   strictObject,
 } from "./common.ts";
 import { type OptionalFieldSchemas, schemasOfTaskFields, taskIdField } from "./tasks.ts";
 
 const settings = {
   maxAttempts: apiField.integer("Attempts before a task becomes a dead letter", maxAttemptsRule),
-  limits: Type.Array(apiField.name("Name of a limit"), {
+  limits: Type.Array(naming("limit", apiField.name("Name of a limit")), {
     maxItems: constants.queueLimits,
     description: "The limits that apply to the queue",
   }),
-  keyWeights: Type.Array(Type.String({ pattern: keyWeightPattern }), {
+  keyWeights: Type.Array(plain(Type.String({ pattern: keyWeightPattern })), {
     maxItems: constants.keyWeights,
     description: "Round-robin weights of keys, as key=3; default 1. A weight of 0 pauses the key",
   }),
@@ -45,15 +46,18 @@ const settings = {
     "Seconds that a circuit breaker stays open before it admits a probe task; default 60",
     breakerRanges.breakerSeconds,
   ),
-  copyTo: Type.Array(Type.String({ pattern: copyToPattern }), {
+  copyTo: Type.Array(naming("queue", Type.String({ pattern: copyToPattern })), {
     maxItems: constants.copyTargets,
     description: "Queues that receive a copy of every new task; queue=tag copies only tagged tasks",
   }),
-  webhook: Type.String({
-    pattern: taskFields.webhook.pattern,
-    maxLength: taskFields.webhook.charsMax,
-    description: "URL to call when a task without its own webhook finishes",
-  }),
+  webhook: naming(
+    "webhook",
+    Type.String({
+      pattern: taskFields.webhook.pattern,
+      maxLength: taskFields.webhook.charsMax,
+      description: "URL to call when a task without its own webhook finishes",
+    }),
+  ),
   webhookEnds: apiField.batch(
     Type.Union(finalStates.map((name) => Type.Literal(name))),
     finalStates.length,
@@ -65,7 +69,7 @@ const settings = {
     constants.priorityMax + 2,
     "Priorities that new tasks may have; others are rejected. Default: all",
   ),
-  deadLetterQueue: apiField.name("Queue that receives a copy of each dead letter"),
+  deadLetterQueue: apiField.queue("Queue that receives a copy of each dead letter"),
   ordered: apiField.boolean("Run the tasks of each key one at a time, in order of creation"),
   onDead: apiField.oneOf(
     onDeadRules,
@@ -81,7 +85,7 @@ const settingFields = {
 const command = apiField.name("Name of the queue");
 
 const warnings = Optional(
-  Type.Array(Type.String(), {
+  Type.Array(plain(Type.String()), {
     description:
       "Problems with the settings, such as a limit that does not exist. Ignored in a request",
   }),
@@ -163,7 +167,11 @@ function statesField(states: readonly TaskState[], description: string) {
 }
 
 const ids = Optional(
-  apiField.batch(Type.String({ maxLength: 64 }), constants.batchItems, "Only tasks with these IDs"),
+  apiField.batch(
+    naming("selectedTask", Type.String({ maxLength: 64 })),
+    constants.batchItems,
+    "Only tasks with these IDs",
+  ),
 );
 const limit = Optional(apiField.clamped(1, constants.actionTasks, "Maximum number of tasks"));
 const more = Optional(apiField.boolean("True if the action stopped early; call again to continue"));
@@ -265,18 +273,15 @@ export const cleanedUpSchema = namedObject(
 
 /** The same filter as the query of GET /tasks. */
 export const taskFilterBody = strictObject({
-  command: Optional(
-    Type.String({
-      pattern: `${queueNamePattern}|^\\$webhook$`,
-      description: "Only tasks of this queue; $webhook selects the tenant's webhook deliveries",
-    }),
-  ),
+  command: Optional(apiField.managedQueue("Only tasks of this queue")),
   state: Optional(apiField.oneOf(taskStates, "Only tasks in this state")),
-  tag: Optional(apiField.nonEmpty(constants.listTextChars, "Only tasks with this tag")),
+  tag: Optional(plain(apiField.nonEmpty(constants.listTextChars, "Only tasks with this tag"))),
   text: Optional(
-    apiField.nonEmpty(
-      constants.listTextChars,
-      "Only tasks whose ID, queue, payload, fields or last error contain this string",
+    plain(
+      apiField.nonEmpty(
+        constants.listTextChars,
+        "Only tasks whose ID, queue, payload, fields or last error contain this string",
+      ),
     ),
   ),
   from: Optional(apiField.timeInput("Only tasks created at or after this time")),
@@ -309,7 +314,9 @@ export const changeTasksBody = strictObject({
       maximum: constants.stepTasks,
     }),
   ),
-  cursor: Optional(Type.String({ maxLength: 400, description: "Cursor from the previous step" })),
+  cursor: Optional(
+    plain(Type.String({ maxLength: 400, description: "Cursor from the previous step" })),
+  ),
 });
 
 export const changedTasksSchema = namedObject(

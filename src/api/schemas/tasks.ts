@@ -8,6 +8,7 @@ import {
   exampleTime,
   itemErrorSchema,
   namedObject,
+  naming,
   nextCursorField,
   strictObject,
 } from "./common.ts";
@@ -28,9 +29,9 @@ function schemaOf(field: TaskField) {
     const { minimum, maximum, isInteger } = field;
     return (isInteger ? apiField.integer : apiField.number)(description, { minimum, maximum });
   }
-  const { pattern, charsMax: maxLength } = field;
-  if (field.form === "text") return Type.String({ pattern, maxLength, description });
-  const items = Type.String({ pattern, maxLength });
+  const { names, pattern, charsMax: maxLength } = field;
+  if (field.form === "text") return naming(names, Type.String({ pattern, maxLength, description }));
+  const items = naming(names, Type.String({ pattern, maxLength }));
   return Type.Array(items, { maxItems: field.itemsMax, description });
 }
 
@@ -43,7 +44,7 @@ export const taskOptionFields = optionFields;
 
 /** The fields that every way of creating a task accepts. */
 export const newTaskFields = {
-  command: apiField.name("Name of the queue"),
+  command: apiField.queue("Name of the queue"),
   payload: apiField.raw("Input for the worker, other than null"),
   priority: Optional(
     apiField.clamped(0, constants.priorityMax, "Higher priorities are claimed first; default 0"),
@@ -59,9 +60,12 @@ export const createTaskBody = strictObject(
     ...newTaskFields,
     runAt: Optional(apiField.timeInput("Earliest time at which the task can be claimed")),
     idempotencyKey: Optional(
-      apiField.nonEmpty(
-        constants.idempotencyKeyBytes,
-        "Repeating a request with this key returns the same task",
+      naming(
+        "idempotencyKey",
+        apiField.nonEmpty(
+          constants.idempotencyKeyBytes,
+          "Repeating a request with this key returns the same task",
+        ),
       ),
     ),
     ...taskFieldSchemas,
@@ -71,7 +75,7 @@ export const createTaskBody = strictObject(
 
 /** Each item is validated with `createTaskBody`, so an invalid one does not fail the others. */
 export const createTasksBody = strictObject({
-  tasks: apiField.batch(Type.Unknown(), constants.batchItems, "The tasks to create"),
+  tasks: apiField.items(constants.batchItems, "The tasks to create"),
 });
 
 export const linkTaskBody = strictObject({

@@ -2,11 +2,21 @@
 import Type, { Optional } from "typebox";
 import { constants } from "../../base/constants/index.ts";
 import { taskFields } from "../../base/task/fields.ts";
-import { apiField, exampleTime, itemErrorSchema, namedObject, strictObject } from "./common.ts";
+import {
+  apiField,
+  exampleTime,
+  itemErrorSchema,
+  namedObject,
+  naming,
+  plain,
+  strictObject,
+} from "./common.ts";
 import { exampleResult, exampleTask, resultSchema, taskSchema } from "./tasks.ts";
 
 const workerId = Optional(
-  apiField.label(constants.workerIdChars, "Name of the worker; default: the token's subject"),
+  plain(
+    apiField.label(constants.workerIdChars, "Name of the worker; default: the token's subject"),
+  ),
 );
 
 /** The fields that identify the holder of a lease. */
@@ -17,7 +27,7 @@ const holderFields = {
 
 export const claimTaskBody = strictObject({
   commands: Optional(
-    Type.Array(apiField.name("Name of a queue"), {
+    Type.Array(apiField.queue("Name of a queue"), {
       maxItems: constants.claimQueues,
       description: "Queues to claim from; default: all that the token allows",
     }),
@@ -46,13 +56,15 @@ export const heartbeatBody = strictObject({
   ),
   progress: Optional(apiField.number("Fraction of the work done", { minimum: 0, maximum: 1 })),
   progressText: Optional(
-    Type.String({
-      maxLength: constants.progressTextChars,
-      description: "Description of the current step; requires progress",
-    }),
+    plain(
+      Type.String({
+        maxLength: constants.progressTextChars,
+        description: "Description of the current step; requires progress",
+      }),
+    ),
   ),
   log: Optional(
-    Type.Array(Type.String({ maxLength: constants.taskLogLineChars }), {
+    Type.Array(plain(Type.String({ maxLength: constants.taskLogLineChars })), {
       maxItems: constants.taskLogLines,
       description: "Lines to append to the task's log, which keeps the most recent ones",
     }),
@@ -65,7 +77,7 @@ export const abandonBody = strictObject(holderFields);
 export const nackBody = strictObject({
   delaySeconds: Optional(apiField.delay("Seconds until the retry; default: the task's backoff")),
   reason: Optional(
-    Type.String({ maxLength: constants.reasonBytes, description: "Why the attempt failed" }),
+    plain(Type.String({ maxLength: constants.reasonBytes, description: "Why the attempt failed" })),
   ),
   postpone: Optional(
     apiField.boolean("Delay the task without counting the attempt; requires delaySeconds"),
@@ -73,18 +85,22 @@ export const nackBody = strictObject({
   ...holderFields,
 });
 
-/** A file attached to a result, inline or by URL, as in codeQ. */
-const artifact = Type.Object({
-  name: apiField.nonEmpty(256, "File name"),
-  url: Optional(Type.String({ maxLength: 2048, description: "Where the file is stored" })),
-  contentBase64: Optional(apiField.string("The file's content, in base64")),
-  contentType: Optional(Type.String({ maxLength: 128, description: "The file's media type" })),
-});
+/** A file attached to a result, inline or by URL, as in codeQ. The server never calls the URL. */
+const artifact = plain(
+  Type.Object({
+    name: apiField.nonEmpty(256, "File name"),
+    url: Optional(Type.String({ maxLength: 2048, description: "Where the file is stored" })),
+    contentBase64: Optional(apiField.string("The file's content, in base64")),
+    contentType: Optional(Type.String({ maxLength: 128, description: "The file's media type" })),
+  }),
+);
 
 export const settleTaskBody = strictObject({
   status: apiField.oneOf(["COMPLETED", "FAILED"], "Whether the task succeeded"),
   result: Optional(apiField.raw("The task's output")),
-  error: Optional(Type.String({ minLength: 1, description: "The error; required with FAILED" })),
+  error: Optional(
+    plain(Type.String({ minLength: 1, description: "The error; required with FAILED" })),
+  ),
   artifacts: Optional(
     Type.Array(artifact, { maxItems: constants.artifacts, description: "Files to attach" }),
   ),
@@ -98,13 +114,13 @@ export const settleTaskBody = strictObject({
 });
 
 export const resultItemBody = strictObject(
-  { taskId: apiField.string("ID of the task"), ...settleTaskBody.properties },
+  { taskId: naming("leasedTask", apiField.string("ID of the task")), ...settleTaskBody.properties },
   "ResultItem",
 );
 
 /** Each item is validated with `resultItemBody`, so an invalid one does not fail the others. */
 export const settleTasksBody = strictObject({
-  results: apiField.batch(Type.Unknown(), constants.batchItems, "One result per task"),
+  results: apiField.items(constants.batchItems, "One result per task"),
   workerId,
 });
 

@@ -5,6 +5,7 @@
  * the encoded metadata through (metadata.ts).
  */
 import { type BackoffPolicy, backoffPolicies } from "./backoff-policies.ts";
+import type { Reference } from "./references.ts";
 
 /** Optional task fields, set by producers and read by workers. */
 export interface TaskFields {
@@ -64,6 +65,8 @@ export type TaskFieldsInput = {
 
 interface StringRule {
   readonly form: "text";
+  /** What the value refers to, which determines the right to set it. */
+  readonly names: Reference;
   /** The allowed values, for an enumeration. */
   readonly choices?: readonly string[];
   /** Description for error messages, such as "an http or https URL". */
@@ -77,6 +80,8 @@ interface StringRule {
 
 interface StringListRule {
   readonly form: "texts";
+  /** What each element refers to, which determines the right to set it. */
+  readonly names: Reference;
   /** Description of one element, for error messages. */
   readonly kind: string;
   /** Pattern that each element must match. */
@@ -130,6 +135,7 @@ export const taskFields: {
 } = {
   webhook: {
     form: "text",
+    names: "webhook",
     kind: "an http or https URL",
     charsMax: 2048,
     pattern: "^https?://[\\x21-\\x7e]+$",
@@ -141,6 +147,7 @@ export const taskFields: {
   },
   traceParent: {
     form: "text",
+    names: "nothing",
     kind: "printable ASCII",
     pattern: printable,
     charsMax: 256,
@@ -152,6 +159,7 @@ export const taskFields: {
   },
   traceState: {
     form: "text",
+    names: "nothing",
     kind: "printable ASCII",
     pattern: printable,
     charsMax: 512,
@@ -173,6 +181,7 @@ export const taskFields: {
   },
   tags: {
     form: "texts",
+    names: "nothing",
     kind: "visible ASCII without a comma",
     charsMax: 64,
     itemsMax: 16,
@@ -185,6 +194,7 @@ export const taskFields: {
   },
   schedule: {
     form: "text",
+    names: "nothing",
     kind: "a schedule's name",
     charsMax: 128,
     pattern: "^[A-Za-z0-9._:-]+$",
@@ -196,6 +206,7 @@ export const taskFields: {
   },
   scheduledAt: {
     form: "text",
+    names: "nothing",
     kind: "an RFC 3339 time",
     charsMax: 40,
     pattern: "^[0-9]{4}-[0-9]{2}-[0-9]{2}[Tt][0-9:.]+([Zz]|[+-][0-9]{2}:[0-9]{2})$",
@@ -207,6 +218,7 @@ export const taskFields: {
   },
   workflow: {
     form: "text",
+    names: "nothing",
     kind: "a workflow's key",
     charsMax: 128,
     pattern: "^[A-Za-z0-9._:-]+$",
@@ -218,6 +230,7 @@ export const taskFields: {
   },
   step: {
     form: "text",
+    names: "nothing",
     kind: "a task's name in its workflow",
     charsMax: 128,
     pattern: "^[A-Za-z0-9._:-]+$",
@@ -236,6 +249,7 @@ export const taskFields: {
   },
   backoffPolicy: {
     form: "text",
+    names: "nothing",
     kind: `one of ${backoffPolicies.join()}`,
     choices: backoffPolicies,
     pattern: `^(${backoffPolicies.join("|")})$`,
@@ -296,6 +310,7 @@ export const taskFields: {
   },
   key: {
     form: "text",
+    names: "nothing",
     kind: "visible ASCII",
     charsMax: 128,
     pattern: "^[\\x21-\\x7e]+$",

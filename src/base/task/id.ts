@@ -280,3 +280,6 @@ function reservedKey(timeMs: number, counter: number, middle: number, last: numb
 export function isDerivedBlock(id: Uint8Array): boolean {
   return id[8] === 0xbf && id[9] === 0xff && id[10] === 0xff;
 }
+
+/** The start of the idempotency keys of backfilled runs (features/schedules). */
+export const backfillKeyPrefix = "$backfill/";

@@ -18,6 +18,7 @@ import { constants, KiB } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
 import type { WorkStep } from "../../base/fair-scheduler.ts";
 import type { CreateBatch, CreateResults } from "../../router/router.ts";
+import { findCreateDenial } from "./field-rights.ts";
 import { createDraft, fillDraft, isSmall } from "./fields.ts";
 import { MergedResults } from "./merged-results.ts";
 import { protocolError, statusOf } from "./status.ts";
@@ -59,7 +60,6 @@ export class ProducerHandler {
   private singlesBytes = 0;
   /** The frames that have not been sent to the router completely, in order. */
   private readonly backlog: { readonly frame: CreateFrame; readonly steps: FrameSteps }[] = [];
-  private denied: QueueError | null = null;
 
   constructor(deps: StreamDeps, context: StreamContext<ProducerClientEvent>) {
     this.deps = deps;
@@ -298,7 +298,9 @@ export class ProducerHandler {
   }
 
   private addTask(batch: CreateBatch, frame: CreateFrame, nowMs: number): void {
-    const error = fillDraft(this.draft, frame, this.deps.rules, nowMs) ?? this.checkQueueAccess();
+    const identity = present(this.core.identity, "the stream is authenticated");
+    const error =
+      fillDraft(this.draft, frame, this.deps.rules, nowMs) ?? findCreateDenial(identity, frame);
     const { buffer, payloadFrom, payloadTo } = frame;
     if (frame.maxAttempts <= 0) {
       const { draft, tenant, deps } = this;
@@ -311,18 +313,6 @@ export class ProducerHandler {
     if (error !== null) batch.addRejected(error);
     else if (payloadFrom < payloadTo) batch.add(this.draft, buffer, payloadFrom, payloadTo);
     else batch.add(this.draft, nullPayload, 0, nullPayload.length);
-  }
-
-  /**
-   * Returns an error if the token may not use the draft's queue. It is cached, since a batch can
-   * hold half a million tasks.
-   */
-  private checkQueueAccess(): QueueError | null {
-    if (this.core.identity?.mayUse(this.draft.queue) !== false) return null;
-    this.denied ??= new QueueError("permission_denied", "the token does not allow this queue", {
-      field: "command",
-    });
-    return this.denied;
   }
 
   private sendFrame(frame: CreateFrame, batch: CreateBatch, onResults?: () => void): WorkStep {

@@ -10,11 +10,14 @@ import { putBytesField } from "../../api/protobuf/wire.ts";
 import { assert } from "../../base/assert.ts";
 import { ByteWriter } from "../../base/bytes.ts";
 import { fileDescriptors } from "./descriptors.ts";
+import { assertFieldsDeclared } from "./field-rights.ts";
 
 export function defineServices() {
   const files = new ByteWriter(8192);
   for (const { base64 } of fileDescriptors) putBytesField(files, 1, Buffer.from(base64, "base64"));
   const definitions = loadFileDescriptorSetFromBuffer(files.finish());
+  assertFieldsDeclared(definitions, "producerpb.ProducerClientEvent");
+  assertFieldsDeclared(definitions, "workerpb.WorkerClientEvent");
   const definitionOf = (name: string) => definitions[name] as ServiceDefinition;
   return {
     producer: withCoders(definitionOf("producerpb.ProducerStream"), producerService),

@@ -32,6 +32,7 @@ import type {
   LeaseCancellation,
   SettleResults,
 } from "../../router/router.ts";
+import { findReadyDenial } from "./field-rights.ts";
 import { clamp, isQueueName, isWorkerId } from "./fields.ts";
 import { ReadyQueueLists } from "./ready-queues.ts";
 import { type ResultRange, SettleQueue } from "./settle-queue.ts";
@@ -251,15 +252,12 @@ export class WorkerHandler {
     if (identity === null || !identity.can("codeq:claim")) {
       return new QueueError("permission_denied", "the token has no scope codeq:claim");
     }
-    for (const queue of ready.queues) {
-      if (!isQueueName(queue)) {
-        const text = "commands: names of 1..128 of A-Za-z0-9._:-";
-        return new QueueError("invalid_argument", text, { field: "commands" });
-      }
-      if (!identity.mayUse(queue)) {
-        return new QueueError("permission_denied", `the token may not claim from ${queue}`);
-      }
+    if (!ready.queues.every(isQueueName)) {
+      const text = "commands: names of 1..128 of A-Za-z0-9._:-";
+      return new QueueError("invalid_argument", text, { field: "commands" });
     }
+    const denial = findReadyDenial(identity, ready);
+    if (denial) return denial;
     if (this.pending.size < constants.grpcReadys) return null;
     return new QueueError(
       "rate_limited",

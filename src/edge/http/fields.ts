@@ -1,7 +1,7 @@
 /** Validates the fields and parameters that several routes share, and converts them for the router. */
 
 import type { RawJson } from "../../api/json/reader.ts";
-import { apiField, queueNamePattern } from "../../api/schemas/common.ts";
+import { apiField } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
 import { parseTime } from "../../base/rfc3339.ts";
@@ -10,8 +10,6 @@ import { keepsKeyOrder, resolveMaxAttempts } from "../../base/task/queue-setting
 import type { CreateResults, ReadConsistency, SettleResults } from "../../router/router.ts";
 import type { HttpCall } from "./route.ts";
 import { fieldError, fieldPath } from "./validation.ts";
-
-const namePattern = new RegExp(queueNamePattern, "u");
 
 /** Returns `value` capped at `maximum`. A value below 1 means the default: codeQ's clients send 0. */
 export function clampOrDefault(
@@ -71,16 +69,6 @@ export function pathParameter({ request }: HttpCall, name: string): string {
   return (request.params as Readonly<Record<string, string>>)[name] as string;
 }
 
-/** Returns a path parameter that holds a name. @throws QueueError invalid_argument */
-export function nameParameter(call: HttpCall, parameter: string): string {
-  return checkName(parameter, pathParameter(call, parameter));
-}
-
-function checkName(field: string, name: string): string {
-  if (namePattern.test(name)) return name;
-  throw fieldError(field, `must match pattern "${queueNamePattern}"`);
-}
-
 /**
  * Checks the name of an object that is being created. URL parsers remove the path segments `.` and
  * `..`, also if they are percent-encoded, so clients could not address the object.
@@ -111,60 +99,17 @@ export function isNotFoundError(error: unknown): boolean {
   return error instanceof QueueError && error.code === "not_found";
 }
 
-/** Returns the queue in the path. @throws QueueError invalid_argument, permission_denied */
+/** The path parameter of the routes that manage one queue. */
+export const queueParameter = { command: apiField.managedQueue("Name of the queue") };
+
+/** Returns the queue in the path. */
 export function requestedQueue(call: HttpCall): string {
-  return checkedQueue(call, pathParameter(call, "command"));
-}
-
-/** @throws QueueError invalid_argument, permission_denied */
-export function checkedQueue(call: HttpCall, command: string): string {
-  requireQueue(call, checkName("command", command), "command");
-  return command;
-}
-
-/** @throws QueueError permission_denied if the token is restricted to other queues */
-export function requireQueue({ identity }: HttpCall, queue: string, field: string): void {
-  if (!identity.mayUse(queue)) throw queueForbidden(queue, field);
-}
-
-export function queueForbidden(queue: string, field: string): QueueError {
-  return new QueueError("permission_denied", `the token does not allow queue ${queue}`, { field });
+  return pathParameter(call, "command");
 }
 
 /** Returns the token's queue restriction in the form that `Admin` accepts. */
 export function queueRestriction({ identity: { queues } }: HttpCall) {
   return queues === null ? {} : { allowed: queues };
-}
-
-/** Returns the name of an election or group. A token's queue restriction applies to those too. */
-export function requireName({ identity }: HttpCall, name: string): string {
-  if (!identity.mayUse(name)) throw nameForbidden(name);
-  return name;
-}
-
-export function nameForbidden(name: string): QueueError {
-  return new QueueError("permission_denied", `the token does not allow the name ${name}`);
-}
-
-/**
- * Returns the items whose name in `field` the token allows. A process renews all its leases in one
- * request, and a forbidden one must not cost it the others.
- * @throws QueueError permission_denied if the token allows none
- */
-export function permittedItems<Field extends string, T extends Readonly<Record<Field, string>>>(
-  call: HttpCall,
-  items: readonly T[],
-  field: Field,
-): readonly T[] {
-  const permitted = items.filter((item) => call.identity.mayUse(item[field]));
-  if (permitted.length === 0) for (const item of items) requireName(call, item[field]);
-  return permitted;
-}
-
-/** @throws QueueError permission_denied */
-export function requireProducerOrWorker({ identity }: HttpCall): void {
-  if (identity.hasRole("producer") || identity.hasRole("worker")) return;
-  throw new QueueError("permission_denied", "the token has no role producer or worker");
 }
 
 export function fieldTooLarge(field: string, bytesMax: number, name = field): QueueError {
@@ -188,15 +133,10 @@ interface NewTaskBody {
 }
 
 /**
- * Checks the queue and the payload of a new task.
+ * Checks the payload of a new task.
  * @param path - the task's path in its batch, or ""
  */
-export function validateNewTask(
-  call: HttpCall,
-  { command, payload }: NewTaskBody,
-  path: string,
-): void {
-  if (!call.identity.mayUse(command)) throw queueForbidden(command, fieldPath(path, "command"));
+export function validateNewTask(call: HttpCall, { payload }: NewTaskBody, path: string): void {
   checkPayload(payload, call.context.options.payloadBytes, path);
 }
 

@@ -1,6 +1,6 @@
 /** What handlers have in common: time slices, pagination, long polling and the audit log. */
 
-import { apiField } from "../../api/schemas/common.ts";
+import { apiField, plain } from "../../api/schemas/common.ts";
 import { toQueueError } from "../../api/wire-errors.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import type { LogFields } from "../../base/effects.ts";
@@ -59,7 +59,9 @@ export function limitParameter(fallback: number, maximum: number = constants.lis
 
 /** Declares the parameters of a paginated list. */
 export function pageQuery(defaultLimit: number) {
-  const cursor = apiField.string("Cursor from the previous page; valid for its tenant and filter");
+  const cursor = plain(
+    apiField.string("Cursor from the previous page; valid for its tenant and filter"),
+  );
   return { limit: limitParameter(defaultLimit), cursor };
 }
 

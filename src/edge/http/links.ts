@@ -3,7 +3,7 @@
  * a page that shows the progress of an order. A link is an encrypted string that every node can
  * read; nothing is stored.
  *
- *   expiry u48 (ms since the epoch) · events only u8 · task ID 16 bytes · tenant
+ *   expiry u48 (ms since the epoch) · events only u8 · task ID 16 bytes · tenant · queue
  */
 import type { FastifyRequest } from "fastify";
 import type { Identity } from "../../auth/authenticator.ts";
@@ -17,6 +17,8 @@ const scope = ["link"];
 
 export interface LinkClaims {
   readonly tenant: string;
+  /** An idempotency key determines the ID, so a later task of another queue can have the same one. */
+  readonly queue: string;
   /** 16 bytes. */
   readonly id: Uint8Array;
   readonly untilMs: number;
@@ -30,6 +32,7 @@ export function encodeLink({ cursors }: HttpContext, link: LinkClaims): string {
   out.u8(link.isForEvents ? 1 : 0);
   out.bytes(link.id);
   out.latin1(link.tenant);
+  out.latin1(link.queue);
   return cursors.encode(scope, out.finish());
 }
 
@@ -62,7 +65,9 @@ export function authenticateLink(
   if (!isSame || (isForEvents && access === "task")) {
     throw new QueueError("permission_denied", "the link does not grant access to this resource");
   }
-  request.identity = linkIdentity(input.latin1());
+  const tenant = input.latin1();
+  // The links of earlier releases have no queue.
+  request.identity = linkIdentity(tenant, input.left > 0 ? new Set([input.latin1()]) : null);
   request.linkUntilMs = untilMs;
   deps.connectionTable.of(request.raw.socket).identify(request.identity);
   return true;
@@ -72,15 +77,15 @@ export function authenticateLink(
  * Returns the identity of a link's bearer. It has no roles; the link was already checked against
  * the task.
  */
-function linkIdentity(tenant: string): Identity {
+function linkIdentity(tenant: string, queues: Identity["queues"]): Identity {
   return {
     tenant,
     subject: "link",
-    queues: null,
+    queues,
     permissions: "link",
     rate: noRate,
     hasRole: () => false,
     can: () => false,
-    mayUse: () => true,
+    mayUse: (queue) => queues?.has(queue) !== false,
   };
 }

@@ -1,7 +1,7 @@
 /** Generates the OpenAPI 3.1 document from the route declarations. */
 import type Type from "typebox";
 import { identityRoles } from "../../api/schemas/cluster.ts";
-import { errorSchema, queueNamePattern } from "../../api/schemas/common.ts";
+import { errorSchema } from "../../api/schemas/common.ts";
 import type { TokenRole } from "../../auth/token-entries.ts";
 import type { HttpRoute, ResponseFormat } from "./route.ts";
 
@@ -74,7 +74,7 @@ function extractComponents(value: unknown, components: Record<string, unknown>):
 }
 
 function operationOf(route: HttpRoute) {
-  const { role, handlerRequires, body, response, alternative } = route;
+  const { role, anyOf, body, response, alternative } = route;
   const [status, format, description] = response;
   const responses: Record<string, object> = { [status]: { description, ...contentOf(format) } };
   if (alternative) {
@@ -86,7 +86,7 @@ function operationOf(route: HttpRoute) {
     if (body) responses["307"] = { $ref: "#/components/responses/Redirect" };
     responses["5XX"] = { $ref: "#/components/responses/Failed" };
   }
-  const roles = handlerRequires?.roles ?? roleGroups[role] ?? [role];
+  const roles = anyOf?.roles ?? roleGroups[role] ?? [role];
   const parameters = parametersOf(route);
   return {
     operationId: route.id,
@@ -95,7 +95,8 @@ function operationOf(route: HttpRoute) {
     ...(role === "none"
       ? { security: [] }
       : { description: `Requires the role ${roles.join(" or ")}.`, "x-roles": roles }),
-    "x-scope": handlerRequires?.scope ?? route.scope,
+    "x-scope": anyOf?.workerScope ?? route.scope,
+    "x-queues": route.queues,
     ...(parameters.length > 0 && { parameters }),
     ...(body && { requestBody: requestBodyOf(route, body) }),
     responses,
@@ -145,14 +146,14 @@ function allowingNull(schema: RequestSchema, isOptional = false): RequestSchema 
   };
 }
 
-function parametersOf({ endpoint, query = {}, headers = {} }: HttpRoute) {
-  const inPath = [...endpoint.matchAll(/:(\w+)/gu)].map(([, name]) => {
-    const rule = name === "id" ? { format: "uuid" } : { pattern: queueNamePattern };
-    return { name, in: "path", required: true, schema: { type: "string", ...rule } };
-  });
+function parametersOf({ pathSchemas, query = {}, headers = {} }: HttpRoute) {
   const describe = (location: string, parameters: object) =>
     Object.entries(parameters).map(([name, { description, required, ...schema }]) => {
-      return { name, in: location, description, schema, required };
+      return { name, in: location, description, schema, required: location === "path" || required };
     });
-  return [...inPath, ...describe("query", query), ...describe("header", headers)];
+  return [
+    ...describe("path", pathSchemas),
+    ...describe("query", query),
+    ...describe("header", headers),
+  ];
 }

@@ -1,4 +1,5 @@
 /** `ETag`, `If-Match` and `If-None-Match` on the routes of settings (RFC 9110, section 13). */
+import { apiField, plain } from "../../api/schemas/common.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { absentETag, anyETag, type Precondition } from "../../base/settings-etag.ts";
 import type { HttpCall } from "./route.ts";
@@ -11,10 +12,9 @@ const tagPattern = /^(?:W\/)?"?([\x21\x23-\x7e]{1,128})"?$/u;
 
 /** The headers that `preconditionOf` reads, for `RouteSpec.headers`. */
 export const preconditionHeaders = {
-  "If-Match": {
-    type: "string",
-    description: "Applies the change only if the current ETag is one of these; otherwise 412",
-  },
+  "If-Match": plain(
+    apiField.string("Applies the change only if the current ETag is one of these; otherwise 412"),
+  ),
   "If-None-Match": {
     type: "string",
     enum: [anyETag],

@@ -1,7 +1,7 @@
 /**
  * Route declarations. A route is described once, next to its handler. Its registration and request
  * validation (routing.ts), the build's precompiled validators (schema-compiler.ts) and the OpenAPI
- * document (openapi.ts) are all derived from that declaration.
+ * document (openapi.ts) are all derived from that declaration, and so are its rights (authorize.ts).
  */
 
 import type { FastifyReply, FastifyRequest } from "fastify";
@@ -9,8 +9,11 @@ import type Type from "typebox";
 import type { Dialect } from "../../api/schemas/common.ts";
 import type { Identity, RequiredRole, Scope } from "../../auth/authenticator.ts";
 import type { TokenRole } from "../../auth/token-entries.ts";
+import { assert, present } from "../../base/assert.ts";
+import type { QueueError } from "../../base/errors.ts";
 import type { WriteTracker } from "../../router/write-tracker.ts";
 import type { HttpContext, HttpDeps } from "./context.ts";
+import { eachItem, type NamedField, namedFieldsOf } from "./named-fields.ts";
 import type { TaskSerializer } from "./task-json.ts";
 
 /** A section of the OpenAPI document. */
@@ -46,7 +49,7 @@ export class JsonText {
 export interface HttpCall<Service = unknown, Body = unknown, Parameter extends string = never> {
   readonly context: HttpContext;
   readonly deps: HttpDeps;
-  readonly route: RouteSpec;
+  readonly route: RouteSpec & { readonly named: NamedFields };
   readonly identity: Identity;
   readonly tenant: string;
   readonly dialect: Dialect;
@@ -63,6 +66,47 @@ export interface HttpCall<Service = unknown, Body = unknown, Parameter extends s
 
   /** The declared query parameters, as they were sent. */
   readonly query: Readonly<Partial<Record<Parameter, string>>>;
+
+  /** With `skipsDenied`: the items that were removed from the body; see `inRequestOrder`. */
+  readonly denied?: readonly DeniedItem[];
+}
+
+export interface DeniedItem {
+  /** The item's position in the request. */
+  readonly index: number;
+  readonly item: Readonly<Record<string, string>>;
+  readonly error: QueueError;
+}
+
+/** Roles of which a token needs one. */
+export interface AlternativeRoles {
+  readonly roles: readonly TokenRole[];
+  /** The scope that the token needs for the role `worker` to count. */
+  readonly workerScope?: Scope;
+}
+
+/**
+ * Reads the stored object that a path parameter names.
+ * @throws QueueError not_found, also if the token does not allow the object's queues
+ */
+type Lookup<Service = unknown> = (call: HttpCall<Service>) => Promise<unknown>;
+
+/** A path parameter that names a stored object. */
+interface StoredObject<Service = unknown> {
+  readonly schema: Type.TString;
+  readonly lookup: Lookup<Service>;
+}
+
+type PathParameters<Service = unknown> = Readonly<
+  Record<string, Type.TString | StoredObject<Service>>
+>;
+
+/** The fields of a request that name something, by location. */
+export interface NamedFields
+  extends Readonly<Record<"path" | "query" | "header" | "body" | "item", readonly NamedField[]>> {
+  readonly lookups: readonly Lookup[];
+  /** The field that may name `$webhook`. */
+  readonly managedQueue: { readonly in: "path" | "query" | "body"; readonly name: string } | null;
 }
 
 /** The schema of a JSON response, the media type of any other, or null for no documented body. */
@@ -87,8 +131,27 @@ export interface RouteSpec<
   readonly role: RequiredRole | "none";
   readonly scope?: Scope;
 
-  /** Narrower rights that the handler itself enforces. They only affect the document. */
-  readonly handlerRequires?: { readonly roles: readonly TokenRole[]; readonly scope?: Scope };
+  /** Narrows `role`. The handler gets the queues of only the token's entries with these roles. */
+  readonly anyOf?: AlternativeRoles;
+
+  /**
+   * What the route means for a token that is restricted to some queues. Required unless the path
+   * names the object, or the role does not belong to a tenant.
+   * - `named`: a required field names every object that the request affects.
+   * - `allowed`: the handler confines itself to `identity.queues`.
+   * - `all`: the token is rejected.
+   * - `none`: the route involves no queue.
+   */
+  readonly queues?: "named" | "allowed" | "all" | "none";
+
+  /**
+   * Items of the body's list that the token may not name are removed, unless all are. A process
+   * renews all its leases in one request, and a forbidden one must not cost it the others.
+   */
+  readonly skipsDenied?: true;
+
+  /** The body needs rights only for what it changes; the handler calls `checkSettingsChange`. */
+  readonly replacesSettings?: true;
 
   /** The kind of task link that can replace a token (links.ts). */
   readonly link?: "task" | "events";
@@ -102,7 +165,7 @@ export interface RouteSpec<
   /** Accepts undeclared query parameters, which `v1` otherwise rejects. */
   readonly ignoresUnknownQuery?: true;
 
-  /** Request headers that the handler reads. They only affect the document. */
+  /** Request headers that the handler reads and validates. */
   readonly headers?: Readonly<Record<string, object>>;
 
   readonly body?: Body;
@@ -145,6 +208,9 @@ type Handler<Call, Format> =
 
 export interface HttpRoute<Service = unknown> extends RouteSpec {
   readonly tag: RouteTag;
+  readonly named: NamedFields;
+  /** The schemas of the path parameters. */
+  readonly pathSchemas: Readonly<Record<string, object>>;
   handle?(call: HttpCall<Service>): Promise<unknown>;
   respond?(call: HttpCall<Service>): void;
 }
@@ -155,14 +221,77 @@ export interface HttpRouteGroup {
   readonly routes?: readonly HttpRoute[];
 }
 
-/** Returns a function that declares routes under `tag` and infers the types of their handlers. */
-export function routeFactory<Service = unknown>(tag: RouteTag) {
+/** Makes the compiler reject a route that does not say what it means for a restricted token. */
+type RestrictionDeclared =
+  | { readonly queues: string }
+  | { readonly endpoint: `${string}/:${string}` }
+  | { readonly role: (typeof clusterRoles)[number] };
+
+const clusterRoles = ["none", "known", "operator", "monitor"] as const;
+
+/**
+ * Returns a function that declares routes under `tag` and infers the types of their handlers. That
+ * function throws InvariantError if a route leaves a right undeclared.
+ * @param parameters - all path parameters of these routes
+ */
+export function routeFactory<Service = unknown>(
+  tag: RouteTag,
+  parameters: PathParameters<Service> = {},
+) {
   return <
     Body extends Type.TObject,
     Format extends ResponseFormat,
     Parameter extends string = never,
   >(
     route: RouteSpec<Body, Parameter, Format> &
-      NoInfer<Handler<HttpCall<Service, Type.Static<Body>, Parameter>, Format>>,
-  ) => ({ ...route, tag }) as unknown as HttpRoute<Service>;
+      NoInfer<
+        RestrictionDeclared & Handler<HttpCall<Service, Type.Static<Body>, Parameter>, Format>
+      >,
+  ) => {
+    const rights = declaredRights(route, parameters as PathParameters);
+    return { ...route, tag, ...rights } as unknown as HttpRoute<Service>;
+  };
+}
+
+function declaredRights(route: RouteSpec, parameters: PathParameters) {
+  const { endpoint, query = {}, headers = {}, body, item } = route;
+  const pathSchemas: Record<string, object> = {};
+  const lookups: Lookup[] = [];
+  for (const [, name = ""] of endpoint.matchAll(/:(\w+)/gu)) {
+    const declared = present(parameters[name], `the schema of :${name} in ${endpoint}`);
+    pathSchemas[name] = "lookup" in declared ? declared.schema : declared;
+    if ("lookup" in declared) lookups.push(declared.lookup);
+  }
+  const lowerCased = Object.entries(headers).map(([name, one]) => [name.toLowerCase(), one]);
+  const fieldsOf = (properties: object, required: string[] = []) =>
+    namedFieldsOf({ properties, required }, endpoint);
+  const fields = {
+    path: fieldsOf(pathSchemas, Object.keys(pathSchemas)),
+    query: fieldsOf(query),
+    header: fieldsOf(Object.fromEntries(lowerCased)),
+    body: body ? namedFieldsOf(body, endpoint) : [],
+    item: item ? namedFieldsOf(item, endpoint) : [],
+  };
+  const [managedQueue = null] = (["path", "query", "body"] as const).flatMap((location) =>
+    fields[location]
+      .filter(({ reference }) => reference === "managedQueue")
+      .map(({ path: [name = ""] }) => ({ in: location, name })),
+  );
+  assertEnforceable(route, Object.values(fields).flat(), lookups.length);
+  return { pathSchemas, named: { ...fields, lookups, managedQueue } };
+}
+
+function assertEnforceable(route: RouteSpec, fields: readonly NamedField[], lookups: number): void {
+  const { endpoint, role, queues = "named", skipsDenied } = route;
+  const stored = fields.filter(({ right }) => right === "lookup");
+  assert(
+    stored.length === lookups,
+    "a stored object is named in the path, with a lookup",
+    endpoint,
+  );
+  const isNamed = fields.some(({ isRequired }) => isRequired);
+  const isDeclared = queues !== "named" || isNamed || clusterRoles.some((one) => one === role);
+  assert(isDeclared, "a route that names no object declares `queues`", endpoint);
+  const isList = fields.length === 1 && fields[0]?.path[1] === eachItem;
+  assert(!skipsDenied || isList, "`skipsDenied` needs one list of items with one name", endpoint);
 }

@@ -1,7 +1,7 @@
 /**
  * Registers declared routes (route.ts) with Fastify. A request is authenticated first; then its
- * body is read and validated, and then the handler runs. Each route is mounted under /v1 and under
- * /v1/codeq, with the matching dialect.
+ * body is read and validated, its fields are authorized, and the handler runs. Each route is mounted
+ * under /v1 and under /v1/codeq, with the matching dialect.
  */
 
 import type {
@@ -14,13 +14,13 @@ import type { BodyShape } from "../../api/json/reader.ts";
 import { type Dialect, forDialect } from "../../api/schemas/common.ts";
 import { toQueueError } from "../../api/wire-errors.ts";
 import type { Identity, RequiredRole, Scope } from "../../auth/authenticator.ts";
-import { tokenOfSocket } from "../../auth/client-certificate.ts";
 import { present } from "../../base/assert.ts";
 import { noRate } from "../../base/client-rate-limiter.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { WorkStep } from "../../base/fair-scheduler.ts";
 import { WriteTracker } from "../../router/write-tracker.ts";
+import { authorize, lookUpObjects, tokenOf } from "./authorize.ts";
 import {
   forwardingContext,
   type HttpContext,
@@ -33,7 +33,6 @@ import {
 } from "./context.ts";
 import { inSteps, serializeBody } from "./handler-tools.ts";
 import { authenticateLink } from "./links.ts";
-import { bearerToken } from "./request-hooks.ts";
 import {
   type HttpCall,
   type HttpRoute,
@@ -43,7 +42,6 @@ import {
 } from "./route.ts";
 import { TaskSerializer } from "./task-json.ts";
 import { dropEmpty, fieldError, parseQuery, rejectQuery } from "./validation.ts";
-import { identityFor } from "./webhook-queue.ts";
 
 /** Bodies up to this size are parsed at once, larger ones in steps of this size (200 µs at most). */
 const parseStepBytes = 16 * KiB;
@@ -122,10 +120,10 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
       const isPublic = role === "none";
       const identity = isPublic
         ? anonymous
-        : identityFor(request, present(request.identity, "the request is authenticated"));
+        : present(request.identity, "the request is authenticated");
       const isForwarded = !isPublic && wantsForwarding(request);
       const context = isForwarded ? forwarding : local;
-      respond({
+      const sent: HttpCall = {
         context,
         deps: context.deps,
         route,
@@ -138,9 +136,23 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
         service: isForwarded ? forwardingService : localService,
         body: request.body,
         query: body || isPublic ? noQuery : parseQuery(request.query, route, dialect),
-      });
+      };
+      if (isPublic) respond(sent);
+      else respondIfAuthorized(sent, respond);
     },
   });
+}
+
+/** @throws QueueError if the request is rejected without a read */
+export function respondIfAuthorized(sent: HttpCall, respond: (call: HttpCall) => void): void {
+  const call = authorize(sent);
+  const lookup = lookUpObjects(call);
+  if (lookup === null) respond(call);
+  else {
+    lookup
+      .then(() => respond(call))
+      .catch((thrown) => sendError(call.context, call, toQueueError(thrown)));
+  }
 }
 
 /** Runs a route's `handle` and sends the response. @param feature - the name of the route's group */
@@ -170,7 +182,7 @@ export async function runHandler(
 }
 
 function withTracking(call: HttpCall, feature: string): HttpCall {
-  const writes = new WriteTracker();
+  const writes = new WriteTracker(call.identity.queues);
   const deps = { ...call.deps, ...call.deps.tracking(writes, feature) };
   return { ...call, deps, service: deps.services[feature], writes };
 }
@@ -305,26 +317,15 @@ export function whenTokenReady(
 }
 
 /** Returns whether the token of a long-lived request still has the rights that it started with. */
-export async function isStillAuthorized({ deps, request, identity }: HttpCall): Promise<boolean> {
-  if (request.linkUntilMs > 0) return true;
+export async function isStillAuthorized({ deps, request, route }: HttpCall): Promise<boolean> {
+  if (request.linkUntilMs > 0 || route.role === "none") return true;
   const token = tokenOf(request);
   try {
     await deps.authenticator.prepare(token);
-    const role = identity.hasRole("admin") ? "admin" : "any";
-    const { permissions, tenant } = deps.authenticator.authenticate(token, role);
-    return permissions === identity.permissions || (role === "admin" && tenant === identity.tenant);
+    const { permissions } = deps.authenticator.authenticate(token, route.role);
+    return permissions === request.identity?.permissions;
   } catch {
     return false;
-  }
-}
-
-/** Returns the identity of the request's token in another role, or null if it lacks that role. */
-export function identityAs({ context, request }: HttpCall, role: RequiredRole): Identity | null {
-  try {
-    return context.deps.authenticator.authenticate(tokenOf(request), role);
-  } catch (thrown) {
-    if (thrown instanceof QueueError && thrown.code === "permission_denied") return null;
-    throw thrown;
   }
 }
 
@@ -359,8 +360,4 @@ function authenticateRequest(
     throw new QueueError("permission_denied", `the token has no scope ${scope}`);
   }
   request.identity = identity;
-}
-
-function tokenOf(request: FastifyRequest): string | null {
-  return bearerToken(request) ?? tokenOfSocket(request.raw.socket);
 }

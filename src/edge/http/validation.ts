@@ -1,6 +1,7 @@
 /** Validation of bodies and query parameters. Every error names the field and the violated rule. */
 import type { Dialect } from "../../api/schemas/common.ts";
 import { QueueError } from "../../base/errors.ts";
+import { checkNamedFields } from "./named-fields.ts";
 import type { HttpCall, RouteSpec } from "./route.ts";
 
 /** Ajv's description of the first violation that it found. */
@@ -60,17 +61,21 @@ export function dropEmpty(body: Record<string, unknown>): void {
 }
 
 /**
- * Validates one item of a batch against the route's `item` schema.
+ * Validates one item of a batch against the route's `item` schema, and checks the rights that its
+ * fields need.
  * @param path - the item's path in error messages, such as `tasks[3]`
- * @throws QueueError invalid_argument
+ * @throws QueueError invalid_argument, permission_denied
  */
 export function parseItem<T>(call: HttpCall, value: unknown, path: string): T {
   const isObject = typeof value === "object" && value !== null;
   if (call.dialect === "codeq" && isObject) dropEmpty(value as Record<string, unknown>);
   // Fastify caches the validator per route.
   const validate = call.request.compileValidationSchema(call.route.item as never, "body");
-  if (validate(value)) return value as T;
-  throw toValidationError(validate.errors?.[0] as SchemaViolation | undefined, path);
+  if (!validate(value)) {
+    throw toValidationError(validate.errors?.[0] as SchemaViolation | undefined, path);
+  }
+  checkNamedFields(call.identity, call.route.named.item, value, path);
+  return value as T;
 }
 
 /** @throws QueueError invalid_argument if a `v1` request has any query parameter */

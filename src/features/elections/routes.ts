@@ -5,16 +5,8 @@ import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
-import {
-  fieldTooLarge,
-  leaseTokenOf,
-  nameForbidden,
-  nameParameter,
-  permittedItems,
-  requireName,
-  requireProducerOrWorker,
-  ttlMsOf,
-} from "../../edge/http/fields.ts";
+import { identityInAny, inRequestOrder } from "../../edge/http/authorize.ts";
+import { fieldTooLarge, leaseTokenOf, pathParameter, ttlMsOf } from "../../edge/http/fields.ts";
 import {
   audited,
   inSteps,
@@ -39,6 +31,7 @@ import {
   campaignResultsSchema,
   changedElectionsSchema,
   deposedSchema,
+  electionField,
   electionPageSchema,
   electionSchema,
   notificationListSchema,
@@ -63,9 +56,11 @@ import type {
 const bodyBytes =
   constants.electionItems * (constants.electionValueBytes * constants.jsonCharBytes + 512);
 
-const route = routeFactory<ElectionService>(routeTags.coordination);
+const route = routeFactory<ElectionService>(routeTags.coordination, { election: electionField });
 
 const asCandidate = { role: "worker", scope: "codeq:claim" } as const;
+const eachElection = { queues: "named", skipsDenied: true } as const;
+const notificationReaders = { roles: ["worker", "admin"], workerScope: "codeq:claim" } as const;
 const exampleCandidate = { election: "reports", candidate: "app-1:17~9f0c2a51b3e4" };
 
 export const electionRoutes = [
@@ -74,6 +69,7 @@ export const electionRoutes = [
     endpoint: "POST /elections/campaign",
     summary: "Campaign in elections, and renew the leases of those already held",
     ...asCandidate,
+    ...eachElection,
     body: campaignBody,
     example: { elections: [{ ...exampleCandidate, ttlSeconds: 5 }] },
     bodyBytes,
@@ -82,12 +78,15 @@ export const electionRoutes = [
       const bids = call.body.elections.map(({ election, candidate, ttlSeconds, value = null }) => {
         return { election, candidate, leaseMs: ttlMsOf(ttlSeconds), value };
       });
-      const permitted = permittedItems(call, bids, "election");
-      const results = await call.service.campaign(call.tenant, permitted);
-      const elections = bids.map((bid) =>
-        campaignResult(bid, results[permitted.indexOf(bid)] ?? nameForbidden(bid.election)),
+      const outcomes = await call.service.campaign(call.tenant, bids);
+      const results = bids.map((bid, i) =>
+        campaignResult(bid, outcomes[i] as BidOutcome | QueueError),
       );
-      return { elections };
+      return {
+        elections: inRequestOrder(call, results, ({ election = "" }, error) =>
+          failure(election, error),
+        ),
+      };
     },
   }),
   route({
@@ -95,13 +94,13 @@ export const electionRoutes = [
     endpoint: "POST /elections/resign",
     summary: "End terms and withdraw candidacies immediately",
     ...asCandidate,
+    ...eachElection,
     body: resignBody,
     example: { elections: [exampleCandidate] },
     bodyBytes,
     response: [200, resignedSchema, "The number of terms that ended"],
     async handle(call) {
-      const permitted = permittedItems(call, call.body.elections, "election");
-      return { resigned: await call.service.resign(call.tenant, permitted) };
+      return { resigned: await call.service.resign(call.tenant, call.body.elections) };
     },
   }),
   route({
@@ -109,17 +108,20 @@ export const electionRoutes = [
     endpoint: "POST /elections/watch",
     summary: "Wait until elections have a newer version or new notifications",
     role: "any",
+    ...eachElection,
     body: watchElectionsBody,
     example: { waitSeconds: 20, elections: [{ election: "reports", version: 45056 }] },
     bodyBytes,
     response: [200, changedElectionsSchema, "The elections that changed"],
     async handle(call) {
       const { service, tenant, body } = call;
-      const permitted = permittedItems(call, body.elections, "election");
-      const known = permitted.map(({ election, version = 0, noticesAfter = null }) => {
-        if (noticesAfter !== null) requireNotificationAccess(call);
+      const known = body.elections.map(({ election, version = 0, noticesAfter = null }) => {
         return { election, version, noticesAfter };
       });
+      requireNotificationAccess(
+        call,
+        known.filter(({ noticesAfter }) => noticesAfter !== null),
+      );
       const waitMs = (body.waitSeconds ?? 0) * 1000;
       const changed = await longPoll(call, waitMs, (wait) => service.watch(tenant, known, wait));
       const encoding = mapInSteps(changed, ({ newNotices, ...view }) => {
@@ -136,6 +138,7 @@ export const electionRoutes = [
     endpoint: "GET /elections",
     summary: "List elections, ordered by name",
     role: "any",
+    queues: "allowed",
     query: pageQuery(constants.listPage),
     response: [200, electionPageSchema, "A page of elections"],
     async handle(call) {
@@ -181,14 +184,13 @@ export const electionRoutes = [
     endpoint: "POST /elections/:election/notices",
     summary: "Send a notification to the holder of an election",
     role: "any",
-    handlerRequires: { roles: ["producer", "worker"] },
+    anyOf: { roles: ["producer", "worker"] },
     body: notifyBody,
     example: { channel: "refresh", payload: { id: 3 } },
     bodyBytes: constants.notificationBytes + constants.httpEnvelopeBytes,
     response: [200, notifiedSchema, "Whether the notification is stored until it is handled"],
     async handle(call) {
       const election = requestedElection(call);
-      requireProducerOrWorker(call);
       const { channel, id = call.request.id, ephemeral: isEphemeral = false } = call.body;
       const { bytes, from, to } = call.body.payload;
       const bytesMax = constants.notificationBytes;
@@ -203,7 +205,7 @@ export const electionRoutes = [
     endpoint: "GET /elections/:election/notices",
     summary: "List an election's pending or failed notifications",
     role: "any",
-    handlerRequires: { roles: ["worker", "admin"], scope: "codeq:claim" },
+    anyOf: notificationReaders,
     query: {
       dead: apiField.boolean("List the notifications whose handler failed"),
       after: apiField.count("Only notifications with a higher number than this"),
@@ -212,7 +214,6 @@ export const electionRoutes = [
     response: [200, notificationListSchema, "The oldest matching notifications"],
     async handle(call) {
       const election = requestedElection(call);
-      requireNotificationAccess(call);
       const { after, dead } = call.query;
       const limit = limitOf(call);
       const options = { after: parseCount("after", after), isDead: dead === "true", limit };
@@ -266,13 +267,15 @@ export const electionRoutes = [
   }),
 ];
 
-/** @throws QueueError invalid_argument, permission_denied */
 function requestedElection(call: HttpCall): string {
-  return requireName(call, nameParameter(call, "election"));
+  return pathParameter(call, "election");
 }
 
-function requireNotificationAccess({ identity }: HttpCall): void {
-  if (identity.hasRole("admin") || identity.can("codeq:claim")) return;
+/** Anyone may watch an election, but its notifications need the rights of `listNotices`. */
+function requireNotificationAccess(call: HttpCall, items: readonly { election: string }[]): void {
+  if (items.length === 0) return;
+  const reader = identityInAny(call, notificationReaders);
+  if (items.every(({ election }) => reader.mayUse(election))) return;
   throw new QueueError("permission_denied", "only workers and admins may read notifications");
 }
 
@@ -281,8 +284,17 @@ function parseCount(parameter: string, text = "0"): number {
   throw fieldError(parameter, "must be a non-negative integer");
 }
 
-function campaignResult({ election, candidate }: Bid, result: BidOutcome | QueueError) {
-  if (result instanceof QueueError) return { election, code: result.code, error: result.message };
+type CampaignResult = ResponseOf<typeof campaignResultsSchema>["elections"][number];
+
+function failure(election: string, { code, message }: QueueError): CampaignResult {
+  return { election, code, error: message };
+}
+
+function campaignResult(
+  { election, candidate }: Bid,
+  result: BidOutcome | QueueError,
+): CampaignResult {
+  if (result instanceof QueueError) return failure(election, result);
   const { holder, token, value, version, isDeposed, askAgainMs } = result;
   return {
     election,

@@ -5,17 +5,22 @@ import {
   errorCodeField,
   exampleTime,
   namedObject,
+  naming,
   nextCursorField,
+  plain,
   strictObject,
 } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
 
 const { boolean, count, label, list, string } = apiField;
 
-const election = apiField.name("Name of the election");
-const candidate = label(
-  constants.candidateChars,
-  "Name of the candidate; must never be reused, so include a random part",
+export const electionField = naming("coordination", apiField.name("Name of the election"));
+const election = electionField;
+const candidate = plain(
+  label(
+    constants.candidateChars,
+    "Name of the candidate; must never be reused, so include a random part",
+  ),
 );
 const safeRange = { minimum: 0, maximum: Number.MAX_SAFE_INTEGER };
 
@@ -34,10 +39,12 @@ export const campaignBody = strictObject({
       }),
     ),
     value: Optional(
-      Type.String({
-        maxLength: constants.electionValueBytes,
-        description: "A value to publish, such as the candidate's address",
-      }),
+      plain(
+        Type.String({
+          maxLength: constants.electionValueBytes,
+          description: "A value to publish, such as the candidate's address",
+        }),
+      ),
     ),
   }),
 });
@@ -63,9 +70,9 @@ export const watchElectionsBody = strictObject({
 });
 
 export const notifyBody = strictObject({
-  channel: label(constants.candidateChars, "Selects the holder's handler"),
+  channel: plain(label(constants.candidateChars, "Selects the holder's handler")),
   payload: apiField.raw("Input for the handler"),
-  id: Optional(label(constants.candidateChars, "Deduplicates retries of this request")),
+  id: Optional(plain(label(constants.candidateChars, "Deduplicates retries of this request"))),
   ephemeral: Optional(boolean("Discard the notification if the election has no holder")),
 });
 
@@ -73,7 +80,9 @@ export const settleNotificationsBody = strictObject({
   token: apiField.token("Fencing token of the holder's term"),
   notices: batchOf("The notifications to settle", {
     number: apiField.integer("Sequence number of the notification", safeRange),
-    error: Optional(apiField.nonEmpty(constants.reasonBytes, "Why the handler failed permanently")),
+    error: Optional(
+      plain(apiField.nonEmpty(constants.reasonBytes, "Why the handler failed permanently")),
+    ),
   }),
 });
 

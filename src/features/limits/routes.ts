@@ -1,7 +1,6 @@
 /** HTTP routes of concurrency and rate limits. */
 
-import { deletedSchema } from "../../api/schemas/common.ts";
-import { QueueError } from "../../base/errors.ts";
+import { apiField, deletedSchema, naming, plain } from "../../api/schemas/common.ts";
 import { mapInSteps } from "../../base/fair-scheduler.ts";
 import {
   fieldsOfLimit,
@@ -14,7 +13,7 @@ import {
 import { formatTime } from "../../base/rfc3339.ts";
 import { limitETag } from "../../base/settings-etag.ts";
 import { taskFields } from "../../base/task/fields.ts";
-import { nameParameter, pathParameter, rejectDotSegment } from "../../edge/http/fields.ts";
+import { pathParameter, rejectDotSegment } from "../../edge/http/fields.ts";
 import { audited, inSteps, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { preconditionHeaders, preconditionOf, sendETag } from "../../edge/http/preconditions.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
@@ -30,7 +29,10 @@ import type { LimitKeyView, LimitService, LimitView } from "./service.ts";
 
 const keyPattern = new RegExp(taskFields.key.pattern, "u");
 
-const route = routeFactory<LimitService>(routeTags.admin);
+const route = routeFactory<LimitService>(routeTags.admin, {
+  name: naming("limit", apiField.name("Name of the limit")),
+  key: plain(apiField.string("The task key")),
+});
 
 export const limitRoutes = [
   route({
@@ -70,10 +72,10 @@ export const limitRoutes = [
     endpoint: "GET /limits",
     summary: "List limits, ordered by name",
     role: "admin",
+    queues: "all",
     query: pageQuery(100),
     response: [200, limitPageSchema, "A page of limits"],
     async handle(call) {
-      requireAllQueues(call);
       const { service, tenant } = call;
       const [page, cursor] = await paginate(call, "limits", (range) => service.list(tenant, range));
       return { limits: await inSteps(call, mapInSteps(page.limits, limitResponse)), ...cursor };
@@ -136,16 +138,8 @@ export const limitRoutes = [
   }),
 ];
 
-/** Rejects a token that is restricted to some queues, because a limit can throttle any queue. */
-function requireAllQueues({ identity }: HttpCall): void {
-  if (identity.queues === null) return;
-  throw new QueueError("permission_denied", "limits need a token for all queues");
-}
-
-/** @throws QueueError permission_denied, invalid_argument */
 function requestedLimit(call: HttpCall): string {
-  requireAllQueues(call);
-  return nameParameter(call, "name");
+  return pathParameter(call, "name");
 }
 
 /** @throws QueueError invalid_argument */

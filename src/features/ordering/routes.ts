@@ -1,12 +1,12 @@
 /** The HTTP routes of ordered queues. */
 import { formatTime } from "../../base/rfc3339.ts";
-import { requestedQueue } from "../../edge/http/fields.ts";
+import { queueParameter, requestedQueue } from "../../edge/http/fields.ts";
 import { audited, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { adminWrite, routeFactory, routeTags } from "../../edge/http/route.ts";
 import { blockedKeyPageSchema, skipBody, skippedSchema } from "./schema.ts";
 import type { OrderingService } from "./service.ts";
 
-const route = routeFactory<OrderingService>(routeTags.admin);
+const route = routeFactory<OrderingService>(routeTags.admin, queueParameter);
 
 export const orderingRoutes = [
   route({

@@ -1,14 +1,22 @@
 /** Request and response schemas of ordered queues. */
 import Type from "typebox";
-import { apiField, namedObject, nextCursorField, strictObject } from "../../api/schemas/common.ts";
+import {
+  apiField,
+  namedObject,
+  nextCursorField,
+  plain,
+  strictObject,
+} from "../../api/schemas/common.ts";
 import { taskIdField } from "../../api/schemas/tasks.ts";
 import { taskFields } from "../../base/task/fields.ts";
 
-const key = Type.String({
-  pattern: taskFields.key.pattern,
-  maxLength: taskFields.key.charsMax,
-  description: "The task key",
-});
+const key = plain(
+  Type.String({
+    pattern: taskFields.key.pattern,
+    maxLength: taskFields.key.charsMax,
+    description: "The task key",
+  }),
+);
 
 const blockedKey = Type.Object({
   key,

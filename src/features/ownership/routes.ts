@@ -4,14 +4,8 @@ import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
-import {
-  leaseTokenOf,
-  nameForbidden,
-  nameParameter,
-  permittedItems,
-  requireName,
-  ttlMsOf,
-} from "../../edge/http/fields.ts";
+import { inRequestOrder } from "../../edge/http/authorize.ts";
+import { leaseTokenOf, pathParameter, ttlMsOf } from "../../edge/http/fields.ts";
 import { audited, inSteps, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import {
@@ -19,6 +13,7 @@ import {
   changedMembersSchema,
   editedResourcesSchema,
   editResourcesBody,
+  groupField,
   groupPageSchema,
   groupSchema,
   leaveGroupsBody,
@@ -33,9 +28,9 @@ import type { Holding, OwnershipService, ResourceEdit } from "./service.ts";
 /** Maximum size of a body with a full batch of resource or member names. */
 const bodyBytes = constants.electionItems * 512 + constants.httpEnvelopeBytes;
 
-const route = routeFactory<OwnershipService>(routeTags.coordination);
+const route = routeFactory<OwnershipService>(routeTags.coordination, { group: groupField });
 
-const asMember = { role: "worker", scope: "codeq:claim", bodyBytes } as const;
+const asMember = { role: "worker", scope: "codeq:claim", queues: "named", bodyBytes } as const;
 const exampleMember = { group: "outbox", member: "app-1:17~9f0c2a51b3e4" };
 
 export const ownershipRoutes = [
@@ -44,6 +39,7 @@ export const ownershipRoutes = [
     endpoint: "POST /owners/renew",
     summary: "Join groups or renew memberships, and get the assigned resources",
     ...asMember,
+    skipsDenied: true,
     body: renewOwnersBody,
     example: { members: [{ ...exampleMember, resources: ["part-0", "part-1"] }] },
     response: [200, assignmentsSchema, "One result per member"],
@@ -53,11 +49,16 @@ export const ownershipRoutes = [
         const leaseMs = ttlMsOf(ttlSeconds);
         return { group, member, leaseMs, weight, cap, isStandby: standby, version, resources };
       });
-      const permitted = permittedItems(call, renewals, "group");
-      const results = await call.service.renew(call.tenant, permitted);
-      const members = mapInSteps(renewals, (one) =>
-        assignmentResponse(one.member, results[permitted.indexOf(one)] ?? nameForbidden(one.group)),
-      );
+      const outcomes = await call.service.renew(call.tenant, renewals);
+      const pending = outcomes.map((outcome, i) => ({
+        member: renewals[i]?.member ?? "",
+        outcome,
+      }));
+      const all = inRequestOrder(call, pending, ({ member = "" }, outcome) => ({
+        member,
+        outcome,
+      }));
+      const members = mapInSteps(all, ({ member, outcome }) => assignmentResponse(member, outcome));
       return { members: await inSteps(call, members) };
     },
   }),
@@ -66,13 +67,13 @@ export const ownershipRoutes = [
     endpoint: "POST /owners/watch",
     summary: "Wait until the assignments of members change",
     ...asMember,
+    skipsDenied: true,
     body: watchOwnersBody,
     example: { waitSeconds: 20, members: [{ ...exampleMember, version: 45056 }] },
     response: [200, changedMembersSchema, "The members whose assignment changed"],
     async handle(call) {
       const { service, tenant, body } = call;
-      const permitted = permittedItems(call, body.members, "group");
-      const known = permitted.map(({ version = 0, ...member }) => ({ ...member, version }));
+      const known = body.members.map(({ version = 0, ...member }) => ({ ...member, version }));
       const waitMs = (body.waitSeconds ?? 0) * 1000;
       const changed = await longPoll(call, waitMs, (wait) => service.watch(tenant, known, wait));
       return { members: changed.map(({ member, version }) => ({ member, version })) };
@@ -88,7 +89,6 @@ export const ownershipRoutes = [
     response: [200, releasedSchema, "The number of released resources"],
     async handle(call) {
       const { group, member, resources } = call.body;
-      requireName(call, group);
       const items = resources.map(({ resource, token }) => ({
         resource,
         token: leaseTokenOf(token),
@@ -101,12 +101,12 @@ export const ownershipRoutes = [
     endpoint: "POST /owners/leave",
     summary: "Leave groups; the resources are reassigned immediately",
     ...asMember,
+    skipsDenied: true,
     body: leaveGroupsBody,
     example: { members: [exampleMember] },
     response: [200, leftGroupsSchema, "The number of memberships that ended"],
     async handle(call) {
-      const permitted = permittedItems(call, call.body.members, "group");
-      return { left: await call.service.leave(call.tenant, permitted) };
+      return { left: await call.service.leave(call.tenant, call.body.members) };
     },
   }),
   route({
@@ -114,6 +114,7 @@ export const ownershipRoutes = [
     endpoint: "GET /groups",
     summary: "List ownership groups, ordered by name",
     role: "any",
+    queues: "allowed",
     query: pageQuery(constants.listPage),
     response: [200, groupPageSchema, "A page of groups"],
     async handle(call) {
@@ -174,9 +175,8 @@ function editRoute(action: ResourceEdit, summary: string) {
   });
 }
 
-/** @throws QueueError invalid_argument, permission_denied */
 function requestedGroup(call: HttpCall): string {
-  return requireName(call, nameParameter(call, "group"));
+  return pathParameter(call, "group");
 }
 
 function assignmentResponse(member: string, result: Holding | QueueError) {

@@ -5,18 +5,23 @@ import {
   errorCodeField,
   exampleTime,
   namedObject,
+  naming,
   nextCursorField,
+  plain,
   strictObject,
 } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
 
 const { boolean, count, integer, list, string } = apiField;
 
-const group = apiField.name("Name of the group");
-const resource = apiField.name("Name of the resource");
-const member = apiField.label(
-  constants.candidateChars,
-  "Name of the member; must never be reused, so include a random part",
+export const groupField = naming("coordination", apiField.name("Name of the group"));
+const group = groupField;
+const resource = plain(apiField.name("Name of the resource"));
+const member = plain(
+  apiField.label(
+    constants.candidateChars,
+    "Name of the member; must never be reused, so include a random part",
+  ),
 );
 const knownVersion = Optional(
   integer("The last version of the member's assignment seen; default 0", {

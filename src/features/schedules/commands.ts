@@ -10,6 +10,7 @@ import { ByteReader, type ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
+import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { checkQueuePriority } from "../../queue/commands/closed-queues.ts";
 import { enumOf, field, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { noFootprint } from "../../queue/footprint.ts";
@@ -27,6 +28,7 @@ import type { State } from "../../queue/state/state.ts";
 import { footprintOfRuns, RunAdmission } from "./blocking.ts";
 import { continueAfterEdit, continueAfterPause, holdDueRuns } from "./edit.ts";
 import {
+  noSuchSchedule,
   requestRuns,
   type StartWaitingRunsCommand,
   startWaitingRuns,
@@ -483,13 +485,25 @@ const leaderJob: LeaderJob<MoveSchedulesCommand | StartWaitingRunsCommand> = {
   },
 };
 
+function scheduledQueue(
+  state: State,
+  { tenant, name }: Pick<ScheduleDefinition, "tenant" | "name">,
+) {
+  const schedule = schedulesOf(state).find(tenant, name);
+  return schedule ? [schedule.definition.queue] : [];
+}
+
 export const scheduleModule = {
   commands: [
-    setSchedule,
-    changeSchedule,
+    confinedToQueues(
+      setSchedule,
+      (state, { definition }) => scheduledQueue(state, definition),
+      notFound,
+    ),
+    confinedToQueues(changeSchedule, scheduledQueue, notFound),
     runSchedule,
     moveSchedules,
-    requestRuns,
+    confinedToQueues(requestRuns, scheduledQueue, noSuchSchedule),
     startWaitingRuns,
   ],
   rows: [

@@ -90,6 +90,8 @@ const rejected = (code: number): RequestRunsResult => ({
   runs: [],
 });
 
+export const noSuchSchedule = rejected(errorCodes.not_found.number);
+
 export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
   ...structCodec<RequestRunsCommand>("requestRuns", {
     tenant: field.latin1,
@@ -131,7 +133,7 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
   },
   apply(state, { tenant, name, overlap, nowMs, toMs, backfill }, at) {
     const schedule = schedulesOf(state).find(tenant, name);
-    if (!schedule) return rejected(errorCodes.not_found.number);
+    if (!schedule) return noSuchSchedule;
     const isFuture = (toMs ?? 0) > nowMs + constants.scheduleBackfillSkewMs;
     if (isFuture) return { ...rejected(0), isFuture };
     const waitingNow = schedule.backlog?.runs.find(({ key }) => key === "");

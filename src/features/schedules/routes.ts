@@ -1,6 +1,6 @@
 /** HTTP routes of schedules, which create tasks at recurring or fixed times. */
 import type Type from "typebox";
-import { deletedSchema, emptyBody } from "../../api/schemas/common.ts";
+import { apiField, deletedSchema, emptyBody, naming } from "../../api/schemas/common.ts";
 import { ByteWriter } from "../../base/bytes.ts";
 import type { ScheduleSpec } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
@@ -15,11 +15,10 @@ import {
   effectiveAttempts,
   isNotFoundError,
   maxAttemptsOf,
-  nameParameter,
+  pathParameter,
   priorityOf,
   rejectDotSegment,
   rejectOrderedKey,
-  requireQueue,
   timeFieldMs,
 } from "../../edge/http/fields.ts";
 import { inSteps, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
@@ -52,15 +51,18 @@ type ScheduleCall<Body = unknown> = HttpCall<ScheduleService, Body>;
 
 const weekSeconds = 7 * 86_400;
 
-const route = routeFactory<ScheduleService>({
-  name: "schedules",
-  description: "Create tasks at recurring or fixed times",
+const tag = { name: "schedules", description: "Create tasks at recurring or fixed times" };
+const schema = naming("schedule", apiField.name("Name of the schedule"));
+
+const route = routeFactory<ScheduleService>(tag, { name: { schema, lookup: readSchedule } });
+const creatingRoute = routeFactory<ScheduleService>(tag, {
+  name: { schema, lookup: findSchedule },
 });
 
 const weekdayMornings = { cron: "0 9 * * MON-FRI", timeZone: "Europe/Berlin" };
 
 export const scheduleRoutes = [
-  route({
+  creatingRoute({
     id: "setSchedule",
     endpoint: "PUT /schedules/:name",
     summary: "Create or edit a schedule; an edit keeps its count of runs and its due runs",
@@ -70,11 +72,11 @@ export const scheduleRoutes = [
     bodyBytes: constants.schedulePayloadBytes + 2 * constants.httpEnvelopeBytes,
     response: [200, scheduleSchema, "The schedule"],
     async handle(call) {
-      rejectDotSegment("name", nameParameter(call, "name"));
-      requireQueue(call, call.body.command, "command");
+      const name = requestedSchedule(call);
+      rejectDotSegment("name", name);
       rejectOrderedKey(call, call.body, "scheduled tasks");
-      const schedule = toSchedule(call, await requestedSchedule(call, { mayBeNew: true }));
-      return scheduleJson(call, await call.service.set(call.tenant, schedule));
+      const schedule = toSchedule(call, name);
+      return scheduleJson(call, visible(call, await call.service.set(call.tenant, schedule)));
     },
   }),
   route({
@@ -83,14 +85,14 @@ export const scheduleRoutes = [
     summary: "Get a schedule, with its next run time and its recent runs",
     role: "any",
     response: [200, scheduleSchema, "The schedule"],
-    handle: async (call) =>
-      scheduleJson(call, await call.service.get(call.tenant, await requestedSchedule(call))),
+    handle: async (call) => scheduleJson(call, await readSchedule(call)),
   }),
   route({
     id: "listSchedules",
     endpoint: "GET /schedules",
     summary: "List schedules, ordered by name",
     role: "any",
+    queues: "allowed",
     query: pageQuery(100),
     response: [200, schedulePageSchema, "A page of schedules"],
     async handle(call) {
@@ -98,10 +100,10 @@ export const scheduleRoutes = [
       const [page, next] = await paginate(call, "schedules", (range) =>
         service.list(tenant, range),
       );
-      const visible = page.schedules.filter(({ queue }) => identity.mayUse(queue));
+      const allowed = page.schedules.filter(({ queue }) => identity.mayUse(queue));
       const schedules = await inSteps(
         call,
-        mapInSteps(visible, (view) => scheduleJson(call, view)),
+        mapInSteps(allowed, (view) => scheduleJson(call, view)),
       );
       return inSteps(call, serializeBody({ schedules, ...next }));
     },
@@ -113,7 +115,7 @@ export const scheduleRoutes = [
     role: "producer",
     response: [200, deletedSchema, "The schedule was deleted"],
     async handle(call) {
-      await call.service.change(call.tenant, await requestedSchedule(call), "delete");
+      await call.service.change(call.tenant, requestedSchedule(call), "delete");
       return { deleted: true };
     },
   }),
@@ -122,6 +124,7 @@ export const scheduleRoutes = [
     endpoint: "POST /schedules/preview",
     summary: "Compute the run times of a schedule without saving it",
     role: "producer",
+    queues: "none",
     body: previewScheduleBody,
     example: { ...weekdayMornings, count: 3 },
     response: [200, runTimesSchema, "The next run times"],
@@ -143,7 +146,7 @@ export const scheduleRoutes = [
     body: runScheduleBody,
     response: [202, requestedRunSchema, "What happened to the run"],
     async handle(call) {
-      const name = await requestedSchedule(call);
+      const name = requestedSchedule(call);
       const run = await call.service.run(call.tenant, name, call.body.overlap ?? null);
       return requestedRunResponse(run);
     },
@@ -163,38 +166,39 @@ export const scheduleRoutes = [
 function pauseRoute(action: "pause" | "resume", summary: string) {
   return route({
     id: `${action}Schedule`,
-    endpoint: `POST /schedules/:name/${action}`,
+    endpoint: `POST /schedules/:name/${action}` as const,
     summary,
     role: "producer",
     body: emptyBody,
     response: [200, scheduleSchema, "The schedule"],
     async handle(call) {
-      const name = await requestedSchedule(call);
+      const name = requestedSchedule(call);
       await call.service.change(call.tenant, name, action);
-      return scheduleJson(call, await call.service.get(call.tenant, name));
+      return scheduleJson(call, await readSchedule(call));
     },
   });
 }
 
-/**
- * Returns the schedule name in the path.
- * @throws QueueError not_found if the token does not allow the schedule's queue
- */
-async function requestedSchedule(call: ScheduleCall, { mayBeNew = false } = {}): Promise<string> {
-  const name = nameParameter(call, "name");
-  if (call.identity.queues === null) return name;
-  try {
-    const { queue } = await call.service.get(call.tenant, name);
-    if (call.identity.mayUse(queue)) return name;
-  } catch (error) {
-    if (mayBeNew && isNotFoundError(error)) return name;
-    throw error;
-  }
-  throw scheduleNotFound();
+function requestedSchedule(call: HttpCall): string {
+  return pathParameter(call, "name");
 }
 
-function scheduleNotFound(): QueueError {
-  return new QueueError("not_found", "no such schedule");
+/** @throws QueueError not_found, also if the token does not allow the schedule's queue */
+async function readSchedule(call: ScheduleCall): Promise<ScheduleView> {
+  return visible(call, await call.service.get(call.tenant, requestedSchedule(call)));
+}
+
+/** Like `readSchedule`, but returns null if the name is free. */
+function findSchedule(call: ScheduleCall): Promise<ScheduleView | null> {
+  return call.service.get(call.tenant, requestedSchedule(call)).then(
+    (view) => visible(call, view),
+    (error) => (isNotFoundError(error) ? null : Promise.reject(error)),
+  );
+}
+
+function visible({ identity }: HttpCall, view: ScheduleView): ScheduleView {
+  if (identity.mayUse(view.queue)) return view;
+  throw new QueueError("not_found", "no such schedule");
 }
 
 function toSchedule(
@@ -274,10 +278,9 @@ function requestedRunResponse({ outcome, taskId, atMs, canceledTaskIds }: Reques
 
 /** Requests a run for each time in a period, whether or not the schedule ran then. */
 async function backfill(call: ScheduleCall<Type.Static<typeof backfillBody>>) {
-  const { service, tenant, body } = call;
+  const { service, body } = call;
   const fromMs = timeFieldMs("from", body.from, 0);
-  const view = await service.get(tenant, nameParameter(call, "name"));
-  if (!call.identity.mayUse(view.queue)) throw scheduleNotFound();
+  const view = await readSchedule(call);
   const count = constants.scheduleBackfill;
   const toMs = timeFieldMs("to", body.to, 0);
   if (toMs < fromMs) throw new QueueError("invalid_argument", "to: must not be before from");

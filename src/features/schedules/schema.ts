@@ -1,6 +1,12 @@
 /** Request and response schemas of schedules. */
 import Type, { Optional } from "typebox";
-import { apiField, namedObject, nextCursorField, strictObject } from "../../api/schemas/common.ts";
+import {
+  apiField,
+  namedObject,
+  nextCursorField,
+  plain,
+  strictObject,
+} from "../../api/schemas/common.ts";
 import { newTaskFields, taskOptionFields } from "../../api/schemas/tasks.ts";
 import { constants } from "../../base/constants/index.ts";
 
@@ -22,17 +28,26 @@ const clockChangeFields = {
 /** When a schedule runs. The calendar validates the contents of the strings. */
 const recurrenceFields = {
   cron: Optional(
-    Type.String({
-      maxLength: 256,
-      description: "Cron expression: five fields, six with seconds first, or a macro like @daily",
-    }),
+    plain(
+      Type.String({
+        maxLength: 256,
+        description: "Cron expression: five fields, six with seconds first, or a macro like @daily",
+      }),
+    ),
   ),
   rrule: Optional(
-    Type.String({ maxLength: 1024, description: "RFC 5545 recurrence rule, anchored at startAt" }),
+    plain(
+      Type.String({
+        maxLength: 1024,
+        description: "RFC 5545 recurrence rule, anchored at startAt",
+      }),
+    ),
   ),
   everySeconds: Optional(integer("Seconds between runs", { ...secondsRange, minimum: 1 })),
   times: Optional(apiField.batch(timeInput("A run time"), constants.scheduleTimes, "Fixed times")),
-  timeZone: Optional(Type.String({ maxLength: 64, description: "IANA time zone; default UTC" })),
+  timeZone: Optional(
+    plain(Type.String({ maxLength: 64, description: "IANA time zone; default UTC" })),
+  ),
   startAt: Optional(timeInput("No run occurs before this time")),
   endAt: Optional(timeInput("No run occurs after this time")),
   ...clockChangeFields,

@@ -9,7 +9,13 @@ import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
-import { formatTaskId, keyedIdIn, shardOfTaskId, writeTaskId } from "../../base/task/id.ts";
+import {
+  backfillKeyPrefix,
+  formatTaskId,
+  keyedIdIn,
+  shardOfTaskId,
+  writeTaskId,
+} from "../../base/task/id.ts";
 import { encodeTaskRecord, RecordCursor } from "../../queue/state/task-record.ts";
 import { queueClosedMessage } from "../../router/create-batch.ts";
 import { keyedTaskId } from "../../router/request-hash.ts";
@@ -347,7 +353,8 @@ export function* timesOf(
 
 /** Returns the idempotency key of a backfilled task. */
 export function backfillKey({ name, incarnation }: ScheduleView, atMs: number): string {
-  return `$backfill/${name}/${formatTime(atMs)}${incarnation === 0 ? "" : `/${incarnation}`}`;
+  const suffix = incarnation === 0 ? "" : `/${incarnation}`;
+  return `${backfillKeyPrefix}${name}/${formatTime(atMs)}${suffix}`;
 }
 
 /** Returns whether a command was rejected because the cluster's feature level is too low. */

@@ -9,13 +9,13 @@ import { apiField } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { formatTime } from "../../base/rfc3339.ts";
-import { type Precondition, queueSettingsETag } from "../../base/settings-etag.ts";
+import type { Precondition } from "../../base/settings-etag.ts";
 import { deadLetterCycleMessage, hasDeadLetterCycle } from "../../base/task/queue-settings.ts";
 import { noTopic, type TopicSettings } from "../../base/topics.ts";
 import { UnprocessableError } from "../../edge/http/context.ts";
-import { isNotFoundError, requestedQueue, requireQueue } from "../../edge/http/fields.ts";
+import { isNotFoundError, requestedQueue } from "../../edge/http/fields.ts";
 import { audit } from "../../edge/http/handler-tools.ts";
-import { supportsPreconditions } from "../../edge/http/preconditions.ts";
+import { checkSettingsChange, editQueueSettings } from "../../edge/http/queue-settings.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import type { LimitService } from "../limits/service.ts";
 import { exampleTopicPolicy, topicPolicyBody, topicSchema } from "./schema.ts";
@@ -38,10 +38,9 @@ interface Policy {
 const allPriorities = Array.from({ length: constants.priorityMax + 1 }, (_, priority) => priority);
 const dnsLabel = /^(?=.{1,63}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?$/u;
 
-/** Each conflict means that another request succeeded, so this many can run at once. */
-const editAttemptsMax = 16;
-
-const route = routeFactory<LimitService>(routeTags.admin);
+const route = routeFactory<LimitService>(routeTags.admin, {
+  command: apiField.queue("Name of the topic's queue"),
+});
 
 export const topicRoutes = [
   route({
@@ -54,7 +53,9 @@ export const topicRoutes = [
     response: [200, topicSchema, "The topic already existed; an identical policy changes nothing"],
     alternative: [201, "The topic was created"],
     handle: (call) =>
-      editSettings(call, (current, unchanged) => setTopic(call, current, unchanged)),
+      editQueueSettings(call, requestedQueue(call), (current, unchanged) =>
+        setTopic(call, current, unchanged),
+      ),
   }),
   route({
     id: "getTopic",
@@ -86,11 +87,17 @@ export const topicRoutes = [
         const message = "deletionPolicy=Delete is required";
         throw new QueueError("invalid_argument", message, { field: "deletionPolicy" });
       }
-      const wasTopic = await editSettings(call, async (current, unchanged) => {
-        const settings: TopicSettings = { ...withoutPolicy(current, name), topic: noTopic };
-        if (current.topic) await deps.admin.setQueue(tenant, name, settings, unchanged);
-        return current.topic !== undefined;
-      });
+      const wasTopic = await editQueueSettings(
+        call,
+        name,
+        async (current: TopicSettings, unchanged) => {
+          if (!current.topic) return false;
+          await checkPolicyChange(call, name, current, {});
+          const settings: TopicSettings = { ...withoutPolicy(current, name), topic: noTopic };
+          await deps.admin.setQueue(tenant, name, settings, unchanged);
+          return true;
+        },
+      );
       if (!wasTopic) return;
       await unlessNotFound(call.service.remove(tenant, limitName(name)));
       audit(call, "delete topic", { queue: name });
@@ -98,19 +105,23 @@ export const topicRoutes = [
   }),
 ];
 
-/** Runs a read-modify-write of the queue's settings, again if another request changed them. */
-async function editSettings<T>(
+/**
+ * Checks that a restricted token may remove the current dead-letter queue, and that the topic's
+ * limit, which any policy change writes, applies to no other queue.
+ * @throws QueueError permission_denied
+ */
+async function checkPolicyChange(
   call: TopicCall,
-  edit: (current: TopicSettings, unchanged: Precondition) => Promise<T>,
-): Promise<T> {
-  for (let attempt = 1; ; attempt++) {
-    const current = await call.deps.admin.queueSettings(call.tenant, requestedQueue(call));
-    try {
-      return await edit(current, supportsPreconditions(call) ? [queueSettingsETag(current)] : []);
-    } catch (error) {
-      const isConflict = error instanceof QueueError && error.code === "precondition_failed";
-      if (!isConflict || attempt === editAttemptsMax) throw error;
-    }
+  name: string,
+  { deadLetterQueue }: TopicSettings,
+  next: Pick<TopicSettings, "deadLetterQueue">,
+): Promise<void> {
+  if (call.identity.queues === null) return;
+  checkSettingsChange(call, deadLetterQueue === undefined ? {} : { deadLetterQueue }, next);
+  const limit = await unlessNotFound(call.service.get(call.tenant, limitName(name)));
+  if (limit?.queues.some((queue) => queue !== name)) {
+    const message = `other queues use the limit ${limitName(name)}, which needs a token for all queues`;
+    throw new QueueError("permission_denied", message, { field: "maxConsumers" });
   }
 }
 
@@ -122,13 +133,13 @@ async function setTopic(
   const { deps, tenant } = call;
   const name = requestedQueue(call);
   const policy = checkPolicy(name, call.body);
-  requireQueue(call, policy.deadLetterTopicRef, "deadLetterTopicRef");
   const isUnchanged =
     JSON.stringify(await policyOf(call, name, current)) === JSON.stringify(policy);
   if (current.topic && isUnchanged) return topicResponse(call, name, current, policy);
 
-  // `setQueue` checks this too, but only after the limit has been written.
   const own = { deadLetterQueue: policy.deadLetterTopicRef };
+  await checkPolicyChange(call, name, current, own);
+  // `setQueue` checks this too, but only after the limit has been written.
   if (hasDeadLetterCycle(name, own, (queue) => deps.router.queueSettings(tenant, queue))) {
     throw new QueueError("invalid_argument", deadLetterCycleMessage, { field: "deadLetterQueue" });
   }

@@ -1,6 +1,6 @@
 /** Request and response schemas of codeQ's topics. */
 import Type, { Optional } from "typebox";
-import { apiField, namedObject, strictObject } from "../../api/schemas/common.ts";
+import { apiField, namedObject, naming, strictObject } from "../../api/schemas/common.ts";
 
 const { integer, string, time } = apiField;
 
@@ -10,7 +10,9 @@ export const topicPolicyBody = strictObject({
     apiField.list(Type.Integer(), "1 to 10 priorities, each 0 to 10, that new tasks may have"),
   ),
   maxAttempts: Optional(integer("Attempts before a task becomes a dead letter, 1 to 100")),
-  deadLetterTopicRef: Optional(string("Queue that receives a copy of each dead letter")),
+  deadLetterTopicRef: Optional(
+    naming("queue", string("Queue that receives a copy of each dead letter")),
+  ),
   retentionSeconds: Optional(integer("Seconds to retain finished tasks; 0: the server's setting")),
   maxConsumers: Optional(integer("Maximum number of leased tasks, up to 10,000; 0: no limit")),
 });

@@ -22,6 +22,7 @@ export const uniqueRoutes = [
     endpoint: "POST /tasks/unique",
     summary: "Create a task unless another task holds its unique key",
     role: "producer",
+    queues: "named",
     body: createUniqueTaskBody,
     example: {
       command: "mail",

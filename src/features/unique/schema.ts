@@ -1,6 +1,6 @@
 /** The request schema of unique tasks. */
 import { Optional } from "typebox";
-import { apiField, strictObject } from "../../api/schemas/common.ts";
+import { apiField, plain, strictObject } from "../../api/schemas/common.ts";
 import { newTaskFields, taskOptionFields } from "../../api/schemas/tasks.ts";
 import { constants } from "../../base/constants/index.ts";
 
@@ -8,7 +8,9 @@ const { command, ...otherFields } = newTaskFields;
 
 export const createUniqueTaskBody = strictObject({
   command,
-  uniqueKey: apiField.nonEmpty(constants.idempotencyKeyBytes, "Deduplication key within the queue"),
+  uniqueKey: plain(
+    apiField.nonEmpty(constants.idempotencyKeyBytes, "Deduplication key within the queue"),
+  ),
   uniqueFor: Optional(
     apiField.oneOf(
       ["waiting", "unended"],

@@ -3,18 +3,17 @@
  * called while queues have ready tasks.
  */
 import type Type from "typebox";
-import { deletedSchema, emptyBody } from "../../api/schemas/common.ts";
+import { apiField, deletedSchema, emptyBody, naming } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import type { SecretGeneration, WebhookQueueSettings } from "../../base/webhook-secrets.ts";
 import { systemTenant } from "../../base/webhooks.ts";
-import { clampOrDefault, pathParameter, requireQueue } from "../../edge/http/fields.ts";
+import { clampOrDefault, pathParameter } from "../../edge/http/fields.ts";
 import { audit } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import { fieldError } from "../../edge/http/validation.ts";
-import { isTenantAdmin } from "../../edge/http/webhook-queue.ts";
 import {
   renewSubscriptionBody,
   subscribeBody,
@@ -28,7 +27,9 @@ type WebhookCall<Body = unknown> = HttpCall<WebhookService, Body>;
 /** The queues of a codeQ worker that names none. */
 const codeqQueues = ["GENERATE_MASTER", "GENERATE_CREATIVE"];
 
-const workerRoute = routeFactory<WebhookService>(routeTags.workers);
+const workerRoute = routeFactory<WebhookService>(routeTags.workers, {
+  id: naming("subscription", apiField.uuid("ID of the subscription")),
+});
 const adminRoute = routeFactory<WebhookService>(routeTags.admin);
 
 const asSubscriber = { role: "worker", scope: "codeq:subscribe" } as const;
@@ -39,6 +40,7 @@ export const webhookRoutes = [
     endpoint: "POST /workers/subscriptions",
     summary: "Register a URL that is called while queues have ready tasks",
     ...asSubscriber,
+    queues: "allowed",
     body: subscribeBody,
     example: { callbackUrl: "https://worker.example/wake", eventTypes: ["mail"] },
     response: [200, subscriptionSchema, "The subscription's ID and expiry"],
@@ -70,6 +72,7 @@ export const webhookRoutes = [
     endpoint: "GET /webhooks/secret",
     summary: "Get the secret that signs the tenant's webhooks",
     role: "admin",
+    queues: "all",
     response: [200, webhookSecretSchema, "The secret, in the format of Standard Webhooks"],
     async handle(call) {
       const { secretTurn } = await readSecretSettings(call);
@@ -82,6 +85,7 @@ export const webhookRoutes = [
     endpoint: "POST /webhooks/secret/rotate",
     summary: "Rotate the signing secret; the previous secret also signs for one more day",
     ...adminWrite,
+    queues: "all",
     body: emptyBody,
     response: [200, webhookSecretSchema, "The new secret and the previous one"],
     async handle(call) {
@@ -108,14 +112,13 @@ async function saveSubscription(
   return { subscriptionId: id, expiresAt: formatTime(expiresMs) };
 }
 
-/** @throws QueueError invalid_argument, permission_denied */
+/** @throws QueueError invalid_argument */
 function termsOf(call: WebhookCall<Type.Static<typeof subscribeBody>>): SubscriptionTerms {
   const { identity, dialect, body } = call;
   const { callbackUrl: url, deliveryMode: mode = "fanout", groupId = "" } = body;
   const allowed = identity.queues && [...identity.queues].slice(0, constants.subscriptionQueues);
   const queues = body.eventTypes ?? allowed ?? (dialect === "codeq" ? codeqQueues : []);
   if (queues.length === 0) throw fieldError("eventTypes", "must name at least one queue");
-  for (const queue of queues) requireQueue(call, queue, "eventTypes");
   if (!URL.canParse(url)) throw fieldError("callbackUrl", "is not a valid URL");
   if (mode === "group" && groupId === "") {
     throw fieldError("groupId", "is required with deliveryMode group");
@@ -142,12 +145,9 @@ function requestedSubscription(call: HttpCall): string {
 
 /**
  * Reads the settings of the tenant's webhook queue, which record the secret's generation.
- * @throws QueueError permission_denied, or not_found if webhooks are not signed
+ * @throws QueueError not_found if webhooks are not signed
  */
 function readSecretSettings(call: WebhookCall): Promise<WebhookQueueSettings> {
-  if (!isTenantAdmin(call.identity)) {
-    throw new QueueError("permission_denied", "the secret needs an admin token for all queues");
-  }
   if (call.service.secrets(call.tenant, undefined).length === 0) {
     throw new QueueError("not_found", "webhooks are not signed: webhooks.secret is not set");
   }

@@ -1,6 +1,6 @@
 /** Request and response schemas of webhook secrets and worker subscriptions. */
 import Type, { Optional } from "typebox";
-import { apiField, namedObject, strictObject } from "../../api/schemas/common.ts";
+import { apiField, namedObject, naming, plain, strictObject } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
 import { taskFields } from "../../base/task/fields.ts";
 
@@ -12,9 +12,12 @@ const ttlSeconds = Optional(
 );
 
 export const subscribeBody = strictObject({
-  callbackUrl: Type.String({ pattern, maxLength, description: "The URL to call" }),
+  callbackUrl: naming(
+    "callback",
+    Type.String({ pattern, maxLength, description: "The URL to call" }),
+  ),
   eventTypes: Optional(
-    Type.Array(apiField.name("Name of a queue"), {
+    Type.Array(apiField.queue("Name of a queue"), {
       maxItems: constants.subscriptionQueues,
       description: "The queues to watch; default: those to which the token is restricted",
     }),
@@ -27,7 +30,9 @@ export const subscribeBody = strictObject({
         "robin; hash: one of all with this mode, a different one each minute",
     ),
   ),
-  groupId: Optional(apiField.nonEmpty(128, "Name of the group; required with deliveryMode group")),
+  groupId: Optional(
+    plain(apiField.nonEmpty(128, "Name of the group; required with deliveryMode group")),
+  ),
   minIntervalSeconds: Optional(
     apiField.clamped(1, secondsMax, "Minimum seconds between calls; default: server setting (5)"),
   ),

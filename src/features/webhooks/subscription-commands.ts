@@ -7,6 +7,7 @@
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
+import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { type FieldCodec, field, structCodec } from "../../queue/field-codec.ts";
 import { footprintOfBytes, noFootprint } from "../../queue/footprint.ts";
 import {
@@ -209,8 +210,15 @@ function readRow(key: string, row: Buffer): Subscription {
   };
 }
 
+function subscribedQueues(state: State, { tenant, id }: SubscribeCommand): readonly string[] {
+  return subscriptionsOf(state).find(tenant, id)?.queues ?? [];
+}
+
 export const subscriptionModule = {
-  commands: [subscribe, endSubscriptions],
+  commands: [
+    confinedToQueues(subscribe, subscribedQueues, resultOf(errorCodes.not_found.number)),
+    endSubscriptions,
+  ],
   rows: [
     {
       prefix,

@@ -8,6 +8,7 @@ import { ByteReader } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
+import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { enumOf, field, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { noFootprint } from "../../queue/footprint.ts";
@@ -377,8 +378,16 @@ const followUp: FollowUp = {
   },
 };
 
+function workflowQueues(state: State, { tenant, key }: ChangeWorkflowCommand): readonly string[] {
+  return loadWorkflow(state, workflowId(tenant, key))?.blocks.map(({ queue }) => queue) ?? [];
+}
+
 export const workflowModule = {
-  commands: [createWorkflow, extendWorkflow, changeWorkflow],
+  commands: [
+    createWorkflow,
+    extendWorkflow,
+    confinedToQueues(changeWorkflow, workflowQueues, notFound),
+  ],
   rows: [
     {
       prefix: definitionPrefix,

@@ -1,12 +1,13 @@
 /** HTTP routes of workflows: sets of tasks with dependencies. */
 import type Type from "typebox";
-import { emptyBody } from "../../api/schemas/common.ts";
+import { apiField, emptyBody, naming } from "../../api/schemas/common.ts";
 import { QueueError } from "../../base/errors.ts";
 import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { pickTaskFields } from "../../base/task/fields.ts";
 import { formatTaskId, parseTaskId } from "../../base/task/id.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
+import { identityAs } from "../../edge/http/authorize.ts";
 import {
   delayMsOf,
   leaseTokenOf,
@@ -15,12 +16,10 @@ import {
   priorityOf,
   rejectDotSegment,
   rejectOrderedKey,
-  requireProducerOrWorker,
   validateNewTask,
 } from "../../edge/http/fields.ts";
 import { inSteps, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
-import { identityAs } from "../../edge/http/routing.ts";
 import { fieldError, parseItem } from "../../edge/http/validation.ts";
 import { findDenial, type WorkflowAccess } from "./access.ts";
 import {
@@ -35,9 +34,12 @@ import type { NewEdge, WorkflowService, WorkflowTaskInput, WorkflowView } from "
 
 type WorkflowCall<Body = unknown> = HttpCall<WorkflowService, Body>;
 
-const route = routeFactory<WorkflowService>({
-  name: "workflows",
-  description: "Run tasks that depend on other tasks",
+const tag = { name: "workflows", description: "Run tasks that depend on other tasks" };
+const schema = naming("workflow", apiField.string("Key of the workflow"));
+
+const route = routeFactory<WorkflowService>(tag, { key: { schema, lookup: readWorkflow } });
+const extendingRoute = routeFactory<WorkflowService>(tag, {
+  key: { schema, lookup: readExtensible },
 });
 
 const exampleTasks = [
@@ -52,6 +54,7 @@ export const workflowRoutes = [
     endpoint: "POST /workflows",
     summary: "Create a workflow atomically; repeating its key returns the existing workflow",
     role: "producer",
+    queues: "named",
     body: createWorkflowBody,
     item: workflowTaskBody,
     example: { key: "video-7", tasks: exampleTasks },
@@ -80,6 +83,7 @@ export const workflowRoutes = [
     endpoint: "GET /workflows",
     summary: "List workflows, ordered by key",
     role: "any",
+    queues: "allowed",
     query: pageQuery(100),
     response: [200, workflowPageSchema, "A page of workflows"],
     async handle(call) {
@@ -99,22 +103,20 @@ export const workflowRoutes = [
     response: [200, workflowSchema, "The workflow"],
     handle: async (call) => workflowResponse(call, await readWorkflow(call)),
   }),
-  route({
+  extendingRoute({
     id: "extendWorkflow",
     endpoint: "POST /workflows/:key/tasks",
     summary: "Add tasks to a workflow; a running task can give up its lease until they finish",
     role: "any",
-    handlerRequires: { roles: ["producer", "worker"] },
+    anyOf: { roles: ["producer", "worker"], workerScope: "codeq:claim" },
     body: extendWorkflowBody,
     item: workflowTaskBody,
     example: { tasks: exampleTasks.slice(0, 1) },
     bodyBytes: "batch",
     response: [200, workflowExtendedSchema, "The tasks were created, or already existed"],
     async handle(call) {
-      const { service, tenant, identity, body } = call;
-      requireProducerOrWorker(call);
-      const { key, queues, list = [] } = await service.get(tenant, pathParameter(call, "key"));
-      if (!queues.some((queue) => identity.mayUse(queue))) throw workflowNotFound();
+      const { service, tenant, body } = call;
+      const { key, list = [] } = await readExtensible(call);
       const items = await inSteps(call, toItems(call, key));
       const taskId = Buffer.alloc(16);
       if (body.taskId !== undefined && !parseTaskId(body.taskId.toLowerCase(), taskId)) {
@@ -141,14 +143,13 @@ export const workflowRoutes = [
 function actionRoute(action: "cancel" | "redrive", summary: string) {
   return route({
     id: `${action}Workflow`,
-    endpoint: `POST /workflows/:key/${action}`,
+    endpoint: `POST /workflows/:key/${action}` as const,
     summary,
     role: "producer",
     body: emptyBody,
     response: [200, workflowSchema, "The workflow"],
     async handle(call) {
-      const { key } = await readWorkflow(call);
-      await call.service.change(call.tenant, key, action);
+      await call.service.change(call.tenant, pathParameter(call, "key"), action);
       return workflowResponse(call, await readWorkflow(call));
     },
   });
@@ -173,6 +174,13 @@ function isVisible({ identity }: HttpCall, { queues }: WorkflowView): boolean {
 async function readWorkflow(call: WorkflowCall): Promise<WorkflowView> {
   const view = await call.service.get(call.tenant, pathParameter(call, "key"));
   if (isVisible(call, view)) return view;
+  throw workflowNotFound();
+}
+
+/** Like `readWorkflow`, but one of the workflow's queues suffices. */
+async function readExtensible(call: WorkflowCall): Promise<WorkflowView> {
+  const view = await call.service.get(call.tenant, pathParameter(call, "key"));
+  if (view.queues.some((queue) => call.identity.mayUse(queue))) return view;
   throw workflowNotFound();
 }
 

@@ -1,6 +1,12 @@
 /** Request and response schemas of workflows. */
 import Type, { Optional } from "typebox";
-import { apiField, namedObject, nextCursorField, strictObject } from "../../api/schemas/common.ts";
+import {
+  apiField,
+  namedObject,
+  naming,
+  nextCursorField,
+  strictObject,
+} from "../../api/schemas/common.ts";
 import { newTaskFields, taskOptionFields } from "../../api/schemas/tasks.ts";
 import { constants } from "../../base/constants/index.ts";
 import { taskStates } from "../../base/task/state.ts";
@@ -9,14 +15,20 @@ const { boolean, count, list, oneOf, string, time } = apiField;
 
 export const workflowTaskBody = strictObject(
   {
-    name: apiField.name("Name of the task within its workflow"),
+    name: naming("workflowTask", apiField.name("Name of the task within its workflow")),
     after: Optional(
-      Type.Array(Type.String({ pattern: "^[A-Za-z0-9._:-]{1,128}(=(cancel|run|fail))?$" }), {
-        maxItems: constants.workflowTasks - 1,
-        description:
-          "Names of the tasks that must finish first. If one fails, this task is canceled; " +
-          "with `name=run` it runs anyway, and with `name=fail` the workflow fails too",
-      }),
+      Type.Array(
+        naming(
+          "workflowTask",
+          Type.String({ pattern: "^[A-Za-z0-9._:-]{1,128}(=(cancel|run|fail))?$" }),
+        ),
+        {
+          maxItems: constants.workflowTasks - 1,
+          description:
+            "Names of the tasks that must finish first. If one fails, this task is canceled; " +
+            "with `name=run` it runs anyway, and with `name=fail` the workflow fails too",
+        },
+      ),
     ),
     ...newTaskFields,
     ...taskOptionFields,
@@ -25,10 +37,10 @@ export const workflowTaskBody = strictObject(
 );
 
 /** The handler validates each item with `workflowTaskBody`. */
-const tasks = apiField.batch(Type.Unknown(), constants.batchItems, "The tasks to create");
+const tasks = apiField.items(constants.batchItems, "The tasks to create");
 
 export const createWorkflowBody = strictObject({
-  key: Optional(apiField.name("Unique key of the workflow; default: a random ID")),
+  key: Optional(naming("newId", apiField.name("Unique key of the workflow; default: a random ID"))),
   deadlineSeconds: Optional(apiField.duration("Seconds until unfinished tasks are canceled")),
   keepSeconds: Optional(
     apiField.integer("Seconds to retain tasks and results after the workflow finishes", {
@@ -42,7 +54,10 @@ export const createWorkflowBody = strictObject({
 export const extendWorkflowBody = strictObject({
   tasks,
   taskId: Optional(
-    apiField.uuid("A running task that gives up its lease until the new ones finish"),
+    naming(
+      "workflowTask",
+      apiField.uuid("A running task that gives up its lease until the new ones finish"),
+    ),
   ),
   leaseToken: Optional(apiField.token("The lease token of `taskId`")),
 });

@@ -152,7 +152,8 @@ export class LiveEventPoller {
       return;
     }
     const task = await router.task(listener.tenant, id, "stale").catch(ifGone);
-    if (task === null) return;
+    // A task of another queue may have taken the id of an idempotency key.
+    if (task === null || listener.allowed?.has(task.queue) === false) return;
     const history = await histories.read(listener.tenant, id, "rest");
     subscriber.position = position;
     listener.send({ kind: "task", task, history }, position);

@@ -45,7 +45,8 @@ const { latin1, varint, utf8, nullable, list, struct } = wire;
 const refsCodec = list(struct<TaskRef>({ id: latin1, blockKey: latin1, offset: wire.u8 }));
 const filterCodec = struct({ tenant: latin1, queue: nullable(latin1), states: wire.u16 });
 const boundsCodec = struct<ScanBounds>({ after: latin1, limit: varint, rows: varint });
-const filterTailCodec = wire.json<[tag: string | null, more: SearchFilter | null]>();
+const filterTailCodec =
+  wire.json<[tag: string | null, more: SearchFilter | null, allowed?: readonly string[]]>();
 
 /** Finds the tasks that match a filter, in id order. */
 export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> = {
@@ -55,13 +56,15 @@ export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> 
       filterCodec.write(out, filter);
       boundsCodec.write(out, bounds);
       // Version 0.1 ignores this tail, so the requesting node applies the filter again.
-      filterTailCodec.write(out, [filter.tag, filter.more ?? null]);
+      const { tag, more = null, allowed } = filter;
+      filterTailCodec.write(out, allowed ? [tag, more, [...allowed]] : [tag, more]);
     },
     read(input) {
       const filter = filterCodec.read(input);
       const bounds = boundsCodec.read(input);
-      const [tag, more] = input.left > 0 ? filterTailCodec.read(input) : [null, null];
-      return { filter: { ...filter, tag, ...(more && { more }) }, bounds };
+      const [tag, more, allowed] = input.left > 0 ? filterTailCodec.read(input) : [null, null];
+      const optional = { ...(more && { more }), ...(allowed && { allowed: new Set(allowed) }) };
+      return { filter: { ...filter, tag, ...optional }, bounds };
     },
   },
   result: struct<Scan>({ end: nullable(latin1), refs: refsCodec }),

@@ -40,7 +40,7 @@ export interface ScanFilter {
   /** Null means all of the tenant's queues. */
   readonly queue: string | null;
   /**
-   * Restricts the scan to these queues. Not sent to other nodes, so the caller must filter again.
+   * Restricts the scan to these queues. Older nodes ignore it, so the caller must filter again.
    */
   readonly allowed?: ReadonlySet<string> | null;
   /** A bit mask with bit s set for task state s. */

@@ -1,8 +1,9 @@
 /**
  * Calls the handlers of the HTTP routes without a socket. Bodies are parsed and validated as the
- * server does it. The caller is an admin of one tenant.
+ * server does it. By default, the caller has all rights in one tenant.
  */
 import type { FastifyReply, FastifyRequest } from "fastify";
+import { forDialect } from "../../../src/api/schemas/common.ts";
 import { toQueueError } from "../../../src/api/wire-errors.ts";
 import type { Identity } from "../../../src/auth/authenticator.ts";
 import { present } from "../../../src/base/assert.ts";
@@ -10,7 +11,7 @@ import { noRate } from "../../../src/base/client-rate-limiter.ts";
 import { type HttpContext, sendError } from "../../../src/edge/http/context.ts";
 import type { HttpCall, HttpRoute } from "../../../src/edge/http/route.ts";
 import { coreRoutes } from "../../../src/edge/http/routes/index.ts";
-import { runHandler } from "../../../src/edge/http/routing.ts";
+import { respondIfAuthorized, runHandler } from "../../../src/edge/http/routing.ts";
 import { createValidators } from "../../../src/edge/http/schema-compiler.ts";
 import { TaskSerializer } from "../../../src/edge/http/task-json.ts";
 import { type SchemaViolation, toValidationError } from "../../../src/edge/http/validation.ts";
@@ -40,7 +41,7 @@ const compile = createValidators();
 const validators = new Map<object, ReturnType<typeof compile>>();
 
 function validatorOf(schema: object) {
-  const validate = validators.get(schema) ?? compile({ schema } as never);
+  const validate = validators.get(schema) ?? compile({ schema: forDialect(schema, "v1") } as never);
   validators.set(schema, validate);
   return validate;
 }
@@ -96,13 +97,18 @@ export class Exchange {
 }
 
 /** Starts a request. Its response arrives as virtual time runs. */
-export function sendRequest(context: HttpContext, sent: ApiRequest): Exchange {
+export function sendRequest(
+  context: HttpContext,
+  sent: ApiRequest,
+  identity = specIdentity,
+): Exchange {
   const { feature, route } = present(routes.get(sent.route), sent.route);
   const exchange = new Exchange();
   const reply = exchange.code(route.response[0]) as unknown as FastifyReply;
   const request = {
     id: "request",
-    params: sent.params,
+    params: { ...sent.params },
+    query: {},
     headers: {},
     ip: "127.0.0.1",
     raw: exchange.raw,
@@ -114,18 +120,17 @@ export function sendRequest(context: HttpContext, sent: ApiRequest): Exchange {
       context,
       deps: context.deps,
       route,
-      identity: specIdentity,
-      tenant: specTenant,
+      identity,
+      tenant: identity.tenant,
       dialect: "v1",
       json: new TaskSerializer(context.reader, "v1"),
       request,
       reply,
       service: context.deps.services[feature],
       body: parseBody(context, route, sent.body),
-      query: sent.query ?? {},
+      query: { ...sent.query },
     };
-    if (route.respond) route.respond(call);
-    else await runHandler(call, route, feature);
+    respondIfAuthorized(call, route.respond ?? ((one) => void runHandler(one, route, feature)));
   };
   run().catch((thrown) => sendError(context, { request, reply }, toQueueError(thrown)));
   return exchange;

@@ -180,8 +180,8 @@ export class Product {
     this.context = null;
   }
 
-  send(request: ApiRequest): Exchange {
-    return sendRequest(present(this.context, "the product runs"), request);
+  send(request: ApiRequest, identity = specIdentity): Exchange {
+    return sendRequest(present(this.context, "the product runs"), request, identity);
   }
 
   /** Whether a shard has applied a command since `listTasks` last read it. */

@@ -19,10 +19,10 @@ import { constants } from "../../../base/constants/index.ts";
 import { formatTime, parseTime } from "../../../base/rfc3339.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
 import type { TaskState } from "../../../base/task/state.ts";
-import { webhookQueue } from "../../../base/webhooks.ts";
 import type { BulkAction } from "../../../router/admin/bulk-actions.ts";
 import {
   clampOrDefault,
+  queueParameter,
   queueRestriction,
   requestedQueue,
   taskIdsOf,
@@ -31,7 +31,6 @@ import {
 import { cursorPosition, longPoll, runQueueAction } from "../handler-tools.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../route.ts";
 import { fieldError } from "../validation.ts";
-import { webhookQueueIdentity } from "../webhook-queue.ts";
 import { parseTaskFilter } from "./read.ts";
 
 type FilterBody = Type.Static<typeof taskFilterBody>;
@@ -49,7 +48,7 @@ const defaultStates: Readonly<Record<ChangeBody["action"], readonly TaskState[]>
 
 const selectionRule = "or ids is required to select the tasks to delete";
 
-const route = routeFactory(routeTags.admin);
+const route = routeFactory(routeTags.admin, queueParameter);
 
 export const bulkRoutes = [
   route({
@@ -125,6 +124,7 @@ export const bulkRoutes = [
     endpoint: "POST /admin/tasks/cleanup",
     summary: "Delete finished tasks whose retention expires before a given time",
     ...adminWrite,
+    queues: "allowed",
     body: cleanupBody,
     example: { before: "2026-03-06T00:00:00Z", limit: 1000 },
     response: [200, cleanedUpSchema, "The number of deleted tasks"],
@@ -145,11 +145,11 @@ export const bulkRoutes = [
     endpoint: "POST /admin/tasks/count",
     summary: "Count the tasks that match a filter, for at most two seconds",
     ...adminWrite,
+    queues: "allowed",
     body: taskFilterBody,
     example: { command: "mail", state: "dead" },
     response: [200, taskCountSchema, "The number of matching tasks"],
-    handle(original) {
-      const call = resolveWebhookQueue(original);
+    handle(call) {
       const filter = filterOf(call, null);
       return longPoll(call, constants.countMs, ({ signal }) =>
         call.deps.bulk.count(call.tenant, filter, signal),
@@ -161,10 +161,11 @@ export const bulkRoutes = [
     endpoint: "POST /admin/tasks/change",
     summary: "Redrive, cancel, reschedule, reprioritize or delete tasks, up to 1,000 per step",
     ...adminWrite,
+    queues: "allowed",
     body: changeTasksBody,
     example: { action: "redrive", command: "mail", state: "dead" },
     response: [200, changedTasksSchema, "The number of changed tasks and the next step's cursor"],
-    handle: (call) => changeTasks(resolveWebhookQueue(call)),
+    handle: changeTasks,
   }),
 ];
 
@@ -172,23 +173,9 @@ function taskLimit(limit: number | undefined): number {
   return clampOrDefault(limit, constants.actionTasks, constants.actionTasks);
 }
 
-/** Replaces `$webhook` in the body by the underlying queue. @throws QueueError permission_denied */
-function resolveWebhookQueue<Body extends FilterBody>(
-  call: HttpCall<unknown, Body>,
-): HttpCall<unknown, Body> {
-  if (call.body.command !== webhookQueue) return call;
-  const identity = webhookQueueIdentity(call.identity);
-  return {
-    ...call,
-    identity,
-    tenant: identity.tenant,
-    body: { ...call.body, command: call.tenant },
-  };
-}
-
 function filterOf(call: HttpCall<unknown, FilterBody>, fallback: readonly TaskState[] | null) {
   const { state } = call.body;
-  const { queue, tag, more } = parseTaskFilter(call, call.body);
+  const { queue, tag, more } = parseTaskFilter(call.body);
   const states = state === undefined ? fallback : [state];
   return { queue, states, tag, more, allowed: call.identity.queues };
 }

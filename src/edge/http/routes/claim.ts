@@ -17,7 +17,7 @@ import {
   tooManyBodies,
   tryHoldBody,
 } from "../context.ts";
-import { clampOrDefault, queueForbidden, waitMsOf } from "../fields.ts";
+import { clampOrDefault, waitMsOf } from "../fields.ts";
 import { type HttpCall, routeFactory, routeTags } from "../route.ts";
 import type { TaskSerializer } from "../task-json.ts";
 
@@ -31,6 +31,7 @@ const route = routeFactory(routeTags.workers);
 const common = {
   role: "worker",
   scope: "codeq:claim",
+  queues: "allowed",
   alternative: [204, "No task became ready within the wait"],
 } as const;
 
@@ -93,17 +94,12 @@ function claim(
   if (isDisconnected(reply)) handle.cancel();
 }
 
-/** @throws QueueError permission_denied if the token does not allow one of the queues */
-function queuesOf(identity: Identity, commands?: readonly string[]): readonly string[] | null {
-  if (commands === undefined || commands.length === 0) {
-    if (identity.queues === null) return null;
-    if (identity.queues.size > 0) return [...identity.queues];
-    throw new QueueError("permission_denied", "the token allows no queue");
-  }
-  for (const [i, queue] of commands.entries()) {
-    if (!identity.mayUse(queue)) throw queueForbidden(queue, `commands[${i}]`);
-  }
-  return commands;
+/** @throws QueueError permission_denied */
+function queuesOf(identity: Identity, commands: readonly string[] = []): readonly string[] | null {
+  if (commands.length > 0) return commands;
+  if (identity.queues === null) return null;
+  if (identity.queues.size > 0) return [...identity.queues];
+  throw new QueueError("permission_denied", "the token allows no queue");
 }
 
 function sendTasks(call: HttpCall, grants: readonly Grant[], isBatch: boolean): void {

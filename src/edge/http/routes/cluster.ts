@@ -14,6 +14,7 @@ import {
   transferLeaderBody,
   updateMemberBody,
 } from "../../../api/schemas/cluster.ts";
+import { apiField, naming } from "../../../api/schemas/common.ts";
 import { toQueueError } from "../../../api/wire-errors.ts";
 import type { Recycler } from "../../../base/chunk-pool.ts";
 import type { LogFields } from "../../../base/effects.ts";
@@ -30,7 +31,9 @@ import { fieldError } from "../validation.ts";
 const route = routeFactory({ name: "cluster", description: "Nodes, shards and their leaders" });
 
 /** These routes affect all tenants, so they require the role operator, not admin. */
-const operatorRoute = routeFactory(routeTags.admin);
+const operatorRoute = routeFactory(routeTags.admin, {
+  id: naming("node", apiField.string("ID of the node")),
+});
 
 export const clusterRoutes = [
   operatorRoute({

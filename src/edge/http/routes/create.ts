@@ -1,7 +1,7 @@
 /** Routes that create tasks. They are hot, so they use callbacks instead of promises. */
 import type Type from "typebox";
 import type { RawJson } from "../../../api/json/reader.ts";
-import { apiField } from "../../../api/schemas/common.ts";
+import { apiField, naming } from "../../../api/schemas/common.ts";
 import {
   createResultsSchema,
   createTaskBody,
@@ -44,10 +44,14 @@ export const createRoutes = [
     endpoint: "POST /tasks",
     summary: "Create a task; it is durable when the response is sent",
     role: "producer",
+    queues: "named",
     headers: {
-      "Idempotency-Key": apiField.nonEmpty(
-        constants.idempotencyKeyBytes,
-        "Repeating a request with this key returns the same task; a different request gets 409",
+      "Idempotency-Key": naming(
+        "idempotencyKey",
+        apiField.nonEmpty(
+          constants.idempotencyKeyBytes,
+          "Repeating a request with this key returns the same task; a different request gets 409",
+        ),
       ),
     },
     body: createTaskBody,
@@ -61,6 +65,7 @@ export const createRoutes = [
     endpoint: "POST /tasks/batch",
     summary: "Create up to 1,000 tasks; each succeeds or fails individually",
     role: "producer",
+    queues: "named",
     body: createTasksBody,
     item: createTaskBody,
     example: { tasks: [example] },

@@ -4,7 +4,7 @@
  */
 
 import { Readable } from "node:stream";
-import { apiField } from "../../../api/schemas/common.ts";
+import { apiField, plain } from "../../../api/schemas/common.ts";
 import { linkTaskBody, taskLinkSchema } from "../../../api/schemas/tasks.ts";
 import { toQueueError } from "../../../api/wire-errors.ts";
 import { constants } from "../../../base/constants/index.ts";
@@ -12,14 +12,14 @@ import type { TimerHandle } from "../../../base/effects.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
 import type { LiveEvent } from "../../../router/admin/live-events.ts";
 import { isDisconnected, sendError } from "../context.ts";
-import { checkedQueue, requestedId } from "../fields.ts";
+import { requestedId } from "../fields.ts";
 import { audit } from "../handler-tools.ts";
 import { encodeLink } from "../links.ts";
 import { type HttpCall, routeFactory, routeTags } from "../route.ts";
 import { isStillAuthorized } from "../routing.ts";
 import { fieldError } from "../validation.ts";
 import { queueResponse } from "./queues.ts";
-import { readVisibleTask } from "./read.ts";
+import { readVisibleTask, taskParameter } from "./read.ts";
 
 /** Delay before a browser reconnects after a broken connection. */
 const retryMs = 1_000;
@@ -27,7 +27,9 @@ const retryMs = 1_000;
 const eventIdPattern = /^[\x21-\x7e]{0,100}$/u;
 
 const streamQuery = {
-  after: apiField.string("Resume after the event with this ID, like the header Last-Event-ID"),
+  after: plain(
+    apiField.string("Resume after the event with this ID, like the header Last-Event-ID"),
+  ),
   seconds: apiField.integer(
     "Close the stream after this many seconds; 0: after the current state",
     {
@@ -37,7 +39,7 @@ const streamQuery = {
   ),
 };
 
-const route = routeFactory(routeTags.tasks);
+const route = routeFactory(routeTags.tasks, taskParameter);
 
 export const eventRoutes = [
   route({
@@ -72,7 +74,8 @@ export const eventRoutes = [
       const untilMs = deps.clock.wallMs() + seconds * 1000;
       const task = await readVisibleTask(call, id);
       audit(call, "link task", { queue: task.queue, task: task.id, seconds });
-      const link = encodeLink(context, { tenant, id, untilMs, isForEvents: shows === "progress" });
+      const isForEvents = shows === "progress";
+      const link = encodeLink(context, { tenant, queue: task.queue, id, untilMs, isForEvents });
       return { link, until: formatTime(untilMs) };
     },
   }),
@@ -81,12 +84,10 @@ export const eventRoutes = [
     endpoint: "GET /admin/events",
     summary: "Stream the statistics of queues as they change, at most once a second per queue",
     role: "admin",
-    query: { command: apiField.string("Only events of this queue"), ...streamQuery },
+    queues: "allowed",
+    query: { command: apiField.managedQueue("Only events of this queue"), ...streamQuery },
     response: [200, "text/event-stream", "`queue` events, and `lost` if some were missed"],
-    respond(call) {
-      const { command } = call.query;
-      new EventStream(call).start(null, command === undefined ? null : checkedQueue(call, command));
-    },
+    respond: (call) => new EventStream(call).start(null, call.query.command ?? null),
   }),
 ];
 

@@ -9,13 +9,13 @@ import {
 import { apiField } from "../../../api/schemas/common.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
 import { historyNumbers } from "../../../router/admin/samples.ts";
-import { requestedId, requireQueue } from "../fields.ts";
+import { requestedId } from "../fields.ts";
 import { limitOf, limitParameter } from "../handler-tools.ts";
 import { routeFactory, routeTags } from "../route.ts";
 import { nodeResponse, raftGroupResponse } from "./cluster.ts";
-import { readVisibleTask } from "./read.ts";
+import { readVisibleTask, taskParameter } from "./read.ts";
 
-const route = routeFactory(routeTags.admin);
+const route = routeFactory(routeTags.admin, taskParameter);
 
 export const overviewRoutes = [
   route({
@@ -23,6 +23,7 @@ export const overviewRoutes = [
     endpoint: "GET /admin/overview",
     summary: "Get the cluster's problems, the tenant's backlog and its most failing queues",
     role: "admin",
+    queues: "allowed",
     response: [200, overviewSchema, "The combined view of all nodes that responded"],
     async handle({ context, deps, tenant, identity }) {
       const overview = await deps.overview.overview(tenant, identity.queues);
@@ -50,11 +51,11 @@ export const overviewRoutes = [
     endpoint: "GET /admin/history",
     summary: "Get the load of the last hour, as recorded by the responding node",
     role: "admin",
-    query: { command: apiField.name("Only the load of this queue") },
+    queues: "allowed",
+    query: { command: apiField.managedQueue("Only the load of this queue") },
     response: [200, loadHistorySchema, "Samples of all queues together, or of one busy queue"],
     async handle(call) {
       const { command = null } = call.query;
-      if (command !== null) requireQueue(call, command, "command");
       // The totals include queues that a restricted token may not see.
       const isHidden = command === null && call.identity.queues !== null;
       const samples = isHidden ? [] : call.deps.loadHistory.read(call.tenant, command);
@@ -80,6 +81,7 @@ export const overviewRoutes = [
     endpoint: "GET /admin/workers",
     summary: "List the workers that hold tasks, with their oldest leases",
     role: "admin",
+    queues: "allowed",
     query: { limit: limitParameter(100) },
     response: [200, workersSchema, "The workers"],
     async handle(call) {

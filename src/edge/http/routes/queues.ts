@@ -15,7 +15,12 @@ import type { LogFields } from "../../../base/effects.ts";
 import { QueueError } from "../../../base/errors.ts";
 import { missingLimitsText } from "../../../base/health-warning.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
-import { queueSettingsETag } from "../../../base/settings-etag.ts";
+import {
+  type Precondition,
+  queueSettingsETag,
+  satisfies,
+  staleETagMessage,
+} from "../../../base/settings-etag.ts";
 import {
   copyTargetOf,
   pickQueueSettings,
@@ -29,16 +34,17 @@ import {
   consistencyOf,
   consistencyQuery,
   delayMsOf,
+  queueParameter,
   queueRestriction,
   requestedQueue,
-  requireQueue,
 } from "../fields.ts";
 import { audited, pageQuery, paginate, runQueueAction } from "../handler-tools.ts";
 import { preconditionHeaders, preconditionOf, sendETag } from "../preconditions.ts";
+import { checkSettingsChange, editQueueSettings } from "../queue-settings.ts";
 import { adminWrite, type HttpCall, type ResponseOf, routeFactory, routeTags } from "../route.ts";
 import { fieldError } from "../validation.ts";
 
-const route = routeFactory(routeTags.admin);
+const route = routeFactory(routeTags.admin, queueParameter);
 
 export const queueRoutes = [
   route({
@@ -46,6 +52,7 @@ export const queueRoutes = [
     endpoint: "GET /admin/queues",
     summary: "List the tenant's queues, ordered by name",
     role: "admin",
+    queues: "allowed",
     query: { ...pageQuery(constants.listPage), ...consistencyQuery },
     response: [200, queuePageSchema, "A page of queues"],
     async handle(call) {
@@ -89,6 +96,7 @@ export const queueRoutes = [
     endpoint: "PUT /queues/:command",
     summary: "Replace all settings of a queue; omitted ones revert to the server's defaults",
     ...adminWrite,
+    replacesSettings: true,
     headers: preconditionHeaders,
     body: queueSettingsBody,
     example: { maxAttempts: 8, backoffSeconds: 30 },
@@ -96,9 +104,9 @@ export const queueRoutes = [
     async handle(call) {
       const queue = requestedQueue(call);
       const settings = pickQueueSettings(call.body) ?? {};
-      checkSettings(call, queue, settings);
+      checkSettings(queue, settings);
       const precondition = preconditionOf(call);
-      const apply = () => call.deps.admin.setQueue(call.tenant, queue, settings, precondition);
+      const apply = () => replaceSettings(call, queue, settings, precondition);
       await audited(call, "set queue", { queue }, apply, () => settingsForLog(settings));
       return settingsResponse(call, queue, settings);
     },
@@ -150,12 +158,10 @@ function closeRoutes(action: "close" | "open", summary: string) {
       endpoint: `POST /admin/${action}`,
       summary: `${summary} in all queues`,
       ...adminWrite,
+      queues: "all",
       body: emptyBody,
       response,
-      handle(call) {
-        if (call.identity.queues === null) return apply(call);
-        throw new QueueError("permission_denied", "this action needs a token for all queues");
-      },
+      handle: (call) => apply(call),
     }),
   ];
 }
@@ -167,18 +173,38 @@ function setPaused(call: HttpCall, action: "pause" | "resume", forMs: number) {
   }));
 }
 
-/** @throws QueueError invalid_argument, permission_denied */
-function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): void {
-  const { keyWeights = [], copyTo = [], deadLetterQueue } = settings;
+/** @throws QueueError permission_denied, precondition_failed */
+async function replaceSettings(
+  call: HttpCall,
+  queue: string,
+  settings: QueueSettings,
+  precondition: Precondition,
+): Promise<void> {
+  const set = (tags: Precondition) => call.deps.admin.setQueue(call.tenant, queue, settings, tags);
+  if (call.identity.queues === null) {
+    // Such a token may remove anything, so the current settings need not be read.
+    checkSettingsChange(call, {}, settings);
+    return set(precondition);
+  }
+  const isApplied = await editQueueSettings(call, queue, async (current, unchanged) => {
+    if (!satisfies(queueSettingsETag(current), precondition)) return false;
+    checkSettingsChange(call, current, settings);
+    await set(unchanged.length > 0 ? unchanged : precondition);
+    return true;
+  });
+  if (!isApplied) throw new QueueError("precondition_failed", staleETagMessage);
+}
+
+/** @throws QueueError invalid_argument */
+function checkSettings(queue: string, settings: QueueSettings): void {
+  const { keyWeights = [], copyTo = [] } = settings;
   if ((weightsOf(settings)?.size ?? 0) < keyWeights.length) {
     throw fieldError("keyWeights", "names a key twice");
   }
   if (settings.onDead !== undefined && settings.ordered === undefined) {
     throw fieldError("onDead", "requires ordered");
   }
-  if (deadLetterQueue !== undefined) requireQueue(call, deadLetterQueue, "deadLetterQueue");
   const targets = copyTo.map((text) => copyTargetOf(text).queue);
-  for (const target of targets) requireQueue(call, target, "copyTo");
   if (targets.includes(queue)) throw fieldError("copyTo", "names the queue itself");
   if (new Set(targets).size < targets.length) throw fieldError("copyTo", "names a queue twice");
 }

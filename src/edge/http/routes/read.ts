@@ -1,6 +1,6 @@
 /** Routes that list, read and cancel tasks. */
 import type Type from "typebox";
-import { apiField, emptyBody } from "../../../api/schemas/common.ts";
+import { apiField, emptyBody, naming, plain } from "../../../api/schemas/common.ts";
 import { taskFilterBody } from "../../../api/schemas/queues.ts";
 import {
   taskLogSchema,
@@ -18,8 +18,8 @@ import { taskStates } from "../../../base/task/state.ts";
 import { systemTenant } from "../../../base/webhooks.ts";
 import { keyedTaskId } from "../../../router/request-hash.ts";
 import type { ReadConsistency, TaskView } from "../../../router/router.ts";
+import { isTenantAdmin } from "../authorize.ts";
 import {
-  checkedQueue,
   consistencyOf,
   consistencyQuery,
   isNotFoundError,
@@ -39,19 +39,29 @@ import {
 } from "../handler-tools.ts";
 import { type HttpCall, JsonText, routeFactory, routeTags } from "../route.ts";
 import { fieldError } from "../validation.ts";
-import { isTenantAdmin } from "../webhook-queue.ts";
 
-const route = routeFactory(routeTags.tasks);
+/** The path parameter of the routes of one task. */
+export const taskParameter = {
+  id: {
+    schema: naming("task", apiField.uuid("ID of the task")),
+    lookup(call: HttpCall<unknown, unknown, "consistency">) {
+      const isStale = call.query.consistency === "stale";
+      return readVisibleTask(call, requestedId(call), isStale ? "stale" : "linearizable");
+    },
+  },
+};
 
-const { state, tag, text } = taskFilterBody.properties;
+const route = routeFactory(routeTags.tasks, taskParameter);
+
+const { state, command, tag, text } = taskFilterBody.properties;
 
 const listQuery = {
   state,
-  command: apiField.name("Only tasks of this queue"),
+  command,
   tag,
   text,
-  from: apiField.time("Only tasks created at or after this time"),
-  to: apiField.time("Only tasks created before this time"),
+  from: plain(apiField.time("Only tasks created at or after this time")),
+  to: plain(apiField.time("Only tasks created before this time")),
   payloadBytes: apiField.count("Omit payloads larger than this; `payloadBytes` reports their size"),
   ...pageQuery(100),
   ...consistencyQuery,
@@ -75,6 +85,7 @@ export const readRoutes = [
     endpoint: "GET /tasks",
     summary: "List tasks, ordered by ID",
     role: "any",
+    queues: "allowed",
     query: listQuery,
     response: [200, taskPageSchema, "A page of tasks"],
     handle: listTasks,
@@ -84,9 +95,10 @@ export const readRoutes = [
     endpoint: "GET /tasks/by-key",
     summary: "Get the task that was created with an idempotency key",
     role: "any",
+    queues: "allowed",
     query: {
       key: {
-        ...apiField.nonEmpty(constants.idempotencyKeyBytes, "Idempotency key"),
+        ...plain(apiField.nonEmpty(constants.idempotencyKeyBytes, "Idempotency key")),
         required: true,
       },
       ...consistencyQuery,
@@ -151,7 +163,6 @@ export const readRoutes = [
     response: [200, taskSchema, "The canceled task"],
     async handle(call) {
       const id = requestedId(call);
-      if (call.identity.queues !== null) await readVisibleTask(call, id);
       return new JsonText(call.json.task(await call.deps.router.cancel(call.tenant, id)));
     },
   }),
@@ -162,16 +173,18 @@ export const readRoutes = [
  * @throws QueueError not_found, also if the token does not allow the task's queue
  */
 export async function readVisibleTask(
-  { deps: { router }, identity, tenant }: HttpCall,
+  call: HttpCall,
   id: Buffer,
   consistency: ReadConsistency = "linearizable",
 ): Promise<TaskView> {
+  const { identity, tenant } = call;
+  const { router } = call.deps;
   try {
     const task = await router.task(tenant, id, consistency);
     if (identity.queues?.has(task.queue) === false) throw taskNotFound();
     return task;
   } catch (error) {
-    if (!isNotFoundError(error) || !isTenantAdmin(identity)) throw error;
+    if (!isNotFoundError(error) || !isTenantAdmin(call)) throw error;
     const delivery = await router.task(systemTenant, id, consistency);
     if (delivery.queue !== tenant) throw error;
     return delivery;
@@ -215,10 +228,12 @@ async function getResult(call: HttpCall<unknown, unknown, keyof typeof resultQue
   const read = async (wait: { readonly waitMs: number }) => {
     const options = { ...wait, consistency };
     try {
-      if (identity.queues !== null) await readVisibleTask(call, id);
-      return await deps.router.result(call.tenant, id, options);
+      const found = await deps.router.result(call.tenant, id, options);
+      // A task of another queue may have taken the ID of an idempotency key during the wait.
+      if (!identity.mayUse(found.task.queue)) throw taskNotFound();
+      return found;
     } catch (error) {
-      if (!isNotFoundError(error) || !isTenantAdmin(identity)) throw error;
+      if (!isNotFoundError(error) || !isTenantAdmin(call)) throw error;
       const { tenant } = await readVisibleTask(call, id, consistency);
       return deps.router.result(tenant, id, options);
     }
@@ -244,7 +259,7 @@ async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery
   if (state === null && query.state !== undefined) {
     throw fieldError("state", `must be one of ${taskStates.join()}`);
   }
-  const { queue, tag, more } = parseTaskFilter(call, query);
+  const { queue, tag, more } = parseTaskFilter(query);
   const hasMore = Object.keys(more).length > 0;
   const scope = [tenant, "tasks", state ?? "", queue ?? ""];
   if (tag !== null) scope.push(tag);
@@ -267,12 +282,14 @@ async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery
   return inSteps(call, serializeBody({ tasks, cursor }));
 }
 
-/** Parses a task filter, except for its state. @throws QueueError invalid_argument, permission_denied */
-export function parseTaskFilter(
-  call: HttpCall,
-  { command, tag, text, from, to }: Omit<Type.Static<typeof taskFilterBody>, "state">,
-) {
-  const queue = command === undefined ? null : checkedQueue(call, command);
+/** Parses a task filter, except for its state. @throws QueueError invalid_argument */
+export function parseTaskFilter({
+  command,
+  tag,
+  text,
+  from,
+  to,
+}: Omit<Type.Static<typeof taskFilterBody>, "state">) {
   if (tag !== undefined && findInvalidField({ tags: [tag] })) {
     const { kind, charsMax } = taskFields.tags;
     throw fieldError("tag", `must be ${kind}, at most ${charsMax} characters`);
@@ -285,5 +302,5 @@ export function parseTaskFilter(
     ...(from !== undefined && { fromMs: timeFieldMs("from", from) }),
     ...(to !== undefined && { beforeMs: timeFieldMs("to", to) }),
   };
-  return { queue, tag: tag ?? null, more };
+  return { queue: command ?? null, tag: tag ?? null, more };
 }

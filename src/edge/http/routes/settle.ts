@@ -1,5 +1,7 @@
 /** Routes that extend or settle a lease. They are hot, so they use callbacks instead of promises. */
+
 import type Type from "typebox";
+import { apiField, naming } from "../../../api/schemas/common.ts";
 import { exampleTask, resultSchema } from "../../../api/schemas/tasks.ts";
 import {
   abandonBody,
@@ -36,7 +38,9 @@ import { fieldError, fieldPath, parseItem } from "../validation.ts";
 type ResultBody = Type.Static<typeof settleTaskBody>;
 type ResultItem = Type.Static<typeof resultItemBody>;
 
-const route = routeFactory(routeTags.workers);
+const route = routeFactory(routeTags.workers, {
+  id: naming("leasedTask", apiField.uuid("ID of the task")),
+});
 
 /** Maximum size of a heartbeat with a full list of log lines. */
 const heartbeatBytes =
@@ -104,6 +108,7 @@ export const settleRoutes = [
     endpoint: "POST /tasks/batch/results",
     summary: "Finish up to 1,000 tasks; each succeeds or fails individually",
     role: "worker",
+    queues: "named",
     scope: "codeq:result",
     body: settleTasksBody,
     item: resultItemBody,
