@@ -28,7 +28,8 @@ const layers = {
       "queue/(command|command-codec|registry|commands/settle-groups|state/task-record)\\.ts",
       "transport/transport\\.ts",
       // The admission step reads what commands declare, and what the state is charged.
-      "queue/(module|pools|state/queue|state/state)\\.ts",
+      "queue/(module|footprint|pools|commands/create|state/queue|state/state)\\.ts",
+      "storage/free-space\\.ts",
     ],
     core: ["buffer", "crypto"],
   },

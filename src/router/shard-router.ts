@@ -20,11 +20,10 @@ import {
   resolveMaxAttempts,
 } from "../base/task/queue-settings.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
-import type { JobTicket } from "../shard/job-scheduler.ts";
 import type { Query } from "../shard/queries/query.ts";
 import type { QueueState } from "../shard/queries/queue-counts.ts";
 import type { TaskRead } from "../shard/queries/task-reads.ts";
-import type { PendingTasksOf, Shard, ShardListener } from "../shard/shard-port.ts";
+import type { JobTicket, PendingTasksOf, Shard, ShardListener } from "../shard/shard-port.ts";
 import { Admission } from "./admission.ts";
 import type { ClaimDemand } from "./claims/demand.ts";
 import { Waiters } from "./claims/waiters.ts";

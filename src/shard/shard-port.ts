@@ -35,6 +35,7 @@ import type { GroupMember, GroupMembers } from "./replication/members.ts";
 import type { GroupLink } from "./replication/peer-link.ts";
 
 export type { QueueActivity } from "../queue/state/activity.ts";
+export type { JobTicket } from "./job-scheduler.ts";
 export type { PendingTasksOf } from "./pending-tasks.ts";
 
 import type { JoinerClocks } from "./wall-clocks.ts";
