@@ -37,8 +37,13 @@ const task = { command: "mail", payload: 1 };
 
 async function until(what: string, holds: () => Promise<boolean>): Promise<void> {
   const deadlineMs = performance.now() + 90_000;
-  while (!(await holds().catch(() => false))) {
-    assert.ok(performance.now() < deadlineMs, what);
+  let failure = "";
+  const failed = (error: unknown) => {
+    failure = `: ${error}`;
+    return false;
+  };
+  while (!(await holds().catch(failed))) {
+    assert.ok(performance.now() < deadlineMs, what + failure);
     await sleep(50);
   }
 }
@@ -153,23 +158,19 @@ test("a tenant that reads no responses is rejected, and another tenant is not", 
 
 test("a cluster rejects creates while one member's heap is nearly full, and serves workers", async () => {
   const cluster = await Cluster.start({
-    env: { ...authEnv, NODE_OPTIONS: `--max-old-space-size=200 --expose-gc --import=${ballast}` },
+    env: {
+      ...authEnv,
+      QUORUMQ_ROUTING: "forward",
+      NODE_OPTIONS: `--max-old-space-size=200 --expose-gc --import=${ballast}`,
+    },
   });
   try {
     const [other, , full] = cluster.nodes;
     assert.ok(other && full);
-    const post = async (path: string, body: object) => {
-      const headers = {
-        authorization: `Bearer ${tokens.bystander}`,
-        "content-type": "application/json",
-        "quorumq-forward": "yes",
-      };
-      const init = { method: "POST", headers, body: JSON.stringify(body) };
-      const response = await fetch(other.url + path, init);
-      return { status: response.status, text: await response.text() };
-    };
+    const post = (path: string, body: object) => request(other.url, path, body, tokens.bystander);
     const isAccepted = async () => (await post("/v1/tasks", task)).status === 202;
-    await until("a create is accepted", isAccepted);
+    // Several tasks, because an election may lose the response to a claim.
+    for (let i = 0; i < 5; i++) await until("a create is accepted", isAccepted);
     full.server?.signal("SIGUSR2");
     await until("creates are rejected", async () => {
       const { status, text } = await post("/v1/tasks", task);
@@ -180,11 +181,13 @@ test("a cluster rejects creates while one member's heap is nearly full, and serv
       return text.includes('quorumq_findings{kind="low_memory",about="n3"} 1');
     });
     await until("a worker completes a task", async () => {
-      const { id, leaseToken } = JSON.parse(
-        (await post("/v1/tasks/claim", { commands: ["mail"] })).text,
-      );
+      const claimed = await post("/v1/tasks/claim", { commands: ["mail"], leaseSeconds: 10 });
+      assert.equal(claimed.status, 200, claimed.text);
+      const { id, leaseToken } = JSON.parse(claimed.text);
       const result = { status: "COMPLETED", result: {}, leaseToken };
-      return (await post(`/v1/tasks/${id}/result`, result)).status === 200;
+      const settled = await post(`/v1/tasks/${id}/result`, result);
+      assert.equal(settled.status, 200, settled.text);
+      return true;
     });
     full.server?.signal("SIGUSR2");
     await until("creates are accepted again", isAccepted);
