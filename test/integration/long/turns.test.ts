@@ -22,7 +22,7 @@ interface Body {
 
 async function send(endpoint: string, body?: object, status?: number): Promise<Body> {
   const [method = "", path = ""] = endpoint.split(" ");
-  const response = await fetch(server.url + (path === "/metrics" ? path : `/v1${path}`), {
+  const response = await fetch(server.url + (path === "/openapi.json" ? path : `/v1${path}`), {
     method,
     headers: { authorization: `Bearer ${tokens.attacker}`, "content-type": "application/json" },
     ...(body && { body: JSON.stringify(body) }),
