@@ -212,7 +212,9 @@ async function tasksAndQueues(): Promise<void> {
     };
     await Promise.all(times(8, open));
   });
-  await measure("purge", () => send("POST /admin/queues/many/purge", { limit: 10_000 }));
+  await measure("purge", () =>
+    send("POST /admin/queues/many/purge", { states: ["ready"], limit: 10_000 }),
+  );
 }
 
 describe("an event-loop iteration takes at most 20 ms, or 60 ms with the largest commands", () => {
