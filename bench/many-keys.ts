@@ -20,12 +20,12 @@ const batchesInFlight = 2;
 /** The run fails if no task is worked off for this long. */
 const stallMs = 120_000;
 
-/** For each `--queue`: the queue's settings, and the per-key rule of its limit. */
-const kinds: Record<string, { readonly settings: object; readonly perKey?: object }> = {
+/** For each `--queue`: the queue's settings, and those of its limit. */
+const kinds: Record<string, { readonly settings: object; readonly limit?: object }> = {
   plain: { settings: {} },
   ordered: { settings: { ordered: true } },
-  concurrency: { settings: { limits: ["customers"] }, perKey: { concurrency: 1 } },
-  rate: { settings: { limits: ["customers"] }, perKey: { rate: 1, periodSeconds: 3600 } },
+  concurrency: { settings: { limits: ["customers"] }, limit: { keyConcurrency: 1 } },
+  rate: { settings: { limits: ["customers"] }, limit: { keyRate: 1, keyPeriodSeconds: 3600 } },
 };
 
 const { values } = parseArgs({
@@ -162,8 +162,7 @@ async function main(): Promise<void> {
   });
   try {
     await node.launch();
-    if (kind.perKey)
-      await node.put("/v1/limits/customers", JSON.stringify({ perKey: kind.perKey }));
+    if (kind.limit) await node.put("/v1/limits/customers", JSON.stringify(kind.limit));
     if (values.queue !== "plain")
       await node.put(`/v1/queues/${queue}`, JSON.stringify(kind.settings));
     await measure("created", node, `http://${metrics}/metrics`, (count) => fill(node, count));

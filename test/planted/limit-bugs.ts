@@ -30,8 +30,8 @@ export const limitBugs: readonly Planted[] = [
     id: "L4",
     what: "the round robin serves one key twice in a row",
     file: "src/features/limits/state.ts",
-    find: "    if (keyQueue.ready > 0)\n",
-    put: "    if (keyQueue.ready < 0)\n",
+    find: "    if (keyQueue.ready > 0) this.parking.enqueue(",
+    put: "    if (keyQueue.ready < 0) this.parking.enqueue(",
     world: "node",
   },
   {
