@@ -4,6 +4,8 @@
  *
  *   normal ──above the high mark, also after a collection──► pressure ──below the low mark──► normal
  *
+ * Below the critical mark, small tenants are exempt (router/admission.ts).
+ *
  * A follower cannot reject what its leader logs. A member whose heap is nearly full therefore asks
  * the other members to reject new work too, for as long as it repeats the request.
  */
@@ -18,6 +20,7 @@ import { decodeJson } from "../shard/queries/wire.ts";
 const sampleMs = 200;
 /** Fractions of the limits. V8 needs a fifth of the heap to collect at a bearable cost. */
 const marks = {
+  critical: { heap: 0.85, resident: 0.95 },
   high: { heap: 0.75, resident: 0.9 },
   low: { heap: 0.68, resident: 0.85 },
 } as const;
@@ -35,6 +38,7 @@ const reportValidMs = 3_000;
 /** The request `rpcKinds.memory`. */
 export interface MemoryReport {
   readonly text: string;
+  readonly isCritical: boolean;
 }
 
 export interface MemoryMonitorDeps extends Pick<Effects, "clock" | "timers" | "logger"> {
@@ -42,22 +46,22 @@ export interface MemoryMonitorDeps extends Pick<Effects, "clock" | "timers" | "l
   readonly limits: Pick<MachineLimits, "heapBytes" | "memoryBytes">;
   readonly probe: MemoryProbe;
   /** @param reason - why new work is rejected, or null if it is accepted again */
-  readonly setPressure: (reason: string | null) => void;
+  readonly setPressure: (reason: string | null, isCritical: boolean) => void;
   /** Sends a report to the nodes that replicate the same shards. */
   readonly report: (report: MemoryReport) => void;
 }
 
-interface Pressure {
+interface Pressure extends MemoryReport {
   readonly isOfHeap: boolean;
-  readonly text: string;
 }
 
 export class MemoryMonitor {
   private readonly deps: MemoryMonitorDeps;
   private timer: TimerHandle;
   private own: Pressure | null = null;
-  private reported = { text: "", untilMs: Number.NEGATIVE_INFINITY };
+  private reported = { text: "", isCritical: false, untilMs: Number.NEGATIVE_INFINITY };
   private reason: string | null = null;
+  private isCritical = false;
   private nextCollectMs = Number.NEGATIVE_INFINITY;
   private collectPauseMs = 0;
   private nextReportMs = Number.NEGATIVE_INFINITY;
@@ -77,8 +81,8 @@ export class MemoryMonitor {
 
   /** Receives another member's report. */
   handleRequest(request: PeerRequest): void {
-    const { text } = decodeJson<MemoryReport>(request.body);
-    this.reported = { text, untilMs: this.deps.clock.monotonicMs() + reportValidMs };
+    const { text, isCritical } = decodeJson<MemoryReport>(request.body);
+    this.reported = { text, isCritical, untilMs: this.deps.clock.monotonicMs() + reportValidMs };
     this.update();
     request.reply([Buffer.from("null")]);
   }
@@ -100,10 +104,11 @@ export class MemoryMonitor {
       if (this.own === null && found?.isOfHeap === false) found = null;
     }
     // The text keeps the numbers of its start, so that it is logged once.
-    if (found?.isOfHeap !== this.own?.isOfHeap) this.own = found;
+    const { own } = this;
+    this.own = found && own?.isOfHeap === found.isOfHeap ? { ...found, text: own.text } : found;
     if (this.own?.isOfHeap && clock.monotonicMs() >= this.nextReportMs) {
       this.nextReportMs = clock.monotonicMs() + reportMs;
-      report({ text: this.own.text });
+      report({ text: this.own.text, isCritical: this.own.isCritical });
     }
     this.update();
   }
@@ -113,11 +118,22 @@ export class MemoryMonitor {
     const { liveHeapBytes, residentBytes } = probe.read();
     const describe = (what: string, used: number, limit: number) =>
       `node ${nodeId} is low on memory (${what}: ${Math.round(used / MiB)} of ${Math.round(limit / MiB)} MiB)`;
+    const isCritical =
+      liveHeapBytes >= limits.heapBytes * marks.critical.heap ||
+      residentBytes >= limits.memoryBytes * marks.critical.resident;
     if (liveHeapBytes >= limits.heapBytes * marks[this.own?.isOfHeap ? "low" : "high"].heap) {
-      return { isOfHeap: true, text: describe("heap", liveHeapBytes, limits.heapBytes) };
+      return {
+        isOfHeap: true,
+        isCritical,
+        text: describe("heap", liveHeapBytes, limits.heapBytes),
+      };
     }
     if (residentBytes < limits.memoryBytes * marks[this.own ? "low" : "high"].resident) return null;
-    return { isOfHeap: false, text: describe("resident", residentBytes, limits.memoryBytes) };
+    return {
+      isOfHeap: false,
+      isCritical,
+      text: describe("resident", residentBytes, limits.memoryBytes),
+    };
   }
 
   /** Removes garbage, which an idle process would otherwise keep for a long time. */
@@ -136,10 +152,12 @@ export class MemoryMonitor {
     const isReported = clock.monotonicMs() < this.reported.untilMs;
     const text = this.own?.text ?? (isReported ? this.reported.text : null);
     const reason = text && `${text}: new work is rejected until memory is freed`;
-    if (reason === this.reason) return;
+    const isCritical = this.own?.isCritical === true || (isReported && this.reported.isCritical);
+    if (reason === this.reason && isCritical === this.isCritical) return;
     if (reason === null) logger.info("memory pressure has ended");
     else if (this.reason === null) logger.warn(reason, { finding: "low_memory" });
     this.reason = reason;
-    setPressure(reason);
+    this.isCritical = isCritical;
+    setPressure(reason, isCritical);
   }
 }

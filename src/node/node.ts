@@ -363,7 +363,7 @@ export class QueueNode implements ManagedNode {
       nodeId,
       limits: effects.machine,
       probe: openMemoryProbe(budget.youngBytes),
-      setPressure: (reason) => admission.setMemoryPressure(reason),
+      setPressure: (reason, isCritical) => admission.setMemoryPressure(reason, isCritical),
       report: (report) => void broadcast({ ...effects, routes, peers }, rpcKinds.memory, report),
     });
     this.peerHandlers.set(rpcKinds.memory, this.memory);

@@ -61,6 +61,7 @@ export class Admission {
   private unsampledBytes = 0;
   private reserveError: QueueError | null = null;
   private memoryError: QueueError | null = null;
+  private exemptsSmallTenants = false;
   private drainError: QueueError | null = null;
 
   constructor(deps: AdmissionDeps) {
@@ -93,11 +94,19 @@ export class Admission {
   }
 
   /**
-   * Rejects everything new with `overloaded` while the node is short of memory. Claims, settles and
-   * removals continue, because they free memory.
+   * Rejects everything new with `overloaded` while the node is short of memory. If a large tenant may
+   * have caused that, small tenants are exempt. Settles and removals continue, because they free
+   * memory, and so do the claims of a tenant that has few leases.
    * @param reason - the error message, or null when the pressure has ended
+   * @param isCritical - whether not even small tenants fit
    */
-  setMemoryPressure(reason: string | null): void {
+  setMemoryPressure(reason: string | null, isCritical = false): void {
+    const isLarge = (tenant: string) => !this.isSmall(tenant);
+    this.exemptsSmallTenants =
+      reason !== null &&
+      !isCritical &&
+      ([...this.usage.tenants()].some(isLarge) ||
+        this.pools.largestTenants(constants.smallTenantPoolBytes).length > 0);
     this.memoryError =
       reason === null ? null : new QueueError("overloaded", reason, { retryAfterSeconds: 1 });
   }
@@ -183,7 +192,7 @@ export class Admission {
     }
     if (shard)
       return this.admitFootprint(shard, command as CommandOwner, rule(shard.state, command), bytes);
-    this.admitForwarding();
+    this.admitForwarding(tenant);
     return null;
   }
 
@@ -219,12 +228,12 @@ export class Admission {
     const isShort = this.spaceLevel !== "ok" && this.spaceLevel !== "no_creates";
     return isShort
       ? this.diskError("the disk reserve is exhausted")
-      : capacityError(led, tenant, 0);
+      : (this.leaseError(tenant) ?? capacityError(led, tenant, 0));
   }
 
   /** Admits a claim that another node has forwarded. @throws QueueError overloaded */
   admitForwardedClaim(shard: Shard, tenant: string): void {
-    const error = capacityError(shard, tenant, 0);
+    const error = this.leaseError(tenant) ?? capacityError(shard, tenant, 0);
     if (error) throw error;
   }
 
@@ -255,8 +264,27 @@ export class Admission {
 
   // The checks
 
-  private admitForwarding(): void {
-    const error = this.drainError ?? this.memoryError;
+  private isSmall(tenant: string): boolean {
+    return (
+      this.usage.tasks(tenant) < constants.smallTenantTasks &&
+      this.pools.usedBy(tenant) < constants.smallTenantPoolBytes
+    );
+  }
+
+  private memoryErrorOf(tenant: string): QueueError | null {
+    return this.exemptsSmallTenants && this.isSmall(tenant) ? null : this.memoryError;
+  }
+
+  /** A leased task stays in memory, so claims from a backlog on disk could fill the heap. */
+  private leaseError(tenant: string): QueueError | null {
+    if (!this.memoryError) return null;
+    let leased = 0;
+    for (const shard of this.deps.shards) leased += shard?.state.tenants.get(tenant)?.leased ?? 0;
+    return leased < constants.pressureLeases ? null : tooManyLeases;
+  }
+
+  private admitForwarding(tenant: string): void {
+    const error = this.drainError ?? this.memoryErrorOf(tenant);
     if (error) throw error;
   }
 
@@ -265,7 +293,7 @@ export class Admission {
     tasks: Tasks,
     footprintOf: (state: State, tasks: Tasks) => Footprint,
   ): Reservation | null {
-    this.admitForwarding();
+    this.admitForwarding(tasks.tenant);
     const { shards, quotas } = this.deps;
     const replica = shards[target.id];
     // Every shard stores the settings.
@@ -310,7 +338,7 @@ export class Admission {
       this.unsampledBytes = 0;
       this.sampleSpace?.();
     }
-    const error = this.drainError ?? this.reserveError ?? this.memoryError;
+    const error = this.drainError ?? this.reserveError ?? this.memoryErrorOf(tenant);
     if (error) return error;
     const exceeded = this.checkQuotas(tenant, footprint, queues);
     if (exceeded) return exceeded;
@@ -434,6 +462,13 @@ function capacityError(target: ShardTarget, tenant: string, bytes: number): Queu
 function quotaError(message: string): QueueError {
   return new QueueError("rate_limited", message, { retryAfterSeconds: 5 });
 }
+
+const tooManyLeases = new QueueError(
+  "overloaded",
+  `the node is low on memory, and the tenant has ${constants.pressureLeases} or more leased tasks: ` +
+    "settle some before claiming more",
+  { retryAfterSeconds: 1 },
+);
 
 const resultTooLargeForDisk = new QueueError(
   "insufficient_storage",

@@ -79,6 +79,11 @@ export const tenancyConstants = {
   admissionRetryMs: 1000,
   /** Admitted bytes after which free space is sampled at once, and not only every second. */
   admissionSampleBytes: 4 * MiB,
+  /** A tenant with fewer unfinished tasks and pool bytes cannot have caused memory pressure. */
+  smallTenantTasks: 1_000,
+  smallTenantPoolBytes: 1 * MiB,
+  /** The leases from which a tenant's claims are rejected under memory pressure. Each takes up to 1 KiB. */
+  pressureLeases: 10_000,
   /** The minimum interval between reports of usage to the owners of unreplicated shards. */
   usageReportMs: 5,
   /** How often an owner finds changed usage, and how often it repeats all of it. */

@@ -19,6 +19,8 @@ export class Tenant {
   hasSettings = false;
   /** The sum of its queues' `storedTasks`, which they keep current. */
   tasks = 0;
+  /** The sum of its queues' `leased`. */
+  leased = 0;
   dirty = false;
 
   constructor(name: string) {
@@ -106,6 +108,7 @@ export class Queue {
 
   set leased(count: number) {
     this.tenant.tasks += count - this.leasedCount;
+    this.tenant.leased += count - this.leasedCount;
     this.leasedCount = count;
   }
 

@@ -13,6 +13,7 @@ class Process {
   resident = 20;
   garbage = 0;
   collections = 0;
+  isCritical = false;
   readonly reasons: (string | null)[] = [];
   readonly reports: MemoryReport[] = [];
   readonly monitor = new MemoryMonitor({
@@ -32,7 +33,10 @@ class Process {
       },
       close: () => undefined,
     },
-    setPressure: (reason) => this.reasons.push(reason),
+    setPressure: (reason, isCritical) => {
+      this.reasons.push(reason);
+      this.isCritical = isCritical;
+    },
     report: (report) => this.reports.push(report),
   });
 
@@ -60,6 +64,14 @@ test("resident memory has marks of its own, and is not reported to other members
   assert.notEqual(node.after({ resident: 172 }), null);
   assert.equal(node.after({ resident: 169 }), null);
   assert.deepEqual(node.reports, []);
+});
+
+test("pressure is critical above a further mark of the heap or of resident memory", () => {
+  const node = new Process();
+  const changes = [{ live: 80 }, { live: 86 }, { live: 80 }, { resident: 191 }];
+  const seen = changes.map((change) => node.after(change) !== null && node.isCritical);
+  assert.deepEqual(seen, [false, true, false, true]);
+  assert.equal(node.reports.at(-1)?.isCritical, true);
 });
 
 test("garbage is collected and rejects nothing", () => {

@@ -283,6 +283,35 @@ for (const [code, begin] of Object.entries(conditions)) {
   });
 }
 
+test("memory pressure exempts small tenants from a large one's rejection, unless it is critical", async (t) => {
+  const node = await Node.start(t, 4);
+  const rejected = { code: "overloaded" };
+  await node.create("large", Array(constants.smallTenantTasks).fill({}));
+  node.router.admission.setMemoryPressure("memory is short");
+  await assert.rejects(node.create("large", [{}]), rejected);
+  await node.create("t", [{}]);
+  await node.schedule("s", "q");
+  await node.workflow("w", ["a"]);
+  node.router.admission.setMemoryPressure("memory is short", true);
+  await assert.rejects(node.create("t", [{}]), rejected);
+  node.router.admission.setMemoryPressure("memory is short");
+  await node.create("t", Array(constants.smallTenantTasks).fill({}));
+  await assert.rejects(node.create("t", [{}]), rejected, "the tenant has become large");
+});
+
+test("under memory pressure, a tenant with many leases cannot claim more", async (t) => {
+  const node = await Node.start(t, 1);
+  const batches = constants.pressureLeases / 1000;
+  for (const _ of numbers(batches + 2)) await node.create("t", Array(1000).fill({}));
+  await node.create("other", [{}]);
+  node.router.admission.setMemoryPressure("memory is short");
+  for (const _ of numbers(batches)) await node.claim("t", "q", 1000);
+  await assert.rejects(node.claim("t", "q", 1), { code: "overloaded", message: /leased tasks/ });
+  assert.equal((await node.claim("other", "q", 1)).length, 1);
+  await node.admin.purge("t", "q", { states: ["leased"], ids: null, limit: 1, signal });
+  assert.equal((await node.claim("t", "q", 1)).length, 1);
+});
+
 test("a command that was not admitted does not make its request's outcome unknown", async (t) => {
   const node = await Node.start(t, 1);
   node.router.admission.setMemoryPressure("memory is short");
