@@ -8,7 +8,7 @@
 
 /** The schemas of the HTTP API, from which clients derive their types. */
 const schemas = ["api/schemas/", "features/[^/]+/schema\\.ts"];
-const edge = ["api/", "auth/", "edge/connection-table\\.ts", "router/"];
+const edge = ["api/", "auth/", "router/"];
 const belowFeatures = "(?!node/|features/|client/|cli/|dashboard/|main)";
 
 /**
@@ -50,7 +50,6 @@ const layers = {
   monitoring: {
     src: [
       "(cluster|config|edge/grpc|platform|queue|router|shard|storage|transport)/",
-      "edge/connection-table\\.ts",
     ],
   },
   // Offline tools open a store the way a node does, with the modules of all features.

@@ -2,7 +2,7 @@
 import type { NodeBudget } from "../base/constants/budget.ts";
 import type { Effects } from "../base/effects.ts";
 import type { HealthWarning } from "../base/health-warning.ts";
-import type { ConnectionTable } from "../edge/connection-table.ts";
+import type { ConnectionTable } from "../router/connection-table.ts";
 
 /** How long the warning lasts after a connection was closed at the bound. */
 const warningMs = 60_000;

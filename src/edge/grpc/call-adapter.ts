@@ -20,12 +20,12 @@ import {
 import { joinMessages, tryReadMessage } from "../../api/protobuf/grpc-framing.ts";
 import { assert } from "../../base/assert.ts";
 import type { RequestBudget } from "../../base/request-budget.ts";
-import type { Router } from "../../router/router.ts";
 import {
   type ConnectionActivity,
   type ConnectionTable,
   closedConnection,
-} from "../connection-table.ts";
+} from "../../router/connection-table.ts";
+import type { Router } from "../../router/router.ts";
 import { MessageAssembler } from "./assembler.ts";
 import {
   type CallFlow,

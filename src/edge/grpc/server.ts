@@ -15,9 +15,9 @@ import { certificateNameOf, tokenOfName } from "../../auth/client-certificate.ts
 import { constants } from "../../base/constants/index.ts";
 import { type Acceptor, fallbackHost } from "../../base/listener.ts";
 import type { Lease, WorkerOrigin } from "../../router/admin/lease-holders.ts";
+import type { ConnectionTable } from "../../router/connection-table.ts";
 import type { LeaseCancellation } from "../../router/router.ts";
 import { TenantShares } from "../../router/tenant-shares.ts";
-import type { ConnectionTable } from "../connection-table.ts";
 import { type CallAdapters, createCallAdapters } from "./call-adapter.ts";
 import { HealthService } from "./health.ts";
 import { ProducerHandler } from "./producer-stream.ts";

@@ -14,7 +14,7 @@ import type { Server, ServerResponse } from "node:http";
 import { Server as NetServer, type Socket } from "node:net";
 import { constants } from "../../base/constants/index.ts";
 import type { Timers } from "../../base/effects.ts";
-import type { ConnectionTable } from "../connection-table.ts";
+import type { ConnectionTable } from "../../router/connection-table.ts";
 
 export class HttpConnections {
   private readonly timers: Timers;

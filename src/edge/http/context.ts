@@ -29,11 +29,11 @@ import type { MembersAdmin } from "../../router/admin/members.ts";
 import type { OverviewReader } from "../../router/admin/overview.ts";
 import type { LoadHistory } from "../../router/admin/samples.ts";
 import type { TaskHistories } from "../../router/admin/task-history.ts";
+import type { ConnectionTable } from "../../router/connection-table.ts";
 import type { Router } from "../../router/router.ts";
 import { TenantSemaphore } from "../../router/scheduled-work.ts";
 import { TenantShares } from "../../router/tenant-shares.ts";
 import type { WriteTracker } from "../../router/write-tracker.ts";
-import type { ConnectionTable } from "../connection-table.ts";
 import type { DashboardFiles } from "./dashboard-files.ts";
 import { jsonType, ResponseBatch } from "./response-batch.ts";
 

@@ -8,9 +8,9 @@ import { sha256OfToken } from "../../../src/auth/token-entries.ts";
 import type { ClientRateLimiter } from "../../../src/base/client-rate-limiter.ts";
 import { type BufferBudget, defaultBudget } from "../../../src/base/constants/budget.ts";
 import type { LogFields, Logger, TimerHandle, Timers } from "../../../src/base/effects.ts";
-import { ConnectionTable } from "../../../src/edge/connection-table.ts";
 import { createGrpcServer, type GrpcServer } from "../../../src/edge/grpc/server.ts";
 import { createClock } from "../../../src/platform/system.ts";
+import { ConnectionTable } from "../../../src/router/connection-table.ts";
 import { wire } from "../proto/wire.ts";
 import { ScriptedRouter } from "./scripted-router.ts";
 

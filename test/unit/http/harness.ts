@@ -10,7 +10,6 @@ import type { ClientRateLimiter } from "../../../src/base/client-rate-limiter.ts
 import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import type { LogFields } from "../../../src/base/effects.ts";
 import type { HealthWarning } from "../../../src/base/health-warning.ts";
-import { ConnectionTable } from "../../../src/edge/connection-table.ts";
 import type { HttpDeps, HttpServerLimits } from "../../../src/edge/http/context.ts";
 import type { DashboardFiles } from "../../../src/edge/http/dashboard-files.ts";
 import { createHttpServer, type HttpServer } from "../../../src/edge/http/server.ts";
@@ -20,6 +19,7 @@ import { createLogger } from "../../../src/platform/logger.ts";
 import { createMetrics, type MetricsRegistry } from "../../../src/platform/metrics.ts";
 import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
 import type { TaskHistoryView } from "../../../src/router/admin/task-history.ts";
+import { ConnectionTable } from "../../../src/router/connection-table.ts";
 import { parse } from "../config/sources.ts";
 import { FakeAdmin } from "./fakes/admin.ts";
 import { FakeBulkActions } from "./fakes/bulk-actions.ts";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ConnectionTable } from "../../../src/edge/connection-table.ts";
+import { ConnectionTable } from "../../../src/router/connection-table.ts";
 
 class Clients {
   nowMs = 0;

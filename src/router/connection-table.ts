@@ -13,7 +13,6 @@
  * Within the group, it belongs to the client (subject and address) that has the most. Idle
  * connections go before busy ones, and then the least recently used.
  */
-import type { Socket } from "node:net";
 import type { Clock } from "../base/effects.ts";
 
 /** Time in which a well-behaved client completes its handshake and sends its token. */
@@ -22,7 +21,12 @@ const unauthenticatedShare = 1 / 4;
 /** The tenant of a connection that has not presented a valid token. */
 const noTenant = "";
 
-type Endpoints = Pick<Socket, "remoteAddress" | "remotePort" | "localAddress" | "localPort">;
+interface Endpoints {
+  readonly remoteAddress?: string | undefined;
+  readonly remotePort?: number | undefined;
+  readonly localAddress?: string | undefined;
+  readonly localPort?: number | undefined;
+}
 
 export interface AcceptedSocket extends Endpoints {
   destroy(): unknown;
