@@ -25,3 +25,12 @@ export const webhookDefaults = {
   backoffMaxSeconds: 36_000,
   doneRetentionSeconds: 3_600,
 } as const;
+
+/** Why a URL can never be called. Each text follows the name of the field. */
+export const webhookUrlFaults = {
+  invalid: "is not a valid URL",
+  blocked: "has a private address, which is called only if webhooks.allow lists it",
+} as const;
+
+/** Returns one of `webhookUrlFaults`, or null if the URL may be called. */
+export type WebhookUrlCheck = (url: string) => string | null;

@@ -4,6 +4,7 @@
  */
 
 import { join } from "node:path";
+import type { AddressRules } from "../platform/webhook-addresses.ts";
 import type { Config } from "./keys.ts";
 import type { ConfigFiles } from "./sources.ts";
 import {
@@ -43,6 +44,11 @@ export function hasAuthentication(config: Config): boolean {
   const { tokensFile, issuersFile, producerConfig, workerConfig } = config.auth;
   const isFileSet = tokensFile !== "" || issuersFile !== "";
   return isFileSet || producerConfig !== null || workerConfig !== null;
+}
+
+/** Returns which private addresses webhooks may call. */
+export function addressRulesOf(config: Config): AddressRules {
+  return { allow: config.webhooks.allow, allowsLoopback: isLoopbackOnly(config) };
 }
 
 export function isLoopbackOnly(config: Config): boolean {

@@ -3,13 +3,14 @@
 import { constants } from "../base/constants/index.ts";
 import type { Config } from "../config/config.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
-import { isEncrypted } from "../config/rules.ts";
+import { addressRulesOf, isEncrypted } from "../config/rules.ts";
 import { formatAddress } from "../config/value-types.ts";
 import type { HttpDeps, HttpOptions } from "../edge/http/context.ts";
 import { createMetricsServer, type MetricsServer } from "../edge/http/metrics-server.ts";
 import { createHttpServer, type HttpServer } from "../edge/http/server.ts";
 import { type BackedUpShard, createBackups } from "../ops/backup/backup.ts";
 import { shareRendering } from "../platform/shared-rendering.ts";
+import { createWebhookUrlCheck } from "../platform/webhook-addresses.ts";
 import type { NodeDescription } from "../router/admin/cluster-status.ts";
 import { LiveEventPoller } from "../router/admin/live-events.ts";
 import { TaskHistoryRouter } from "../router/admin/task-history.ts";
@@ -94,10 +95,11 @@ export class HttpEdge {
 
 /** @param storeClusterId - the random id generated when the node's store was created */
 function httpOptions(
-  { http, limits, defaults, raft, cluster }: Config,
+  config: Config,
   { id, version }: NodeDescription,
   storeClusterId: string,
 ): HttpOptions {
+  const { http, limits, defaults, raft, cluster } = config;
   const isAlone = !raft.enabled && !cluster.enabled;
   return {
     ...http,
@@ -107,6 +109,7 @@ function httpOptions(
     cursorSecret: isAlone ? storeClusterId : raft.secret,
     payloadBytes: limits.payloadBytes,
     bodyBytes: limits.bodyBytes,
+    checkWebhookUrl: createWebhookUrlCheck(addressRulesOf(config)),
     maxAttemptsDefault: defaults.maxAttempts,
     leaseSecondsDefault: defaults.leaseSeconds,
   };

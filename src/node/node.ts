@@ -36,7 +36,7 @@ import type { ProcessRole, ShardStatus } from "../cluster/processes/process-role
 import { moveDamagedStoreAside, recordDamage } from "../cluster/rejoin.ts";
 import { type Config, ConfigError } from "../config/config.ts";
 import type { ManagedNode, NodeEffects } from "../config/node-environment.ts";
-import { isLoopbackOnly } from "../config/rules.ts";
+import { addressRulesOf, isLoopbackOnly } from "../config/rules.ts";
 import { loadCredentials } from "../config/tokens.ts";
 import { createGrpcServer, type GrpcServer, type GrpcServerOptions } from "../edge/grpc/server.ts";
 import type { FeatureContext } from "../features/feature.ts";
@@ -56,6 +56,7 @@ import { openMemoryProbe } from "../platform/memory.ts";
 import { createOutbound } from "../platform/outbound.ts";
 import { type ProcessMetrics, startProcessMetrics } from "../platform/process-metrics.ts";
 import { cpuMs } from "../platform/system.ts";
+import { createWebhookUrlCheck } from "../platform/webhook-addresses.ts";
 import type { Admin } from "../router/admin/admin.ts";
 import type { NodeDescription } from "../router/admin/cluster-status.ts";
 import { type Lease, LeaseHolders } from "../router/admin/lease-holders.ts";
@@ -568,6 +569,7 @@ function grpcOptions(config: Config, listens: boolean): GrpcServerOptions {
   return {
     addresses: listens ? config.grpc.addr : [],
     payloadBytes: config.limits.payloadBytes,
+    checkWebhookUrl: createWebhookUrlCheck(addressRulesOf(config)),
     defaultMaxAttempts: config.defaults.maxAttempts,
     defaultLeaseMs: config.defaults.leaseSeconds * 1000,
     slowMs: config.http.slowMs,

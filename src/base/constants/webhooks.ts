@@ -32,6 +32,8 @@ export const webhookConstants = {
   webhookStopMs: 5_000,
   /** Entries in the allowlist of otherwise blocked hosts, addresses and networks. */
   webhookAllow: 64,
+  /** Hosts for which an edge remembers whether they may be called. */
+  webhookCheckedHosts: 256,
   /** How long a tenant's previous secret still signs calls after a rotation. */
   webhookSecretMs: 86_400_000,
   /** Subscriptions per tenant. */

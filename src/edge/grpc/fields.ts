@@ -10,6 +10,7 @@ import {
   taskFieldList,
 } from "../../base/task/fields.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
+import { type WebhookUrlCheck, webhookUrlFaults } from "../../base/webhooks.ts";
 import type { TaskToCreate } from "../../router/router.ts";
 
 /** Preallocated, because a frame can hold half a million tasks that fail for the same reason. */
@@ -38,6 +39,7 @@ export type TaskDraft = { -readonly [Field in keyof TaskToCreate]: TaskToCreate[
 export interface CreateRules {
   /** Maximum payload size. */
   readonly payloadBytes: number;
+  readonly checkWebhookUrl: WebhookUrlCheck;
   /** The default for tasks that specify none, 1..1000. */
   readonly maxAttempts: number;
 }
@@ -78,7 +80,7 @@ export function fillDraft(
   const { maxAttempts } = frame;
   draft.maxAttempts =
     maxAttempts <= 0 ? rules.maxAttempts : Math.min(maxAttempts, constants.maxAttemptsMax);
-  return fillTimes(draft, frame, nowMs) ?? fillMetadata(draft, frame);
+  return fillTimes(draft, frame, nowMs) ?? fillMetadata(draft, frame, rules);
 }
 
 function fillTimes(draft: TaskDraft, frame: CreateFrame, nowMs: number): QueueError | null {
@@ -97,7 +99,7 @@ function fillTimes(draft: TaskDraft, frame: CreateFrame, nowMs: number): QueueEr
   return null;
 }
 
-function fillMetadata(draft: TaskDraft, frame: CreateFrame): QueueError | null {
+function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules): QueueError | null {
   const { idempotencyKey, fields } = frame;
   draft.idempotencyKey = idempotencyKey === "" ? null : idempotencyKey;
   draft.metadata = null;
@@ -110,6 +112,8 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame): QueueError | null {
     return (
       taskFieldErrors.get(invalid) ?? fieldError(protoNameOf(invalid), describeFieldRule(invalid))
     );
+  const fault = fields.webhook === undefined ? null : rules.checkWebhookUrl(fields.webhook);
+  if (fault !== null) return webhookErrors.get(fault) ?? fieldError("webhook", fault);
   draft.metadata = encodeMetadata(fields);
   return null;
 }
@@ -117,6 +121,10 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame): QueueError | null {
 /** Preallocated validation errors by task field. */
 const taskFieldErrors: ReadonlyMap<TaskField, QueueError> = new Map(
   taskFieldList.map((field) => [field, fieldError(protoNameOf(field), describeFieldRule(field))]),
+);
+
+const webhookErrors: ReadonlyMap<string, QueueError> = new Map(
+  Object.values(webhookUrlFaults).map((fault) => [fault, fieldError("webhook", fault)]),
 );
 
 function fieldError(field: string, rule: string): QueueError {

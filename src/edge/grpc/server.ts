@@ -14,6 +14,7 @@ import { createEdgeLogs } from "../../api/throttled-log.ts";
 import { certificateNameOf, tokenOfName } from "../../auth/client-certificate.ts";
 import { constants } from "../../base/constants/index.ts";
 import { type Acceptor, fallbackHost } from "../../base/listener.ts";
+import type { WebhookUrlCheck } from "../../base/webhooks.ts";
 import type { Lease, WorkerOrigin } from "../../router/admin/lease-holders.ts";
 import type { ConnectionTable } from "../../router/connection-table.ts";
 import type { LeaseCancellation } from "../../router/router.ts";
@@ -44,6 +45,7 @@ export interface GrpcServerOptions {
   readonly addresses: readonly { readonly host: string; readonly port: number }[];
   /** Maximum payload size, at most `constants.payloadBytesMax`. */
   readonly payloadBytes: number;
+  readonly checkWebhookUrl: WebhookUrlCheck;
   /** Defaults for tasks and Readys. */
   readonly defaultMaxAttempts: number;
   readonly defaultLeaseMs: number;
@@ -103,8 +105,13 @@ class StreamServer implements GrpcServer {
   private isServing: boolean | null = null;
 
   constructor(deps: GrpcServerDeps, options: GrpcServerOptions) {
-    const { payloadBytes, defaultMaxAttempts, defaultLeaseMs, slowMs } = options;
-    const rules = { payloadBytes, maxAttempts: defaultMaxAttempts, leaseMs: defaultLeaseMs };
+    const { payloadBytes, checkWebhookUrl, defaultMaxAttempts, defaultLeaseMs, slowMs } = options;
+    const rules = {
+      payloadBytes,
+      checkWebhookUrl,
+      maxAttempts: defaultMaxAttempts,
+      leaseMs: defaultLeaseMs,
+    };
     const streamShares = new TenantShares(deps.router.nodeBudget.buffers.grpcStreams);
     this.connectionTable = deps.connectionTable;
     this.deps = { ...deps, rules, slowMs, streamShares, logs: createEdgeLogs(deps) };

@@ -17,6 +17,7 @@ import { QueueError } from "../../base/errors.ts";
 import type { HealthWarning } from "../../base/health-warning.ts";
 import { type Acceptor, unmapAddress } from "../../base/listener.ts";
 import type { RequestBudget } from "../../base/request-budget.ts";
+import type { WebhookUrlCheck } from "../../base/webhooks.ts";
 import type { Admin } from "../../router/admin/admin.ts";
 import type { BulkActions } from "../../router/admin/bulk-actions.ts";
 import {
@@ -104,6 +105,7 @@ export interface HttpOptions {
   readonly payloadBytes: number;
   /** Maximum size of the body of a batch route. */
   readonly bodyBytes: number;
+  readonly checkWebhookUrl: WebhookUrlCheck;
   /** Defaults for requests that specify no value. */
   readonly maxAttemptsDefault: number;
   readonly leaseSecondsDefault: number;

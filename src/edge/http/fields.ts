@@ -125,19 +125,31 @@ export function checkPayload({ bytes, from, to }: RawJson, bytesMax: number, pat
   }
 }
 
+/** @throws QueueError invalid_argument if the node can never call the URL */
+export function requireCallableUrl(
+  { context }: HttpCall,
+  url: string | undefined,
+  field: string,
+): void {
+  const fault = url === undefined ? null : context.options.checkWebhookUrl(url);
+  if (fault !== null) throw fieldError(field, fault);
+}
+
 interface NewTaskBody {
   readonly command: string;
   readonly payload: RawJson;
   readonly priority?: number;
   readonly maxAttempts?: number;
+  readonly webhook?: string;
 }
 
 /**
- * Checks the payload of a new task.
+ * Checks the payload and the webhook of a new task.
  * @param path - the task's path in its batch, or ""
  */
-export function validateNewTask(call: HttpCall, { payload }: NewTaskBody, path: string): void {
+export function validateNewTask(call: HttpCall, { payload, webhook }: NewTaskBody, path: string): void {
   checkPayload(payload, call.context.options.payloadBytes, path);
+  if (webhook !== undefined) requireCallableUrl(call, webhook, fieldPath(path, "webhook"));
 }
 
 /**

@@ -20,6 +20,7 @@ import {
   rejectDotSegment,
   rejectOrderedKey,
   timeFieldMs,
+  validateNewTask,
 } from "../../edge/http/fields.ts";
 import { inSteps, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
@@ -208,6 +209,7 @@ function toSchedule(
   const { body } = call;
   const { payload } = body;
   checkPayload(payload, constants.schedulePayloadBytes, "");
+  validateNewTask(call, body, "");
   const fields = pickTaskFields(body);
   const out = new ByteWriter(payload.to - payload.from + 64);
   encodeRecord(out, maxAttemptsOf(call, body), fields && encodeMetadata(fields), payload);

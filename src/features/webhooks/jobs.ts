@@ -1,11 +1,11 @@
 /** Starts the webhook dispatcher and the subscription notifier. */
 import type { WebhookQueueSettings } from "../../base/webhook-secrets.ts";
 import { systemTenant } from "../../base/webhooks.ts";
-import { isLoopbackOnly } from "../../config/rules.ts";
+import { addressRulesOf } from "../../config/rules.ts";
 import { createOutbound } from "../../platform/outbound.ts";
+import { createAddressFilter } from "../../platform/webhook-addresses.ts";
 import type { Job } from "../../router/periodic-job.ts";
 import type { FeatureContext } from "../feature.ts";
-import { createAddressFilter } from "./delivery/addresses.ts";
 import { WebhookDispatcher } from "./delivery/dispatcher.ts";
 import { WebhookFailures } from "./delivery/failures.ts";
 import { Notifier } from "./delivery/notifier.ts";
@@ -14,7 +14,6 @@ import { WebhookSender } from "./delivery/sender.ts";
 
 export function startWebhookJobs(context: FeatureContext): Job[] {
   const { router, admin, config, self, clock, timers, logger, metrics } = context;
-  const { allow } = config.webhooks;
   const sender = new WebhookSender(
     { outbound: createOutbound(timers), clock, metrics },
     {
@@ -23,7 +22,7 @@ export function startWebhookJobs(context: FeatureContext): Job[] {
         const settings: WebhookQueueSettings = router.queueSettings(systemTenant, tenant) ?? {};
         return secretsOf(config.webhooks, tenant, settings.secretTurn, clock.wallMs());
       },
-      mayReach: createAddressFilter({ allow, allowsLoopback: isLoopbackOnly(config) }),
+      mayReach: createAddressFilter(addressRulesOf(config)),
     },
   );
   const replicas = () => router.routes.replicas();

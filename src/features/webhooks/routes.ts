@@ -10,7 +10,7 @@ import { formatTime } from "../../base/rfc3339.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import type { SecretGeneration, WebhookQueueSettings } from "../../base/webhook-secrets.ts";
 import { systemTenant } from "../../base/webhooks.ts";
-import { clampOrDefault, pathParameter } from "../../edge/http/fields.ts";
+import { clampOrDefault, pathParameter, requireCallableUrl } from "../../edge/http/fields.ts";
 import { audit } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import { fieldError } from "../../edge/http/validation.ts";
@@ -119,7 +119,7 @@ function termsOf(call: WebhookCall<Type.Static<typeof subscribeBody>>): Subscrip
   const allowed = identity.queues && [...identity.queues].slice(0, constants.subscriptionQueues);
   const queues = body.eventTypes ?? allowed ?? (dialect === "codeq" ? codeqQueues : []);
   if (queues.length === 0) throw fieldError("eventTypes", "must name at least one queue");
-  if (!URL.canParse(url)) throw fieldError("callbackUrl", "is not a valid URL");
+  requireCallableUrl(call, url, "callbackUrl");
   if (mode === "group" && groupId === "") {
     throw fieldError("groupId", "is required with deliveryMode group");
   }

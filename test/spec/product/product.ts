@@ -61,6 +61,7 @@ const httpOptions = {
   nodeId: self.id,
   version: self.version,
   cursorSecret: "secret",
+  checkWebhookUrl: () => null,
   maxAttemptsDefault: config.defaults.maxAttempts,
   leaseSecondsDefault: config.defaults.leaseSeconds,
 };

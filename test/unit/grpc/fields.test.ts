@@ -10,6 +10,11 @@ test("a negative delay is rejected rather than clamped", () => {
   const frame = new CreateFrame(task, { field: 2, from: 0, to: task.length });
   frame.next();
   assert.equal(frame.delaySeconds, -5);
-  const error = fillDraft(createDraft(), frame, { payloadBytes: 10, maxAttempts: 1 }, 0);
+  const error = fillDraft(
+    createDraft(),
+    frame,
+    { payloadBytes: 10, maxAttempts: 1, checkWebhookUrl: () => null },
+    0,
+  );
   assert.deepEqual([error?.code, error?.field], ["invalid_argument", "delay_seconds"]);
 });

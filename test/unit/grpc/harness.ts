@@ -11,6 +11,7 @@ import type { LogFields, Logger, TimerHandle, Timers } from "../../../src/base/e
 import { createGrpcServer, type GrpcServer } from "../../../src/edge/grpc/server.ts";
 import { createClock } from "../../../src/platform/system.ts";
 import { ConnectionTable } from "../../../src/router/connection-table.ts";
+import { createWebhookUrlCheck } from "../../../src/platform/webhook-addresses.ts";
 import { wire } from "../proto/wire.ts";
 import { ScriptedRouter } from "./scripted-router.ts";
 
@@ -108,6 +109,7 @@ export async function startServer(
     {
       addresses: [{ host: "127.0.0.1", port: 0 }],
       payloadBytes: 1024 * 1024,
+      checkWebhookUrl: createWebhookUrlCheck({ allow: ["10.1.0.0/16"], allowsLoopback: true }),
       defaultMaxAttempts: 5,
       defaultLeaseMs: 300_000,
       slowMs: 1_000,

@@ -18,6 +18,7 @@ import { features } from "../../../src/node/features.ts";
 import { createLogger } from "../../../src/platform/logger.ts";
 import { createMetrics, type MetricsRegistry } from "../../../src/platform/metrics.ts";
 import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
+import { createWebhookUrlCheck } from "../../../src/platform/webhook-addresses.ts";
 import type { TaskHistoryView } from "../../../src/router/admin/task-history.ts";
 import { ConnectionTable } from "../../../src/router/connection-table.ts";
 import { parse } from "../config/sources.ts";
@@ -152,6 +153,7 @@ export class Harness {
         cursorSecret: "a secret",
         payloadBytes: setup.payloadBytes ?? 1024 * 1024,
         bodyBytes: setup.bodyBytes ?? 8 * 1024 * 1024,
+        checkWebhookUrl: createWebhookUrlCheck({ allow: ["10.1.0.0/16"], allowsLoopback: true }),
         maxAttemptsDefault: 5,
         leaseSecondsDefault: 300,
         ...(setup.corsOrigins && { corsOrigins: setup.corsOrigins }),

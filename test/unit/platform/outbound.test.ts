@@ -9,10 +9,10 @@ import { join } from "node:path";
 import { after, afterEach, before, beforeEach, describe, mock, test } from "node:test";
 import { runCerts } from "../../../src/cli/commands/certs.ts";
 import type { CliSession } from "../../../src/cli/session.ts";
-import { createAddressFilter } from "../../../src/features/webhooks/delivery/addresses.ts";
 import { createOutbound, type OutboundRequest } from "../../../src/platform/outbound.ts";
 import { createProxySelector, type ProxyVariables } from "../../../src/platform/proxy.ts";
 import { createClock, createTimers } from "../../../src/platform/system.ts";
+import { createAddressFilter } from "../../../src/platform/webhook-addresses.ts";
 import { ForwardProxy, listenLocally } from "../../forward-proxy.ts";
 
 describe("the proxy for a URL", () => {

@@ -7,7 +7,6 @@ import { constants } from "../../../src/base/constants/index.ts";
 import type { Logger, Metrics } from "../../../src/base/effects.ts";
 import type { Grant } from "../../../src/base/task/grant.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
-import { createAddressFilter } from "../../../src/features/webhooks/delivery/addresses.ts";
 import { WebhookDispatcher } from "../../../src/features/webhooks/delivery/dispatcher.ts";
 import { secretsOf } from "../../../src/features/webhooks/delivery/secrets.ts";
 import { WebhookSender } from "../../../src/features/webhooks/delivery/sender.ts";
@@ -18,6 +17,7 @@ import {
   type OutboundRequest,
 } from "../../../src/platform/outbound.ts";
 import { createTimers } from "../../../src/platform/system.ts";
+import { createAddressFilter } from "../../../src/platform/webhook-addresses.ts";
 import type { ClaimOutcome, ClaimRequest, SettleBatch } from "../../../src/router/router.ts";
 
 const none = () => undefined;

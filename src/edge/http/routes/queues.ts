@@ -37,6 +37,7 @@ import {
   queueParameter,
   queueRestriction,
   requestedQueue,
+  requireCallableUrl,
 } from "../fields.ts";
 import { audited, pageQuery, paginate, runQueueAction } from "../handler-tools.ts";
 import { preconditionHeaders, preconditionOf, sendETag } from "../preconditions.ts";
@@ -201,6 +202,7 @@ function checkSettings(queue: string, settings: QueueSettings): void {
   if ((weightsOf(settings)?.size ?? 0) < keyWeights.length) {
     throw fieldError("keyWeights", "names a key twice");
   }
+  requireCallableUrl(call, settings.webhook, "webhook");
   if (settings.onDead !== undefined && settings.ordered === undefined) {
     throw fieldError("onDead", "requires ordered");
   }

@@ -3,6 +3,10 @@
  * reach this node's private network: other services, cloud metadata, or the node itself (SSRF).
  */
 import { BlockList, isIP } from "node:net";
+import { urlToHttpOptions } from "node:url";
+import { constants } from "../base/constants/index.ts";
+import { type WebhookUrlCheck, webhookUrlFaults } from "../base/webhooks.ts";
+import { hostOf } from "./proxy.ts";
 
 /** The networks that are not on the public Internet (IANA's special-purpose registries). */
 const special = [
@@ -68,6 +72,47 @@ export function createAddressFilter({ allow, allowsLoopback }: AddressRules) {
     // BlockList treats an IPv4-mapped address (::ffff:10.0.0.1) as IPv4.
     return !specials.check(address, family) || allowed.check(address, family);
   };
+}
+
+/** The part of a URL before its path. The parser treats `\` as `/`, and skips further slashes. */
+const schemeAndAuthority = /^https?:[/\\]*[^/\\?#]*/u;
+
+/**
+ * Returns a function that finds the URLs which can never be called. It resolves no names, because
+ * their addresses can change before the call. A URL of a recent host costs one map lookup.
+ */
+export function createWebhookUrlCheck(rules: AddressRules): WebhookUrlCheck {
+  const mayReach = createAddressFilter(rules);
+  const recent = new Map<string, string | null>();
+  return (url) => {
+    const start = schemeAndAuthority.exec(url)?.[0] ?? "";
+    let fault = recent.get(start);
+    if (fault === undefined) {
+      fault = findFault(start, mayReach);
+      if (recent.size >= constants.webhookCheckedHosts) recent.clear();
+      recent.set(start, fault);
+    }
+    return fault;
+  };
+}
+
+function findFault(text: string, mayReach: ReturnType<typeof createAddressFilter>): string | null {
+  let url: URL;
+  try {
+    // The parser normalizes every spelling of an address, such as 0x7f.1 and 2130706433.
+    url = new URL(text);
+    // This throws if the credentials are not correctly percent-encoded.
+    urlToHttpOptions(url);
+  } catch {
+    return webhookUrlFaults.invalid;
+  }
+  if (url.port === "0") return webhookUrlFaults.invalid;
+  const host = hostOf(url);
+  // RFC 6761, 6.3.
+  const isLocalhost = /(^|\.)localhost\.?$/u.test(host);
+  if (!isLocalhost && isIP(host) === 0) return null;
+  const addresses = isLocalhost ? ["127.0.0.1", "::1"] : [host];
+  return addresses.some((address) => mayReach(host, address)) ? null : webhookUrlFaults.blocked;
 }
 
 function listOf(networks: readonly string[]): BlockList {
