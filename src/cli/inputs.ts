@@ -6,8 +6,8 @@ import { constants } from "../base/constants/index.ts";
 import { CliError, cliExitCodes, dataError, inputError } from "./exit-codes.ts";
 import { printable, type Terminal } from "./terminal.ts";
 
-/** The largest payload that a server can be configured to accept. */
-const payloadBytesMax = constants.payloadBytesMax;
+/** More than any node accepts. The node applies its own limit. */
+const inputBytesMax = constants.payloadBytesMax + constants.clientInputSlackBytes;
 /** More than the longest token, so that the node reports the size of one that is too large. */
 const tokenInputBytes = 16 * constants.tokenBytes;
 
@@ -16,7 +16,7 @@ const tokenInputBytes = 16 * constants.tokenBytes;
  * @throws CliError noInput, data
  */
 export async function readInput(terminal: Terminal, path: string): Promise<Buffer> {
-  return path === "-" ? readStream(terminal.stdin) : readFileBounded(path, payloadBytesMax);
+  return path === "-" ? readStream(terminal.stdin) : readFileBounded(path, inputBytesMax);
 }
 
 /** Reads a token from a file, or from standard input for "-". Surrounding whitespace is removed. */
@@ -65,7 +65,7 @@ async function readStream(stream: NodeJS.ReadStream): Promise<Buffer> {
   let size = 0;
   for await (const chunk of stream as AsyncIterable<Buffer>) {
     size += chunk.length;
-    if (size > payloadBytesMax) throw tooLarge("standard input", payloadBytesMax);
+    if (size > inputBytesMax) throw tooLarge("standard input", inputBytesMax);
     chunks.push(chunk);
   }
   return Buffer.concat(chunks);

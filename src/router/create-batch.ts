@@ -148,12 +148,12 @@ export class CreateBatchBuilder implements CreateBatch {
 
   add(task: TaskToCreate, bytes: Uint8Array, from: number, to: number): void {
     this.traces?.add(task.queue, task.metadata);
-    const group = this.groupFor(task);
+    const group = this.groupFor(task, to - from);
     encodeTaskRecord(group.writer, task, bytes, from, to);
     group.items.push(this.count++);
   }
 
-  private groupFor(task: TaskToCreate): Group {
+  private groupFor(task: TaskToCreate, bytes: number): Group {
     const { queue, priority, idempotencyKey } = task;
     const rules = task.metadata && rulesIn(task.metadata);
     if (idempotencyKey !== null) {
@@ -166,11 +166,11 @@ export class CreateBatchBuilder implements CreateBatch {
     this.hasUnkeyed = true;
     const { last } = this;
     const isSame = last?.queue === queue && last.priority === priority && rules === last.rules;
-    if (isSame && hasCapacity(last)) return last;
+    if (isSame && hasCapacity(last, bytes)) return last;
     const name = openBlockName(queue, priority, rules);
     this.open ??= new Map();
     let group = this.open.get(name);
-    if (!group || !hasCapacity(group) || !canShareBlock(group, priority, rules)) {
+    if (!group || !hasCapacity(group, bytes) || !canShareBlock(group, priority, rules)) {
       group = this.newGroup(task, rules);
       this.open.set(name, group);
     }
@@ -414,9 +414,8 @@ function hashOf({ queue, priority, writer, idempotent }: Group): Hashing<Buffer>
   return hashRequest(queue, priority, writer.finish(), idempotent !== null, stepBytes);
 }
 
-function hasCapacity(group: Group): boolean {
-  // There is no byte limit: a frame with a run id must be one block, and frames are bounded anyway.
-  return group.items.length < constants.blockTasks;
+function hasCapacity({ items, writer }: Group, bytes: number): boolean {
+  return items.length < constants.blockTasks && writer.length + bytes <= constants.blockBytes;
 }
 
 /**

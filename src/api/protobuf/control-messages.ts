@@ -56,6 +56,7 @@ const clusterInfo: Message<Events.WireCluster> = {
   shards: [21, "uint"],
   nodes: [22, node, "repeated"],
   clusterId: [23, "string", "optional"],
+  maxPayloadBytes: [24, "uint", "optional"],
 };
 
 export const producerHello = event<Events.ProducerHello>("hello", controlArms.hello, {

@@ -68,6 +68,8 @@ export interface WireCluster {
   readonly nodes: readonly WireNode[];
   /** The cluster's unique id. Older servers do not send it. */
   readonly clusterId?: string;
+  /** The largest payload or result that the node accepts, in bytes. Older servers do not send it. */
+  readonly maxPayloadBytes?: number;
 }
 
 export interface ProducerHelloAck extends WireCluster {

@@ -16,11 +16,8 @@ export const clientConstants = {
    * fields and the results of its dependencies.
    */
   clientMessageBytes: 10 * MiB,
-  /**
-   * Largest result that fits in a gRPC message beside its error. The server applies its own limit,
-   * which the SDK does not know.
-   */
-  clientResultBytes: 8 * MiB - 8 * 1024,
+  /** Bytes that the CLI reads beyond the largest payload, for whitespace and a workflow's fields. */
+  clientInputSlackBytes: 64 * 1024,
   /**
    * Tasks and payload bytes that a producer queues for the window before it fails with
    * `overloaded`.

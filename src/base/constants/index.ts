@@ -27,7 +27,7 @@ export const constants = {
   errorBytes: 1 * MiB,
   /** Size limit of an HTTP body, on both single and batch routes. */
   bodyBytes: 8 * MiB,
-  /** Bytes of one gRPC message in either direction. */
+  /** Bytes of one gRPC message from a client, unless `messageBytesFor` needs more. */
   grpcMessageBytes: 8 * MiB,
   /** Items in one HTTP batch. */
   batchItems: 1000,
@@ -71,6 +71,8 @@ export const constants = {
   listBytes: 4 * MiB,
   /** Tasks per block, that is, consecutive ids that share a row. The offset is one byte. */
   blockTasks: 256,
+  /** Bytes of a block's records. It holds any gRPC message, as a create with a run id needs. */
+  blockBytes: 10 * MiB,
   /** The highest `tenants.queues`. Below the feature level `admission`, it also bounds each shard. */
   queuesPerShard: 1_000_000,
   /** Undelivered changes of settings beyond which every further one needs capacity in a pool. */
@@ -598,20 +600,19 @@ export const constants = {
   ...workflowConstants,
 } as const;
 
+/** Returns the largest gRPC message that a node with this `limits.payloadBytes` accepts. */
+export function messageBytesFor(payloadBytes: number): number {
+  const largestItem = payloadBytes + constants.errorBytes + constants.httpEnvelopeBytes;
+  return Math.max(constants.grpcMessageBytes, largestItem);
+}
+
 /** Asserts the relations between constants that the code relies on. */
 export function assertConstants(): void {
   assert(constants.blockTasks <= 256, "a task's offset is one byte", constants.blockTasks);
   assert(constants.entryCommands <= 4096, "12 bits of the lease token", constants.entryCommands);
-  assert(
-    constants.payloadBytesMax <= constants.grpcMessageBytes,
-    "a payload fits into a message",
-    0,
-  );
-  assert(
-    constants.clientResultBytes + constants.reasonBytes < constants.grpcMessageBytes,
-    "a result fits into a message",
-    0,
-  );
+  const messageBytes = messageBytesFor(constants.payloadBytesMax);
+  assert(messageBytes < constants.blockBytes, "a message fits into a block", messageBytes);
+  assert(messageBytes < constants.grpcPartialBytes, "a connection receives any message", 0);
   assert(
     constants.payloadBytesMax + MiB <= constants.clientMessageBytes,
     "the SDK receives any task",
@@ -631,12 +632,12 @@ export function assertConstants(): void {
     constants.stopSeconds,
   );
   assert(
-    constants.grpcPartialBytes + constants.grpcMessageBytes < constants.grpcPartialBytesNode,
+    constants.grpcPartialBytes + messageBytes < constants.grpcPartialBytesNode,
     "one connection cannot exhaust the node's budget",
     constants.grpcPartialBytes,
   );
   assert(constants.entryBytes <= constants.proposerBytes, "an entry fits into the proposer", 0);
   assert(constants.appendBytes / 6 <= constants.appendEntries, "maximum entries per append", 0);
-  assert(2 * constants.grpcMessageBytes <= constants.frameBytes, "a message fits into a frame", 0);
+  assert(constants.blockBytes + 4 * MiB <= constants.frameBytes, "a block fits into a frame", 0);
   assert(constants.peerWaitMs < constants.peerCallMs, "a wait ends before its call times out", 0);
 }

@@ -13,8 +13,8 @@ export const workflowConstants = {
   /** Blocks that one call may create below the feature level `rules`; earlier builds allow no more. */
   workflowBlocksLegacy: 256,
   /**
-   * Total payload bytes in one call. The call becomes a single log command, which must fit in a peer
-   * frame together with the fields and dependencies of its tasks.
+   * Total payload bytes in one call, unless `limits.payloadBytes` is higher. The call becomes a single
+   * log command, which must fit in a peer frame together with the fields and dependencies of its tasks.
    */
   workflowBytes: 4 * MiB,
   /** Bytes of dependency results delivered with a claimed task. */

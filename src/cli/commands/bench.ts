@@ -86,7 +86,7 @@ function planOf(flags: BenchFlags): Plan {
     seconds: parseSeconds("--seconds", flags.seconds ?? "10", { min: 0.5, max: 3600 }),
     warmUpSeconds: parseSeconds("--warm-up", flags.warmUp ?? "3", { min: 0, max: 600 }),
     batch: count("--batch", flags.batch, "128", constants.blockTasks),
-    sizeBytes: parseCount("--size", flags.size ?? "14", { min: 2, max: constants.payloadBytes }),
+    sizeBytes: parseCount("--size", flags.size ?? "14", { min: 2, max: constants.payloadBytesMax }),
     producers: count("--producers", flags.producers, "2", 64),
     workers: count("--workers", flags.workers, "2", 64),
   };

@@ -41,7 +41,8 @@ const spawnRetrySeconds = 5;
 /** The exit code that postpones the task, and the default delay. */
 const postponeCode = 75;
 const postponeSeconds = 60;
-const resultBytesMax = constants.clientResultBytes;
+/** More than any node accepts. The worker applies the node's own limit. */
+const resultBytesMax = constants.payloadBytesMax + constants.clientInputSlackBytes;
 /** Characters of standard error that are kept as the reason for a failed attempt. */
 const reasonChars = 500;
 
@@ -162,7 +163,7 @@ function collect(
     result: () => {
       if (!options.keepsResult || size === 0) return undefined;
       if (size > resultBytesMax) {
-        throw new FailTask(`the result has ${size} bytes, at most ${resultBytesMax} are kept`);
+        throw new FailTask(`the result has ${size} bytes, more than limits.payloadBytes allows`);
       }
       return resultOf(Buffer.concat(chunks));
     },

@@ -4,7 +4,7 @@ import { isIP, type Socket } from "node:net";
 import { type ChannelCredentials, Client, credentials, Metadata, status } from "@grpc/grpc-js";
 import type { ProducerEvent, WorkerEvent } from "../../api/protobuf/client-events.ts";
 import { errorCodeTrailer } from "../../api/wire-errors.ts";
-import { constants } from "../../base/constants/index.ts";
+import { constants, messageBytesFor } from "../../base/constants/index.ts";
 import type { ErrorCode } from "../../base/errors.ts";
 import { describeThrown } from "../error-text.ts";
 import { isErrorCode, QuorumQError } from "../errors.ts";
@@ -64,7 +64,7 @@ const realEffects = createClientEffects();
 const channelOptions = {
   "grpc.primary_user_agent": userAgent,
   "grpc.max_receive_message_length": constants.clientMessageBytes,
-  "grpc.max_send_message_length": constants.grpcMessageBytes,
+  "grpc.max_send_message_length": messageBytesFor(constants.payloadBytesMax),
   // Many streams share the connection, and a frame of tasks must not wait for window updates.
   "grpc-node.flow_control_window": constants.clientConnectionBytes,
   // grpc-js would buffer a copy of each message for its retries; the SDK already keeps the frames.

@@ -20,14 +20,42 @@ export interface BatchRequest<T> {
 /** An item's result, or its error. */
 export type BatchOutcome<T> = T | QuorumQError;
 
-/** @throws QuorumQError if the whole batch was rejected; no item has an outcome then */
+/**
+ * Sends a batch. If it exceeds the node's `limits.bodyBytes`, it is sent in smaller parts, in order.
+ * @throws QuorumQError if the whole batch was rejected; no item has an outcome then
+ */
 export async function requestBatch<T>(
   requester: HttpRequester,
   options: CallOptions,
   batch: BatchRequest<T>,
 ): Promise<readonly BatchOutcome<T>[]> {
-  const { clock, random } = requester.effects;
   const deadlineMs = requester.deadlineOf(options);
+  const outcomes: BatchOutcome<T>[] = [];
+  let count = batch.bodies.length;
+  do {
+    const from = outcomes.length;
+    const bodies = batch.bodies.slice(from, from + count);
+    const part = { ...batch, bodies, isRepeatable: (i: number) => batch.isRepeatable(from + i) };
+    try {
+      outcomes.push(...(await requestPart(requester, options, part, deadlineMs)));
+    } catch (error) {
+      if (!(error instanceof QuorumQError)) throw error;
+      const isTooLarge = error.code === "payload_too_large";
+      if (isTooLarge && bodies.length > 1) count = Math.ceil(bodies.length / 2);
+      else if (isTooLarge || from > 0) outcomes.push(...bodies.map(() => error));
+      else throw error;
+    }
+  } while (outcomes.length < batch.bodies.length);
+  return outcomes;
+}
+
+async function requestPart<T>(
+  requester: HttpRequester,
+  options: CallOptions,
+  batch: BatchRequest<T>,
+  deadlineMs: number,
+): Promise<readonly BatchOutcome<T>[]> {
+  const { clock, random } = requester.effects;
   const retryDeadlineMs = requester.retryDeadlineOf();
   const outcomes = new Array<BatchOutcome<T>>(batch.bodies.length);
   let pending = [...batch.bodies.keys()];

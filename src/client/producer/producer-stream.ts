@@ -31,6 +31,7 @@ import {
   resolveConnect,
 } from "../grpc/connect.ts";
 import { GrpcSession } from "../grpc/session.ts";
+import { assumedSizeLimits, sizeError, sizeLimitsOf } from "../grpc/size-limits.ts";
 import { createGrpcOpener, type ServerEvent } from "../grpc/stream.ts";
 import { backoffMs, decideRetry } from "../retry.ts";
 import {
@@ -121,6 +122,7 @@ class RawProducerStream implements ProducerStream {
   private readonly frames = new Map<number, OutboundFrame>();
   private bytesInFlight = 0;
   private nextSeq = 1;
+  private limits = assumedSizeLimits;
   private cluster: WireCluster = { nodeId: "", shards: 1, nodes: [] };
   private shardsLed: readonly number[] = [];
   private rotation = 0;
@@ -180,10 +182,12 @@ class RawProducerStream implements ProducerStream {
     if (!this.hasRoom) throw new QuorumQError("overloaded", "the window of frames is full");
     const blockKey = checkFrameParts(parts) ? this.nextBlockKey() : null;
     const frame = new OutboundFrame(parts, this.nextSeq, blockKey, done, this.drop);
-    this.nextSeq += frame.count;
-    if (frame.payloadBytes > constants.grpcMessageBytes) {
-      throw new QuorumQError("payload_too_large", `payload: ${frame.payloadBytes} bytes`);
+    // No node accepts it, so there is no need to wait for a connection.
+    if (frame.payloadBytes > constants.payloadBytesMax) {
+      const bytesMax = this.cluster.maxPayloadBytes ?? constants.payloadBytesMax;
+      throw sizeError("payload", frame.payloadBytes, bytesMax);
     }
+    this.nextSeq += frame.count;
     this.frames.set(frame.seq, frame);
     this.bytesInFlight += frame.payloadBytes;
     if (this.session.isOpen) this.transmit(frame);
@@ -228,6 +232,7 @@ class RawProducerStream implements ProducerStream {
 
   private opened(cluster: WireCluster): void {
     this.cluster = cluster;
+    this.limits = sizeLimitsOf(cluster);
     this.learn(cluster.nodes);
     for (const frame of this.frames.values()) this.transmit(frame);
   }
@@ -239,9 +244,8 @@ class RawProducerStream implements ProducerStream {
 
   private transmit(frame: OutboundFrame): void {
     const buffer = frame.encode((blockKey, key) => this.runId(blockKey, key));
-    if (buffer.length > constants.grpcMessageBytes) {
-      const text = `payload: the frame has ${buffer.length} bytes`;
-      const error = new QuorumQError("payload_too_large", text);
+    if (buffer.length > this.limits.messageBytes) {
+      const error = sizeError("payload", frame.payloadBytes, this.limits.payloadBytes);
       this.drop(frame);
       this.connection.effects.timers.soon(() => frame.done({ kind: "failed", error }));
       return;

@@ -8,6 +8,7 @@ import type { ResultInput } from "../../api/protobuf/settle-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
 import { errorOfAck, type QuorumQError } from "../errors.ts";
+import { assumedSizeLimits, type SizeLimits, sizeError } from "../grpc/size-limits.ts";
 import { asAmbiguous, backoffMs, decideRetry, isAmbiguous } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
 import type { LeasedTask, NewLease } from "./leased-task.ts";
@@ -50,6 +51,8 @@ export class Settler {
   /** Whether settlements will be written at the end of this event-loop iteration. */
   isFlushDue = false;
   private retryTimer: TimerHandle | null = null;
+  /** The largest result that the connected node accepts. */
+  private resultBytes = assumedSizeLimits.payloadBytes;
 
   constructor(
     effects: ClientEffects,
@@ -103,7 +106,8 @@ export class Settler {
   }
 
   /** Resends all settlements on a new stream. */
-  opened(): void {
+  opened(limits: SizeLimits): void {
+    this.resultBytes = limits.payloadBytes;
     this.stopRetryTimer();
     this.unsent = [...this.settling.values()];
     for (const held of this.unsent) {
@@ -245,6 +249,11 @@ export class Settler {
         continue;
       }
       const size = result.result?.length ?? 0;
+      if (size > this.resultBytes) {
+        held.isSent = false;
+        this.onPermanentError(held, sizeError("result", size, this.resultBytes));
+        continue;
+      }
       const isFull =
         results.length === constants.batchItems || bytes + size > constants.clientFrameBytes;
       if (isFull && results.length > 0) {

@@ -6,6 +6,8 @@
  * into free slots, and a worker with a full buffer never has one. When the server reports such
  * tasks, the worker therefore empties its buffer, and claims only into free slots for a while.
  */
+import type { WireCluster } from "../../api/protobuf/events.ts";
+import { sizeLimitsOf } from "../grpc/size-limits.ts";
 import type { SettleAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
@@ -168,7 +170,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const { queues, workerId = workerName() } = this.options;
     const options = { ...connect, leaseSeconds, confirmsLastAttempt: true, queues, workerId };
     return createWorkerStream(options, {
-      opened: ({ nodeId }) => this.opened(nodeId),
+      opened: (cluster) => this.opened(cluster),
       cluster: (nodes) => this.emit("cluster", { nodes }),
       tasks: (tasks) => this.onTasks(tasks),
       resultAcks: (acks) => this.settler.acked(acks.decode()),
@@ -224,15 +226,15 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     if (this.live.size === 0 && this.settler.size === 0) this.stopping?.idle();
   }
 
-  private opened(nodeId: string): void {
+  private opened(cluster: WireCluster): void {
     this.starting?.resolve();
     this.starting = null;
     this.isReadyPending = false;
-    this.settler.opened();
+    this.settler.opened(sizeLimitsOf(cluster));
     this.leases.opened();
     for (const claim of this.endedOffline.splice(0)) this.stream.abandon(claim);
     this.scheduleRequest();
-    this.emit("connected", { nodeId });
+    this.emit("connected", { nodeId: cluster.nodeId });
   }
 
   private lost(error: QuorumQError): void {

@@ -186,7 +186,7 @@ function jsonOrBytes(bytes: Buffer | null): unknown {
 
 /**
  * Returns the settlement of a task whose handler returned.
- * @throws QuorumQError invalid_argument or payload_too_large if the value cannot be a result
+ * @throws QuorumQError invalid_argument if the value cannot be a result
  */
 export function completionOf(value: unknown): TaskSettlement {
   return { kind: "complete", result: encodeResultValue(value) };
@@ -245,13 +245,7 @@ function wholeSeconds(delaySeconds: number, fallback: number): number {
 }
 
 function encodeResultValue(value: unknown): Uint8Array | null {
-  if (value === undefined) return null;
-  const bytes = encodeValue(value, warnDataLoss);
-  if (bytes.length > constants.clientResultBytes) {
-    const limit = `the maximum is ${constants.clientResultBytes}`;
-    throw new QuorumQError("payload_too_large", `it has ${bytes.length} bytes, ${limit}`);
-  }
-  return bytes;
+  return value === undefined ? null : encodeValue(value, warnDataLoss);
 }
 
 /**

@@ -45,9 +45,12 @@ export class MessageAssembler {
   private size = 0;
   /** The first message must be small, because the client is not authenticated yet. */
   private bytesMax: number = constants.grpcFirstMessageBytes;
+  private readonly laterBytesMax: number;
   private isClosed = false;
 
-  constructor(call: AssembledCall, tracker: PartialMessageTracker, pool: BufferPool) {
+  /** @param messageBytes - the size limit of each message after the first */
+  constructor(call: AssembledCall, tracker: PartialMessageTracker, pool: BufferPool, messageBytes: number = constants.grpcMessageBytes) {
+    this.laterBytesMax = messageBytes;
     this.call = call;
     this.tracker = tracker;
     this.collector = new ByteCollector(pool);
@@ -90,7 +93,7 @@ export class MessageAssembler {
     if (chunk.length - at < messagePrefixBytes) return null;
     const size = this.checked(chunk.readUInt32BE(at + 1));
     if (chunk.length - at < size) return null;
-    this.bytesMax = constants.grpcMessageBytes;
+    this.bytesMax = this.laterBytesMax;
     return Buffer.from(chunk.subarray(at, at + size));
   }
 
@@ -117,7 +120,7 @@ export class MessageAssembler {
 
   private finish(): Buffer {
     const message = this.collector.finish();
-    this.bytesMax = constants.grpcMessageBytes;
+    this.bytesMax = this.laterBytesMax;
     this.reset();
     return message;
   }

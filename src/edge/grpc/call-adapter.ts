@@ -19,6 +19,7 @@ import {
 } from "@grpc/grpc-js";
 import { joinMessages, tryReadMessage } from "../../api/protobuf/grpc-framing.ts";
 import { assert } from "../../base/assert.ts";
+import type { BufferPool } from "../../base/byte-collector.ts";
 import type { RequestBudget } from "../../base/request-budget.ts";
 import {
   type ConnectionActivity,
@@ -158,6 +159,7 @@ export interface CallAdapters {
 export function createCallAdapters(
   { budget, nodeBudget: { buffers } }: Pick<Router, "budget" | "nodeBudget">,
   table: ConnectionTable,
+  messageBytes: number,
 ): CallAdapters {
   const shared: CallResources = { budget, connections: table, unauthenticated: new Set() };
   const adapters = new WeakMap<Metadata, CallAdapter>();
@@ -178,7 +180,7 @@ export function createCallAdapters(
       const connection = connectionOf(internalsOf(call).stream);
       const adapter = new CallAdapter(call, connection.call(), shared);
       trackCall(internalsOf(call).stream, adapter, shared, buffers.grpcStreams / 2);
-      assembleMessages(call, adapter, connection, node);
+      assembleMessages(call, adapter, connection, { pool: node.pool, messageBytes });
       return new AdaptedCall(call, adapters, adapter);
     },
     adapterOf: (metadata) => adapters.get(metadata),
@@ -238,7 +240,7 @@ function assembleMessages(
   call: ServerInterceptingCallInterface,
   adapter: CallAdapter,
   connection: ConnectionFlow,
-  node: NodeFlow,
+  { pool, messageBytes }: { readonly pool: BufferPool; readonly messageBytes: number },
 ): void {
   const inner = internalsOf(call);
   const { stream } = inner;
@@ -253,7 +255,8 @@ function assembleMessages(
       },
     },
     connection,
-    node.pool,
+    pool,
+    messageBytes,
   );
   inner.decoder = assembler;
   connection.streamOpened();

@@ -73,7 +73,7 @@ export function fillDraft(
     draft.queue = frame.queue;
   }
   if (frame.payloadTo - frame.payloadFrom > rules.payloadBytes) {
-    const text = `payload: over ${rules.payloadBytes} bytes`;
+    const text = `payload: over ${rules.payloadBytes} bytes (limits.payloadBytes)`;
     return new QueueError("payload_too_large", text, { field: "payload" });
   }
   draft.priority = clamp(frame.priority, 0, constants.priorityMax);

@@ -92,6 +92,7 @@ export class ProducerHandler {
         shards: router.shardCount,
         nodes: node.nodes(),
         clusterId: node.clusterId(),
+        maxPayloadBytes: this.deps.rules.payloadBytes,
       }),
     );
   }

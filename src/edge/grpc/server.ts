@@ -12,7 +12,7 @@ import * as grpc from "@grpc/grpc-js";
 import type { ProducerClientEvent, WorkerClientEvent } from "../../api/protobuf/events.ts";
 import { createEdgeLogs } from "../../api/throttled-log.ts";
 import { certificateNameOf, tokenOfName } from "../../auth/client-certificate.ts";
-import { constants } from "../../base/constants/index.ts";
+import { constants, messageBytesFor } from "../../base/constants/index.ts";
 import { type Acceptor, fallbackHost } from "../../base/listener.ts";
 import type { WebhookUrlCheck } from "../../base/webhooks.ts";
 import type { Lease, WorkerOrigin } from "../../router/admin/lease-holders.ts";
@@ -118,11 +118,12 @@ class StreamServer implements GrpcServer {
     this.acceptor = deps.acceptor ?? ((ready) => ready);
     this.dispatch = deps.dispatch;
     this.options = options;
-    this.adapters = createCallAdapters(deps.router, deps.connectionTable);
+    const messageBytes = messageBytesFor(payloadBytes);
+    this.adapters = createCallAdapters(deps.router, deps.connectionTable, messageBytes);
     // grpc-js would write client input to standard error, bypassing our log and its rate limit.
     grpc.setLogVerbosity(grpc.logVerbosity.NONE);
     this.streams = new StreamSet(this.deps);
-    this.grpcServer = new grpc.Server(serverOptions(this.adapters));
+    this.grpcServer = new grpc.Server(serverOptions(this.adapters, messageBytes));
     this.addServices();
   }
 
@@ -283,10 +284,10 @@ class StreamServer implements GrpcServer {
   }
 }
 
-function serverOptions(adapters: CallAdapters): grpc.ServerOptions {
+function serverOptions(adapters: CallAdapters, messageBytes: number): grpc.ServerOptions {
   return {
     interceptors: [adapters.interceptor],
-    "grpc.max_receive_message_length": constants.grpcMessageBytes,
+    "grpc.max_receive_message_length": messageBytes,
     // The acks for a full create frame can be larger than the maximum inbound message.
     "grpc.max_send_message_length": -1,
     "grpc.max_concurrent_streams": constants.grpcStreamsPerConnection,

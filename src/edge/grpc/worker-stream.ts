@@ -168,6 +168,7 @@ export class WorkerHandler {
         shards: router.shardCount,
         nodes: node.nodes(),
         clusterId: node.clusterId(),
+        maxPayloadBytes: this.deps.rules.payloadBytes,
       }),
     );
     this.onOpen(this);

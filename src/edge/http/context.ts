@@ -103,7 +103,7 @@ export interface HttpOptions {
   readonly cursorSecret: string;
   /** Maximum size of one payload, up to `constants.payloadBytesMax`. */
   readonly payloadBytes: number;
-  /** Maximum size of the body of a batch route. */
+  /** Maximum size of the body of a batch with several items. */
   readonly bodyBytes: number;
   readonly checkWebhookUrl: WebhookUrlCheck;
   /** Defaults for requests that specify no value. */

@@ -177,8 +177,11 @@ export interface RouteSpec<
   /** Whether an empty body is rejected. Default: true if the body has a required field. */
   readonly requiresBody?: boolean;
 
-  /** Maximum body size: bytes, or the configured size of one payload or of a batch. */
-  readonly bodyBytes?: number | "payload" | "batch";
+  /**
+   * Maximum body size: bytes, or enough for the largest payload or result. A route with an `item`
+   * accepts `limits.bodyBytes`, and this size if the batch has only one item.
+   */
+  readonly bodyBytes?: number | "payload" | "result";
 
   readonly response: readonly [status: number, format: Format, description: string];
 

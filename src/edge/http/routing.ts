@@ -195,9 +195,19 @@ function wantsForwarding(request: FastifyRequest): boolean {
   throw fieldError("quorumq-forward", "must be yes");
 }
 
-function bodyLimitOf({ bodyBytes }: RouteSpec, options: HttpOptions): number {
-  if (bodyBytes === "payload") return options.payloadBytes + constants.httpEnvelopeBytes;
-  return bodyBytes === "batch" ? options.bodyBytes : (bodyBytes ?? constants.httpEnvelopeBytes);
+function bodyLimitOf({ bodyBytes = constants.httpEnvelopeBytes, item }: RouteSpec, options: HttpOptions): number {
+  if (typeof bodyBytes === "number") return bodyBytes;
+  const errorBytes = bodyBytes === "result" ? constants.jsonCharBytes * constants.errorBytes : 0;
+  const itemBytes = options.payloadBytes + errorBytes + constants.httpEnvelopeBytes;
+  return item ? Math.max(itemBytes, options.bodyBytes) : itemBytes;
+}
+
+/** @throws QueueError payload_too_large if a batch of several items exceeds `limits.bodyBytes` */
+function checkBatchSize(body: Record<string, unknown>, bytes: number, { bodyBytes }: HttpOptions) {
+  if (bytes <= bodyBytes) return;
+  if (Object.values(body).every((value) => !Array.isArray(value) || value.length <= 1)) return;
+  const text = `the body is larger than ${bodyBytes} bytes (limits.bodyBytes)`;
+  throw new QueueError("payload_too_large", text);
 }
 
 interface SchemaNode {
@@ -225,7 +235,9 @@ function bodyParser(
   const fields = new Set([...fieldNamesOf(schema), ...fieldNamesOf(route.item)]);
   const rawField = ["payload", "result"].find((name) => fields.has(name)) ?? null;
   const shape: BodyShape = { fields, rawField, keepUnknown: dialect === "v1" };
+  const isSized = route.item !== undefined && typeof route.bodyBytes === "string";
   const accept = (request: FastifyRequest, body: Record<string, unknown>): void => {
+    if (isSized) checkBatchSize(body, (request.body as Buffer).length, context.options);
     if (dialect === "codeq") dropEmpty(body);
     request.body = body;
   };

@@ -9,7 +9,7 @@ export const workflowsFeature: Feature<WorkflowService> = {
   name: "workflows",
   modules: [workflowModule],
   queries: [workflowsQuery],
-  createService: ({ shards }) => new WorkflowService(shards),
+  createService: ({ shards, config }) => new WorkflowService(shards, config.limits.payloadBytes),
   routes: workflowRoutes,
   registerMetrics: registerWorkflowMetrics,
   shardHooks: { extendGrant: withResults },

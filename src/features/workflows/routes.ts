@@ -58,7 +58,7 @@ export const workflowRoutes = [
     body: createWorkflowBody,
     item: workflowTaskBody,
     example: { key: "video-7", tasks: exampleTasks },
-    bodyBytes: "batch",
+    bodyBytes: "payload",
     response: [201, workflowSchema, "The new workflow"],
     alternative: [200, "The existing workflow with this key"],
     async handle(call) {
@@ -112,7 +112,7 @@ export const workflowRoutes = [
     body: extendWorkflowBody,
     item: workflowTaskBody,
     example: { tasks: exampleTasks.slice(0, 1) },
-    bodyBytes: "batch",
+    bodyBytes: "payload",
     response: [200, workflowExtendedSchema, "The tasks were created, or already existed"],
     async handle(call) {
       const { service, tenant, body } = call;

@@ -46,8 +46,11 @@ export interface WorkflowWaiter {
 
 export class WorkflowService {
   private readonly shards: ShardClient;
+  /** The total size of the payloads of one request. */
+  private readonly bytesMax: number;
 
-  constructor(shards: ShardClient) {
+  constructor(shards: ShardClient, payloadBytes: number = constants.payloadBytes) {
+    this.bytesMax = Math.max(constants.workflowBytes, payloadBytes);
     this.shards = shards;
   }
 
@@ -56,7 +59,7 @@ export class WorkflowService {
    * @returns true if a workflow with that key already existed; it is left unchanged
    */
   async create(tenant: string, { key, options, tasks }: NewWorkflow): Promise<boolean> {
-    checkSize(tasks);
+    checkSize(tasks, this.bytesMax);
     const command = {
       kind: "createWorkflow",
       tenant,
@@ -80,7 +83,7 @@ export class WorkflowService {
     waiter: WorkflowWaiter | null,
     access: WorkflowAccess,
   ): Promise<boolean> {
-    checkSize(items);
+    checkSize(items, this.bytesMax);
     const tasks = await this.shards.inSteps(tenant, mapInSteps(items, withRecord));
     const holder = waiter && {
       blockKey: waiter.taskId.toString("latin1", 0, blockKeyBytes),
@@ -146,7 +149,7 @@ function withRecord({
  * Checks the bounds that keep the command of one call within a peer frame.
  * @throws QueueError payload_too_large, invalid_argument
  */
-function checkSize(tasks: readonly WorkflowTaskInput[]): void {
+function checkSize(tasks: readonly WorkflowTaskInput[], bytesMax: number): void {
   let bytes = 0;
   let edges = 0;
   for (const { payload, after } of tasks) {
@@ -156,8 +159,8 @@ function checkSize(tasks: readonly WorkflowTaskInput[]): void {
   if (edges > constants.workflowEdges) {
     throw new QueueError("invalid_argument", tooManyEdges, { field: "tasks" });
   }
-  if (bytes <= constants.workflowBytes) return;
-  const rule = `tasks: the payloads of one request total at most ${constants.workflowBytes} bytes`;
+  if (bytes <= bytesMax) return;
+  const rule = `tasks: the payloads of one request total at most ${bytesMax} bytes`;
   const message = `${rule}; add the other tasks to the workflow in another request`;
   throw new QueueError("payload_too_large", message, { field: "tasks" });
 }

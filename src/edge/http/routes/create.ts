@@ -69,7 +69,7 @@ export const createRoutes = [
     body: createTasksBody,
     item: createTaskBody,
     example: { tasks: [example] },
-    bodyBytes: "batch",
+    bodyBytes: "payload",
     response: [200, createResultsSchema, "One result per task"],
     respond: createTasks,
   }),
