@@ -6,7 +6,6 @@
  * Without a proxy, every address that a name resolves to is checked at connection time, which
  * prevents DNS rebinding. A proxy resolves names itself, so the check can only precede the request.
  */
-import { type LookupAddress, type LookupOptions, lookup } from "node:dns";
 import {
   type ClientRequest,
   type IncomingMessage,
@@ -20,6 +19,8 @@ import { type ConnectionOptions, connect as connectTls, createSecureContext } fr
 import { urlToHttpOptions } from "node:url";
 import { constants } from "../base/constants/index.ts";
 import type { Timers } from "../base/effects.ts";
+import { FairCache } from "./fair-cache.ts";
+import { type LookupCaller, Resolver } from "./resolver.ts";
 import { createProxySelector, type HttpProxy, hostOf, type ProxyVariables } from "./proxy.ts";
 
 export interface OutboundCall {
@@ -28,6 +29,8 @@ export interface OutboundCall {
   readonly url: URL;
   readonly headers: Readonly<Record<string, string>>;
   readonly body?: Buffer;
+  /** The tenant that caused the request. Owners share lookups and idle connections fairly. */
+  readonly owner?: string;
   /** PEM certificates to trust for this server, instead of the default CAs. */
   readonly ca?: string;
   /** Overall timeout, including DNS resolution and reading the response body. */
@@ -61,18 +64,26 @@ export type OutboundClient = (request: OutboundRequest) => Promise<OutboundRespo
 export function createOutbound(
   timers: Pick<Timers, "after">,
   env?: ProxyVariables,
+  idleMax?: number,
 ): OutboundClient {
-  const connections = new OutboundConnections(timers, env);
+  const connections = new OutboundConnections(timers, env, idleMax);
   return async (request) => read(await connections.send(request), request.responseBytes);
 }
+
+/** The timeout closes only idle connections. */
+const agentOptions = { keepAlive: true, timeout: constants.outboundIdleMs };
 
 /** A pool of keep-alive connections, direct or through a proxy. */
 export class OutboundConnections {
   private readonly timers: Pick<Timers, "after">;
   private readonly proxyOf: (url: URL) => HttpProxy | null;
   private readonly resolver: Resolver;
-  private readonly plain = new PlainAgent({ keepAlive: true });
-  private readonly secure = new SecureAgent({ keepAlive: true });
+  /** The idle connections of all agents, whose own bound is per host. */
+  private readonly idle: FairCache<Duplex, true>;
+  /** The owner of each connection's last request. */
+  private readonly owners = new WeakMap<Duplex, string>();
+  private readonly plain = this.pooled(new PlainAgent(agentOptions));
+  private readonly secure = this.pooled(new SecureAgent(agentOptions));
   /**
    * Connections to the proxy for http URLs, and through it for https URLs. They are pooled apart,
    * so that a request for the proxy's own address cannot reuse one and skip `mayReach`.
@@ -82,10 +93,26 @@ export class OutboundConnections {
   /** Created at startup, because loading the root certificates blocks the event loop for 30 ms. */
   private readonly secureContext = createSecureContext();
 
-  constructor(timers: Pick<Timers, "after">, env: ProxyVariables = process.env) {
+  /** @param idleMax - the maximum number of idle connections */
+  constructor(timers: Pick<Timers, "after">, env: ProxyVariables = process.env, idleMax: number = constants.outboundIdleSockets) {
     this.timers = timers;
     this.proxyOf = createProxySelector(env);
-    this.resolver = new Resolver(timers);
+    this.resolver = new Resolver(timers, Number(env["UV_THREADPOOL_SIZE"]) || 4);
+    this.idle = new FairCache(idleMax, (socket) => socket.destroy());
+  }
+
+  /** Counts an agent's idle connections toward `idleMax`. */
+  private pooled<Agent extends PlainAgent>(agent: Agent): Agent {
+    return agent.on("free", (socket: Duplex) => {
+      if (!socket.destroyed) this.idle.set(this.owners.get(socket) ?? "", socket, true);
+    });
+  }
+
+  private recordUse(socket: Duplex, owner: string): void {
+    const leaveIdle = () => this.idle.delete(this.owners.get(socket) ?? "", socket);
+    if (this.owners.has(socket)) leaveIdle();
+    else socket.once("close", leaveIdle);
+    this.owners.set(socket, owner);
   }
 
   /**
@@ -96,9 +123,9 @@ export class OutboundConnections {
     return new Promise((resolve, reject) => {
       const proxy = this.proxyOf(call.url);
       let current: { destroy(error: Error): void } | null = null;
-      let isOver = false;
+      const caller = { owner: call.owner ?? "", isOver: false };
       const fail = (error: Error): void => {
-        isOver = true;
+        caller.isOver = true;
         timer.cancel();
         current?.destroy(error);
         reject(error);
@@ -110,9 +137,14 @@ export class OutboundConnections {
       // An http URL is requested from the proxy itself, so its failures are the proxy's.
       const forwarder = call.url.protocol === "http:" ? proxy : null;
       const attempt = (): void => {
-        if (isOver) return;
-        const request = this.open(call, proxy);
+        if (caller.isOver) return;
+        const request = this.open(call, proxy, caller);
         current = request;
+        request.once("socket", (socket) => this.recordUse(socket, caller.owner));
+        let interim = 0;
+        request.on("information", () => {
+          if (++interim > constants.outboundInterimResponses) fail(new Error("too many 1xx responses"));
+        });
         request.on("error", (error: NodeJS.ErrnoException) => {
           // The server closed a keep-alive connection just as the request was sent, and has not
           // processed it.
@@ -124,31 +156,51 @@ export class OutboundConnections {
           current = response;
           if (call.isDownload && response.statusCode === 200) timer.cancel();
           else response.once("close", () => timer.cancel());
+          // A server that responds without reading the body would otherwise keep the connection.
+          response.once("end", () => request.writableFinished || request.destroy());
           if (forwarder !== null && response.statusCode === 407) fail(proxyRefusal(forwarder, 407));
           else resolve(response);
         });
         request.end(call.body);
       };
-      this.checkTarget(call, proxy).then(attempt).catch(fail);
+      this.checkTarget(call, proxy, caller).then(attempt).catch(fail);
     });
   }
 
   /** Applies `mayReach` wherever the connection's own lookup does not. */
-  private async checkTarget({ url, mayReach }: OutboundCall, proxy: HttpProxy | null) {
+  private async checkTarget({ url, mayReach }: OutboundCall, proxy: HttpProxy | null, caller: LookupCaller) {
     if (mayReach === undefined) return;
     const host = hostOf(url);
     if (isIP(host) !== 0) checkAddresses(host, [host], mayReach);
-    else if (proxy !== null) checkAddresses(host, await this.resolver.cached(host), mayReach);
+    else if (proxy !== null) checkAddresses(host, await this.resolver.cached(host, caller), mayReach);
   }
 
-  private open(call: OutboundCall, proxy: HttpProxy | null): ClientRequest {
+  /** Returns the lookup for a connection, which fails if any address may not be contacted. */
+  private lookupFor(caller: LookupCaller, mayReach?: OutboundCall["mayReach"]): LookupFunction {
+    return (host, options, done) => {
+      const checked = this.resolver.resolve(host, options, caller).then((found) => {
+        const addresses = found.map(({ address }) => address);
+        if (mayReach !== undefined) checkAddresses(host, addresses, mayReach);
+        return found;
+      });
+      checked.then(
+        (found) => {
+          if (options.all) done(null, found);
+          else done(null, found[0]?.address ?? "", found[0]?.family);
+        },
+        (error) => done(error, ""),
+      );
+    };
+  }
+
+  private open(call: OutboundCall, proxy: HttpProxy | null, caller: LookupCaller): ClientRequest {
     const { method, url, body, ca, mayReach } = call;
     const headers = { ...call.headers, ...(body && { "content-length": body.length }) };
     const trust = ca === undefined ? { secureContext: this.secureContext } : { ca };
-    const options = { method, headers, ...trust, lookup: this.resolver.lookupFor(mayReach) };
+    const options = { method, headers, ...trust, lookup: this.lookupFor(caller, mayReach) };
     if (url.protocol === "https:") {
       if (proxy === null) return secureRequest(url, { ...options, agent: this.secure });
-      this.tunnels ??= new TunnelAgent((authority) => this.tunnel(proxy, authority));
+      this.tunnels ??= this.pooled(new TunnelAgent((authority) => this.tunnel(proxy, authority)));
       return secureRequest(url, { ...options, agent: this.tunnels });
     }
     if (proxy === null) return plainRequest(url, { ...options, agent: this.plain });
@@ -156,7 +208,7 @@ export class OutboundConnections {
     const { auth } = urlToHttpOptions(url);
     const path = url.origin + url.pathname + url.search;
     const Agent = proxy.url.protocol === "https:" ? SecureAgent : PlainAgent;
-    this.forwards ??= new Agent({ keepAlive: true });
+    this.forwards ??= this.pooled(new Agent(agentOptions));
     const agent = this.forwards;
     return this.requestProxy(proxy, url.host, { method, path, headers, auth, agent });
   }
@@ -189,7 +241,7 @@ export class OutboundConnections {
     const all: RequestOptions & Pick<ConnectionOptions, "secureContext"> = {
       ...options,
       headers: { ...options.headers, ...proxy.headers, host: target },
-      lookup: this.resolver.lookupFor(undefined),
+      lookup: this.lookupFor({ owner: "", isOver: false }),
       secureContext: this.secureContext,
       // Node would verify the proxy's certificate against the Host header.
       servername: isIP(name) === 0 ? name : "",
@@ -203,7 +255,7 @@ class TunnelAgent extends SecureAgent {
   private readonly tunnel: (authority: string) => Promise<Duplex>;
 
   constructor(tunnel: (authority: string) => Promise<Duplex>) {
-    super({ keepAlive: true });
+    super(agentOptions);
     this.tunnel = tunnel;
   }
 
@@ -248,71 +300,6 @@ function read(response: IncomingMessage, bytesMax: number): Promise<OutboundResp
     // A close without an end means that the connection broke.
     response.once("close", () => reject(new Error("the response was truncated")));
   });
-}
-
-/** Resolves host names with limited concurrency. */
-class Resolver {
-  private readonly timers: Pick<Timers, "after">;
-  private running = 0;
-  private readonly waiting: (() => void)[] = [];
-  private readonly recent = new Map<string, Promise<readonly (string | null)[]>>();
-
-  constructor(timers: Pick<Timers, "after">) {
-    this.timers = timers;
-  }
-
-  /** Returns the lookup for a connection, which fails if any address may not be contacted. */
-  lookupFor(mayReach: OutboundCall["mayReach"]): LookupFunction {
-    return (host, options, done) => {
-      const checked = this.resolve(host, options).then((found) => {
-        const addresses = found.map(({ address }) => address);
-        if (mayReach !== undefined) checkAddresses(host, addresses, mayReach);
-        return found;
-      });
-      checked.then(
-        (found) => {
-          if (options.all) done(null, found);
-          else done(null, found[0]?.address ?? "", found[0]?.family);
-        },
-        (error) => done(error, ""),
-      );
-    };
-  }
-
-  /**
-   * Returns a name's addresses, or [null] if it cannot be resolved. The result is kept briefly,
-   * because a lookup can take seconds to fail in a network that only a proxy connects.
-   */
-  cached(host: string): Promise<readonly (string | null)[]> {
-    const known = this.recent.get(host);
-    if (known !== undefined) return known;
-    const found = this.resolve(host, {}).then(
-      (all) => all.map(({ address }) => address),
-      () => [null],
-    );
-    if (this.recent.size >= constants.proxiedNames) return found;
-    this.recent.set(host, found);
-    void found.then(() => {
-      this.timers.after(constants.proxiedNameMs, () => this.recent.delete(host)).unref?.();
-    });
-    return found;
-  }
-
-  private resolve(host: string, options: LookupOptions): Promise<LookupAddress[]> {
-    return new Promise((resolve, reject) => {
-      const begin = (): void => {
-        this.running++;
-        lookup(host, { ...options, all: true }, (error, found) => {
-          this.running--;
-          this.waiting.shift()?.();
-          if (error === null) resolve(found);
-          else reject(error);
-        });
-      };
-      if (this.running < constants.outboundLookups) begin();
-      else this.waiting.push(begin);
-    });
-  }
 }
 
 /** @throws Error if one of the host's addresses may not be contacted */

@@ -108,6 +108,7 @@ export class ShardRouter implements Router, ShardListener {
   private readonly usageExchange: UsageExchange | null;
   private readonly cancelListeners = new Set<(event: LeaseCancellation) => void>();
   private readonly leadershipListeners = new Set<() => void>();
+  private readonly readyListeners = new Map<string, (shard: Shard, queue: QueueState) => void>();
   private readonly caughtUp = new CatchUpTracker();
   private readonly knownReplicas = new WeakSet<Shard>();
   /** Runs while no shard has a known leader, and then sets `isCutOff`. */
@@ -409,7 +410,19 @@ export class ShardRouter implements Router, ShardListener {
 
   ready(shard: Shard, queues: Iterable<QueueState>): void {
     if (!shard.leads && !this.routes.shouldForward([], "ifLeading")) return;
-    for (const queue of queues) this.waiters.wake(shard, queue);
+    for (const queue of queues) {
+      this.waiters.wake(shard, queue);
+      this.readyListeners.get(queue.tenant.name)?.(shard, queue);
+    }
+  }
+
+  /**
+   * Sets the listener for a tenant's queues that have gained ready tasks, and returns a function
+   * that removes it. Tasks that are ready when a leader changes are not reported.
+   */
+  onReady(tenant: string, listener: (shard: Shard, queue: QueueState) => void): () => void {
+    this.readyListeners.set(tenant, listener);
+    return () => this.readyListeners.delete(tenant);
   }
 
   finished(blockKeys: ReadonlySet<string>): void {

@@ -6,6 +6,7 @@
 
 import { asBuffer, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
+import { hasLevel } from "../../base/feature-level.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { splitResult } from "../../base/task/artifacts.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
@@ -35,7 +36,7 @@ import { encodeTaskRecord } from "../../queue/state/task-record.ts";
 /** Deliveries that are stored as one block. */
 interface Batch {
   readonly tenant: string;
-  /** The receiving host. Deliveries to different hosts are claimed round robin. */
+  /** The receiving host and port. Deliveries to different hosts are claimed round robin. */
   readonly host: string;
   readonly records: ByteWriter;
   count: number;
@@ -84,7 +85,7 @@ function add(
   delivery: Delivery,
 ): void {
   const tenant = task.block.queue.tenant.name;
-  const host = hostOf(delivery.url);
+  const host = hostOf(delivery.url, hasLevel(state, "admission"));
   const name = `${tenant} ${host}`;
   let batch = batches.get(name);
   if (batch?.count === constants.blockTasks) {
@@ -142,10 +143,10 @@ function idOf(state: State, { block, offset }: FinishedTask): string {
   return formatTaskId(id);
 }
 
-/** Returns the host of an HTTP(S) URL, without user info and port. */
-function hostOf(url: string): string {
-  const [, host = ""] = /^https?:\/\/(?:[^/?#]*@)?([^/?#:]*)/u.exec(url) ?? [];
-  return host.toLowerCase().slice(0, 128) || "-";
+/** Returns the host of an HTTP(S) URL, without user info. */
+function hostOf(url: string, withPort: boolean): string {
+  const [, name = "", port = ""] = /^https?:\/\/(?:[^/?#]*@)?([^/?#:]*)([^/?#]*)/u.exec(url) ?? [];
+  return (withPort ? name + port : name).toLowerCase().slice(0, 128) || "-";
 }
 
 /** Returns the JSON body: codeQ's fields, plus `type` and `timestamp` of Standard Webhooks. */

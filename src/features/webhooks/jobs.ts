@@ -1,4 +1,5 @@
 /** Starts the webhook dispatcher and the subscription notifier. */
+import { constants } from "../../base/constants/index.ts";
 import type { WebhookQueueSettings } from "../../base/webhook-secrets.ts";
 import { systemTenant } from "../../base/webhooks.ts";
 import { addressRulesOf } from "../../config/rules.ts";
@@ -13,9 +14,11 @@ import { secretsOf } from "./delivery/secrets.ts";
 import { WebhookSender } from "./delivery/sender.ts";
 
 export function startWebhookJobs(context: FeatureContext): Job[] {
-  const { router, admin, config, self, clock, timers, logger, metrics } = context;
+  const { router, admin, config, budget, self, clock, timers, logger, metrics } = context;
+  const sockets = (share: number) => Math.max(Math.floor(share * budget.outboundSockets), 2);
+  const outbound = createOutbound(timers, process.env, sockets(constants.idleSocketShare));
   const sender = new WebhookSender(
-    { outbound: createOutbound(timers), clock, metrics },
+    { outbound, clock, metrics },
     {
       version: self.version,
       secretsOf(tenant) {
@@ -28,10 +31,10 @@ export function startWebhookJobs(context: FeatureContext): Job[] {
   const replicas = () => router.routes.replicas();
   const failures = new WebhookFailures({ router, replicas });
   const caller = new WebhookDispatcher(
-    { router, sender, failures, timers, logger },
-    { nodeId: self.id },
+    { router, replicas, sender, failures, clock, timers, logger },
+    { nodeId: self.id, calls: sockets(constants.webhookSocketShare), bytes: budget.outboundBytes },
   );
-  const notifier = new Notifier({ replicas, admin, sender, clock, timers, logger });
+  const notifier = new Notifier({ replicas, admin, sender, clock, timers, logger }, sockets(constants.notifierSocketShare));
   caller.start();
   return [{ stop: () => caller.stop(), checkHealth: () => failures.check() }, notifier.start()];
 }

@@ -109,8 +109,8 @@ export class Waiters implements WaiterOwner {
     waiter.lastTry = request.waitMs <= 0;
     this.demand.record(request, "arrived");
     // Without fresh reports, the claim would prefer any local task to a more urgent remote one.
-    if (this.deps.remoteWork?.keepWatching(request.tenant, request.queues) === false)
-      this.pollRemote(waiter);
+    const isStale = this.deps.remoteWork?.keepWatching(request.tenant, request.queues) === false;
+    if (isStale && request.shard === undefined) this.pollRemote(waiter);
     else this.serve(waiter, waiter.sinceMs);
     return waiter;
   }

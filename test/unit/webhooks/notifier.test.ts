@@ -45,7 +45,7 @@ beforeEach(() => {
     sender: {
       send: async (message) => {
         sent.push(message);
-        if (message.url.hostname === "silent") return new Promise(none);
+        if (message.url.hostname.startsWith("silent")) return new Promise(none);
         return responses.shift() ?? null;
       },
     },
@@ -58,7 +58,7 @@ beforeEach(() => {
       soon: none,
     },
     logger,
-  });
+  }, 64);
   notifier.start();
 });
 
@@ -77,6 +77,7 @@ async function advance(ms: number): Promise<string> {
   return sent
     .slice(before)
     .map(({ url }) => url.hostname)
+    .sort()
     .join(" ");
 }
 
@@ -145,13 +146,51 @@ describe("subscribers", () => {
     subscribe("a");
     ready = { "t mail": 1, "busy mail": 1 };
     const notified = (await advance(0)).split(" ");
-    assert.equal(
-      notified.filter((host) => host === "silent").length,
-      constants.notifierCallsPerTenant,
-    );
-    assert.equal(notified.at(-1), "a");
+    assert.equal(notified.filter((host) => host === "silent").length, 16);
+    assert.ok(notified.includes("a"));
     assert.equal(await advance(4_999), "");
     assert.equal(await advance(1), "a");
+  });
+
+  test("are notified while eight tenants wait for thousands of hosts", async () => {
+    for (let i = 0; i < 4_000; i++) {
+      subscribe(`silent${i}`, { tenant: `busy${i % 8}` });
+      ready[`busy${i % 8} mail`] = 1;
+    }
+    await advance(0);
+    await advance(250);
+    assert.ok(sent.length < 64);
+    subscribe("a");
+    ready["t mail"] = 1;
+    assert.equal(await advance(250), "a");
+  });
+
+  test("are notified although another host of their tenant does not respond", async () => {
+    for (let i = 0; i < 500; i++) subscribe(`a${i}`, { url: `http://silent/${i}` });
+    subscribe("b");
+    ready["t mail"] = 1;
+    assert.match(await advance(0), /^b silent/u);
+    assert.equal(await advance(5_000), "b");
+  });
+
+  test("all get their turn if their host has too few slots", async () => {
+    for (let i = 0; i < 100; i++) subscribe(`a${i}`, { url: `http://a/${i}`, intervalMs: 1_000 });
+    ready["t mail"] = 1;
+    for (let i = 0; i < 7; i++) await advance(1_000);
+    assert.equal(new Set(sent.map(({ url }) => url.href)).size, 100);
+  });
+
+  test("to very many queues are polled in parts, and keep their intervals", async () => {
+    for (let i = 10; i < 30; i++) {
+      const queues = Array.from({ length: 100 }, (_, j) => `q${i}.${j}`);
+      subscribe(`s${i}`, { queues, mode: "group", group: "g" });
+    }
+    subscribe("a", { tenant: "other" });
+    ready = { "t q29.99": 1, "other mail": 1 };
+    assert.equal(await advance(0), "a");
+    assert.ok(reads.length <= constants.notifierReads + 1);
+    for (let i = 0; i < 40; i++) await advance(100);
+    assert.equal(sent.filter(({ url }) => url.hostname === "s29").length, 1);
   });
 
   test("are retried within the maximum backoff, whatever delay they request", async () => {

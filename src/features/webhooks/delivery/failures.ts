@@ -5,6 +5,7 @@
 import { constants } from "../../../base/constants/index.ts";
 import type { HealthWarning } from "../../../base/health-warning.ts";
 import { systemTenant, webhookQueue } from "../../../base/webhooks.ts";
+import { FairCache } from "../../../platform/fair-cache.ts";
 import type { Router } from "../../../router/router.ts";
 import { ignoreQueueError } from "../../../router/shard-client.ts";
 import type { Shard } from "../../../shard/shard-port.ts";
@@ -23,8 +24,8 @@ export interface AttemptedCall {
 
 export class WebhookFailures {
   private readonly deps: WebhookFailuresDeps;
-  /** By tenant and URL, the first delivery that has failed since the last success. Oldest first. */
-  private readonly failing = new Map<string, AttemptedCall & { why: string }>();
+  /** By tenant and URL, the first delivery that has failed since the last success. */
+  private readonly failing = new FairCache<string, AttemptedCall & { why: string }>(constants.webhookFailingUrls);
 
   constructor(deps: WebhookFailuresDeps) {
     this.deps = deps;
@@ -33,23 +34,20 @@ export class WebhookFailures {
   /** Records an attempt. @param why - the reason for its failure; null if it succeeded */
   record({ tenant, id, url }: AttemptedCall, why: string | null): void {
     if (why === null && this.failing.size === 0) return;
-    const key = `${tenant} ${url}`;
-    const known = this.failing.get(key);
-    if (why === null) this.failing.delete(key);
+    const known = this.failing.get(tenant, url);
+    if (why === null) this.failing.delete(tenant, url);
     else if (known) known.why = why;
-    else if (this.failing.size < constants.webhookFailingUrls) {
-      this.failing.set(key, { tenant, id, url, why });
-    }
+    else this.failing.set(tenant, url, { tenant, id, url, why });
   }
 
   /** Returns one warning for each affected tenant. */
   async check(): Promise<HealthWarning[]> {
     const faults = new Map<string, string>();
-    for (const [key, { tenant, id, url, why }] of [...this.failing]) {
+    for (const { tenant, id, url, why } of this.failing.values()) {
       if (faults.has(tenant)) continue;
       // It may have been purged, or delivered by another node.
       const task = await this.deps.router.task(systemTenant, id, "stale").catch(ignoreQueueError);
-      if (!task || !["ready", "delayed", "leased"].includes(task.state)) this.failing.delete(key);
+      if (!task || !["ready", "delayed", "leased"].includes(task.state)) this.failing.delete(tenant, url);
       // The rest of the URL may contain a secret.
       else if (task.attempts > 1) faults.set(tenant, `calls to ${new URL(url).host} fail (${why})`);
     }

@@ -8,12 +8,13 @@ import { constants } from "../../../base/constants/index.ts";
 import type { Effects } from "../../../base/effects.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
 import type { Admin } from "../../../router/admin/admin.ts";
-import { type Job, startPeriodicJob } from "../../../router/periodic-job.ts";
+import { type AwaitIo, type Job, startPeriodicJob } from "../../../router/periodic-job.ts";
 import { ignoreQueueError } from "../../../router/shard-client.ts";
 import type { Shard } from "../../../shard/shard-port.ts";
 import { subscriptionsQuery } from "../queries.ts";
 import type { Subscription } from "../subscription-commands.ts";
 import type { WebhookSender } from "./sender.ts";
+import { Shares } from "./shares.ts";
 
 export interface NotifierDeps extends Pick<Effects, "clock" | "timers" | "logger"> {
   /** Returns the local replicas. */
@@ -23,16 +24,9 @@ export interface NotifierDeps extends Pick<Effects, "clock" | "timers" | "logger
 }
 
 /**
- * Subscriptions of which only one is called at a time. A `fanout` subscription is a group of its
- * own.
+ * The call schedule of a group: subscriptions of which only one is called at a time. A `fanout`
+ * subscription is a group of its own.
  */
-interface SubscriberGroup {
-  readonly key: string;
-  readonly members: Subscription[];
-  readonly queues: readonly string[];
-}
-
-/** The call schedule of a group. */
 interface CallSchedule {
   /** The earliest time of the next call, in monotonic ms. */
   nextMs: number;
@@ -40,24 +34,49 @@ interface CallSchedule {
   calls: number;
   failures: number;
   isCalling: boolean;
+  /** When a poll last came across the group, as the value of `TenantSchedules.visited`. */
+  visited: number;
+}
+
+interface TenantSchedules {
+  /** The schedules of the groups that have been called, by group key, least recently visited first. */
+  readonly groups: Map<string, CallSchedule>;
+  /** The position among the tenant's subscriptions at which the next poll starts. */
+  next: number;
+  /** The number of times that a poll has come across a subscription. */
+  visited: number;
+}
+
+/** One poll of one tenant's subscriptions. */
+interface TenantPoll {
+  readonly tenant: string;
+  readonly subscriptions: readonly Subscription[];
+  readonly schedules: TenantSchedules;
+  /** The depths of the queues that it has read. */
+  readonly depths: Map<string, number>;
+  /** Its work so far; see `constants.notifierVisits`. */
+  visits: number;
 }
 
 const minuteMs = 60_000;
 
 export class Notifier {
   private readonly deps: NotifierDeps;
-  private schedules = new Map<string, CallSchedule>();
-  private calls = 0;
-  private readonly callsOf = new Map<string, number>();
+  private readonly tenants = new Map<string, TenantSchedules>();
+  private readonly slots: Shares;
+  /** The number of running calls by tenant and origin. */
+  private readonly receivers = new Map<string, number>();
   private isStopped = false;
 
-  constructor(deps: NotifierDeps) {
+  /** @param callsMax - the maximum number of concurrent calls */
+  constructor(deps: NotifierDeps, callsMax: number) {
     this.deps = deps;
+    this.slots = new Shares(callsMax);
   }
 
   start(): Job {
     const timing = { busyMs: constants.notifierMs, idleMs: constants.notifierIdleMs };
-    const job = startPeriodicJob(this.deps, timing, () => this.poll());
+    const job = startPeriodicJob(this.deps, timing, (awaitIo) => this.poll(awaitIo));
     return {
       stop: () => {
         this.isStopped = true;
@@ -67,64 +86,92 @@ export class Notifier {
   }
 
   /** Makes the calls that are due, and returns whether this node has any subscriptions to serve. */
-  private async poll(): Promise<boolean> {
-    const groups = new Map<string, SubscriberGroup>();
-    for (const shard of this.deps.replicas()) {
-      if (!shard.leads) continue;
-      for (const one of await shard.reads.query(subscriptionsQuery, null)) addTo(groups, one);
-    }
-    const before = this.schedules;
-    this.schedules = new Map();
-    for (const key of groups.keys()) {
-      const none = { nextMs: 0, calls: 0, failures: 0, isCalling: false };
-      this.schedules.set(key, before.get(key) ?? none);
-    }
-    const depths = new Map<string, Promise<number>>();
-    for (const [key, group] of groups) {
-      const schedule = this.schedules.get(key) as CallSchedule;
-      const isDue = !schedule.isCalling && schedule.nextMs <= this.deps.clock.monotonicMs();
-      if (isDue && this.hasCapacity(group) && !this.isStopped) {
-        await this.callFor(group, schedule, depths).catch(ignoreQueueError);
+  private async poll(awaitIo: AwaitIo): Promise<boolean> {
+    const { clock, timers, replicas } = this.deps;
+    const byTenant = new Map<string, Subscription[]>();
+    for (const shard of replicas()) {
+      for (const one of shard.leads ? await shard.reads.query(subscriptionsQuery, null) : []) {
+        const own = byTenant.get(one.tenant);
+        if (own) own.push(one);
+        else byTenant.set(one.tenant, [one]);
       }
     }
-    return groups.size > 0;
+    for (const tenant of this.tenants.keys()) if (!byTenant.has(tenant)) this.tenants.delete(tenant);
+    let sliceMs = clock.monotonicMs();
+    for (const [tenant, subscriptions] of byTenant) {
+      const schedules = this.tenants.get(tenant) ?? { groups: new Map(), next: 0, visited: 0 };
+      this.tenants.set(tenant, schedules);
+      // A renewal moves a subscription to the end, but positions must be stable.
+      subscriptions.sort((a, b) => (a.name < b.name ? -1 : 1));
+      await this.pollTenant({ tenant, subscriptions, schedules, depths: new Map(), visits: 0 });
+      if (clock.monotonicMs() - sliceMs < constants.notifierSliceMs) continue;
+      await awaitIo(new Promise<void>((resolve) => timers.soon(resolve)));
+      sliceMs = clock.monotonicMs();
+    }
+    return byTenant.size > 0;
   }
 
-  private hasCapacity({ members }: SubscriberGroup): boolean {
-    const [{ tenant }] = members as [Subscription];
-    const own = this.callsOf.get(tenant) ?? 0;
-    return this.calls < constants.notifierCalls && own < constants.notifierCallsPerTenant;
-  }
-
-  private count(tenant: string, change: 1 | -1): void {
-    this.calls += change;
-    const own = (this.callsOf.get(tenant) ?? 0) + change;
-    if (own === 0) this.callsOf.delete(tenant);
-    else this.callsOf.set(tenant, own);
+  /** Visits a bounded number of subscriptions, continuing where the last poll ended. */
+  private async pollTenant(poll: TenantPoll): Promise<void> {
+    const { tenant, subscriptions, schedules, depths } = poll;
+    const { length } = subscriptions;
+    let firstSkipped: number | null = null;
+    let left = length;
+    for (; left > 0; left--) {
+      const isSpent = poll.visits >= constants.notifierVisits || depths.size >= constants.notifierReads;
+      if (isSpent || this.isStopped || this.slots.available(tenant) === 0) break;
+      const position = schedules.next % length;
+      const one = subscriptions[position] as Subscription;
+      schedules.next = position + 1;
+      schedules.visited++;
+      poll.visits += one.queues.length;
+      for (const queues of one.mode === "fanout" ? [one.queues] : one.queues.map((name) => [name])) {
+        const isSkipped = await this.callIfDue(poll, one, queues);
+        if (isSkipped) firstSkipped ??= position;
+      }
+    }
+    // Otherwise the same subscriptions would always be the first to get their receiver's slots.
+    if (left === 0 && firstSkipped !== null) schedules.next = firstSkipped;
+    // A group that two rounds have not come across has no members left.
+    for (const [key, { visited }] of schedules.groups) {
+      if (schedules.visited - visited <= 2 * length) break;
+      schedules.groups.delete(key);
+    }
   }
 
   /**
-   * Calls one member of the group if a queue has work, choosing among the queues by round robin.
+   * Calls one member of a subscription's group if the group is due and one of its queues has work.
+   * @returns true if that call has to wait for a later poll
    */
-  private async callFor(
-    { members, queues }: SubscriberGroup,
-    schedule: CallSchedule,
-    depths: Map<string, Promise<number>>,
-  ): Promise<void> {
-    const wallMs = this.deps.clock.wallMs();
+  private async callIfDue(poll: TenantPoll, one: Subscription, queues: readonly string[]) {
+    const { clock } = this.deps;
+    const { groups, visited } = poll.schedules;
+    const key = one.mode === "fanout" ? one.name : [one.mode, one.group, ...queues].join("\0");
+    const known = groups.get(key);
+    const schedule = known ?? { nextMs: 0, calls: 0, failures: 0, isCalling: false, visited };
+    schedule.visited = visited;
+    if (groups.delete(key)) groups.set(key, schedule);
+    if (schedule.isCalling || schedule.nextMs > clock.monotonicMs()) return false;
+    const work = await this.findWork(poll, queues, schedule.calls);
+    if (work === null) return false;
+    if (!this.hasSlot(one) || poll.visits > 2 * constants.notifierVisits) return true;
+    const members = one.mode === "fanout" ? [one] : membersOf(poll, one, work.queue);
+    const rotation = one.mode === "hash" ? Math.floor(clock.wallMs() / minuteMs) : schedule.calls;
+    const member = members[rotation % members.length] as Subscription;
+    groups.set(key, schedule);
+    this.call(this.hasSlot(member) ? member : one, work, { schedule, members: members.length });
+    return false;
+  }
+
+  /** Returns the first queue that has work, in round robin from the position `first`. */
+  private async findWork({ tenant, depths }: TenantPoll, queues: readonly string[], first: number) {
     for (let i = 0; i < queues.length; i++) {
-      const queue = queues[(schedule.calls + i) % queues.length] as string;
-      const [{ tenant, mode }] = members as [Subscription];
-      const name = `${tenant}\0${queue}`;
-      const reading = depths.get(name) ?? this.depthOf(tenant, queue);
-      depths.set(name, reading);
-      const depth = await reading;
-      if (depth === 0) continue;
-      const rotation = mode === "hash" ? Math.floor(wallMs / minuteMs) : schedule.calls;
-      const member = members[rotation % members.length] as Subscription;
-      this.call(member, { queue, depth }, { schedule, members: members.length });
-      return;
+      const queue = queues[(first + i) % queues.length] as string;
+      const depth = depths.get(queue) ?? (await this.depthOf(tenant, queue).catch(ignoreQueueError)) ?? 0;
+      depths.set(queue, depth);
+      if (depth > 0) return { queue, depth };
     }
+    return null;
   }
 
   /** Returns the number of tasks that workers can claim now. */
@@ -133,11 +180,25 @@ export class Notifier {
     return paused ? 0 : ready - (suspension?.restingTasks ?? 0);
   }
 
+  /** A receiver holds no more slots than remain of its tenant's share. */
+  private hasSlot(one: Subscription): boolean {
+    return (this.receivers.get(receiverOf(one)) ?? 0) < this.slots.available(one.tenant);
+  }
+
+  private count(one: Subscription, change: 1 | -1): void {
+    this.slots.add(one.tenant, change);
+    const receiver = receiverOf(one);
+    const calls = (this.receivers.get(receiver) ?? 0) + change;
+    if (calls === 0) this.receivers.delete(receiver);
+    else this.receivers.set(receiver, calls);
+  }
+
   private call(
-    { tenant, name, url, intervalMs }: Subscription,
+    member: Subscription,
     work: { readonly queue: string; readonly depth: number },
     { schedule, members }: { readonly schedule: CallSchedule; readonly members: number },
   ): void {
+    const { tenant, name, url, intervalMs } = member;
     const { clock, sender, logger } = this.deps;
     const startedMs = clock.monotonicMs();
     const sentMs = clock.wallMs();
@@ -150,9 +211,9 @@ export class Notifier {
     };
     schedule.isCalling = true;
     schedule.calls++;
-    this.count(tenant, 1);
+    this.count(member, 1);
     void sender.send(message).then((failure) => {
-      this.count(tenant, -1);
+      this.count(member, -1);
       schedule.isCalling = false;
       schedule.failures = failure === null ? 0 : schedule.failures + 1;
       // Back off once all members have failed. Retry-After is honored up to the maximum backoff.
@@ -172,17 +233,15 @@ export class Notifier {
   }
 }
 
-function addTo(groups: Map<string, SubscriberGroup>, one: Subscription): void {
-  if (one.mode === "fanout") {
-    groups.set(one.key, { key: one.key, members: [one], queues: one.queues });
-    return;
-  }
-  for (const queue of one.queues) {
-    const key = [one.tenant, one.mode, one.group, queue].join("\0");
-    const group = groups.get(key);
-    if (group) group.members.push(one);
-    else groups.set(key, { key, members: [one], queues: [queue] });
-  }
+function receiverOf({ tenant, url }: Subscription): string {
+  return `${tenant} ${/^\w+:\/*[^/?#]*/u.exec(url)?.[0]}`;
+}
+
+function membersOf(poll: TenantPoll, { mode, group }: Subscription, queue: string) {
+  const peers = poll.subscriptions.filter((other) => other.mode === mode && other.group === group);
+  // Comparing a hundred names takes about as long as a visit.
+  for (const { queues } of peers) poll.visits += queues.length / 100;
+  return peers.filter(({ queues }) => queues.includes(queue));
 }
 
 /** Builds a body with the Standard Webhooks fields `type` and `timestamp`, and those of codeQ. */

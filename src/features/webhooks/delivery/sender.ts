@@ -69,6 +69,7 @@ export class WebhookSender {
       const { status, headers } = await outbound({
         method: "POST",
         url,
+        owner: tenant,
         headers: {
           "content-type": "application/json",
           "user-agent": `quorumq/${version}`,
