@@ -20,8 +20,8 @@ import { urlToHttpOptions } from "node:url";
 import { constants } from "../base/constants/index.ts";
 import type { Timers } from "../base/effects.ts";
 import { FairCache } from "./fair-cache.ts";
-import { type LookupCaller, Resolver } from "./resolver.ts";
 import { createProxySelector, type HttpProxy, hostOf, type ProxyVariables } from "./proxy.ts";
+import { type LookupCaller, Resolver } from "./resolver.ts";
 
 export interface OutboundCall {
   readonly method: "GET" | "POST" | "PUT" | "DELETE";
@@ -94,7 +94,11 @@ export class OutboundConnections {
   private readonly secureContext = createSecureContext();
 
   /** @param idleMax - the maximum number of idle connections */
-  constructor(timers: Pick<Timers, "after">, env: ProxyVariables = process.env, idleMax: number = constants.outboundIdleSockets) {
+  constructor(
+    timers: Pick<Timers, "after">,
+    env: ProxyVariables = process.env,
+    idleMax: number = constants.outboundIdleSockets,
+  ) {
     this.timers = timers;
     this.proxyOf = createProxySelector(env);
     this.resolver = new Resolver(timers, Number(env["UV_THREADPOOL_SIZE"]) || 4);
@@ -143,7 +147,8 @@ export class OutboundConnections {
         request.once("socket", (socket) => this.recordUse(socket, caller.owner));
         let interim = 0;
         request.on("information", () => {
-          if (++interim > constants.outboundInterimResponses) fail(new Error("too many 1xx responses"));
+          if (++interim > constants.outboundInterimResponses)
+            fail(new Error("too many 1xx responses"));
         });
         request.on("error", (error: NodeJS.ErrnoException) => {
           // The server closed a keep-alive connection just as the request was sent, and has not
@@ -168,11 +173,16 @@ export class OutboundConnections {
   }
 
   /** Applies `mayReach` wherever the connection's own lookup does not. */
-  private async checkTarget({ url, mayReach }: OutboundCall, proxy: HttpProxy | null, caller: LookupCaller) {
+  private async checkTarget(
+    { url, mayReach }: OutboundCall,
+    proxy: HttpProxy | null,
+    caller: LookupCaller,
+  ) {
     if (mayReach === undefined) return;
     const host = hostOf(url);
     if (isIP(host) !== 0) checkAddresses(host, [host], mayReach);
-    else if (proxy !== null) checkAddresses(host, await this.resolver.cached(host, caller), mayReach);
+    else if (proxy !== null)
+      checkAddresses(host, await this.resolver.cached(host, caller), mayReach);
   }
 
   /** Returns the lookup for a connection, which fails if any address may not be contacted. */

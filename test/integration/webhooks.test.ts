@@ -7,6 +7,8 @@ import { createHmac } from "node:crypto";
 import { test } from "node:test";
 import { createHttpClient, createProducer, createWorker } from "../../src/client/index.ts";
 import { timeLimit } from "../prerequisites.ts";
+import { runCli } from "./cli/run.ts";
+import { producers, send, targetOf } from "./maxima/clients.ts";
 import { makeDirectory, startServer } from "./process.ts";
 import { WebhookReceiver } from "./webhook-receiver.ts";
 
@@ -60,4 +62,49 @@ test("every finished task is reported, and an unresponsive receiver delays no ot
   await server.ended;
   await good.stop();
   directory.remove();
+});
+
+test("a URL with a private address is rejected wherever it is submitted", async (t) => {
+  const directory = makeDirectory();
+  const server = await startServer(directory.path, { QUORUMQ_WEBHOOKS_ALLOW: "10.1.0.0/16" });
+  t.after(async () => {
+    server.signal("SIGKILL");
+    await server.ended;
+    directory.remove();
+  });
+  const target = targetOf(server.url, server.ports.grpc);
+  const { http } = target;
+  const env = { QUORUMQ_HTTP: target.url, QUORUMQ_GRPC: target.grpc };
+  const task = { command: "a", payload: 1 };
+  const step = { name: "first", queue: "a", payload: 1 };
+  await http.createWorkflow([step], { key: "w" });
+  const ways: ((webhook: string) => Promise<unknown>)[] = [
+    ...Object.values(producers).flatMap((create) =>
+      [1, 2].map(
+        (length) => (webhook: string) =>
+          create(
+            target,
+            Array.from({ length }, () => ({ queue: "a", payload: 1, webhook })),
+          ),
+      ),
+    ),
+    (webhook) => send(target, "POST /codeq/tasks", { ...task, webhook }),
+    (webhook) => http.createUnique("a", 1, { uniqueKey: "k", webhook }),
+    (webhook) => http.createWorkflow([{ ...step, webhook }]),
+    (webhook) => http.addWorkflowTasks("w", [{ ...step, name: "second", webhook }]),
+    (webhook) => send(target, "PUT /schedules/s", { ...task, everySeconds: 3600, webhook }),
+    (webhook) => http.setQueue("a", { webhook }),
+    (url) => http.subscribe(url, ["idle"]),
+    async (webhook) => {
+      const { code, stderr } = await runCli(["enqueue", "a", "1", "--webhook", webhook], { env });
+      if (code !== 0) throw new Error(stderr);
+    },
+  ];
+  for (const submit of ways) {
+    await assert.rejects(
+      submit("http://0xa.2.0.1/hook"),
+      /(webhook|callbackUrl)\b.* webhooks\.allow/u,
+    );
+    await submit("http://10.1.0.1/hook");
+  }
 });

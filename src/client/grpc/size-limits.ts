@@ -17,10 +17,16 @@ export const assumedSizeLimits: SizeLimits = {
 };
 
 export function sizeLimitsOf({ maxPayloadBytes: payloadBytes }: WireCluster): SizeLimits {
-  return payloadBytes ? { payloadBytes, messageBytes: messageBytesFor(payloadBytes) } : assumedSizeLimits;
+  return payloadBytes
+    ? { payloadBytes, messageBytes: messageBytesFor(payloadBytes) }
+    : assumedSizeLimits;
 }
 
-export function sizeError(field: "payload" | "result", bytes: number, bytesMax: number): QuorumQError {
+export function sizeError(
+  field: "payload" | "result",
+  bytes: number,
+  bytesMax: number,
+): QuorumQError {
   const text = `${field}: ${bytes} bytes, over ${bytesMax} bytes (limits.payloadBytes)`;
   return new QuorumQError("payload_too_large", text);
 }

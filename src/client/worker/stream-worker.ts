@@ -7,7 +7,6 @@
  * tasks, the worker therefore empties its buffer, and claims only into free slots for a while.
  */
 import type { WireCluster } from "../../api/protobuf/events.ts";
-import { sizeLimitsOf } from "../grpc/size-limits.ts";
 import type { SettleAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
@@ -16,6 +15,7 @@ import { describeThrown } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import { type ConnectOptions, resolveConnect } from "../grpc/connect.ts";
+import { sizeLimitsOf } from "../grpc/size-limits.ts";
 import { type ClientLogger, warnVisibly } from "../logger.ts";
 import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
 import type { ClientEffects } from "../system.ts";

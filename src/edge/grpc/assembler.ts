@@ -49,7 +49,12 @@ export class MessageAssembler {
   private isClosed = false;
 
   /** @param messageBytes - the size limit of each message after the first */
-  constructor(call: AssembledCall, tracker: PartialMessageTracker, pool: BufferPool, messageBytes: number = constants.grpcMessageBytes) {
+  constructor(
+    call: AssembledCall,
+    tracker: PartialMessageTracker,
+    pool: BufferPool,
+    messageBytes: number = constants.grpcMessageBytes,
+  ) {
     this.laterBytesMax = messageBytes;
     this.call = call;
     this.tracker = tracker;

@@ -11,7 +11,7 @@
  */
 
 import type { Server, ServerResponse } from "node:http";
-import { Server as NetServer, type Socket } from "node:net";
+import { Server as NetServer, Socket } from "node:net";
 import { constants } from "../../base/constants/index.ts";
 import type { Timers } from "../../base/effects.ts";
 import type { ConnectionTable } from "../../router/connection-table.ts";
@@ -41,6 +41,7 @@ export class HttpConnections {
     this.servers.push(server);
     server.on("connection", (socket: Socket) => {
       this.open.set(socket, new Set());
+      socket.destroySoon = () => this.closeAfterResponse(socket);
       socket.once("close", () => {
         this.open.delete(socket);
         if (this.open.size === 0) this.closed();
@@ -133,11 +134,22 @@ export class HttpConnections {
     timeout.cancel();
   }
 
+  /**
+   * Closes a connection after its last response. If that rejects a body as too large, the rest is
+   * discarded for a while: a reset would make the client lose the response (RFC 9112, 9.6).
+   */
+  private closeAfterResponse(socket: Socket): void {
+    const pending = [...(this.open.get(socket) ?? [])];
+    if (pending.some(({ req, statusCode }) => statusCode === 413 && !req.complete)) {
+      void this.end(socket, constants.httpDiscardMs);
+    } else Socket.prototype.destroySoon.call(socket);
+  }
+
   /** Half-closes a connection, and destroys it if the client does not close its side in time. */
-  private end(socket: Socket): Promise<void> {
+  private end(socket: Socket, lingerMs: number = constants.httpLingerMs): Promise<void> {
     return new Promise((resolve) => {
       if (socket.destroyed) return resolve();
-      const timeout = this.timers.after(constants.httpLingerMs, () => socket.destroy());
+      const timeout = this.timers.after(lingerMs, () => socket.destroy());
       socket.once("close", () => {
         timeout.cancel();
         resolve();

@@ -147,7 +147,11 @@ interface NewTaskBody {
  * Checks the payload and the webhook of a new task.
  * @param path - the task's path in its batch, or ""
  */
-export function validateNewTask(call: HttpCall, { payload, webhook }: NewTaskBody, path: string): void {
+export function validateNewTask(
+  call: HttpCall,
+  { payload, webhook }: NewTaskBody,
+  path: string,
+): void {
   checkPayload(payload, call.context.options.payloadBytes, path);
   if (webhook !== undefined) requireCallableUrl(call, webhook, fieldPath(path, "webhook"));
 }

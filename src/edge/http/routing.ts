@@ -195,7 +195,10 @@ function wantsForwarding(request: FastifyRequest): boolean {
   throw fieldError("quorumq-forward", "must be yes");
 }
 
-function bodyLimitOf({ bodyBytes = constants.httpEnvelopeBytes, item }: RouteSpec, options: HttpOptions): number {
+function bodyLimitOf(
+  { bodyBytes = constants.httpEnvelopeBytes, item }: RouteSpec,
+  options: HttpOptions,
+): number {
   if (typeof bodyBytes === "number") return bodyBytes;
   const errorBytes = bodyBytes === "result" ? constants.jsonCharBytes * constants.errorBytes : 0;
   const itemBytes = options.payloadBytes + errorBytes + constants.httpEnvelopeBytes;

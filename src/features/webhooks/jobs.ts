@@ -34,7 +34,10 @@ export function startWebhookJobs(context: FeatureContext): Job[] {
     { router, replicas, sender, failures, clock, timers, logger },
     { nodeId: self.id, calls: sockets(constants.webhookSocketShare), bytes: budget.outboundBytes },
   );
-  const notifier = new Notifier({ replicas, admin, sender, clock, timers, logger }, sockets(constants.notifierSocketShare));
+  const notifier = new Notifier(
+    { replicas, admin, sender, clock, timers, logger },
+    sockets(constants.notifierSocketShare),
+  );
   caller.start();
   return [{ stop: () => caller.stop(), checkHealth: () => failures.check() }, notifier.start()];
 }

@@ -1,7 +1,9 @@
 /** All documented maxima, in the deployments that forward requests and grants. */
-import { after, before, describe } from "node:test";
+import assert from "node:assert/strict";
+import { after, before, describe, test } from "node:test";
 import { Cluster, type ClusterSetup } from "../cluster/cluster.ts";
-import { targetOf } from "../maxima/clients.ts";
+import { type Message, send, targetOf } from "../maxima/clients.ts";
+import { sizeRows } from "../maxima/sizes.ts";
 import { testMaxima } from "../maxima/table.ts";
 
 const setups: Readonly<Record<string, ClusterSetup>> = {
@@ -10,18 +12,41 @@ const setups: Readonly<Record<string, ClusterSetup>> = {
   "three hash-routed nodes": { hashed: true },
 };
 
+const MiB = 1024 * 1024;
+
+/** Starts a cluster for the current suite, and returns a function that finds a node to send to. */
+function useCluster(setup: ClusterSetup) {
+  let cluster: Cluster;
+  before(async () => {
+    cluster = await Cluster.start(setup);
+    if (!setup.hashed) await cluster.newestLevel();
+  });
+  after(() => cluster.stop());
+  return async () => {
+    const node = setup.hashed ? cluster.node("n1") : await cluster.leader();
+    return targetOf(node.url, node.ports.grpc);
+  };
+}
+
 for (const [name, setup] of Object.entries(setups)) {
-  describe(name, () => {
-    let cluster: Cluster;
-    before(async () => {
-      cluster = await Cluster.start(setup);
-      if (!setup.hashed) await cluster.newestLevel();
-    });
-    after(() => cluster.stop());
-    const target = async () => {
-      const node = setup.hashed ? cluster.node("n1") : await cluster.leader();
-      return targetOf(node.url, node.ports.grpc);
+  describe(name, () => testMaxima(useCluster(setup), { withHeavy: true }));
+
+  describe(`${name} with the highest size limits`, () => {
+    const limits = {
+      QUORUMQ_LIMITS_PAYLOAD_BYTES: String(8 * MiB),
+      QUORUMQ_LIMITS_BODY_BYTES: String(64 * MiB),
     };
-    testMaxima(target, { withHeavy: true });
+    const target = useCluster({ ...setup, env: { ...setup.env, ...limits } });
+    for (const [row, run] of Object.entries(sizeRows)) {
+      test(row, { timeout: 180_000 }, async () => run(await target(), 8 * MiB));
+    }
+    test("a batch can be larger than a frame between nodes", async () => {
+      const tasks = Array.from({ length: 20 }, () => ({
+        command: "batch",
+        payload: "x".repeat(MiB),
+      }));
+      const { results } = await send(await target(), "POST /tasks/batch", { tasks });
+      assert.ok(results.every((one: Message) => one.task || one.code === "overloaded"));
+    });
   });
 }

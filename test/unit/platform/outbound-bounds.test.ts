@@ -27,7 +27,8 @@ describe("lookups", () => {
 
   test("of one owner leave a thread for another", (t) => {
     const { running, resolver } = start(t);
-    for (let i = 0; i < 50; i++) void resolver.resolve(`slow${i}`, {}, { owner: "a", isOver: false });
+    for (let i = 0; i < 50; i++)
+      void resolver.resolve(`slow${i}`, {}, { owner: "a", isOver: false });
     for (const host of ["x", "y"]) void resolver.resolve(host, {}, { owner: "b", isOver: false });
     assert.deepEqual([...running.keys()], ["slow0", "slow1", "x"]);
     running.get("x")?.();
@@ -105,7 +106,9 @@ describe("connections", () => {
   });
 
   test("are closed if the server keeps sending interim responses", async (t) => {
-    const { url } = await listen(t, (socket) => socket.write("HTTP/1.1 102 Wait\r\n\r\n".repeat(99)));
+    const { url } = await listen(t, (socket) =>
+      socket.write("HTTP/1.1 102 Wait\r\n\r\n".repeat(99)),
+    );
     await assert.rejects(createOutbound(createTimers(), {})(get(url)), /too many 1xx/u);
   });
 });

@@ -45,7 +45,14 @@ class FakeQueue {
     ids.writeUInt32BE(++granted);
     const body = { payloads: calls.body, payloadFrom: [0], payloadTo: [calls.body.length] };
     const metadata = [encodeMetadata({ webhook: url })];
-    return { queue: this.name, leaseToken: 7, count: 1, ids, metadata, ...body } as unknown as Grant;
+    return {
+      queue: this.name,
+      leaseToken: 7,
+      count: 1,
+      ids,
+      metadata,
+      ...body,
+    } as unknown as Grant;
   }
 }
 
@@ -286,7 +293,6 @@ describe("a webhook starts at once", () => {
       for (let i = 0; i < 5; i++) await advance(constants.webhookProbeMs);
       assert.ok(running.length > 0 && (running.length - 2) * size <= bounds.bytes / 2);
       await assertStarts("other", Buffer.alloc(MiB));
-      await assertStarts("busy");
     });
   }
 

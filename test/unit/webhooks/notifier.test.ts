@@ -30,35 +30,42 @@ let poll: () => void;
 beforeEach(() => {
   [now, subscriptions, ready, reads, sent, responses, leads] = [600_000, [], {}, [], [], [], true];
   suspension = undefined;
-  const notifier = new Notifier({
-    replicas: () => {
-      const shard = { leads, reads: { query: async () => subscriptions } };
-      return [shard as unknown as Shard];
-    },
-    admin: {
-      queue: async (tenant, queue) => {
-        reads.push(queue);
-        if (queue === "unreadable") throw new QueueError("no_leader", "away");
-        return { ready: ready[`${tenant} ${queue}`] ?? 0, paused: false, suspension } as QueueView;
+  const notifier = new Notifier(
+    {
+      replicas: () => {
+        const shard = { leads, reads: { query: async () => subscriptions } };
+        return [shard as unknown as Shard];
       },
-    },
-    sender: {
-      send: async (message) => {
-        sent.push(message);
-        if (message.url.hostname.startsWith("silent")) return new Promise(none);
-        return responses.shift() ?? null;
+      admin: {
+        queue: async (tenant, queue) => {
+          reads.push(queue);
+          if (queue === "unreadable") throw new QueueError("no_leader", "away");
+          return {
+            ready: ready[`${tenant} ${queue}`] ?? 0,
+            paused: false,
+            suspension,
+          } as QueueView;
+        },
       },
-    },
-    clock: { monotonicMs: () => now, wallMs: () => now },
-    timers: {
-      after: (_, run) => {
-        poll = run;
-        return { cancel: none };
+      sender: {
+        send: async (message) => {
+          sent.push(message);
+          if (message.url.hostname.startsWith("silent")) return new Promise(none);
+          return responses.shift() ?? null;
+        },
       },
-      soon: none,
+      clock: { monotonicMs: () => now, wallMs: () => now },
+      timers: {
+        after: (_, run) => {
+          poll = run;
+          return { cancel: none };
+        },
+        soon: none,
+      },
+      logger,
     },
-    logger,
-  }, 64);
+    64,
+  );
   notifier.start();
 });
 

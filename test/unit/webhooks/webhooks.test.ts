@@ -6,12 +6,9 @@ import { describe, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
 import { secretsOf } from "../../../src/features/webhooks/delivery/secrets.ts";
 import { signatureOf } from "../../../src/features/webhooks/delivery/signature.ts";
-import {
-  createOutbound,
-} from "../../../src/platform/outbound.ts";
+import { createOutbound } from "../../../src/platform/outbound.ts";
 import { createTimers } from "../../../src/platform/system.ts";
 import { createAddressFilter } from "../../../src/platform/webhook-addresses.ts";
-
 
 describe("signatures", () => {
   const body = Buffer.from('{"test": 2432232314}');

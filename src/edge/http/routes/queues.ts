@@ -105,7 +105,7 @@ export const queueRoutes = [
     async handle(call) {
       const queue = requestedQueue(call);
       const settings = pickQueueSettings(call.body) ?? {};
-      checkSettings(queue, settings);
+      checkSettings(call, queue, settings);
       const precondition = preconditionOf(call);
       const apply = () => replaceSettings(call, queue, settings, precondition);
       await audited(call, "set queue", { queue }, apply, () => settingsForLog(settings));
@@ -197,7 +197,7 @@ async function replaceSettings(
 }
 
 /** @throws QueueError invalid_argument */
-function checkSettings(queue: string, settings: QueueSettings): void {
+function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): void {
   const { keyWeights = [], copyTo = [] } = settings;
   if ((weightsOf(settings)?.size ?? 0) < keyWeights.length) {
     throw fieldError("keyWeights", "names a key twice");

@@ -272,7 +272,12 @@ export class WebhookDispatcher {
     const url = new URL(call.url);
     const { origin } = url;
     const nowMs = this.deps.clock.monotonicMs();
-    const receiver = tenant.receivers.get(origin) ?? { origin, calls: 0, bytes: 0, activeMs: nowMs };
+    const receiver = tenant.receivers.get(origin) ?? {
+      origin,
+      calls: 0,
+      bytes: 0,
+      activeMs: nowMs,
+    };
     // One body must not use up the bytes of all tenants, even if it is larger than all of them.
     const isSmall = body.length <= constants.webhookSmallBytes;
     const bytes = isSmall ? 0 : Math.min(body.length, Math.ceil(this.bytes.total / 4));

@@ -25,7 +25,9 @@ export interface AttemptedCall {
 export class WebhookFailures {
   private readonly deps: WebhookFailuresDeps;
   /** By tenant and URL, the first delivery that has failed since the last success. */
-  private readonly failing = new FairCache<string, AttemptedCall & { why: string }>(constants.webhookFailingUrls);
+  private readonly failing = new FairCache<string, AttemptedCall & { why: string }>(
+    constants.webhookFailingUrls,
+  );
 
   constructor(deps: WebhookFailuresDeps) {
     this.deps = deps;
@@ -47,7 +49,8 @@ export class WebhookFailures {
       if (faults.has(tenant)) continue;
       // It may have been purged, or delivered by another node.
       const task = await this.deps.router.task(systemTenant, id, "stale").catch(ignoreQueueError);
-      if (!task || !["ready", "delayed", "leased"].includes(task.state)) this.failing.delete(tenant, url);
+      if (!task || !["ready", "delayed", "leased"].includes(task.state))
+        this.failing.delete(tenant, url);
       // The rest of the URL may contain a secret.
       else if (task.attempts > 1) faults.set(tenant, `calls to ${new URL(url).host} fail (${why})`);
     }

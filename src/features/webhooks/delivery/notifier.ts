@@ -96,7 +96,8 @@ export class Notifier {
         else byTenant.set(one.tenant, [one]);
       }
     }
-    for (const tenant of this.tenants.keys()) if (!byTenant.has(tenant)) this.tenants.delete(tenant);
+    for (const tenant of this.tenants.keys())
+      if (!byTenant.has(tenant)) this.tenants.delete(tenant);
     let sliceMs = clock.monotonicMs();
     for (const [tenant, subscriptions] of byTenant) {
       const schedules = this.tenants.get(tenant) ?? { groups: new Map(), next: 0, visited: 0 };
@@ -118,14 +119,17 @@ export class Notifier {
     let firstSkipped: number | null = null;
     let left = length;
     for (; left > 0; left--) {
-      const isSpent = poll.visits >= constants.notifierVisits || depths.size >= constants.notifierReads;
+      const isSpent =
+        poll.visits >= constants.notifierVisits || depths.size >= constants.notifierReads;
       if (isSpent || this.isStopped || this.slots.available(tenant) === 0) break;
       const position = schedules.next % length;
       const one = subscriptions[position] as Subscription;
       schedules.next = position + 1;
       schedules.visited++;
       poll.visits += one.queues.length;
-      for (const queues of one.mode === "fanout" ? [one.queues] : one.queues.map((name) => [name])) {
+      for (const queues of one.mode === "fanout"
+        ? [one.queues]
+        : one.queues.map((name) => [name])) {
         const isSkipped = await this.callIfDue(poll, one, queues);
         if (isSkipped) firstSkipped ??= position;
       }
@@ -167,7 +171,8 @@ export class Notifier {
   private async findWork({ tenant, depths }: TenantPoll, queues: readonly string[], first: number) {
     for (let i = 0; i < queues.length; i++) {
       const queue = queues[(first + i) % queues.length] as string;
-      const depth = depths.get(queue) ?? (await this.depthOf(tenant, queue).catch(ignoreQueueError)) ?? 0;
+      const depth =
+        depths.get(queue) ?? (await this.depthOf(tenant, queue).catch(ignoreQueueError)) ?? 0;
       depths.set(queue, depth);
       if (depth > 0) return { queue, depth };
     }
