@@ -160,6 +160,7 @@ test("HelloAck contains tenant, subject, node, shards and nodes", async () => {
     tenant: "acme",
     subject: "producer-subject",
     nodeId: "n1",
+    maxPayloadBytes: 1024 * 1024,
     shards: 1,
     nodes: [{ id: "n1", grpcAddr: "127.0.0.1:1", httpAddr: "http://127.0.0.1:2", shardsLed: [0] }],
   });
