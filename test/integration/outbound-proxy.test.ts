@@ -70,16 +70,12 @@ after(async () => {
 
 test("a webhook is delivered through the proxy, unless its address is private", async () => {
   const http = createHttpClient({ endpoints: server.url });
-  for (const webhook of ["https://10.0.0.1/private", "https://93.184.216.34/public"]) {
-    const { id } = await http.create("mail", 1, { webhook });
-    await http.cancel(id);
-  }
-  const isBlocked = async () => {
-    const { tasks } = await http.listTasks({ queue: "$webhook" });
-    return JSON.stringify(tasks).includes("10.0.0.1: webhooks may not call this address");
-  };
+  const blocked = http.create("mail", 1, { webhook: "https://10.0.0.1/private" });
+  await assert.rejects(blocked, /webhooks\.allow/u);
+  const { id } = await http.create("mail", 1, { webhook: "https://93.184.216.34/public" });
+  await http.cancel(id);
   const deadline = performance.now() + 60_000;
-  while (calls.length === 0 || !(await isBlocked())) {
+  while (calls.length === 0) {
     assert.ok(performance.now() < deadline, `calls: ${calls}; proxy: ${proxy.requests}`);
     await delay(100);
   }

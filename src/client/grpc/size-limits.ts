@@ -23,7 +23,7 @@ export function sizeLimitsOf({ maxPayloadBytes: payloadBytes }: WireCluster): Si
 }
 
 export function sizeError(
-  field: "payload" | "result",
+  field: "payload" | "result_json",
   bytes: number,
   bytesMax: number,
 ): QuorumQError {

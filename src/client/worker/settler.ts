@@ -251,7 +251,7 @@ export class Settler {
       const size = result.result?.length ?? 0;
       if (size > this.resultBytes) {
         held.isSent = false;
-        this.onPermanentError(held, sizeError("result", size, this.resultBytes));
+        this.onPermanentError(held, sizeError("result_json", size, this.resultBytes));
         continue;
       }
       const isFull =

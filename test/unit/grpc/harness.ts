@@ -10,8 +10,8 @@ import { type BufferBudget, defaultBudget } from "../../../src/base/constants/bu
 import type { LogFields, Logger, TimerHandle, Timers } from "../../../src/base/effects.ts";
 import { createGrpcServer, type GrpcServer } from "../../../src/edge/grpc/server.ts";
 import { createClock } from "../../../src/platform/system.ts";
-import { ConnectionTable } from "../../../src/router/connection-table.ts";
 import { createWebhookUrlCheck } from "../../../src/platform/webhook-addresses.ts";
+import { ConnectionTable } from "../../../src/router/connection-table.ts";
 import { wire } from "../proto/wire.ts";
 import { ScriptedRouter } from "./scripted-router.ts";
 
