@@ -372,6 +372,32 @@ test("every process uses TLS, and reloads tokens on SIGHUP", async () => {
   for (const producer of await producersOf(node, { tls, token: after })) await producer.close();
 });
 
+test("a restricted token counts and finds only its own tasks in the other processes", async () => {
+  const [owner, guest] = ["a", "b"].map((letter) => letter.repeat(32)) as [string, string];
+  const tokens = `${directory.path}/tokens.json`;
+  const entries = [
+    { token: owner, subject: "owner", roles: ["producer"] },
+    { token: guest, subject: "guest", roles: ["admin"], eventTypes: ["own"] },
+  ];
+  writeFileSync(tokens, JSON.stringify(entries), { mode: 0o600 });
+  node = await startMultiProcess(`${directory.path}/data`, { QUORUMQ_AUTH_TOKENS_FILE: tokens });
+  const send = async (token: string, path: string, body?: object) => {
+    const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+    const post = body && { method: "POST", body: JSON.stringify(body) };
+    return (await fetch(`${node.url}/v1${path}`, { headers, ...post })).json();
+  };
+  for (let shard = 0; shard < shards; shard++) {
+    const hidden = { command: "other", payload: "secret", key: keyIn(shard) };
+    const own = { ...hidden, command: "own", payload: 1 };
+    await send(owner, "/tasks/batch", { tasks: [hidden, hidden, own] });
+  }
+  const count = async (filter: object) =>
+    Object(await send(guest, "/admin/tasks/count", filter)).count;
+  assert.deepEqual([await count({}), await count({ text: "secret" })], [shards, 0]);
+  // A cursor would reveal that other tasks contain the text.
+  assert.deepEqual(await send(guest, "/tasks?text=secret&limit=1"), { tasks: [] });
+});
+
 test("a tenant's quotas hold for all processes together", async () => {
   const quotas = { QUORUMQ_TENANTS_TASKS: "30", QUORUMQ_TENANTS_QUEUES: "2" };
   node = await startMultiProcess(`${directory.path}/data`, quotas);
