@@ -366,8 +366,8 @@ export const coreLoads: Readonly<Record<string, Load>> = {
     setUp: ({ tenant }) =>
       tenant.send("PUT /queues/copied", { copyTo: listOf(8, (i) => `copy-${i}`) }),
     actions: {
-      create: ({ tenant }) =>
-        tenant.create(batchItems, (i) => ({ command: "copied", key: `k${i}` })),
+      create: ({ tenant, scaled }) =>
+        tenant.create(scaled(batchItems), (i) => ({ command: "copied", key: `k${i}` })),
     },
   },
 };
