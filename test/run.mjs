@@ -33,6 +33,7 @@ const isCi = process.env["CI"] === "true";
 const nightlyOnly = [
   "long/",
   "balancer.",
+  "exhaustion.",
   "fuzz.",
   "peers.",
   "cluster/clock.",
