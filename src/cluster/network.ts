@@ -218,6 +218,7 @@ export function storedCluster(
 function createShardListener(router: ShardRouter, cluster: ClusterMembership): ShardListener {
   return {
     openTicket: router.openTicket,
+    inSteps: (tenant, steps) => router.inSteps(tenant, steps),
     ready: (shard, queues) => router.ready(shard, queues),
     leaseCanceled: (...notice) => router.leaseCanceled(...notice),
     finished: (runKeys) => router.finished(runKeys),
