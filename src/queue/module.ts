@@ -127,7 +127,8 @@ export interface BlockRebuilder {
 /** Makes the leader log a command when something in the module is due. */
 export interface LeaderJob<C extends Kinded = Kinded> {
   /**
-   * - `settle`: its commands only finish or remove what was admitted before. They always run.
+   * - `settle`: its commands only finish or remove what was admitted before. They need no admission,
+   *   and wait only while the disk is completely full.
    * - `create`: its commands add tasks or queues. It must pass each part through
    *   `LeaderTime.admission`, and leave the rejected parts for later.
    */

@@ -23,7 +23,7 @@ const retryMs = 100;
 
 /** The admission of one command of a job. */
 export interface JobTicket extends JobAdmission {
-  /** Returns whether the disk is so full that no job may write, not even one that only settles. */
+  /** Returns whether the disk is so full that no job but `expire` may write. */
   isDiskFull(): boolean;
   /** Releases what was admitted, once the command has been applied or has failed. */
   release(): void;
@@ -65,12 +65,10 @@ export class LeaderJobScheduler {
     if (!this.deps.isServing()) return;
     const now = { queueMs: clock.now(), wallMs: wall.wallMs(), calendar, poolBytes };
     this.ticket ??= this.deps.openTicket?.();
-    if (this.ticket?.isDiskFull()) {
-      this.sleep(now.queueMs + constants.admissionRetryMs, constants.admissionRetryMs);
-      return;
-    }
-    let wait = Number.POSITIVE_INFINITY;
-    for (const job of this.jobs) {
+    // Expiry continues on a full disk, because nothing else can free space there.
+    const isDiskFull = this.ticket?.isDiskFull() === true;
+    let wait = isDiskFull ? constants.admissionRetryMs : Number.POSITIVE_INFINITY;
+    for (const job of isDiskFull ? [expireJob] : this.jobs) {
       if (this.busy.has(job)) continue;
       const isCreating = job.admission === "create";
       if (isCreating) this.ticket ??= this.deps.openTicket?.();

@@ -134,12 +134,13 @@ test("a schedule that was blocked while the clock was ahead runs after the corre
   assert.deepEqual(harness.times(), ["12:01:00"]);
 });
 
-test("no leader job writes while the disk is completely full", () => {
+test("only expiry continues while the disk is completely full", () => {
   const { state, admission } = new Limited();
   const effects = new ManualEffects();
   const { timers, clock } = effects;
-  let submitted = 0;
-  const leaderJob = { admission: "settle", wait: () => 0, command: () => ({}) };
+  state.due.add(state.overlay, clock.wallMs(), "block");
+  const submitted: string[] = [];
+  const leaderJob = { admission: "settle", wait: () => 0, command: () => ({ kind: "other" }) };
   const jobs = new LeaderJobScheduler({
     state,
     timers,
@@ -148,12 +149,12 @@ test("no leader job writes while the disk is completely full", () => {
     registry: { modules: [{ leaderJob }] },
     isServing: () => true,
     openTicket: () => admission.openTicket({ state } as Shard),
-    submit: () => submitted++,
+    submit: ({ kind }: { kind: string }) => submitted.push(kind),
   } as unknown as LeaderJobSchedulerDeps);
   admission.setSpaceLevel("stop");
   jobs.poll();
-  assert.equal(submitted, 0);
+  assert.deepEqual(submitted, ["expire"]);
   admission.setSpaceLevel("last");
   effects.advance(1000);
-  assert.notEqual(submitted, 0);
+  assert.deepEqual(submitted, ["expire", "other"]);
 });
