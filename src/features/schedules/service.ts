@@ -8,6 +8,7 @@ import type { Calendar, ScheduleSpec } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import {
   backfillKeyPrefix,
@@ -170,10 +171,13 @@ export class ScheduleService {
     views: readonly ScheduleView[],
   ): Promise<ScheduleView[]> {
     const { shards } = this.deps;
+    const { routes } = shards;
     const reasons = new Map<string, string>();
     const ask = async (shard: number) => {
       const names = views.flatMap((view) => (view.shard === shard ? [view.name] : []));
-      if (names.length === 0) return;
+      // An older node treats an unknown query as a protocol error.
+      const isKnown = routes.leads(shard) || routes.featureLevel >= featureLevels.admission;
+      if (names.length === 0 || !isKnown) return;
       const found = await shards.queryLeader(shard, blockedSchedulesQuery, { tenant, names });
       for (const [i, name] of names.entries()) reasons.set(name, found[i] ?? "");
     };
