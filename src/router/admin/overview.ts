@@ -13,6 +13,7 @@ import {
 } from "../../base/cluster-problems.ts";
 import type { Timers } from "../../base/effects.ts";
 import { scanInSteps } from "../../base/fair-scheduler.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import { type HealthWarning, isWarningVisible } from "../../base/health-warning.ts";
 import { totalsQuery, workersQuery } from "../../shard/queries/core-queries.ts";
 import {
@@ -119,7 +120,13 @@ export class OverviewRouter {
 
   /** Handles another node's request for this node's status. */
   handleRequest(request: PeerRequest): void {
-    request.reply([encodeJson(this.report())]);
+    const report = this.report();
+    // An older node does not know that these name a tenant, and would show them to all tenants.
+    const isUpgraded = this.deps.routes.featureLevel >= featureLevels.admission;
+    const findings = report.findings.filter(
+      ({ kind }) => isUpgraded || (kind !== "full_pool" && kind !== "blocked_schedule"),
+    );
+    request.reply([encodeJson({ ...report, findings })]);
   }
 
   async totals(tenant: string, allowed: AllowedQueues): Promise<TenantTotals> {
