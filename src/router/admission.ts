@@ -192,7 +192,11 @@ export class Admission {
     }
     if (shard)
       return this.admitFootprint(shard, command as CommandOwner, rule(shard.state, command), bytes);
-    this.admitForwarding(tenant);
+    // Cancels, pauses and deletes declare a footprint too, which is then empty.
+    const state = this.stateFor(target);
+    const footprint = state && rule(state, command);
+    const isFree = footprint && addsNothing(footprint, this.newQueues(tenant, footprint));
+    if (!isFree) this.admitForwarding(tenant);
     return null;
   }
 
@@ -296,8 +300,7 @@ export class Admission {
     this.admitForwarding(tasks.tenant);
     const { shards, quotas } = this.deps;
     const replica = shards[target.id];
-    // Every shard stores the settings.
-    const state = (replica ?? shards.find((shard) => shard !== null))?.state;
+    const state = this.stateFor(target);
     const { tenant } = tasks;
     if (!state || tenant === systemTenant) return null;
     const footprint = footprintOf(state, tasks);
@@ -333,7 +336,7 @@ export class Admission {
   /** Returns why a footprint is rejected now, or null. */
   private check(shard: Shard, tenant: string, footprint: Footprint): QueueError | null {
     const queues = this.newQueues(tenant, footprint);
-    if (footprint.tasks === 0 && footprint.bytes === 0 && queues.length === 0) return null;
+    if (addsNothing(footprint, queues)) return null;
     if (this.unsampledBytes >= constants.admissionSampleBytes) {
       this.unsampledBytes = 0;
       this.sampleSpace?.();
@@ -408,6 +411,12 @@ export class Admission {
     return target instanceof RemoteShard ? null : (target as Shard);
   }
 
+  /** Returns the state of the target's replica, or else of another: every shard stores the settings. */
+  private stateFor({ id }: ShardTarget): State | undefined {
+    const { shards } = this.deps;
+    return (shards[id] ?? shards.find((shard) => shard !== null))?.state;
+  }
+
   private get leadsAny(): boolean {
     return this.deps.shards.some((shard) => shard?.leads);
   }
@@ -451,6 +460,11 @@ function footprintOfDraft(state: State, draft: NewTasks): Footprint {
     draft.records.length,
   );
   return { tasks, queues, bytes, mayExceed: true };
+}
+
+/** @param queues - the footprint's queues that are not in use */
+function addsNothing({ tasks, bytes }: Footprint, queues: readonly string[]): boolean {
+  return tasks === 0 && bytes === 0 && queues.length === 0;
 }
 
 function capacityError(target: ShardTarget, tenant: string, bytes: number): QueueError | null {

@@ -14,6 +14,7 @@ import { moduleRegistry } from "../../../src/node/features.ts";
 import { createClock } from "../../../src/platform/system.ts";
 import type { QueueModule } from "../../../src/queue/module.ts";
 import { ModuleRegistry } from "../../../src/queue/registry.ts";
+import { RemoteShard } from "../../../src/router/remote/remote-shard.ts";
 import type { CreateResults, TaskToCreate } from "../../../src/router/router.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
 import { trackingRouter } from "../../../src/router/shard-router.ts";
@@ -297,6 +298,19 @@ test("memory pressure exempts small tenants from a large one's rejection, unless
   node.router.admission.setMemoryPressure("memory is short");
   await node.create("t", Array(constants.smallTenantTasks).fill({}));
   await assert.rejects(node.create("t", [{}]), rejected, "the tenant has become large");
+});
+
+test("under memory pressure, a node still forwards the commands that add nothing", async (t) => {
+  const node = await Node.start(t, 1);
+  await node.batch([{ queue: "q" }]);
+  const { admission } = node.router;
+  const leader = Object.assign(Object.create(RemoteShard.prototype), { id: 0 });
+  const pause = (queue: string) =>
+    admission.admit(leader, { kind: "pause", tenant: "t", queue, paused: true }, 0);
+  admission.setMemoryPressure("low on memory", true);
+  pause("q");
+  admission.admit(leader, { kind: "setQueue", tenant: "t", queue: "q", settings: null }, 0);
+  assert.throws(() => pause("new"), { code: "overloaded" });
 });
 
 test("under memory pressure, a tenant with many leases cannot claim more", async (t) => {
