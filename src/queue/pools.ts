@@ -163,6 +163,11 @@ export class TenantCounts {
   total = 0;
   private readonly counts = new Map<string, number>();
 
+  /** The number of tenants whose count is not 0. */
+  get tenants(): number {
+    return this.counts.size;
+  }
+
   of(tenant: string): number {
     return this.counts.get(tenant) ?? 0;
   }

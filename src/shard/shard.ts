@@ -45,7 +45,7 @@ import {
 } from "./proposer.ts";
 import { runQuery, type ShardData, type ShardReads } from "./queries/query.ts";
 import { type QueueState, readOldestReady, type TenantQueues } from "./queries/queue-counts.ts";
-import { findBlock, findRow, queueOfBlock, readTask, type TaskRead } from "./queries/task-reads.ts";
+import { findBlock, queueOfBlock, readTask, type TaskRead } from "./queries/task-reads.ts";
 import { RecordReader } from "./record-reader.ts";
 import { putCleanMark, type RecoveredShard, recoverShard } from "./recovery.ts";
 import { AppendWriter } from "./replication/append-writer.ts";
@@ -419,7 +419,7 @@ export class LiveShard implements Shard, ShardData {
 
   readonly store: StoreReader = {
     block: (key) => (this.closed ? null : findBlock(this, key)),
-    row: (key) => (this.closed ? null : findRow(this, key)),
+    row: (key) => (this.closed ? null : (this.state.readRow(key) ?? null)),
   };
 
   tenant(name: string): TenantQueues | undefined {

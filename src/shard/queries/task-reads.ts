@@ -171,12 +171,6 @@ export function findBlock(shard: ShardData, blockKey: string): TaskBlock | null 
   return row ? decodeBlock(blockKey, row, (id) => state.queues.get(id)) : null;
 }
 
-/** Returns a row from the overlay or the store, or null if there is none. */
-export function findRow({ state, kv }: ShardData, key: string): Uint8Array | null {
-  const unsaved = state.overlay.get(key);
-  return unsaved === undefined ? (kv.getSync(keyBytes(key)) ?? null) : unsaved;
-}
-
 /** Reads a task's result or last error. Returns null if the row was replaced meanwhile. */
 export async function readOutcome(shard: ShardData, reference: number): Promise<Outcome | null> {
   if (reference === 0) return { result: null, error: "" };

@@ -280,7 +280,7 @@ export class WebhookDispatcher {
     };
     // One body must not use up the bytes of all tenants, even if it is larger than all of them.
     const isSmall = body.length <= constants.webhookSmallBytes;
-    const bytes = isSmall ? 0 : Math.min(body.length, Math.ceil(this.bytes.total / 4));
+    const bytes = isSmall ? 0 : Math.min(body.length, Math.ceil(this.bytes.max / 4));
     const fits = isSmall || receiver.bytes < this.bytes.available(tenant.name);
     if (!fits || this.freeSlots(tenant, origin) === 0) {
       // The longer a receiver has been silent, the later it is likely to have a free slot.
