@@ -17,7 +17,6 @@ export function summarizeBudget(budget: NodeBudget): Record<string, number> {
     connections: budget.connections,
     outbound_sockets: budget.outboundSockets,
     pool_bytes: budget.poolBytes,
-    key_cache_bytes: budget.keyCacheBytes,
   };
 }
 

@@ -35,8 +35,6 @@ export interface NodeBudget {
   readonly limits: MachineLimits;
   /** Heap for replicated objects that stay in memory, such as schedules (64 MiB). */
   readonly poolBytes: number;
-  /** Heap for the cached state of task keys (32 MiB). */
-  readonly keyCacheBytes: number;
   /** Sockets for webhooks and subscriptions, including idle ones (156). */
   readonly outboundSockets: number;
   /** Bodies of the webhook calls in progress (8 MiB). */
@@ -60,8 +58,6 @@ export type BufferBudget = Readonly<Record<keyof typeof bufferMinimums, number>>
 export interface ShardBudget {
   /** The shard's part of `NodeBudget.poolBytes`. */
   readonly poolBytes: number;
-  /** The shard's part of `NodeBudget.keyCacheBytes`. */
-  readonly keyCacheBytes: number;
   readonly writeBufferBytes: number;
   readonly overlayBytes: number;
   readonly windowBytes: number;
@@ -123,7 +119,6 @@ export function computeBudget(machine: MachineLimits, shape: NodeShape): NodeBud
   const memory = Math.min(limits.memoryBytes, 2 * limits.heapBytes);
   const freeHeap = Math.max(memory / 2 - programHeapBytes, 14 * MiB);
   const poolBytes = shape.poolBytes || Math.floor((freeHeap * 2) / 7);
-  const keyCacheBytes = Math.floor(freeHeap / 7);
   const handovers = clamp(limits.descriptors / 16 / shape.processes, 1, handoversMax);
   const reservedDescriptors =
     reserveDescriptors(limits.descriptors, shards, shape.peers) + handovers * (shape.processes - 1);
@@ -134,7 +129,6 @@ export function computeBudget(machine: MachineLimits, shape: NodeShape): NodeBud
   return {
     limits,
     poolBytes,
-    keyCacheBytes,
     outboundSockets,
     outboundBytes: clamp(memory / 64, constants.payloadBytesMax, constants.webhookBytes),
     connections: Math.floor(
@@ -146,7 +140,6 @@ export function computeBudget(machine: MachineLimits, shape: NodeShape): NodeBud
     buffers: scaleBuffers(memory / fullMemoryBytes),
     shard: {
       poolBytes: Math.floor(poolBytes / shards),
-      keyCacheBytes: Math.floor(keyCacheBytes / shards),
       writeBufferBytes: perShard(
         constants.writeBufferBytes / shape.shards,
         32,

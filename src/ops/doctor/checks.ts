@@ -94,8 +94,7 @@ function describeBudget(budget: NodeBudget): DoctorCheck {
   const size = (bytes: number) => `${Math.round(bytes / MiB)} MiB`;
   const detail =
     `${budget.connections} client connections, ${budget.outboundSockets} webhook sockets; of a heap of ` +
-    `${size(budget.limits.heapBytes)}, ${size(budget.poolBytes)} for stored objects and ` +
-    `${size(budget.keyCacheBytes)} for keys`;
+    `${size(budget.limits.heapBytes)}, ${size(budget.poolBytes)} for stored objects`;
   return { name: "budget", level: "ok", detail };
 }
 

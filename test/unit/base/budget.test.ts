@@ -62,8 +62,8 @@ test("the buffers of a small container fit beside a full heap, and hold the larg
 });
 
 test("a small heap counts like a small container, and processes divide the memory", () => {
-  const { poolBytes, keyCacheBytes, buffers } = computeBudget(small, alone);
-  assert.deepEqual([poolBytes, keyCacheBytes], [64 * MiB, 32 * MiB]);
+  const { poolBytes, buffers } = computeBudget(small, alone);
+  assert.equal(poolBytes, 64 * MiB);
   assert.deepEqual(computeBudget({ ...small, memoryBytes: 64 * GiB }, alone).buffers, buffers);
   const shared = { ...largeMachine, memoryBytes: 2 * GiB };
   assert.equal(computeBudget(shared, { shards: 4, processes: 4, peers: 3 }).poolBytes, poolBytes);
