@@ -16,8 +16,8 @@
  *   ignore.
  * - rules: ordered queues, and the corrected interactions of workflows, limits, schedules and unique
  *   tasks. Below this level, commands keep the effect that they have on earlier builds.
- * - admission: rights and quotas that are enforced while a command is applied, and idle keys that
- *   are stored only on disk.
+ * - admission: rights that are checked while a command is applied, memory pools instead of totals per
+ *   shard, and waiting keys that are stored only on disk.
  */
 export const featureLevels = {
   first: 1,

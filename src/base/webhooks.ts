@@ -27,10 +27,10 @@ export const webhookDefaults = {
 } as const;
 
 /** Why a URL can never be called. Each text follows the name of the field. */
-export const webhookUrlFaults = {
+export const webhookUrlErrors = {
   invalid: "is not a valid URL",
   blocked: "has a private address, which is called only if webhooks.allow lists it",
 } as const;
 
-/** Returns one of `webhookUrlFaults`, or null if the URL may be called. */
+/** Returns one of `webhookUrlErrors`, or null if the URL may be called. */
 export type WebhookUrlCheck = (url: string) => string | null;

@@ -18,7 +18,7 @@ import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import { decodeJson } from "../shard/queries/wire.ts";
 
 const sampleMs = 200;
-/** Fractions of the limits. V8 needs a fifth of the heap to collect at a bearable cost. */
+/** Fractions of the limits. V8 needs a fifth of the heap to collect efficiently. */
 const marks = {
   critical: { heap: 0.85, resident: 0.95 },
   high: { heap: 0.75, resident: 0.9 },

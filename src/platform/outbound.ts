@@ -127,9 +127,9 @@ export class OutboundConnections {
     return new Promise((resolve, reject) => {
       const proxy = this.proxyOf(call.url);
       let current: { destroy(error: Error): void } | null = null;
-      const caller = { owner: call.owner ?? "", isOver: false };
+      const caller = { owner: call.owner ?? "", hasFailed: false };
       const fail = (error: Error): void => {
-        caller.isOver = true;
+        caller.hasFailed = true;
         timer.cancel();
         current?.destroy(error);
         reject(error);
@@ -141,7 +141,7 @@ export class OutboundConnections {
       // An http URL is requested from the proxy itself, so its failures are the proxy's.
       const forwarder = call.url.protocol === "http:" ? proxy : null;
       const attempt = (): void => {
-        if (caller.isOver) return;
+        if (caller.hasFailed) return;
         const request = this.open(call, proxy, caller);
         current = request;
         request.once("socket", (socket) => this.recordUse(socket, caller.owner));
@@ -251,7 +251,7 @@ export class OutboundConnections {
     const all: RequestOptions & Pick<ConnectionOptions, "secureContext"> = {
       ...options,
       headers: { ...options.headers, ...proxy.headers, host: target },
-      lookup: this.lookupFor({ owner: "", isOver: false }),
+      lookup: this.lookupFor({ owner: "", hasFailed: false }),
       secureContext: this.secureContext,
       // Node would verify the proxy's certificate against the Host header.
       servername: isIP(name) === 0 ? name : "",

@@ -12,7 +12,7 @@ import { FairCache } from "./fair-cache.ts";
 export interface LookupCaller {
   readonly owner: string;
   /** True once the request has failed. A lookup that no request needs is dropped, and never ends. */
-  readonly isOver: boolean;
+  readonly hasFailed: boolean;
 }
 
 /** A lookup, which an owner's concurrent requests for the name share. */
@@ -92,7 +92,7 @@ export class Resolver {
       const { owner, callers, start } = one;
       if (start === null) continue;
       const own = this.running.filter((other) => other === owner).length;
-      if (callers.every(({ isOver }) => isOver)) this.lookups.delete(key);
+      if (callers.every(({ hasFailed }) => hasFailed)) this.lookups.delete(key);
       else if (own < this.runningMax - this.running.length) {
         one.start = null;
         this.running.push(owner);

@@ -5,7 +5,7 @@
 import { BlockList, isIP } from "node:net";
 import { urlToHttpOptions } from "node:url";
 import { constants } from "../base/constants/index.ts";
-import { type WebhookUrlCheck, webhookUrlFaults } from "../base/webhooks.ts";
+import { type WebhookUrlCheck, webhookUrlErrors } from "../base/webhooks.ts";
 import { hostOf } from "./proxy.ts";
 
 /** The networks that are not on the public Internet (IANA's special-purpose registries). */
@@ -86,17 +86,17 @@ export function createWebhookUrlCheck(rules: AddressRules): WebhookUrlCheck {
   const recent = new Map<string, string | null>();
   return (url) => {
     const start = schemeAndAuthority.exec(url)?.[0] ?? "";
-    let fault = recent.get(start);
-    if (fault === undefined) {
-      fault = findFault(start, mayReach);
+    let error = recent.get(start);
+    if (error === undefined) {
+      error = findError(start, mayReach);
       if (recent.size >= constants.webhookCheckedHosts) recent.clear();
-      recent.set(start, fault);
+      recent.set(start, error);
     }
-    return fault;
+    return error;
   };
 }
 
-function findFault(text: string, mayReach: ReturnType<typeof createAddressFilter>): string | null {
+function findError(text: string, mayReach: ReturnType<typeof createAddressFilter>): string | null {
   let url: URL;
   try {
     // The parser normalizes every spelling of an address, such as 0x7f.1 and 2130706433.
@@ -104,15 +104,15 @@ function findFault(text: string, mayReach: ReturnType<typeof createAddressFilter
     // This throws if the credentials are not correctly percent-encoded.
     urlToHttpOptions(url);
   } catch {
-    return webhookUrlFaults.invalid;
+    return webhookUrlErrors.invalid;
   }
-  if (url.port === "0") return webhookUrlFaults.invalid;
+  if (url.port === "0") return webhookUrlErrors.invalid;
   const host = hostOf(url);
   // RFC 6761, 6.3.
   const isLocalhost = /(^|\.)localhost\.?$/u.test(host);
   if (!isLocalhost && isIP(host) === 0) return null;
   const addresses = isLocalhost ? ["127.0.0.1", "::1"] : [host];
-  return addresses.some((address) => mayReach(host, address)) ? null : webhookUrlFaults.blocked;
+  return addresses.some((address) => mayReach(host, address)) ? null : webhookUrlErrors.blocked;
 }
 
 function listOf(networks: readonly string[]): BlockList {

@@ -168,7 +168,7 @@ export class Admission {
   /**
    * Admits a command according to its type's declaration.
    * @param bytes - the approximate size of the command in the log
-   * @param isInternal - true for the node's own upkeep, which needs no capacity unless it grows
+   * @param isInternal - true for the node's own commands, which needs no capacity unless it grows
    * @returns the reservation to release when the command has ended; see `releasing`
    * @throws QueueError draining, insufficient_storage, no_leader, overloaded, rate_limited
    */
@@ -406,7 +406,7 @@ export class Admission {
     return queues.filter((queue) => !usage.hasQueue(tenant, queue));
   }
 
-  /** Returns the local leader that a target stands for, or null if the command is forwarded. */
+  /** Returns the local leader that a target refers to, or null if the command is forwarded. */
   private leaderOf(target: ShardTarget): Shard | null {
     return target instanceof RemoteShard ? null : (target as Shard);
   }

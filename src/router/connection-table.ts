@@ -43,7 +43,7 @@ export interface ConnectionActivity {
   touch(): void;
 }
 
-/** Stands for a connection that has been closed. */
+/** A placeholder for a connection that has been closed. */
 export const closedConnection: ConnectionActivity = {
   identify: () => undefined,
   addCalls: () => undefined,

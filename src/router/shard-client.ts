@@ -31,7 +31,7 @@ export type CommandWith<Result, C extends Command = Command> = C extends unknown
 export interface SubmitOptions<Result = CommandResult> {
   /** The approximate size of the command in the log. Defaults to 0. */
   readonly bytes?: number;
-  /** Marks the node's own upkeep; see `Admission.admit`. */
+  /** Marks a command of the node itself; see `Admission.admit`. */
   readonly isInternal?: boolean;
   /** When to forward to another node's leader instead of redirecting. Defaults to `always`. */
   readonly forward?: ForwardPolicy | "always";

@@ -34,7 +34,7 @@ export class RecordReader {
 
   /**
    * Reads records that are not in memory. Returns undefined if the block no longer exists. Large
-   * reads take turns, because the claims of one log entry can ask for a gigabyte.
+   * reads are queued, because the claims of one log entry can request a gigabyte.
    */
   read({ key, recordBytes: bytes }: TaskBlock): Promise<Buffer | undefined> {
     if (bytes <= smallReadBytes) return this.readNow(key);

@@ -38,7 +38,7 @@ export const scheduleConstants = {
   /** Steps of the calendar after which a command leaves further next-run times to the next one. */
   scheduleStepTimes: 10,
   /**
-   * Steps of the calendar after which the plan of one schedule is set aside. Such plans continue one
+   * Steps of the calendar after which the plan of one schedule is deferred. Such plans continue one
    * after another, `scheduleStepTimes` steps at a time, with a pause in between.
    */
   schedulePlanSteps: 50,

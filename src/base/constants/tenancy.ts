@@ -57,7 +57,7 @@ export const tenancyConstants = {
   proposerShareCommands: 256,
   /** Weight that a tenant may add to an entry before the round robin moves to the next tenant. */
   proposerQuantum: 64 * KiB,
-  /** Queues per tenant: a tenth of a shard's total, so that one tenant cannot exhaust a shard. */
+  /** The default of `tenants.queues`: distinct queue names per tenant in all shards. */
   queuesPerTenant: 100_000,
   /**
    * Breakers per shard, and as many revoked leases and progress reports (queue/pools.ts). A leader
@@ -75,7 +75,7 @@ export const tenancyConstants = {
   workflowDeadlinesLegacy: 200_000,
   schedulesLegacy: 100_000,
   scheduleBytesLegacy: 64 * MiB,
-  /** The pause before a leader job asks again for work that was not admitted. */
+  /** The pause before a leader job retries work that was not admitted. */
   admissionRetryMs: 1000,
   /** Admitted bytes after which free space is sampled at once, and not only every second. */
   admissionSampleBytes: 4 * MiB,

@@ -26,7 +26,7 @@ export class NodeFlow {
   readonly partial: ByteBudget<ConnectionFlow>;
   readonly inFlight = new Usage(null);
   readonly outbound = new Usage(null);
-  /** Stands for the connections without an authenticated stream. */
+  /** The owner of the connections without an authenticated stream. */
   readonly noTenant: TenantFlow;
   private readonly tenants = new Map<string, TenantFlow>();
 

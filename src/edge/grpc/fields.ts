@@ -10,7 +10,7 @@ import {
   taskFieldList,
 } from "../../base/task/fields.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
-import { type WebhookUrlCheck, webhookUrlFaults } from "../../base/webhooks.ts";
+import { type WebhookUrlCheck, webhookUrlErrors } from "../../base/webhooks.ts";
 import type { TaskToCreate } from "../../router/router.ts";
 
 /** Preallocated, because a frame can hold half a million tasks that fail for the same reason. */
@@ -124,7 +124,7 @@ const taskFieldErrors: ReadonlyMap<TaskField, QueueError> = new Map(
 );
 
 const webhookErrors: ReadonlyMap<string, QueueError> = new Map(
-  Object.values(webhookUrlFaults).map((fault) => [fault, fieldError("webhook", fault)]),
+  Object.values(webhookUrlErrors).map((fault) => [fault, fieldError("webhook", fault)]),
 );
 
 function fieldError(field: string, rule: string): QueueError {

@@ -81,7 +81,7 @@ export class TenantFlow {
   }
 
   /** Whether so much output is unread that no large task may be delivered. */
-  get isFlooded(): boolean {
+  get isOutputFull(): boolean {
     const max = this.node.bounds.grpcOutboundBytesNode;
     return this.node.outbound.bytes > max * backlogFactor && this.outbound.bytes > max;
   }

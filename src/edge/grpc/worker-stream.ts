@@ -321,13 +321,13 @@ export class WorkerHandler {
   }
 
   private isTooLarge(grants: readonly Grant[]): boolean {
-    if (!this.core.flow.connection.owner.isFlooded || this.isolation.isActive) return false;
+    if (!this.core.flow.connection.owner.isOutputFull || this.isolation.isActive) return false;
     return payloadBytesOf(grants) > constants.grpcOutboundShare;
   }
 
   /** Called on every sweep. Claims again once the tenant's streams have read their output. */
   resumeClaims(): void {
-    if (!this.waitsForTenant || this.core.flow.connection.owner.isFlooded) return;
+    if (!this.waitsForTenant || this.core.flow.connection.owner.isOutputFull) return;
     this.waitsForTenant = false;
     this.flowChanged();
   }

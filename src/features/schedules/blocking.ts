@@ -1,8 +1,8 @@
 /**
  * The admission of runs. A run that is not admitted stays due, and its schedule is *blocked*: the
- * leader logs nothing for it, and asks again every second. To the schedule this is like an outage,
+ * leader logs nothing for it, and retries every second. To the schedule this is like an outage,
  * after which its `missed` policy applies. No replicated state is involved, so a new leader or a
- * restarted node simply asks for itself.
+ * restarted node repeats the check.
  */
 import { constants } from "../../base/constants/index.ts";
 import {
@@ -45,7 +45,7 @@ export class RunAdmission {
 
   /**
    * Records whether a schedule with a due run is blocked.
-   * @returns the ms after which to ask again, or 0 if it is not blocked
+   * @returns the ms after which to retry, or 0 if it is not blocked
    */
   block(schedule: Schedule): number {
     const { blocked, slowMoves } = schedulesOf(this.state);

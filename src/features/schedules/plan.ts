@@ -46,7 +46,7 @@ export function planMoves(
     const capacity = Math.min(Math.ceil((tasksMax - tasks) / weight), admission.capacity(schedule));
     // The job's `wait` defers it.
     if (capacity === 0 && (schedule.isHeld || hasDueRun(schedule, wallMs))) continue;
-    const move = planOrSetAside(schedules, schedule, { calendar, wallMs, capacity, computedMax });
+    const move = planOrDefer(schedules, schedule, { calendar, wallMs, capacity, computedMax });
     if (move) moves.push(move);
     else unknown.push(schedule);
     tasks += Math.max(weight - 1, weight * (move?.runs.length ?? 0));
@@ -65,7 +65,7 @@ function weightOf({ definition, runs }: Schedule): number {
 }
 
 /** Returns null if there is no move yet. `continueSlowPlans` finishes a plan that takes too long. */
-function planOrSetAside(
+function planOrDefer(
   { slowPlans, slowMoves }: Schedules,
   schedule: Schedule,
   context: PlanContext,
@@ -81,7 +81,7 @@ function planOrSetAside(
 }
 
 /**
- * Continues the oldest plan that was set aside, and makes its schedule due once it is finished.
+ * Continues the oldest plan that was deferred, and makes its schedule due once it is finished.
  * @returns the ms until the next call
  */
 export function continueSlowPlans(schedules: Schedules, { queueMs, wallMs }: LeaderTime): number {

@@ -38,7 +38,7 @@ const setSlots: CommandType<SetSlotsCommand, DoneResult> = {
   },
 };
 
-/** Gives each kind of slot a sixth of the shard's pools, and at least a hundredth of the most. */
+/** Gives each kind of slot a sixth of the shard's pools, and at least a hundredth of the maximum. */
 function slotsFor(poolBytes = Number.POSITIVE_INFINITY): number {
   const { sharedSlots } = constants;
   return Math.min(Math.max(Math.floor(poolBytes / 6 / slotBytes), sharedSlots / 100), sharedSlots);

@@ -28,8 +28,8 @@ describe("lookups", () => {
   test("of one owner leave a thread for another", (t) => {
     const { running, resolver } = start(t);
     for (let i = 0; i < 50; i++)
-      void resolver.resolve(`slow${i}`, {}, { owner: "a", isOver: false });
-    for (const host of ["x", "y"]) void resolver.resolve(host, {}, { owner: "b", isOver: false });
+      void resolver.resolve(`slow${i}`, {}, { owner: "a", hasFailed: false });
+    for (const host of ["x", "y"]) void resolver.resolve(host, {}, { owner: "b", hasFailed: false });
     assert.deepEqual([...running.keys()], ["slow0", "slow1", "x"]);
     running.get("x")?.();
     assert.deepEqual([...running.keys()], ["slow0", "slow1", "y"]);
@@ -38,19 +38,19 @@ describe("lookups", () => {
   test("of one name are shared, so that it does not delay the owner's other names", (t) => {
     const { running, resolver } = start(t);
     for (const host of [...Array<string>(32).fill("slow"), "quick"]) {
-      void resolver.resolve(host, {}, { owner: "a", isOver: false });
+      void resolver.resolve(host, {}, { owner: "a", hasFailed: false });
     }
     assert.deepEqual([...running.keys()], ["slow", "quick"]);
   });
 
   test("are dropped when their requests have timed out, without counting as failed", async (t) => {
     const { running, resolver } = start(t);
-    const caller = { owner: "a", isOver: false };
+    const caller = { owner: "a", hasFailed: false };
     for (const host of ["x", "y", "z"]) void resolver.cached(host, caller);
-    caller.isOver = true;
+    caller.hasFailed = true;
     for (const end of [...running.values()]) end();
     assert.equal(running.size, 0);
-    const again = resolver.cached("z", { owner: "a", isOver: false });
+    const again = resolver.cached("z", { owner: "a", hasFailed: false });
     running.get("z")?.();
     assert.deepEqual(await again, ["10.0.0.1"]);
   });

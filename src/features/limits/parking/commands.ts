@@ -150,7 +150,7 @@ const leaderJob: LeaderJob<WakeKeysCommand | EvictPoolsCommand | ParkKeysCommand
   command(state, { queueMs }) {
     const { evictedPools, parking, timers } = limitersOf(state);
     const limit = constants.parkedKeysPerCommand;
-    // Due timers go first, unless that lets too many pools pile up.
+    // Due timers go first, unless that lets too many pools accumulate.
     const canWait = evictedPools.idle.size <= 2 * constants.residentKeys;
     if (canWait && timers.nextMs <= queueMs) return { kind: "wakeKeys", limit };
     const [limiter] = parking.oversized;

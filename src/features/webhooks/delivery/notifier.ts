@@ -34,7 +34,7 @@ interface CallSchedule {
   calls: number;
   failures: number;
   isCalling: boolean;
-  /** When a poll last came across the group, as the value of `TenantSchedules.visited`. */
+  /** When a poll last visited the group, as the value of `TenantSchedules.visited`. */
   visited: number;
 }
 
@@ -43,7 +43,7 @@ interface TenantSchedules {
   readonly groups: Map<string, CallSchedule>;
   /** The position among the tenant's subscriptions at which the next poll starts. */
   next: number;
-  /** The number of times that a poll has come across a subscription. */
+  /** The number of times that a poll has visited a subscription. */
   visited: number;
 }
 
@@ -136,7 +136,7 @@ export class Notifier {
     }
     // Otherwise the same subscriptions would always be the first to get their receiver's slots.
     if (left === 0 && firstSkipped !== null) schedules.next = firstSkipped;
-    // A group that two rounds have not come across has no members left.
+    // A group that two rounds have not visited has no members left.
     for (const [key, { visited }] of schedules.groups) {
       if (schedules.visited - visited <= 2 * length) break;
       schedules.groups.delete(key);
