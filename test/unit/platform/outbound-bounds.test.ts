@@ -29,7 +29,8 @@ describe("lookups", () => {
     const { running, resolver } = start(t);
     for (let i = 0; i < 50; i++)
       void resolver.resolve(`slow${i}`, {}, { owner: "a", hasFailed: false });
-    for (const host of ["x", "y"]) void resolver.resolve(host, {}, { owner: "b", hasFailed: false });
+    for (const host of ["x", "y"])
+      void resolver.resolve(host, {}, { owner: "b", hasFailed: false });
     assert.deepEqual([...running.keys()], ["slow0", "slow1", "x"]);
     running.get("x")?.();
     assert.deepEqual([...running.keys()], ["slow0", "slow1", "y"]);
