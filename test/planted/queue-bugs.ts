@@ -8,7 +8,7 @@ export const queueBugs: readonly Planted[] = [
     file: "src/edge/http/context.ts",
     find: "writes?.errorFor(failure) ?? failure;",
     put: "writes ? failure : failure;",
-    test: "test/integration/cluster/hashed.test.ts",
+    test: "test/integration/cluster/failover.test.ts",
     testName: "a purge that fails in one shard",
   },
   {

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { createHttpClient, createProducer, createWorker } from "../../../src/client/index.ts";
 import { isNightly, timeLimit } from "../../prerequisites.ts";
-import { Cluster } from "./cluster.ts";
+import { Cluster, type ClusterNode } from "./cluster.ts";
 import { Ledger } from "./ledger.ts";
 
 let cluster: Cluster;
@@ -152,4 +152,23 @@ test("R28: a leader whose worker is busy for long transfers at once, and the wor
   const http = createHttpClient({ endpoints: cluster.up.map(({ url }) => url) });
   const { task, result } = await http.getResult(id, { waitSeconds: 20 });
   assert.deepEqual([result?.result, task.attempts], ["done", 1]);
+});
+
+test("a purge that fails in one shard after it has changed another has an unknown outcome", async () => {
+  cluster = await Cluster.start({ hashed: true });
+  const [n1, , n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
+  const create = async ({ url }: ClusterNode) =>
+    (await createHttpClient({ endpoints: url }).create("mail", 1)).id;
+  const ids = [await create(n1), await create(n3)];
+  await cluster.until("n1 reaches n3", async () => {
+    return (await fetch(`${n1.url}/v1/tasks/${ids[1]}`)).ok || null;
+  });
+  await n3.kill();
+  const response = await fetch(`${n1.url}/v1/admin/queues/mail/purge`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ ids }),
+  });
+  assert.equal((await fetch(`${n1.url}/v1/tasks/${ids[0]}`)).status, 404);
+  assert.equal(((await response.json()) as { code: string }).code, "unknown_outcome");
 });

@@ -91,19 +91,6 @@ test("a task is found by its id through any node: reads are forwarded, writes ar
   assert.equal(leader, "n1");
 });
 
-test("a purge that fails in one shard after it has changed another has an unknown outcome", async () => {
-  cluster = await Cluster.start({ hashed: true });
-  const [n1, , n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
-  await connected(cluster.nodes);
-  const { id } = await create(n1, "mail", 1);
-  const remote = await create(n3, "mail", 2);
-  await n3.kill();
-  const response = await call(n1, "/admin/queues/mail/purge", { ids: [id, remote.id] });
-  const { code } = (await response.json()) as { code: string };
-  assert.equal((await call(n1, `/tasks/${id}`)).status, 404);
-  assert.equal(code, "unknown_outcome");
-});
-
 test("tasks are found on every node, by waiting claims, by immediate ones, and for any queue", async () => {
   cluster = await Cluster.start({ hashed: true });
   const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
