@@ -36,7 +36,9 @@ for (const [name, setup] of Object.entries(setups)) {
       QUORUMQ_LIMITS_PAYLOAD_BYTES: String(8 * MiB),
       QUORUMQ_LIMITS_BODY_BYTES: String(64 * MiB),
     };
-    const target = useCluster({ ...setup, env: { ...setup.env, ...limits } });
+    // A plain gRPC client would not follow a leader that moves.
+    const routing = setup.hashed ? {} : { QUORUMQ_ROUTING: "forward" };
+    const target = useCluster({ ...setup, env: { ...setup.env, ...limits, ...routing } });
     for (const [row, run] of Object.entries(sizeRows)) {
       test(row, { timeout: 180_000 }, async () => run(await target(), 8 * MiB));
     }
