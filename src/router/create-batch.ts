@@ -13,12 +13,18 @@ import { homeShardOfKey } from "../base/task/home-shard.ts";
 import {
   blockKeyBytes,
   isDerivedBlock,
+  runIdOfBlock,
   shardOfTask,
   shardOfTaskId,
   taskIdVersion,
   writeTaskId,
 } from "../base/task/id.ts";
-import { hasOnlyWebhook, rulesIn, taskKeyIn } from "../base/task/metadata.ts";
+import {
+  equalsIgnoringWebhook,
+  hasOnlyWebhook,
+  rulesIn,
+  taskKeyIn,
+} from "../base/task/metadata.ts";
 import { keepsKeyOrder, type QueueSettings } from "../base/task/queue-settings.ts";
 import type { CreateCommand, CreateResult } from "../queue/command.ts";
 import { fanOutOf } from "../queue/footprint.ts";
@@ -261,8 +267,12 @@ export class CreateBatchBuilder implements CreateBatch {
         }
         wait.add();
         const callback = new GroupCallback(this.deps, group, results, wait);
-        if (invalid) this.deps.soon(() => callback.failed(invalid));
-        else this.sendGroup(group, runId, callback, shouldForward);
+        if (invalid) {
+          this.deps.soon(() => callback.failed(invalid));
+          continue;
+        }
+        const firstId = runId && runIdOfBlock(runId, sent, this.deps.shardCount);
+        this.sendGroup(group, firstId, callback, shouldForward);
       }
       if (sent < groups.length) return false;
       wait.start(this.deps);
@@ -282,11 +292,15 @@ export class CreateBatchBuilder implements CreateBatch {
     if (count < group.items.length) groups.splice(index, 1, ...group.split(count));
   }
 
-  /** Returns why the frame cannot form one block with this run id, or null if it can. */
+  /**
+   * Returns why the frame cannot have this run id, or null if it can. Its tasks may differ in their
+   * webhooks, because earlier SDKs put such tasks into one frame.
+   */
   private validateRunId(runId: Uint8Array): QueueError | null {
     const field = { field: "run_id" };
-    const one = this.groups.length <= 1 && this.idempotent === null;
-    if (!one || this.count > constants.blockTasks) {
+    const [group] = this.groups;
+    const isUniform = this.groups.every((other) => isSameRun(group as Group, other));
+    if (!isUniform || this.idempotent !== null || this.count > constants.blockTasks) {
       const text = "run_id: at most 256 tasks of one queue, priority and settings, without keys";
       return new QueueError("invalid_argument", text, field);
     }
@@ -298,7 +312,6 @@ export class CreateBatchBuilder implements CreateBatch {
       const text = "run_id: must be the version 7 id of a run's first task";
       return new QueueError("invalid_argument", text, field);
     }
-    const [group] = this.groups;
     const home = group ? this.homeOf(group) : null;
     if (
       group &&
@@ -408,6 +421,13 @@ export class CreateBatchBuilder implements CreateBatch {
 function rulesFor(shard: ShardTarget, { rules }: Group): Buffer | null {
   if (rules === null || !hasOnlyWebhook(rules)) return rules;
   return shard.upgradeError({ ...placeholderCreate, rules }) === null ? rules : null;
+}
+
+function isSameRun(a: Group, b: Group): boolean {
+  if (a === b) return true;
+  return (
+    a.queue === b.queue && a.priority === b.priority && equalsIgnoringWebhook(a.rules, b.rules)
+  );
 }
 
 function hashOf({ queue, priority, writer, idempotent }: Group): Hashing<Buffer> {

@@ -168,6 +168,20 @@ export function keyedIdIn(baseId: Buffer, shard: number, shards: number): Buffer
   return id;
 }
 
+/**
+ * Returns the id of a block's first task, for a frame whose tasks form several blocks. It is in the
+ * run id's shard, and a repeated frame gets the same one.
+ * @param index - the block's position in the frame, 0..255; block 0 has the run id itself
+ */
+export function runIdOfBlock(runId: Uint8Array, index: number, shards: number): Uint8Array {
+  if (index === 0) return runId;
+  const id = Buffer.from(runId);
+  // An odd factor gives each index its own key, far from those of a client that counts upwards.
+  id.writeUIntBE((id.readUIntBE(11, 3) + index * 0x9e3779) % 2 ** 24, 11, 3);
+  writeTaskId(id.subarray(0, blockKeyBytes), 0, shardOfTaskId(runId, 0, shards), shards, id);
+  return id;
+}
+
 function lastByte(id: Uint8Array, at: number, shard: number, shards: number): number {
   hashKeyAndOffset(id, at);
   for (let byte = 0; byte < 256; byte++) {

@@ -191,6 +191,12 @@ export function hasOnlyWebhook(rules: Buffer): boolean {
   return splitMetadata(rules).rest.length === 0;
 }
 
+/** Returns whether encoded rules are equal, apart from their webhooks. */
+export function equalsIgnoringWebhook(a: Buffer | null, b: Buffer | null): boolean {
+  const restOf = (rules: Buffer | null) => (rules ? splitMetadata(rules).rest : noBytes);
+  return restOf(a).equals(restOf(b));
+}
+
 /** Returns only the fields that must match when a create is repeated, or null if there are none. */
 export function comparedMetadata(metadata: Buffer): Buffer | null {
   const { head, rest } = splitMetadata(metadata);

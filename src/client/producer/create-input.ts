@@ -94,7 +94,8 @@ export function encodeOptions(queue: string, options: TaskOptions, clock: Clock)
   return { fields: encodeTaskFields(shared), group, key, orderKey: key && `${queue} ${key}` };
 }
 
-const ruleFields = taskFieldList.filter(({ rule }) => rule !== undefined);
+/** The fields that the tasks of a block share; see `rulesIn`. */
+const ruleFields = taskFieldList.filter(({ name, rule }) => rule || name === "webhook");
 
 /** Serializes the fields that affect how the queue treats a task. */
 function serializeRules(fields: TaskFields): string {

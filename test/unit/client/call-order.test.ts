@@ -1,6 +1,8 @@
 /** The frames in which a producer sends the tasks of one key. */
 import { deepEqual } from "node:assert/strict";
 import { test } from "node:test";
+import { findInvalidField, type TaskFields, taskFieldList } from "../../../src/base/task/fields.ts";
+import { encodeMetadata, rulesIn } from "../../../src/base/task/metadata.ts";
 import {
   CallPart,
   CreateOne,
@@ -38,6 +40,17 @@ test("tasks of one key that cannot share a frame are sent one frame after the ot
 test("different keys, and tasks without a key, are sent at once", () => {
   const tasks = [{ key: "a" }, { key: "b" }, {}, { key: "a" }, { priority: 1 }];
   deepEqual(roundTrips(tasks), ["0,3 1 2 4"]);
+});
+
+test("tasks share a frame exactly if the server stores them in one block", () => {
+  for (const field of taskFieldList) {
+    const strings = ["https://a.example/", "2026-01-01T00:00:00Z", "fixed", "a"];
+    const options = [2, ["a"], ...strings]
+      .map((value): TaskFields => ({ [field.name]: value }))
+      .find((one) => findInvalidField(one) === null) as TaskFields;
+    const isApart = rulesIn(encodeMetadata(options) as Buffer) !== null;
+    deepEqual(roundTrips([{}, options]), [isApart ? "0 1" : "0,1"], field.name);
+  }
 });
 
 test("a full frame holds back the next one of its key, but not the next one without a key", () => {
