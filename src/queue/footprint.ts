@@ -5,7 +5,7 @@
 
 import type { QueueError } from "../base/errors.ts";
 import { copyTargetOf } from "../base/task/queue-settings.ts";
-import type { TaskBlock } from "./state/block.ts";
+import type { StoreReader } from "./guard.ts";
 import type { State } from "./state/state.ts";
 
 /** An upper bound of what a command adds for its tenant. */
@@ -29,11 +29,7 @@ export interface Footprint {
   refine?(store: StoreReader): Footprint;
 }
 
-/** Reads a shard's applied state synchronously, without loading anything into it. */
-export interface StoreReader {
-  block(key: string): TaskBlock | null;
-  row(key: string): Uint8Array | null;
-}
+export type { StoreReader };
 
 export const noFootprint: Footprint = { tasks: 0, queues: [], bytes: 0 };
 

@@ -6,6 +6,12 @@
 import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";
 
+/** Reads a shard's applied state synchronously, without loading anything into it. */
+export interface StoreReader {
+  block(key: string): TaskBlock | null;
+  row(key: string): Uint8Array | null;
+}
+
 /** Tasks of one block. */
 export interface TaskGroup {
   readonly block: TaskBlock;
@@ -24,6 +30,11 @@ export interface RedriveGuard<S> {
    * @param groups - without the tasks that the guards of earlier modules have refused
    */
   veto(state: S, groups: readonly TaskGroup[]): Veto;
+  /**
+   * Like `veto`, but reads the store and changes nothing, so that the leader need not find quota for
+   * tasks that will be refused. If it is absent, all tasks need quota.
+   */
+  predict?(store: StoreReader, groups: readonly TaskGroup[]): Veto;
   /** Returns whether the block's redriven tasks wait (`isWaiting`) until the feature resumes them. */
   defers(block: TaskBlock): boolean;
 }

@@ -45,6 +45,11 @@ interface CommandOwner {
   readonly queue?: string;
 }
 
+/** A reservation that ends when each of its holders has released it. */
+interface SharedReservation extends Reservation {
+  holders: number;
+}
+
 export class Admission {
   readonly usage: TenantUsage;
   readonly pools: PoolGuard;
@@ -55,6 +60,8 @@ export class Admission {
   private readonly tasksMax: number;
   private readonly tooManyTasks: QueueError;
   private readonly tooManyQueues: QueueError;
+  /** Under a task quota, the reservations of the creates in flight that have an id. */
+  private readonly creates = new Map<string, SharedReservation>();
   private spaceLevel: SpaceLevel = "ok";
   private isTransferring = false;
   /** The bytes admitted since the free space was sampled. */
@@ -185,11 +192,8 @@ export class Admission {
       if (!isInternal) this.admitSettle(target, tenant, bytes);
       return null;
     }
-    if (typeof rule !== "function") {
-      const create = command as CreateCommand;
-      if (!shard) return this.admitForwardedTasks(target, create, footprintOfCreate);
-      return this.admitFootprint(shard, create, footprintOfCreate(shard.state, create), bytes);
-    }
+    if (typeof rule !== "function")
+      return this.admitCreate(target, command as CreateCommand, bytes);
     if (shard)
       return this.admitFootprint(shard, command as CommandOwner, rule(shard.state, command), bytes);
     // Cancels, pauses and deletes declare a footprint too, which is then empty.
@@ -246,10 +250,10 @@ export class Admission {
     const reservations: Reservation[] = [];
     return {
       isDiskFull: () => this.isDiskFull,
-      check: (tenant, footprint) => this.check(shard, tenant, footprint),
+      check: (tenant, declared) => this.checkRefined(shard, tenant, declared).error,
       freeTasks: (tenant) => this.freeTasks(tenant),
-      admit: (tenant, footprint) => {
-        const error = this.check(shard, tenant, footprint);
+      admit: (tenant, declared) => {
+        const { footprint, error } = this.checkRefined(shard, tenant, declared);
         const reservation = error ? null : this.accept(shard, tenant, footprint);
         if (reservation) reservations.push(reservation);
         return error;
@@ -292,6 +296,40 @@ export class Admission {
     if (error) throw error;
   }
 
+  /** Creates in flight with the same id add one block, so they share one reservation. */
+  private admitCreate(
+    target: ShardTarget,
+    create: CreateCommand,
+    bytes: number,
+  ): Reservation | null {
+    const { tenant, queue, count, key } = create;
+    const shard = this.leaderOf(target);
+    const name =
+      this.tasksMax > 0
+        ? `${target.id} ${tenant}\0${queue} ${count} ${key.toString("latin1")}`
+        : "";
+    const earlier = this.creates.get(name);
+    if (earlier) {
+      if (shard) this.admitSettle(shard, tenant, bytes);
+      earlier.holders++;
+      return earlier;
+    }
+    const reservation = shard
+      ? this.admitFootprint(shard, create, footprintOfCreate(shard.state, create), bytes)
+      : this.admitForwardedTasks(target, create, footprintOfCreate);
+    if (!reservation || name === "") return reservation;
+    const shared: SharedReservation = {
+      holders: 1,
+      release: () => {
+        if (--shared.holders > 0) return;
+        this.creates.delete(name);
+        reservation.release();
+      },
+    };
+    this.creates.set(name, shared);
+    return shared;
+  }
+
   private admitForwardedTasks<Tasks extends NewTasks>(
     target: ShardTarget,
     tasks: Tasks,
@@ -322,15 +360,19 @@ export class Admission {
     // Webhook calls count against the tenant after which their queue is named.
     const isCalls = owner.tenant === systemTenant;
     const tenant = isCalls ? (owner.queue ?? "") : owner.tenant;
-    let footprint = isCalls ? { ...declared, queues: [] } : declared;
-    let error = this.check(shard, tenant, footprint);
-    if (error && footprint.refine) {
-      footprint = footprint.refine(shard.store);
-      error = this.check(shard, tenant, footprint);
-    }
+    const own = isCalls ? { ...declared, queues: [] } : declared;
+    const { footprint, error } = this.checkRefined(shard, tenant, own);
     if (error) throw error;
     this.admitSettle(shard, owner.tenant, bytes);
     return this.accept(shard, tenant, footprint);
+  }
+
+  /** Like `check`, but refines the footprint before rejecting it. Returns the one that counts. */
+  private checkRefined(shard: Shard, tenant: string, declared: Footprint) {
+    const error = this.check(shard, tenant, declared);
+    if (!error || !declared.refine) return { footprint: declared, error };
+    const footprint = declared.refine(shard.store);
+    return { footprint, error: this.check(shard, tenant, footprint) };
   }
 
   /** Returns why a footprint is rejected now, or null. */

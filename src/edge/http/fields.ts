@@ -7,6 +7,7 @@ import { errorCodes, QueueError } from "../../base/errors.ts";
 import { parseTime } from "../../base/rfc3339.ts";
 import { parseTaskId } from "../../base/task/id.ts";
 import { keepsKeyOrder, resolveMaxAttempts } from "../../base/task/queue-settings.ts";
+import { systemTenant, webhookQueue } from "../../base/webhooks.ts";
 import type { CreateResults, ReadConsistency, SettleResults } from "../../router/router.ts";
 import type { HttpCall } from "./route.ts";
 import { fieldError, fieldPath } from "./validation.ts";
@@ -105,6 +106,11 @@ export const queueParameter = { command: apiField.managedQueue("Name of the queu
 /** Returns the queue in the path. */
 export function requestedQueue(call: HttpCall): string {
   return pathParameter(call, "command");
+}
+
+/** Returns the name under which the caller knows a queue; see `resolveWebhookQueue`. */
+export function publicQueueName({ tenant }: HttpCall, queue: string): string {
+  return tenant === systemTenant ? webhookQueue : queue;
 }
 
 /** Returns the token's queue restriction in the form that `Admin` accepts. */

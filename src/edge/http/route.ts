@@ -150,7 +150,7 @@ export interface RouteSpec<
    */
   readonly skipsDenied?: true;
 
-  /** The body needs rights only for what it changes; the handler calls `checkSettingsChange`. */
+  /** The body needs rights only for what it changes; the handler calls `checkChangedFields`. */
   readonly replacesSettings?: true;
 
   /** The kind of task link that can replace a token (links.ts). */

@@ -10,20 +10,56 @@ import {
   fanOutOf,
   footprintOfTasks,
   type JobAdmission,
+  noFootprint,
+  type StoreReader,
 } from "../../queue/footprint.ts";
+import { col, isFinished, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import { webhookOf } from "../../queue/state/on-finish.ts";
 import type { State } from "../../queue/state/state.ts";
-import { type Schedule, schedulesOf } from "./state.ts";
+import { type Overlap, type Schedule, schedulesOf } from "./state.ts";
 
-export function footprintOfRuns(state: State, { definition }: Schedule, count: number): Footprint {
-  return footprintOfTasks(state, definition, count, count * definition.record.length);
+/** Returns what runs add. One that is skipped adds nothing, and one that cancels replaces a task. */
+export function footprintOfRuns(
+  state: State,
+  schedule: Schedule,
+  count: number,
+  overlap: Overlap,
+  mayExceed = false,
+): Footprint {
+  const { definition } = schedule;
+  const size = count * definition.record.length;
+  const { tasks, queues, bytes } = footprintOfTasks(state, definition, count, size);
+  const footprint = { tasks, queues, bytes, mayExceed };
+  if (overlap !== "skip" && overlap !== "cancel") return footprint;
+  const refine = (store: StoreReader): Footprint => {
+    const previous = findUnfinished(store, schedule);
+    if (!previous) return footprint;
+    if (overlap === "skip") return noFootprint;
+    // A webhook call would take the canceled task's place in the quota.
+    return webhookOf(previous) ? footprint : { ...footprint, tasks: tasks - 1 };
+  };
+  return { tasks, queues, bytes, mayExceed, refine };
+}
+
+/** Returns the block of the newest unfinished task among the schedule's recent runs, or null. */
+function findUnfinished(store: StoreReader, { runs }: Schedule): TaskBlock | null {
+  for (const { key, offset, isDone } of runs.slice(-constants.scheduleRunsKept).reverse()) {
+    const block = isDone ? null : store.block(key);
+    const current = block?.get(col.STATE, offset) ?? taskState.removed;
+    if (current !== taskState.removed && !isFinished(current)) return block;
+  }
+  return null;
 }
 
 /** The admission of the runs in one command of a leader job. */
 export class RunAdmission {
   private readonly state: State;
   private readonly admission: JobAdmission | undefined;
+  private readonly overlap: Overlap | undefined;
 
-  constructor(state: State, admission: JobAdmission | undefined) {
+  /** @param overlap - the policy of the runs, if it is not that of their schedule */
+  constructor(state: State, admission: JobAdmission | undefined, overlap?: Overlap) {
+    this.overlap = overlap;
     this.state = state;
     this.admission = admission;
   }
@@ -34,7 +70,9 @@ export class RunAdmission {
     if (!admission) return Number.POSITIVE_INFINITY;
     if (this.rejection(schedule)) return 0;
     const { definition } = schedule;
-    return Math.ceil(admission.freeTasks(definition.tenant) / fanOutOf(state, definition));
+    const fitting = admission.freeTasks(definition.tenant) / fanOutOf(state, definition);
+    // A run that adds no task is admitted even at the quota.
+    return Math.max(1, Math.ceil(fitting));
   }
 
   /** Counts runs for which `capacity` was positive. */
@@ -65,7 +103,7 @@ export class RunAdmission {
   }
 
   private footprint(schedule: Schedule, count: number): Footprint {
-    const { tasks, queues, bytes } = footprintOfRuns(this.state, schedule, count);
-    return { tasks, queues, bytes, mayExceed: true };
+    const overlap = this.overlap ?? schedule.definition.overlap;
+    return footprintOfRuns(this.state, schedule, count, overlap, true);
   }
 }

@@ -10,7 +10,7 @@ import { ByteReader, type ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
-import { confinedToQueues } from "../../queue/allowed-queues.ts";
+import { confinedToQueues, type WithAllowedQueues } from "../../queue/allowed-queues.ts";
 import { checkQueuePriority } from "../../queue/commands/closed-queues.ts";
 import { enumOf, field, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { noFootprint } from "../../queue/footprint.ts";
@@ -38,6 +38,7 @@ import { continueSlowPlans, planMoves } from "./plan.ts";
 import { cover, schedulePositions } from "./rewind.ts";
 import {
   cancelRun,
+  isForeign,
   isTracked,
   isUnfinished,
   prefetchRuns,
@@ -81,7 +82,7 @@ export interface ScheduleCapacity {
   readonly bytes: number;
 }
 
-export interface SetScheduleCommand {
+export interface SetScheduleCommand extends WithAllowedQueues {
   readonly kind: "setSchedule";
   readonly tenant: string;
   readonly definition: ScheduleDefinition;
@@ -163,13 +164,20 @@ function editGrowth(state: State, definition: ScheduleDefinition): number {
   return definitionBytes(definition) - definitionBytes(old) + former;
 }
 
+/** Returns whether the schedule must forget the tasks that the token could not cancel directly. */
+function restrictsCancel({ allowed, definition }: SetScheduleCommand): boolean {
+  return allowed !== undefined && definition.overlap === "cancel";
+}
+
 const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
   kind: "setSchedule",
   number: 32,
   level,
-  // Its runs are admitted when they are due, so a tenant at its task quota can still edit it.
-  admission: (_, { definition: { queue, record } }) => {
-    return { tasks: 0, queues: [queue], bytes: record.length };
+  // Its runs are admitted when they are due, so a tenant at its quotas can still edit it.
+  admission(state, { definition }) {
+    const { queue, record } = definition;
+    const isKept = scheduledQueue(state, definition).includes(queue);
+    return { tasks: 0, queues: isKept ? [] : [queue], bytes: record.length };
   },
   result: resultCodec,
   encode: setFields.write,
@@ -179,7 +187,13 @@ const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
   },
   stamp: (command, fromMs) => ({ ...command, fromMs }),
   growth: (state, { definition }) => ({ pool: schedulePool, bytes: editGrowth(state, definition) }),
-  apply(state, { definition, fromMs, capacity }, at) {
+  prefetch(state, command) {
+    const { tenant, name } = command.definition;
+    const schedule = restrictsCancel(command) && schedulesOf(state).find(tenant, name);
+    return schedule ? prefetchRuns(state, schedule.runs) : null;
+  },
+  apply(state, command, at) {
+    const { definition, fromMs, capacity } = command;
     const schedules = schedulesOf(state);
     const { tenant, name, record } = definition;
     const code = hasLevel(state, "rules") ? checkQueuePriority(state, definition) : 0;
@@ -195,6 +209,12 @@ const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
     const old = schedule.definition;
     schedule.definition = definition;
     schedules.add(schedule);
+    if (restrictsCancel(command)) {
+      schedule.runs = schedule.runs.filter((run) => !isForeign(state, run, command));
+    }
+    if (old.queue !== definition.queue && hasLevel(state, "admission")) {
+      for (const run of schedule.runs) run.isMoved = true;
+    }
     const isSame = old.when === definition.when && old.shiftMs === definition.shiftMs;
     if (before && hasLevel(state, "rules")) {
       continueAfterEdit(schedule, old, fromMs);
@@ -264,7 +284,7 @@ const runSchedule: CommandType<RunScheduleCommand, ScheduleResult> = {
   level,
   admission(state, { tenant, name }) {
     const schedule = schedulesOf(state).find(tenant, name);
-    return schedule ? footprintOfRuns(state, schedule, 1) : noFootprint;
+    return schedule ? footprintOfRuns(state, schedule, 1, "allow") : noFootprint;
   },
   result: resultCodec,
   stamp: (command, atMs) => ({ ...command, atMs }),

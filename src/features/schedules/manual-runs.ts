@@ -6,6 +6,7 @@
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
+import type { WithAllowedQueues } from "../../queue/allowed-queues.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { prefetchCreate } from "../../queue/commands/create.ts";
 import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
@@ -22,6 +23,7 @@ import type { State } from "../../queue/state/state.ts";
 import { footprintOfRuns, RunAdmission } from "./blocking.ts";
 import {
   cancelRun,
+  isForeign,
   isUnfinished,
   prefetchRuns,
   ScheduledTaskBatch,
@@ -41,7 +43,7 @@ import {
   schedulesOf,
 } from "./state.ts";
 
-export interface RequestRunsCommand {
+export interface RequestRunsCommand extends WithAllowedQueues {
   readonly kind: "requestRuns";
   readonly tenant: string;
   readonly name: string;
@@ -93,7 +95,7 @@ const rejected = (code: number): RequestRunsResult => ({
 export const noSuchSchedule = rejected(errorCodes.not_found.number);
 
 export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
-  ...structCodec<RequestRunsCommand>("requestRuns", {
+  ...structCodec<Omit<RequestRunsCommand, "allowed">>("requestRuns", {
     tenant: field.latin1,
     name: field.latin1,
     overlap: nullable(enumOf(overlaps)),
@@ -131,7 +133,8 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
     const missing = schedule ? missingBlocks(state, schedule, backfill) : [];
     return missing.length > 0 ? missing : null;
   },
-  apply(state, { tenant, name, overlap, nowMs, toMs, backfill }, at) {
+  apply(state, command, at) {
+    const { tenant, name, overlap, nowMs, toMs, backfill } = command;
     const schedule = schedulesOf(state).find(tenant, name);
     if (!schedule) return noSuchSchedule;
     const isFuture = (toMs ?? 0) > nowMs + constants.scheduleBackfillSkewMs;
@@ -141,7 +144,7 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
     const now = (policy === "wait" && waitingNow) || { atMs: nowMs, key: "" };
     const runs = toMs === null ? [now] : backfill;
     const request = new RunRequest(state, schedule, new ScheduledTaskBatch(state, at));
-    const code = request.apply(runs, policy);
+    const code = request.apply(runs, policy, command);
     saveProgress(state, schedule);
     if (code !== 0) return rejected(code);
     return {
@@ -158,15 +161,19 @@ function footprintOfRequest(state: State, command: RequestRunsCommand): Footprin
   const { tenant, name, overlap, toMs, backfill } = command;
   const schedule = schedulesOf(state).find(tenant, name);
   if (!schedule) return noFootprint;
-  if (toMs === null) return footprintOfRuns(state, schedule, 1);
-  const max = (overlap ?? schedule.definition.overlap) === "allow" ? backfill.length : 1;
+  const policy = overlap ?? schedule.definition.overlap;
+  if (toMs === null) return footprintOfRuns(state, schedule, 1, policy);
+  const max = policy === "allow" ? backfill.length : 1;
   const footprintOf = ({ length }: readonly ManualRun[]) =>
-    length === 0 ? noFootprint : footprintOfRuns(state, schedule, Math.min(length, max));
+    length === 0 ? noFootprint : footprintOfRuns(state, schedule, Math.min(length, max), policy);
   return {
     ...footprintOf(backfill),
     refine(store) {
       const waiting = new Set(schedule.backlog?.runs.map(identityOf));
-      return footprintOf(backfill.filter(({ key }) => !waiting.has(key) && !store.block(key)));
+      const fresh = footprintOf(
+        backfill.filter(({ key }) => !waiting.has(key) && !store.block(key)),
+      );
+      return fresh.refine?.(store) ?? fresh;
     },
   };
 }
@@ -198,7 +205,7 @@ class RunRequest {
   }
 
   /** @returns 0, or an error code number */
-  apply(runs: readonly ManualRun[], policy: Overlap): number {
+  apply(runs: readonly ManualRun[], policy: Overlap, caller: WithAllowedQueues): number {
     const { state, schedule } = this;
     // Of simultaneous runs, `skip` admits only the first, and `cancel` would leave only the last.
     const admitted = { allow: runs, wait: runs, skip: runs.slice(0, 1), cancel: runs.slice(-1) };
@@ -212,6 +219,9 @@ class RunRequest {
     if (policy === "wait") return this.addWaiting(fresh);
     const unfinished = policy === "allow" ? [] : unfinishedRuns(state, schedule);
     if (policy === "skip" && unfinished.length > 0) return 0;
+    if (unfinished.some((run) => isForeign(state, run, caller))) {
+      return errorCodes.permission_denied.number;
+    }
     for (const run of unfinished) cancelRun(state, schedule, run);
     this.canceled.set(first, unfinished);
     if (unfinished.some((run) => isUnfinished(state, run))) return this.waitForHandlers(first);
@@ -325,14 +335,14 @@ export const waitingRunsJob: LeaderJob<StartWaitingRunsCommand> = {
       if (first.dueMs > queueMs) return first.dueMs - queueMs;
       const deferMs = awaitsEarlierRun(state, first.schedule)
         ? constants.scheduleOverlapPollMs
-        : new RunAdmission(state, admission).block(first.schedule);
+        : new RunAdmission(state, admission, "wait").block(first.schedule);
       if (deferMs === 0) return first.dueMs - queueMs;
       backlogs.set(first, queueMs + deferMs);
     }
     return Number.POSITIVE_INFINITY;
   },
   command(state, now) {
-    const admission = new RunAdmission(state, now.admission);
+    const admission = new RunAdmission(state, now.admission, "wait");
     const schedules: Schedule["definition"][] = [];
     for (const { schedule } of schedulesOf(state).backlogs.upTo(now.queueMs)) {
       // `wait` defers it.

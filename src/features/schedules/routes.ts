@@ -252,7 +252,9 @@ function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
     nextAt: view.nextMs === 0 || view.isPaused ? null : formatTime(view.nextMs),
     runsMade: view.runCount,
     waitingRuns: view.waitingRuns,
-    lastRuns: view.runs.map(runResponse),
+    lastRuns: view.runs
+      .filter((run) => !run.isMoved || call.identity.queues === null)
+      .map(runResponse),
   });
   return new JsonText(`${head.slice(0, -1)},${call.json.payload(payload)},${tail.slice(1)}`);
 }

@@ -5,6 +5,7 @@ import { hasLevel } from "../../base/feature-level.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import { emptyMetadata, rulesIn } from "../../base/task/metadata.ts";
+import type { WithAllowedQueues } from "../../queue/allowed-queues.ts";
 import { cancel } from "../../queue/commands/admin.ts";
 import { create, newBlockKey } from "../../queue/commands/create.ts";
 import type { LogPosition } from "../../queue/module.ts";
@@ -57,7 +58,8 @@ export class ScheduledTaskBatch {
     const task = { maxAttempts: cursor.maxAttempts, delayMs: 0, runAtMs: 0, metadata };
     const { payloadFrom, payloadTo } = cursor;
     encodeTaskRecord(group.records, task, definition.record, payloadFrom, payloadTo);
-    const run = { atMs, isManual, key: group.key, offset: group.count++, isDone: false };
+    const offset = group.count++;
+    const run = { atMs, isManual, key: group.key, offset, isDone: false, isMoved: false };
     schedule.runs.push(run);
     forgetOldRuns(this.state, schedule);
     return run;
@@ -187,6 +189,16 @@ export function unfinishedRuns(state: State, { runs }: Schedule): ScheduleRun[] 
 function markIfDone(state: State, run: ScheduleRun): void {
   const current = state.block(run.key)?.get(col.STATE, run.offset) ?? taskState.removed;
   if (current === taskState.removed || current === taskState.completed) run.isDone = true;
+}
+
+/**
+ * Returns whether a run's task is in a queue that a token does not allow, as it may be after the
+ * schedule was moved. Call `prefetchRuns` first.
+ */
+export function isForeign(state: State, run: ScheduleRun, { allowed }: WithAllowedQueues): boolean {
+  if (!allowed || run.isDone) return false;
+  const queue = state.block(run.key)?.queue.name;
+  return queue !== undefined && !allowed.includes(queue);
 }
 
 export function cancelRun(state: State, { definition }: Schedule, run: ScheduleRun): void {

@@ -60,6 +60,8 @@ export interface RunView {
   readonly atMs: number;
   /** Whether the run was triggered manually. */
   readonly isManual: boolean;
+  /** Whether the schedule has since been moved to another queue. */
+  readonly isMoved: boolean;
 }
 
 /** What happened to a run that a client requested. */
@@ -115,6 +117,8 @@ const runErrors = {
   ...errors,
   overloaded: `a schedule has at most ${constants.scheduleWaitingRuns} waiting runs, and its shard a maximum number of queues and keys`,
   queue_closed: queueClosedMessage,
+  permission_denied:
+    "overlap: the run would cancel a task in a queue that the token does not allow",
 };
 
 export class ScheduleService {
@@ -316,8 +320,8 @@ export class ScheduleService {
       runCount,
       waitingRuns: schedule.backlog?.runs.length ?? 0,
       nextMs: nextMs === exhausted ? 0 : nextMs + shiftMs,
-      runs: runs.toReversed().map(({ atMs, isManual, key, offset }) => {
-        return { taskId: this.taskId(key, offset, shard), atMs, isManual };
+      runs: runs.toReversed().map(({ atMs, isManual, isMoved, key, offset }) => {
+        return { taskId: this.taskId(key, offset, shard), atMs, isManual, isMoved };
       }),
     };
   }

@@ -54,6 +54,8 @@ export interface ScheduleRun {
   readonly offset: number;
   /** Whether the task was seen completed or removed, so that it need not be read again. */
   isDone: boolean;
+  /** Whether an edit has since moved the schedule to another queue. */
+  isMoved: boolean;
 }
 
 /** A run that a client requested. */
@@ -368,9 +370,9 @@ export function encodeRunProgress(schedule: Schedule): Buffer {
   out.latin1(schedule.rules);
   out.varint(schedule.runCount);
   out.varint(schedule.runs.length);
-  for (const { atMs, isManual, isDone, key, offset } of schedule.runs) {
+  for (const { atMs, isManual, isDone, isMoved, key, offset } of schedule.runs) {
     out.u48(atMs);
-    out.u8((isManual ? 1 : 0) | (isDone ? 2 : 0));
+    out.u8((isManual ? 1 : 0) | (isDone ? 2 : 0) | (isMoved ? 4 : 0));
     out.latin1(key);
     out.u8(offset);
   }
@@ -412,7 +414,7 @@ export function readRunProgress(schedule: Schedule, input: ByteReader): void {
   schedule.runs = Array.from({ length: count }, () => {
     const [atMs, bits] = [input.u48(), input.u8()];
     const mark = { isManual: (bits & 1) !== 0, isDone: (bits & 2) !== 0 };
-    return { atMs, ...mark, key: input.latin1(), offset: input.u8() };
+    return { atMs, ...mark, isMoved: (bits & 4) !== 0, key: input.latin1(), offset: input.u8() };
   });
   if (input.left === 0) return;
   schedule.formerTimings = formerTimingsCodec.read(input);

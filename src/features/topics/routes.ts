@@ -15,6 +15,7 @@ import { noTopic, type TopicSettings } from "../../base/topics.ts";
 import { UnprocessableError } from "../../edge/http/context.ts";
 import { isNotFoundError, requestedQueue } from "../../edge/http/fields.ts";
 import { audit } from "../../edge/http/handler-tools.ts";
+import { checkChangedFields } from "../../edge/http/named-fields.ts";
 import { checkSettingsChange, editQueueSettings } from "../../edge/http/queue-settings.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import type { LimitService } from "../limits/service.ts";
@@ -48,6 +49,7 @@ export const topicRoutes = [
     endpoint: "PUT /admin/topics/:command",
     summary: "Create or update a codeQ topic; its policy becomes the queue's settings",
     ...adminWrite,
+    replacesSettings: true,
     body: topicPolicyBody,
     example: exampleTopicPolicy,
     response: [200, topicSchema, "The topic already existed; an identical policy changes nothing"],
@@ -132,6 +134,8 @@ async function setTopic(
 ) {
   const { deps, tenant } = call;
   const name = requestedQueue(call);
+  const before = { deadLetterTopicRef: current.deadLetterQueue };
+  checkChangedFields(call.identity, call.route.named.body, before, call.body);
   const policy = checkPolicy(name, call.body);
   const isUnchanged =
     JSON.stringify(await policyOf(call, name, current)) === JSON.stringify(policy);

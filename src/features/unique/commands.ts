@@ -328,6 +328,7 @@ const followUp: FollowUp = {
 const guard: RedriveGuard<State> = {
   prefetch: () => null,
   veto: () => (block, offset) => block.isSuperseded(offset),
+  predict: () => (block, offset) => block.isSuperseded(offset),
   defers: () => false,
 };
 

@@ -5,13 +5,8 @@
 import { type Footprint, noFootprint, type StoreReader } from "../../queue/footprint.ts";
 import { taskState } from "../../queue/state/block.ts";
 import type { NewWorkflowTask } from "./new-tasks.ts";
-import {
-  decodeWorkflowRows,
-  definitionPrefix,
-  isFailure,
-  progressPrefix,
-  type Workflow,
-} from "./state.ts";
+import { definitionPrefix, isFailure } from "./state.ts";
+import { readWorkflow } from "./store.ts";
 
 /** A repeated request adds nothing. */
 export function footprintOfCreation(id: string, tasks: readonly NewWorkflowTask[]): Footprint {
@@ -49,9 +44,4 @@ export function footprintOfRedrive(id: string): Footprint {
 function footprintOfMembers(tasks: readonly NewWorkflowTask[]): Footprint {
   const bytes = tasks.reduce((sum, { record }) => sum + record.length, 0);
   return { tasks: tasks.length, queues: [...new Set(tasks.map(({ queue }) => queue))], bytes };
-}
-
-function readWorkflow(store: StoreReader, id: string): Workflow | null {
-  const [definition, progress] = [store.row(definitionPrefix + id), store.row(progressPrefix + id)];
-  return definition && progress ? decodeWorkflowRows(definition, progress) : null;
 }

@@ -3,11 +3,11 @@
  * has expired, or if it would be canceled again at once. Any other redriven task waits, and the
  * workflow's follow-up (advance.ts) releases it when its dependencies are met.
  */
-import type { RedriveGuard } from "../../queue/guard.ts";
+import type { RedriveGuard, TaskGroup, Veto } from "../../queue/guard.ts";
 import { cancelReasonOf, col, type TaskBlock } from "../../queue/state/block.ts";
 import type { State } from "../../queue/state/state.ts";
 import { isFailure, type Workflow, type WorkflowMember, workflowId } from "./state.ts";
-import { loadWorkflow, missingWorkflowRows, prefetchWorkflow } from "./store.ts";
+import { loadWorkflow, missingWorkflowRows, prefetchWorkflow, readWorkflow } from "./store.ts";
 
 export const workflowGuard: RedriveGuard<State> = {
   prefetch(state, blocks) {
@@ -16,20 +16,34 @@ export const workflowGuard: RedriveGuard<State> = {
     const rows = ids.flatMap((id) => missingWorkflowRows(state, id));
     return rows.length > 0 ? rows : ids.flatMap((id) => prefetchWorkflow(state, id) ?? []);
   },
-  veto(state, groups) {
-    const selected = new Map<string, Set<string>>();
-    for (const { block, offsets } of groups) {
-      const id = workflowIdOf(block);
-      if (id === null) continue;
-      const names = selected.get(id) ?? new Set();
-      for (const offset of offsets) names.add(taskName(block.key, offset));
-      selected.set(id, names);
-    }
-    const refused = new Set([...selected].flatMap(([id, names]) => findRefused(state, id, names)));
-    return (block, offset) => refused.size > 0 && refused.has(taskName(block.key, offset));
-  },
+  veto: (state, groups) => vetoOf(state, groups, (id) => loadWorkflow(state, id)),
+  predict: (store, groups) => vetoOf(store, groups, (id) => readWorkflow(store, id)),
   defers: (block) => workflowIdOf(block) !== null,
 };
+
+/** The state, or the store. */
+interface Blocks {
+  block(key: string): TaskBlock | null | undefined;
+}
+
+function vetoOf(
+  blocks: Blocks,
+  groups: readonly TaskGroup[],
+  flowOf: (id: string) => Workflow | null,
+): Veto {
+  const selected = new Map<string, Set<string>>();
+  for (const { block, offsets } of groups) {
+    const id = workflowIdOf(block);
+    if (id === null) continue;
+    const names = selected.get(id) ?? new Set();
+    for (const offset of offsets) names.add(taskName(block.key, offset));
+    selected.set(id, names);
+  }
+  const refused = new Set(
+    [...selected].flatMap(([id, names]) => findRefused(blocks, flowOf(id), names)),
+  );
+  return (block, offset) => refused.size > 0 && refused.has(taskName(block.key, offset));
+}
 
 function workflowIdOf({ rules, queue }: TaskBlock): string | null {
   const key = rules?.workflow ?? null;
@@ -39,20 +53,23 @@ function workflowIdOf({ rules, queue }: TaskBlock): string | null {
 const taskName = (blockKey: string, offset: number): string => `${offset} ${blockKey}`;
 
 /** Returns the names of a workflow's tasks that may not run if `selected` are redriven together. */
-function findRefused(state: State, id: string, selected: ReadonlySet<string>): string[] {
-  const flow = loadWorkflow(state, id);
+function findRefused(
+  blocks: Blocks,
+  flow: Workflow | null,
+  selected: ReadonlySet<string>,
+): string[] {
   // `recover` may have dropped the workflow. Nothing would release its tasks.
   if (!flow || flow.state === "canceled" || flow.state === "expired") return [...selected];
   const nameOf = ({ blockIndex, offset }: WorkflowMember) =>
     taskName(flow.blocks[blockIndex]?.key ?? "", offset);
-  const blocked = findBlocked(state, flow, (member) => selected.has(nameOf(member)));
+  const blocked = findBlocked(blocks, flow, (member) => selected.has(nameOf(member)));
   return [...blocked].map(nameOf);
 }
 
 /** Returns whether the workflow itself canceled the task, and so may revive it. */
-export function isRevivable(state: State, flow: Workflow, member: WorkflowMember): boolean {
-  const block = state.block(flow.blocks[member.blockIndex]?.key ?? "");
-  return block !== undefined && cancelReasonOf(block.get(col.RESULT, member.offset)) !== null;
+export function isRevivable(blocks: Blocks, flow: Workflow, member: WorkflowMember): boolean {
+  const block = blocks.block(flow.blocks[member.blockIndex]?.key ?? "");
+  return !!block && cancelReasonOf(block.get(col.RESULT, member.offset)) !== null;
 }
 
 /**
@@ -60,7 +77,7 @@ export function isRevivable(state: State, flow: Workflow, member: WorkflowMember
  * and the revivable ones run again. The workflow's blocks must be in memory.
  */
 export function findBlocked(
-  state: State,
+  blocks: Blocks,
   flow: Workflow,
   isSelected: (member: WorkflowMember) => boolean,
 ): ReadonlySet<WorkflowMember> {
@@ -69,7 +86,7 @@ export function findBlocked(
   const failing = new Set<number>();
   for (const [i, member] of members.entries()) {
     if (!isFailure(member.outcome) || isSelected(member)) continue;
-    if (!isRevivable(state, flow, member)) failing.add(i);
+    if (!isRevivable(blocks, flow, member)) failing.add(i);
   }
   // The iteration includes the members that it adds.
   for (const i of failing) {

@@ -19,6 +19,7 @@ import {
   validateNewTask,
 } from "../../edge/http/fields.ts";
 import { inSteps, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
+import { checkNamedFields } from "../../edge/http/named-fields.ts";
 import { type HttpCall, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
 import { fieldError, parseItem } from "../../edge/http/validation.ts";
 import { findDenial, type WorkflowAccess } from "./access.ts";
@@ -116,8 +117,9 @@ export const workflowRoutes = [
     response: [200, workflowExtendedSchema, "The tasks were created, or already existed"],
     async handle(call) {
       const { service, tenant, body } = call;
-      const { key, list = [] } = await readExtensible(call);
+      const { key, queues, list = [] } = await readExtensible(call);
       const items = await inSteps(call, toItems(call, key));
+      checkWorkerTasks(call, queues, items);
       const taskId = Buffer.alloc(16);
       if (body.taskId !== undefined && !parseTaskId(body.taskId.toLowerCase(), taskId)) {
         throw fieldError("taskId", "is not a task ID");
@@ -153,6 +155,30 @@ function actionRoute(action: "cancel" | "redrive", summary: string) {
       return workflowResponse(call, await readWorkflow(call));
     },
   });
+}
+
+/**
+ * Checks the tasks that only the token's worker entry allows against that entry alone, so that its
+ * producer entry for other queues gives them no rights.
+ * @param queues - the workflow's queues
+ * @throws QueueError permission_denied
+ */
+function checkWorkerTasks(
+  call: WorkflowCall<{ tasks: unknown[] }>,
+  queues: readonly string[],
+  tasks: readonly WorkflowTaskInput[],
+): void {
+  const [producer, worker] = [identityAs(call, "producer"), identityAs(call, "worker")];
+  if (!producer || !worker) return;
+  const isMember = queues.some((queue) => worker.mayUse(queue));
+  for (const [i, { queue }] of tasks.entries()) {
+    if (producer.mayUse(queue)) continue;
+    checkNamedFields(worker, call.route.named.item, call.body.tasks[i], `tasks[${i}]`);
+    if (isMember) continue;
+    const field = `tasks[${i}].command`;
+    const rule = "needs the role producer, because the workflow uses none of the worker's queues";
+    throw new QueueError("permission_denied", `${field} ${rule}`, { field });
+  }
 }
 
 /** Returns the token's rights, as far as these tasks need them. */

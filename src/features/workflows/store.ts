@@ -1,5 +1,6 @@
 /** Loads workflows for commands, from the cache or from prefetched rows. */
 import { prefetchBlock } from "../../queue/commands/task-refs.ts";
+import type { StoreReader } from "../../queue/footprint.ts";
 import type { Prefetch } from "../../queue/prefetch.ts";
 import type { State } from "../../queue/state/state.ts";
 import {
@@ -43,4 +44,10 @@ export function loadWorkflow(state: State, id: string): Workflow | null {
   const flow = decodeWorkflowRows(definition, progress);
   workflowsOf(state).keep(flow, state.slotsMax);
   return flow;
+}
+
+/** Reads a workflow without caching it; null if there is none. */
+export function readWorkflow(store: StoreReader, id: string): Workflow | null {
+  const [definition, progress] = [store.row(definitionPrefix + id), store.row(progressPrefix + id)];
+  return definition && progress ? decodeWorkflowRows(definition, progress) : null;
 }

@@ -1,12 +1,12 @@
 /** redrive and replay: rerun finished tasks with their attempts reset, if the guards allow it. */
 
 import { present } from "../../base/assert.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
 import { type RedriveCommand, type RedriveResult, refusedFlag } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
 import type { Footprint } from "../footprint.ts";
-import type { TaskGroup } from "../guard.ts";
+import type { StoreReader, TaskGroup } from "../guard.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../state/block.ts";
@@ -26,9 +26,14 @@ type TaskFilter = (was: number, endedMs: number) => boolean;
 const isDead: TaskFilter = (was) => was === taskState.dead;
 
 /** Selects tasks by id, each once and as a group of its own. */
-function selectByIds(state: State, refs: TaskRefs, isSelected: TaskFilter): TaskGroup[] {
+function selectByIds(
+  state: State,
+  refs: TaskRefs,
+  isSelected: TaskFilter,
+  blockOf?: StoreReader["block"],
+): TaskGroup[] {
   const groups = new Map<string, TaskGroup>();
-  for (const [block, offset] of findTasks(state, refs)) {
+  for (const [block, offset] of findTasks(state, refs, blockOf)) {
     const endedMs = state.wall.of(block.get(col.UPDATED, offset));
     if (!isSelected(block.get(col.STATE, offset), endedMs)) continue;
     groups.set(`${offset} ${block.key}`, { block, offsets: [offset] });
@@ -63,16 +68,18 @@ function footprintOfRerun(state: State, refs: TaskRefs, isSelected: TaskFilter):
       const blocks = new Map<string, TaskBlock | null>();
       const blockOf = (key: string) => {
         if (!blocks.has(key)) blocks.set(key, store.block(key));
-        return blocks.get(key);
+        return blocks.get(key) ?? null;
       };
-      let [selected, tasks] = [0, 0];
-      for (const [block, offset] of findTasks(state, refs, blockOf)) {
-        const was = block.get(col.STATE, offset);
-        if (!isSelected(was, state.wall.of(block.get(col.UPDATED, offset)))) continue;
-        selected++;
-        if (was !== taskState.dead || countsDead) tasks++;
+      let groups = selectByIds(state, refs, isSelected, blockOf);
+      for (const guard of hasLevel(state, "rules") ? state.guards : []) {
+        const veto = guard.predict?.({ row: store.row, block: blockOf }, groups);
+        if (veto)
+          groups = groups.filter(({ block, offsets: [offset = 0] }) => !veto(block, offset));
       }
-      return { tasks, queues: [], bytes: selected * taskIdBytes };
+      const counted = groups.filter(({ block, offsets: [offset = 0] }) => {
+        return countsDead || block.get(col.STATE, offset) !== taskState.dead;
+      });
+      return { tasks: counted.length, queues: [], bytes: groups.length * taskIdBytes };
     },
   };
 }

@@ -33,6 +33,8 @@ before(async () => {
       entry("mailer", ["worker"], { queues: ["mail", "sms"] }),
       entry("both", ["worker"], { queues: ["mail"] }),
       entry("both", ["producer"], { queues: ["sms"] }),
+      entry("reversed", ["worker"], { queues: ["sms"] }),
+      entry("reversed", ["producer"], { queues: ["mail"] }),
       entry("admin", ["admin"]),
       entry("other", ["producer", "worker"], { tenant: "other" }),
     ],
@@ -65,6 +67,19 @@ test("adding a workflow task with =fail needs the right to cancel the workflow",
     assert.equal((await add(token, "a")).status, 200);
     assertRejected(await add(token, "a=fail"), 403, "permission_denied", "tasks[0].after[0]");
   }
+});
+
+test("a token's producer entry gives its worker entry no rights in a workflow", async () => {
+  const add = (token: string, task: object) => {
+    const tasks = [{ name: "b", payload: 1, ...task }];
+    return http.post("/v1/workflows/w1/tasks", { tasks }, { authorization: `Bearer ${token}` });
+  };
+  const webhook = "https://example.com/";
+  assert.equal((await add("both", { command: "sms", webhook })).status, 200);
+  const called = await add("both", { command: "mail", webhook });
+  assertRejected(called, 403, "permission_denied", "tasks[0].webhook");
+  const unrelated = await add("reversed", { command: "sms" });
+  assertRejected(unrelated, 403, "permission_denied", "tasks[0].command");
 });
 
 test("a workflow cannot have a key that no URL can address", async () => {

@@ -77,6 +77,23 @@ for (const shards of [1, 4]) {
       });
     }
 
+    test("neither sees nor cancels the earlier task of a schedule that was moved", async () => {
+      const [put, run] = ["PUT /schedules/:name", "POST /schedules/:name/run"];
+      const overlap = { overlap: "cancel" };
+      await node.ok(owner, put, "moved", yearly("other"));
+      const { taskId } = await node.ok(owner, run, "moved");
+      const { lastRuns } = await node.ok(owner, put, "moved", yearly("own"));
+      assert.equal((lastRuns as unknown[]).length, 1);
+      assert.deepEqual((await node.ok(guest, "GET /schedules/:name", "moved"))["lastRuns"], []);
+      assert.equal((await node.send(guest, run, "moved", overlap)).status, 403);
+      const range = { from: "2020-01-01T00:00:00Z", to: "2020-01-02T00:00:00Z", ...overlap };
+      const backfill = await node.send(guest, "POST /schedules/:name/backfill", "moved", range);
+      assert.equal(backfill.status, 403);
+      await node.ok(guest, put, "moved", { ...yearly("own"), ...overlap });
+      assert.equal((await node.ok(guest, run, "moved"))["outcome"], "created");
+      assert.equal((await node.ok(owner, "GET /tasks/:id", String(taskId)))["state"], "ready");
+    });
+
     for (const action of ["cancel", "redrive"]) {
       test(`cannot ${action} a workflow while it gains a task in another queue`, async () => {
         await node.ok(guest, "POST /workflows", "", { key: action, tasks: [step("own")] });
@@ -151,6 +168,13 @@ for (const shards of [1, 4]) {
       await node.ok(owner, setQueue, "own", {});
       await node.ok(owner, setTopic, "own", { ...policy, deadLetterTopicRef: "other" });
       assert.deepEqual(await attempts(), [403, 403]);
+      await node.ok(guest, setTopic, "own", {
+        ...policy,
+        deadLetterTopicRef: "other",
+        maxAttempts: 3,
+      });
+      const moved = await node.send(guest, setTopic, "own", { ...policy, deadLetterTopicRef: "b" });
+      assert.deepEqual([moved.status, moved.body["field"]], [403, "deadLetterTopicRef"]);
       await node.ok(owner, setTopic, "own", { ...policy, maxConsumers: 5 });
       await node.ok(owner, setQueue, "other", { limits: ["topic:own"] });
       assert.deepEqual(await attempts(), [403, 403]);
@@ -190,6 +214,18 @@ test("below the feature level, another queue's schedule is still not found", asy
   await node.ok(owner, "PUT /schedules/:name", "s", yearly("other"));
   assert.equal((await node.send(guest, "PUT /schedules/:name", "s", yearly("own"))).status, 404);
   await node.ok(guest, "PUT /schedules/:name", "mine", yearly("own"));
+});
+
+test("the queue of webhook deliveries is called $webhook in responses", async () => {
+  const node = new Node(1);
+  await node.product.start();
+  for (const route of [
+    "PUT /queues/:command",
+    "GET /queues/:command",
+    "GET /admin/queues/:command",
+  ]) {
+    assert.equal((await node.ok(owner, route, "$webhook"))["command"], "$webhook", route);
+  }
 });
 
 test("a scan of another node's shard is restricted to the same queues", () => {

@@ -6,8 +6,11 @@ import { constants } from "../../../src/base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../../../src/base/constants/tenancy.ts";
 import { QueueError } from "../../../src/base/errors.ts";
 import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
+import type { TaskFields } from "../../../src/base/task/fields.ts";
+import { formatTaskId, writeTaskId } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
 import { ScheduleService } from "../../../src/features/schedules/service.ts";
+import type { Overlap } from "../../../src/features/schedules/state.ts";
 import { type UniqueRule, UniqueService } from "../../../src/features/unique/service.ts";
 import { WorkflowService } from "../../../src/features/workflows/service.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
@@ -190,6 +193,73 @@ test("a request that adds no task is accepted at the quota", async (t) => {
     await assert.rejects(add(), tooManyTasks, String(add));
   }
   assert.equal(node.used, 6);
+});
+
+for (const shards of [1, 4]) {
+  test(`an idempotency key that a batch repeats counts once (${shards} shards)`, async (t) => {
+    const node = await Node.start(t, shards, { tasks: 2 });
+    const tasks = [..."xxxyz"].map((idempotencyKey) => ({ idempotencyKey }));
+    assert.deepEqual(await node.batch(tasks), [true, true, true, true, false]);
+    assert.equal(node.used, 2);
+  });
+
+  test(`a frame with a run id may mix webhooks, and can be repeated (${shards} shards)`, async (t) => {
+    const node = await Node.start(t, shards, { tasks: 256 });
+    const runId = Buffer.alloc(16);
+    writeTaskId(Buffer.from("0190000000007000800102030405", "hex"), 0, shards - 1, shards, runId);
+    const send = (fields: readonly TaskFields[]) => {
+      const batch = node.router.createBatch("t");
+      for (const one of fields)
+        batch.add({ ...plain, metadata: encodeMetadata(one) }, payload.bytes, 0, 1);
+      return new Promise<CreateResults>((resolve) => batch.send(runId, resolve));
+    };
+    assert.equal((await send([{}, { cost: 2 }])).error(0)?.code, "invalid_argument");
+    const fields = numbers(256).map((i) =>
+      i % 50 === 0 ? {} : { webhook: `https://a.example/${i}` },
+    );
+    const [first, repeated] = [await send(fields), await send(fields)];
+    assert.deepEqual([...first.codes, ...repeated.codes], Array(512).fill(0));
+    assert.deepEqual(repeated.ids, first.ids);
+    assert.deepEqual(Buffer.from(first.ids.subarray(0, 16)), runId);
+    assert.equal(new Set(numbers(256).map((i) => formatTaskId(first.ids, 16 * i))).size, 256);
+    assert.equal(node.used, 256);
+  });
+}
+
+test("a manual run that is skipped, or replaces its task, needs no capacity", async (t) => {
+  const node = await Node.start(t, 1, { tasks: 1 });
+  const view = await node.schedule("s", "q");
+  const run = async (overlap: Overlap) => (await node.schedules.run("t", "s", overlap)).outcome;
+  assert.deepEqual([await run("skip"), await run("skip")], ["created", "skipped"]);
+  assert.equal(await run("cancel"), "created");
+  assert.equal(
+    (await node.schedules.backfill(view, [1000], "cancel", 1000))[0]?.outcome,
+    "created",
+  );
+  await assert.rejects(run("allow"), tooManyTasks);
+  await node.admin.setQueue("t", "q", { webhook: "https://example.com/" });
+  await assert.rejects(run("cancel"), tooManyTasks, "the call would take the task's place");
+  assert.equal(node.used, 1);
+});
+
+test("a schedule that keeps its queue can be edited at the queue quota", async (t) => {
+  const node = await Node.start(t, 1, { queues: 1 });
+  await node.schedule("s", "a");
+  await node.create("t", [{}]);
+  await node.schedule("s", "a");
+  await assert.rejects(node.schedule("s", "b"), tooManyQueues);
+});
+
+test("a redrive needs no capacity for the tasks that it refuses", async (t) => {
+  const node = await Node.start(t, 1, { tasks: 6 });
+  await node.workflow("w", Array(6).fill("q"));
+  await new WorkflowService(node.client).change("t", "w", "cancel");
+  await node.create("t", [{}]);
+  await node.work("q");
+  await node.create("t", Array(5).fill({ queue: "other" }));
+  const range = { fromMs: 0, toMs: 2 ** 47, limit: 1000, signal };
+  const result = await node.admin.replay("t", "q", { states: ["completed", "canceled"], ...range });
+  assert.deepEqual([result.count, result.refused], [1, 6]);
 });
 
 test("a workflow counts in full when it is accepted, and then finishes", async (t) => {

@@ -29,11 +29,19 @@ class Limited extends Harness {
     });
   }
 
+  private get shard(): Shard {
+    const store: Shard["store"] = {
+      block: (key) => this.state.block(key) ?? null,
+      row: () => null,
+    };
+    return { state: this.state, store } as Shard;
+  }
+
   /** Runs the leader job until nothing is due, and returns the number of commands logged. */
   tick(time: string): number {
     const { leaderJob } = scheduleModule;
     for (let steps = 0; steps < 100; steps++) {
-      const admission = this.admission.openTicket({ state: this.state } as Shard);
+      const admission = this.admission.openTicket(this.shard);
       const now = { queueMs: at(time), wallMs: at(time), calendar, admission };
       if (leaderJob.wait(this.state, now) > 0) return steps;
       this.apply(leaderJob.command(this.state, now), now.queueMs);
@@ -45,6 +53,20 @@ class Limited extends Harness {
   get reasons(): string {
     return [...schedulesOf(this.state).blocked.values()].join();
   }
+}
+
+for (const [overlap, made] of [
+  ["skip", 1],
+  ["cancel", 3],
+] as const) {
+  test(`overlap: ${overlap} is not blocked by the schedule's own task`, () => {
+    const harness = new Limited({ tasks: 1 });
+    harness.set({ overlap });
+    for (const time of ["12:01:00", "12:02:00", "12:03:00"]) harness.tick(time);
+    assert.equal(harness.reasons, "");
+    assert.equal(schedulesOf(harness.state).counts.made, made);
+    assert.equal(harness.admission.usage.tasks("t"), 1);
+  });
 }
 
 const resumed = {

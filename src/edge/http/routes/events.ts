@@ -184,7 +184,10 @@ class EventStream {
   private send(event: LiveEvent, id: string): void {
     if (isDisconnected(this.call.reply)) return;
     if (event.kind === "here") this.write(`id: ${id}\n\n`);
-    else this.write(`event: ${event.kind}\nid: ${id}\ndata: ${JSON.stringify(dataOf(event))}\n\n`);
+    else
+      this.write(
+        `event: ${event.kind}\nid: ${id}\ndata: ${JSON.stringify(dataOf(this.call, event))}\n\n`,
+      );
   }
 
   private write(text: string): void {
@@ -193,8 +196,8 @@ class EventStream {
   }
 }
 
-function dataOf(event: LiveEvent): object {
-  if (event.kind === "queue") return queueResponse(event.queue);
+function dataOf(call: HttpCall, event: LiveEvent): object {
+  if (event.kind === "queue") return queueResponse(call, event.queue);
   if (event.kind !== "task") return {};
   const { id, queue: command, state, attempts, maxAttempts, error, updatedAtMs } = event.task;
   const { share: progress, text = "" } = event.history?.progress ?? {};

@@ -34,6 +34,7 @@ import {
   consistencyOf,
   consistencyQuery,
   delayMsOf,
+  publicQueueName,
   queueParameter,
   queueRestriction,
   requestedQueue,
@@ -61,7 +62,7 @@ export const queueRoutes = [
         const options = { ...range, consistency: consistencyOf(call), ...queueRestriction(call) };
         return call.deps.admin.queues(call.tenant, options);
       });
-      return { queues: queues.map(queueStats), ...cursor };
+      return { queues: queues.map((view) => queueStats(call, view)), ...cursor };
     },
   }),
   route({
@@ -73,7 +74,10 @@ export const queueRoutes = [
     response: [200, queueSchema, "The queue's statistics"],
     async handle(call) {
       const queue = requestedQueue(call);
-      return queueResponse(await call.deps.admin.queue(call.tenant, queue, consistencyOf(call)));
+      return queueResponse(
+        call,
+        await call.deps.admin.queue(call.tenant, queue, consistencyOf(call)),
+      );
     },
   }),
   route({
@@ -211,8 +215,9 @@ function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): 
   if (new Set(targets).size < targets.length) throw fieldError("copyTo", "names a queue twice");
 }
 
-async function settingsResponse(call: HttpCall, command: string, settings: QueueSettings) {
-  const missing = settings.limits ? await call.deps.admin.missingLimits(call.tenant, command) : [];
+async function settingsResponse(call: HttpCall, queue: string, settings: QueueSettings) {
+  const missing = settings.limits ? await call.deps.admin.missingLimits(call.tenant, queue) : [];
+  const command = publicQueueName(call, queue);
   sendETag(call, queueSettingsETag(settings));
   const warnings = missing.length > 0 && { warnings: [missingLimitsText(command, missing)] };
   return { command, ...settings, ...warnings };
@@ -224,7 +229,7 @@ function settingsForLog(settings: QueueSettings): LogFields {
   return Object.fromEntries(entries);
 }
 
-function queueStats({ queue, suspension, ...counters }: QueueView) {
+function queueStats(call: HttpCall, { queue, suspension, ...counters }: QueueView) {
   const {
     pausedUntilMs = 0,
     restsUntilMs = 0,
@@ -232,7 +237,7 @@ function queueStats({ queue, suspension, ...counters }: QueueView) {
     blockedKeys = [],
   } = suspension ?? {};
   return {
-    command: queue,
+    command: publicQueueName(call, queue),
     ...counters,
     ...(pausedUntilMs > 0 && { pausedUntil: formatTime(pausedUntilMs) }),
     ...(restsUntilMs > 0 && { restsUntil: formatTime(restsUntilMs) }),
@@ -242,7 +247,7 @@ function queueStats({ queue, suspension, ...counters }: QueueView) {
 }
 
 /** Returns the statistics of a single queue, which also carry codeQ's field names. */
-export function queueResponse(view: QueueView): ResponseOf<typeof queueSchema> {
+export function queueResponse(call: HttpCall, view: QueueView): ResponseOf<typeof queueSchema> {
   const demand = view.leased + (view.paused ? 0 : view.ready);
-  return { ...queueStats(view), demand, inProgress: view.leased, dlq: view.dead };
+  return { ...queueStats(call, view), demand, inProgress: view.leased, dlq: view.dead };
 }

@@ -21,6 +21,7 @@ const run: RunView = {
   taskId: "01890a5d-ac96-774b-bcce-b30209900000",
   atMs: 1_800_000_000_000,
   isManual: true,
+  isMoved: false,
 };
 
 const requested: RequestedRunView = { ...run, outcome: "created", canceledTaskIds: [] };
