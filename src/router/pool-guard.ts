@@ -73,7 +73,22 @@ export class PoolGuard {
     }
     if (isOverdraft && bytes <= this.freeOverdraft(tenant)) return null;
     this.rejections.set(pool, (this.rejections.get(pool) ?? 0) + 1);
-    return new QueueError("overloaded", poolFullText(pool), { retryAfterSeconds: 5 });
+    const largest = this.largestPoolOf(tenant, pool);
+    const other =
+      largest === pool ? "" : `. Its largest pool is "${largest.name}": ${largest.remedy}`;
+    return new QueueError("overloaded", poolFullText(pool) + other, { retryAfterSeconds: 5 });
+  }
+
+  /** Returns the pool in which a tenant holds the most; `first` if none holds more. */
+  private largestPoolOf(tenant: string, first: Pool): Pool {
+    const pools = this.ledgers().flatMap(({ tenants }) => [
+      ...(tenants.get(tenant)?.byPool.keys() ?? []),
+    ]);
+    return [...new Set(pools)].reduce(
+      (largest, pool) =>
+        this.usedBy(tenant, pool) > this.usedBy(tenant, largest) ? pool : largest,
+      first,
+    );
   }
 
   /** Returns what a command adds in the replicas of this process, if it declares any growth. */

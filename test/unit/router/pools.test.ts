@@ -181,7 +181,8 @@ describe("a tenant that fills a pool", () => {
 test("tenants.poolBytes bounds all pools of a tenant together", async (t) => {
   const { fill, guard } = await openNode(t, 1, { poolBytes: 64 * MiB, quota: 20 * KiB });
   assert.ok((await fill(poolObjects.schedules, "acme")).count > 0);
-  await fill(poolObjects.subscriptions, "acme");
+  const { error } = await fill(poolObjects.subscriptions, "acme");
+  assert.match(error.message, /"subscriptions".*largest pool is "schedules": \w+/);
   assert.ok(guard.usedBy("acme") <= 20 * KiB);
   assert.ok((await fill(poolObjects.schedules, "other")).count > 0);
 });
