@@ -1,7 +1,7 @@
 /** Queries and task reads between nodes, for shards that have no replica on the requesting node. */
 
 import { assert } from "../../base/assert.ts";
-import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
+import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { QueueError } from "../../base/errors.ts";
 import {
   asRequested,
@@ -51,14 +51,14 @@ export class QueryServer {
     }
   }
 
-  /** @throws DecodeError */
+  /** @throws DecodeError; QueueError upgrading for a query that only a later release has */
   serve(reads: ShardReads, request: PeerRequest): void {
     const input = new ByteReader(request.body);
     const number = input.u8();
     const isSubtyped = number === subtypedQueryNumber;
     const key = isSubtyped ? decodeJson<{ about: string }>(request.body.subarray(1)).about : number;
     const query = this.queries.get(key);
-    if (!query) throw new DecodeError(`unknown query ${key}`);
+    if (!query) throw new QueueError("upgrading", `this node does not support the query ${key}`);
     const args = (query.args ?? wire.json()).read(input);
     respond(request, async () => {
       await reads.barrier();

@@ -173,9 +173,9 @@ test("sends what a task waits for only to a node that asks for it", async () => 
 test("rejects unknown and truncated queries", () => {
   const whole = Buffer.from(goldenBytes["tasks"]?.[0] ?? "", "hex");
   const prefixes = Array.from(whole, (_, end) => whole.subarray(0, end));
-  for (const body of [Buffer.of(9), Buffer.of(200), ...prefixes]) {
-    assert.throws(() => server.serve({} as ShardReads, { body } as PeerRequest), DecodeError);
-  }
+  const serve = (body: Buffer) => () => server.serve({} as ShardReads, { body } as PeerRequest);
+  for (const body of prefixes) assert.throws(serve(body), DecodeError);
+  for (const number of [9, 200]) assert.throws(serve(Buffer.of(number)), { code: "upgrading" });
 });
 
 test("returns as many tasks as fit in a response, but at least one", async () => {
