@@ -270,6 +270,7 @@ export class SimNode {
     }
     const listener = {
       openTicket: router.openTicket,
+      inSteps: router.inSteps.bind(router),
       ready: router.ready.bind(router),
       finished: router.finished.bind(router),
       leaseCanceled: router.leaseCanceled.bind(router),
