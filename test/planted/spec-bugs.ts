@@ -93,8 +93,8 @@ const bugs: readonly Planted[] = [
     id: "X13",
     what: "run-now and backfill ignore the schedule's overlap",
     file: "src/features/schedules/manual-runs.ts",
-    find: "const policy = overlap ?? schedule.definition.overlap;",
-    put: 'const policy = overlap ?? "allow";',
+    find: "const policy = overlap ?? schedule.definition.overlap;\n    const now =",
+    put: 'const policy = overlap ?? "allow";\n    const now =',
   },
   {
     id: "X14",
