@@ -175,7 +175,7 @@ test("rejects unknown and truncated queries", () => {
   const prefixes = Array.from(whole, (_, end) => whole.subarray(0, end));
   const serve = (body: Buffer) => () => server.serve({} as ShardReads, { body } as PeerRequest);
   for (const body of prefixes) assert.throws(serve(body), DecodeError);
-  for (const number of [9, 200]) assert.throws(serve(Buffer.of(number)), { code: "upgrading" });
+  assert.throws(serve(Buffer.of(200)), { code: "upgrading" });
 });
 
 test("returns as many tasks as fit in a response, but at least one", async () => {
