@@ -40,7 +40,11 @@ import { addressRulesOf, isLoopbackOnly } from "../config/rules.ts";
 import { loadCredentials } from "../config/tokens.ts";
 import { createGrpcServer, type GrpcServer, type GrpcServerOptions } from "../edge/grpc/server.ts";
 import type { FeatureContext } from "../features/feature.ts";
-import { checkConnections, registerBudgetMetrics } from "../monitoring/budget-metrics.ts";
+import {
+  checkConnections,
+  registerBudgetMetrics,
+  summarizeBudget,
+} from "../monitoring/budget-metrics.ts";
 import { startDiskMonitor } from "../monitoring/disk-monitor.ts";
 import { findExpiringCertificate, mergeWarnings } from "../monitoring/health-warnings.ts";
 import { MemoryMonitor } from "../monitoring/memory-monitor.ts";
@@ -181,6 +185,7 @@ export class QueueNode implements ManagedNode {
       open: isLoopbackOnly(config) || config.insecure,
       producerAsWorker: config.auth.allowProducerAsWorker,
     });
+    if (this.isPrimary) logger.info("budget chosen", summarizeBudget(this.budget));
     if (config.rejoin)
       await moveDamagedStoreAside({ files, engine, registry: moduleRegistry }, config, logger);
     const openDirectory = () => this.openDirectory();

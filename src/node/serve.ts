@@ -8,7 +8,6 @@ import { type Config, ConfigError, parseConfig } from "../config/config.ts";
 import { reportError } from "../config/exit-code.ts";
 import { describeKeys } from "../config/print.ts";
 import { createSystemFiles } from "../config/system-files.ts";
-import { summarizeBudget } from "../monitoring/budget-metrics.ts";
 import { openTelemetry, withTelemetry } from "../monitoring/telemetry.ts";
 import { readMachineLimits } from "../platform/machine-limits.ts";
 import { checkMachine, readMachine } from "../platform/preflight.ts";
@@ -63,7 +62,6 @@ export async function serve(
   if (machine.errors.length > 0) throw new ConfigError(machine.errors);
   const own = { ...createNodeEffects(config), readConfig };
   for (const warning of [...notices, ...machine.warnings]) own.logger.warn(warning);
-  own.logger.info("budget chosen", summarizeBudget(budget));
   const primary = hasShardProcesses(config) ? new PrimaryProcess(config, own) : null;
   if (config.threads !== "one") {
     const processes = primary === null ? 1 : config.storage.numShards;
