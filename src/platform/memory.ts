@@ -27,6 +27,7 @@ interface GcEntry extends PerformanceEntry {
 export function openMemoryProbe(youngBytes: number): MemoryProbe {
   const cgroup = findMemoryCgroup(readSystemFile);
   let liveHeapBytes = 0;
+  let residentBytes = 0;
   let mayGrow = true;
   const measure = (isAfterFullCollection: boolean): void => {
     const heap = readHeap();
@@ -44,9 +45,15 @@ export function openMemoryProbe(youngBytes: number): MemoryProbe {
   observer.observe({ entryTypes: ["gc"] });
   return {
     read: () => {
-      const { anonymous, shared } = readResidentMemory();
-      const ofCgroup = cgroup === null ? 0 : cgroupAnonymousBytes(readSystemFile, cgroup.directory);
-      return { liveHeapBytes, residentBytes: Math.max(anonymous + shared, ofCgroup) };
+      try {
+        const { anonymous, shared } = readResidentMemory();
+        const ofCgroup =
+          cgroup === null ? 0 : cgroupAnonymousBytes(readSystemFile, cgroup.directory);
+        residentBytes = Math.max(anonymous + shared, ofCgroup);
+      } catch {
+        // Reading needs a file descriptor. While none is free, the last value stands.
+      }
+      return { liveHeapBytes, residentBytes };
     },
     collect: () => {
       exposeCollector()();
