@@ -18,12 +18,17 @@ import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import { decodeJson } from "../shard/queries/wire.ts";
 
 const sampleMs = 200;
-/** Fractions of the limits. V8 needs a fifth of the heap to collect efficiently. */
+/**
+ * Fractions of the limits. V8 needs a fifth of the heap to collect efficiently. Connections, waits and
+ * responses, which are not rejected under pressure, can take another fifth.
+ */
 const marks = {
   critical: { heap: 0.85, resident: 0.95 },
-  high: { heap: 0.75, resident: 0.9 },
-  low: { heap: 0.68, resident: 0.85 },
+  high: { heap: 0.55, resident: 0.9 },
+  low: { heap: 0.48, resident: 0.85 },
 } as const;
+/** About what an idle node needs. The heap's high and low marks are fractions of the remainder. */
+const idleHeapBytes = 32 * MiB;
 /**
  * The pause after a forced collection: this many times its duration, doubled for each further one
  * that does not end the pressure, and at most `collectPauseMsMax`.
@@ -121,7 +126,8 @@ export class MemoryMonitor {
     const isCritical =
       liveHeapBytes >= limits.heapBytes * marks.critical.heap ||
       residentBytes >= limits.memoryBytes * marks.critical.resident;
-    if (liveHeapBytes >= limits.heapBytes * marks[this.own?.isOfHeap ? "low" : "high"].heap) {
+    const { heap } = marks[this.own?.isOfHeap ? "low" : "high"];
+    if (liveHeapBytes >= idleHeapBytes + (limits.heapBytes - idleHeapBytes) * heap) {
       return {
         isOfHeap: true,
         isCritical,

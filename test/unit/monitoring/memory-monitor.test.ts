@@ -50,11 +50,11 @@ class Process {
 
 test("work is rejected from the heap's high mark until its low mark, with a warning", () => {
   const node = new Process();
-  assert.equal(node.after({ live: 74 }), null);
-  assert.match(node.after({ live: 76 }) ?? "", /^node n1 is low on memory \(heap: 76 of 100 MiB\)/);
+  assert.equal(node.after({ live: 69 }), null);
+  assert.match(node.after({ live: 70 }) ?? "", /^node n1 is low on memory \(heap: 70 of 100 MiB\)/);
   assert.equal(node.monitor.warnings[0]?.kind, "low_memory");
-  assert.notEqual(node.after({ live: 70 }), null);
-  assert.equal(node.after({ live: 67 }), null);
+  assert.notEqual(node.after({ live: 65 }), null);
+  assert.equal(node.after({ live: 64 }), null);
   assert.deepEqual([node.reasons.length, node.monitor.warnings], [2, []]);
 });
 
