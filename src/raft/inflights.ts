@@ -47,6 +47,14 @@ export class Inflights {
     }
   }
 
+  /** Returns whether a message in the window ends with the entry `index`. */
+  hasEndAt(index: number): boolean {
+    for (let i = 0; i < this.count; i++) {
+      if (this.lastIndexes[(this.start + i) % this.lastIndexes.length] === index) return true;
+    }
+    return false;
+  }
+
   reset(): void {
     this.start = 0;
     this.count = 0;

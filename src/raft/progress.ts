@@ -134,7 +134,9 @@ export class Progress {
    */
   maybeDecrement(rejected: number, matchHint: number): boolean {
     if (this.state === "replicate") {
-      if (rejected <= this.match) return false;
+      // Each append of this window follows `match` or another one of them. Any other rejection is
+      // from an earlier window, whose entries have been sent again and may still be on a slow link.
+      if (rejected <= this.match || !this.inflights.hasEndAt(rejected)) return false;
       // The pipelined appends after it are lost too, so restart from the last match.
       this.next = this.match + 1;
     } else {

@@ -315,7 +315,7 @@ export const planted: readonly Planted[] = [
     id: "B22",
     what: "an old rejection moves next below match",
     file: "src/raft/progress.ts",
-    find: "      if (rejected <= this.match) return false;\n      // The pipelined appends after it are lost too, so restart from the last match.\n      this.next = this.match + 1;",
+    find: "      if (rejected <= this.match || !this.inflights.hasEndAt(rejected)) return false;\n      // The pipelined appends after it are lost too, so restart from the last match.\n      this.next = this.match + 1;",
     put: "      this.next = Math.max(Math.min(rejected, matchHint + 1), 1);",
   },
   // Membership

@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createRaftNode } from "../../src/raft/raft.ts";
 import {
+  ackFrom,
   appendTo,
   at,
   entriesOf,
@@ -293,5 +294,30 @@ test("a probe on a slow link is repeated once; later ones are empty, and one res
   assert.ok(probes <= 2, `${probes} copies of the entries`);
   lab.isLost = () => false;
   beat();
+  assert.deepEqual(lab.terms(3), lab.terms(1));
+});
+
+test("late responses to an earlier window do not make the leader send its entries again", () => {
+  const lab = new Lab(3);
+  lab.elect(1);
+  const leader = lab.at(1);
+  let copies = 0;
+  lab.isLost = (each) => {
+    if (each.to === 3 && each.kind === "append")
+      copies += each.entries.filter(({ index }) => index === 2).length;
+    return each.to === 3;
+  };
+  for (let i = 0; i < 20; i++) lab.propose(1, `entry ${i}`);
+  // The first append was overtaken, so the follower rejects all others.
+  for (let index = 2; index < 21; index++) {
+    leader.node.step(ackFrom(3, leader, index, { reject: true, hintIndex: at(1) }));
+    leader.node.step(ackFrom(3, leader, 1));
+    lab.settle();
+  }
+  assert.equal(copies, 3, "the original, the probe and one new window");
+  // That window is lost too.
+  lab.heal();
+  lab.tick(1, 1);
+  lab.settle();
   assert.deepEqual(lab.terms(3), lab.terms(1));
 });
