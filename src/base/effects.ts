@@ -101,3 +101,17 @@ export interface Effects {
   readonly logger: Logger;
   readonly metrics: Metrics;
 }
+
+/** Returns a function that schedules `work` with `Timers.soon`, unless it is scheduled already. */
+export function oncePerIteration(timers: Timers, work: () => void): () => void {
+  let isScheduled = false;
+  const run = () => {
+    isScheduled = false;
+    work();
+  };
+  return () => {
+    if (isScheduled) return;
+    isScheduled = true;
+    timers.soon(run);
+  };
+}

@@ -5,7 +5,7 @@
  */
 import type { StoreId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Timers } from "../../base/effects.ts";
+import { oncePerIteration, type Timers } from "../../base/effects.ts";
 import type { ClaimCommand } from "../../queue/command.ts";
 import type { TenantQueues } from "../../shard/queries/queue-counts.ts";
 import type { Shard } from "../../shard/shard-port.ts";
@@ -44,10 +44,11 @@ export class WorkPublisher {
   private readonly listeners = new Map<StoreId, Listener>();
   /** The subscribers by tenant and queue. */
   private readonly watchers = new Map<string, Map<string, Set<Listener>>>();
-  private isScheduled = false;
+  private readonly schedule: () => void;
 
   constructor(deps: WorkPublisherDeps) {
     this.deps = deps;
+    this.schedule = oncePerIteration(deps.timers, () => this.flush());
   }
 
   /**
@@ -130,19 +131,10 @@ export class WorkPublisher {
     this.schedule();
   }
 
-  private schedule(): void {
-    if (this.isScheduled) return;
-    this.isScheduled = true;
-    this.deps.timers.soon(() => {
-      this.isScheduled = false;
-      this.flush();
-    });
-  }
-
   private flush(): void {
     let isLeft = false;
     for (const listener of this.listeners.values()) if (!this.publish(listener)) isLeft = true;
-    if (isLeft) this.deps.timers.after(retryMs, () => this.schedule());
+    if (isLeft) this.deps.timers.after(retryMs, this.schedule);
   }
 
   /** Sends the pending reports. Returns false if some must be retried. */

@@ -5,7 +5,7 @@
  */
 import type { StoreId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Effects, TimerHandle } from "../../base/effects.ts";
+import { type Effects, oncePerIteration, type TimerHandle } from "../../base/effects.ts";
 import { decodeWork, encodeWatch, type WatchedQueue, workFrames } from "./work-frames.ts";
 import { anyQueue, type ReportedShard, type WorkQueue, type WorkSource } from "./work-source.ts";
 
@@ -53,11 +53,12 @@ export class WorkSubscriber {
   /** The poll that all claims of this event-loop iteration share. */
   private nextPoll: Poll | null = null;
   private lastPoll = 0;
-  private isScheduled = false;
+  private readonly schedule: () => void;
   private sweepTimer: TimerHandle | null = null;
 
   constructor(deps: WorkSubscriberDeps) {
     this.deps = deps;
+    this.schedule = oncePerIteration(deps.timers, () => this.flush());
   }
 
   /** The reachable shards. */
@@ -135,22 +136,13 @@ export class WorkSubscriber {
     this.schedule();
   }
 
-  private schedule(): void {
-    if (this.isScheduled) return;
-    this.isScheduled = true;
-    this.deps.timers.soon(() => {
-      this.isScheduled = false;
-      this.flush();
-    });
-  }
-
   private flush(): void {
     let isLeft = false;
     for (const [storeId, owner] of this.owners) {
       if (!this.sendChanges(storeId, owner)) isLeft = true;
     }
     this.sendPoll();
-    if (isLeft) this.deps.timers.after(retryMs, () => this.schedule());
+    if (isLeft) this.deps.timers.after(retryMs, this.schedule);
   }
 
   /** Sends the pending changes. Returns false if some must be retried. */

@@ -10,7 +10,7 @@
  */
 
 import { constants } from "../../../base/constants/index.ts";
-import type { Effects, TimerHandle } from "../../../base/effects.ts";
+import { type Effects, oncePerIteration, type TimerHandle } from "../../../base/effects.ts";
 import type { Grant } from "../../../base/task/grant.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
 import { decodeMetadata } from "../../../base/task/metadata.ts";
@@ -93,12 +93,14 @@ export class WebhookDispatcher {
   private claims = 0;
   private settles: Settle[] = [];
   private unsubscribers: (() => void)[] = [];
-  private isScheduled = false;
+  /** Batches the settles and claims of one event-loop iteration. */
+  private readonly schedule: () => void;
   private isStopped = false;
   private whenIdle: (() => void) | null = null;
 
   constructor(deps: WebhookDeps, { nodeId, calls, bytes }: WebhookOptions) {
     this.deps = deps;
+    this.schedule = oncePerIteration(deps.timers, () => this.flush());
     this.workerId = `node ${nodeId}`;
     this.slots = new Shares(calls);
     this.bytes = new Shares(bytes);
@@ -153,16 +155,10 @@ export class WebhookDispatcher {
     this.schedule();
   }
 
-  /** Batches the settles and claims of one event-loop iteration. */
-  private schedule(): void {
-    if (this.isScheduled) return;
-    this.isScheduled = true;
-    this.deps.timers.soon(() => {
-      this.isScheduled = false;
-      this.sendSettles();
-      if (!this.isStopped) this.claimPending();
-      else if (this.isIdle) this.whenIdle?.();
-    });
+  private flush(): void {
+    this.sendSettles();
+    if (!this.isStopped) this.claimPending();
+    else if (this.isIdle) this.whenIdle?.();
   }
 
   private sendSettles(): void {
