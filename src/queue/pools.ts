@@ -41,6 +41,14 @@ export const queuePool: Pool = {
     "which are dropped a minute later",
 };
 
+/** The permits of keys that have tasks outside their home shard. They cannot move to disk. */
+export const remoteKeyPool: Pool = {
+  name: "remote_keys",
+  remedy:
+    "wait until tasks under per-key limits have run and their rate periods have ended, or create " +
+    "such tasks without an id, idempotency key or unique key",
+};
+
 export function isPool(use: MemoryUse): use is Pool {
   return "name" in use;
 }

@@ -38,11 +38,15 @@ export interface AdmissionDeps {
 }
 
 /** New tasks of one queue, which become one block. */
-type NewTasks = Pick<CreateCommand, "tenant" | "queue" | "count" | "records">;
+type NewTasks = Pick<CreateCommand, "tenant" | "queue" | "count" | "records" | "rules">;
+
+/** The rules of new tasks, which hold their key; null = none, undefined = unknown or several. */
+type Rules = Buffer | null | undefined;
 
 interface CommandOwner {
   readonly tenant: string;
   readonly queue?: string;
+  readonly rules?: Rules;
 }
 
 /** A reservation that ends when each of its holders has released it. */
@@ -361,22 +365,28 @@ export class Admission {
     const isCalls = owner.tenant === systemTenant;
     const tenant = isCalls ? (owner.queue ?? "") : owner.tenant;
     const own = isCalls ? { ...declared, queues: [] } : declared;
-    const { footprint, error } = this.checkRefined(shard, tenant, own);
+    const rules = owner.queue === undefined ? undefined : (owner.rules ?? null);
+    const { footprint, error } = this.checkRefined(shard, tenant, own, rules);
     if (error) throw error;
     this.admitSettle(shard, owner.tenant, bytes);
-    return this.accept(shard, tenant, footprint);
+    return this.accept(shard, tenant, footprint, rules);
   }
 
   /** Like `check`, but refines the footprint before rejecting it. Returns the one that counts. */
-  private checkRefined(shard: Shard, tenant: string, declared: Footprint) {
-    const error = this.check(shard, tenant, declared);
+  private checkRefined(shard: Shard, tenant: string, declared: Footprint, rules?: Rules) {
+    const error = this.check(shard, tenant, declared, rules);
     if (!error || !declared.refine) return { footprint: declared, error };
     const footprint = declared.refine(shard.store);
-    return { footprint, error: this.check(shard, tenant, footprint) };
+    return { footprint, error: this.check(shard, tenant, footprint, rules) };
   }
 
   /** Returns why a footprint is rejected now, or null. */
-  private check(shard: Shard, tenant: string, footprint: Footprint): QueueError | null {
+  private check(
+    shard: Shard,
+    tenant: string,
+    footprint: Footprint,
+    rules: Rules,
+  ): QueueError | null {
     const queues = this.newQueues(tenant, footprint);
     if (addsNothing(footprint, queues)) return null;
     if (this.unsampledBytes >= constants.admissionSampleBytes) {
@@ -387,13 +397,23 @@ export class Admission {
     if (error) return error;
     const exceeded = this.checkQuotas(tenant, footprint, queues);
     if (exceeded) return exceeded;
-    const request = this.queueRequest(shard, tenant, footprint);
+    const request = this.poolRequest(shard, tenant, footprint, rules);
     return request && this.pools.check(tenant, request);
   }
 
-  /** Returns the memory of the queues that new tasks add to a shard. Settings declare their own. */
-  private queueRequest({ state }: Shard, tenant: string, { tasks, queues }: Footprint) {
-    return tasks > 0 ? this.pools.requestForQueues(state, tenant, queues) : null;
+  /** Returns the memory of the queues, or else the key, that new tasks add. Settings declare their own. */
+  private poolRequest(
+    { state }: Shard,
+    tenant: string,
+    { tasks, queues }: Footprint,
+    rules: Rules,
+  ) {
+    if (tasks <= 0) return null;
+    const { pools } = this;
+    return (
+      pools.requestForQueues(state, tenant, queues) ??
+      pools.requestForKey(state, tenant, queues, rules)
+    );
   }
 
   /** @param queues - the footprint's queues that are not in use */
@@ -416,10 +436,15 @@ export class Admission {
     return isOver ? this.tooManyQueues : null;
   }
 
-  private accept(shard: Shard, tenant: string, footprint: Footprint): Reservation | null {
+  private accept(
+    shard: Shard,
+    tenant: string,
+    footprint: Footprint,
+    rules?: Rules,
+  ): Reservation | null {
     this.unsampledBytes += footprint.bytes;
     const quota = this.reserve(tenant, footprint.tasks, this.newQueues(tenant, footprint), false);
-    const request = this.queueRequest(shard, tenant, footprint);
+    const request = this.poolRequest(shard, tenant, footprint, rules);
     if (!request) return quota;
     const memory = this.pools.reserve(tenant, request);
     return {

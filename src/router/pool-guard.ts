@@ -16,6 +16,7 @@ import {
   PoolLedger,
   poolFullText,
   queuePool,
+  remoteKeyPool,
   shareOfCapacity,
   sumGrowth,
 } from "../queue/pools.ts";
@@ -114,6 +115,23 @@ export class PoolGuard {
     );
     const own = state.tenants.has(tenant) ? 0 : tenantBytes;
     return { pool: queuePool, bytes: own + sumGrowth(added, queueBytes), isOverdraft };
+  }
+
+  /**
+   * Returns what it adds to a shard if tasks of one key go to these queues; null if nothing.
+   * @param rules - the tasks' rules, which hold their key; undefined if they are unknown
+   */
+  requestForKey(
+    state: State,
+    tenant: string,
+    queues: readonly string[],
+    rules?: Buffer | null,
+  ): PoolRequest | null {
+    if (state.home.shards === 1 || rules === null) return null;
+    let bytes = 0;
+    for (const name of queues)
+      bytes += state.findQueue(tenant, name)?.limiter?.remoteKeyGrowth(rules) ?? 0;
+    return bytes > 0 ? { pool: remoteKeyPool, bytes } : null;
   }
 
   /** Counts an admitted request until its command has ended. */

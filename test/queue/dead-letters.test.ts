@@ -5,6 +5,7 @@
 
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
+import { constants } from "../../src/base/constants/index.ts";
 import { errorCodes } from "../../src/base/errors.ts";
 import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { formatTaskId } from "../../src/base/task/id.ts";
@@ -15,6 +16,7 @@ import type { WebhookQueueSettings } from "../../src/base/webhook-secrets.ts";
 import { deadLetterModule } from "../../src/queue/commands/dead-letters.ts";
 import { col, taskState } from "../../src/queue/state/block.ts";
 import { prefixes } from "../../src/queue/state/keys.ts";
+import { pendingDeadLetters } from "../../src/queue/state/on-finish.ts";
 import { RecordCursor } from "../../src/queue/state/task-record.ts";
 import { iterations } from "../prerequisites.ts";
 import { Engine } from "./engine.ts";
@@ -45,6 +47,7 @@ class Scenario extends RandomScenario {
       if (event === 1) this.engine.beginCheckpoint();
       if (event === 2 || event === 3) await this.engine.crash(event === 3);
       for (const task of died) this.died.add(task);
+      ok(pendingDeadLetters(this.engine.state).window.size <= constants.deadLetterWindow);
       if (this.below(3) === 0) continue;
       // A task that was redriven meanwhile gets no copy.
       const left = [...this.died].filter((task) => this.stateOf(task) === dead);
@@ -139,7 +142,7 @@ class Scenario extends RandomScenario {
   }
 }
 
-test("a task is copied once each time it dies", async () => {
+async function runScenarios(): Promise<void> {
   let copies = 0;
   for (let seed = 0; seed < iterations(15); seed++) {
     const scenario = new Scenario(seed);
@@ -149,6 +152,15 @@ test("a task is copied once each time it dies", async () => {
     copies += scenario.copies;
   }
   ok(copies > 6 * iterations(15), `${copies} copies`);
+}
+
+test("a task is copied once each time it dies", runScenarios);
+
+test("pending copies beyond the window stay on disk, and are made once too", async (t) => {
+  const { deadLetterWindow } = constants;
+  t.after(() => void Object.assign(constants, { deadLetterWindow }));
+  Object.assign(constants, { deadLetterWindow: 1 });
+  await runScenarios();
 });
 
 describe("queue settings", () => {

@@ -5,11 +5,20 @@ import { constants } from "../../src/base/constants/index.ts";
 import { finishSteps, type Steps } from "../../src/base/fair-scheduler.ts";
 import { featureLevels } from "../../src/base/feature-level.ts";
 import type { LimitRule } from "../../src/base/limit-rules.ts";
+import { homeShardOfKey } from "../../src/base/task/home-shard.ts";
 import { parkingModule } from "../../src/features/limits/parking/commands.ts";
 import { limitersOf } from "../../src/features/limits/state.ts";
 import { orderingModule } from "../../src/features/ordering/commands.ts";
 import { blockedKeysQuery } from "../../src/features/ordering/queries.ts";
+import { moduleRegistry } from "../../src/node/features.ts";
+import { keyBytes } from "../../src/queue/state/keys.ts";
+import { stateKey } from "../../src/shard/checkpoint.ts";
 import { runQuery, type ShardData } from "../../src/shard/queries/query.ts";
+import { maskOf } from "../../src/shard/queries/task-reads.ts";
+import { rebuildBlocks } from "../../src/shard/rebuild/blocks.ts";
+import { rebuildOtherRows } from "../../src/shard/rebuild/rows.ts";
+import { iterations } from "../prerequisites.ts";
+import { Stream } from "../sim/random.ts";
 import { Driver, tenant } from "./driver.ts";
 import { blockKeyOf, type Grant, type SettleOp } from "./ops.ts";
 
@@ -31,13 +40,25 @@ class Mailing extends Driver {
   }
 
   /** Creates one task for each key, and returns their block keys. */
-  async create(keys: readonly string[], { priority = 0, delayMs = 0 } = {}): Promise<string[]> {
+  async create(
+    keys: readonly string[],
+    { priority = 0, delayMs = 0, max = 3, to = queue } = {},
+  ): Promise<string[]> {
     const ops = keys.map((taskKey) => {
       const key = blockKeyOf(this.keys.size + 1, false);
       this.keys.set(key, taskKey);
-      const tasks = [{ payload: "", max: 3, delayMs, runAtMs: 0 }];
+      const tasks = [{ payload: "", max, delayMs, runAtMs: 0 }];
       const rules = taskKey === "" ? {} : { rules: { key: taskKey } };
-      return { kind: "create", tenant, queue, priority, key, hash: null, tasks, ...rules } as const;
+      return {
+        kind: "create",
+        tenant,
+        queue: to,
+        priority,
+        key,
+        hash: null,
+        tasks,
+        ...rules,
+      } as const;
     });
     await this.engine.run(this.now, ops);
     this.engine.check();
@@ -56,6 +77,12 @@ class Mailing extends Driver {
     if (items.length > 0) await this.run({ kind: "settle", tenant, worker: "w", items });
     await this.wait(0);
     return grants.map(({ key }) => this.keys.get(key) ?? "?");
+  }
+
+  /** Works until a claim gets nothing. */
+  async drain(): Promise<string[]> {
+    const served = await this.work(500);
+    return served.length === 0 ? [] : [...served, ...(await this.drain())];
   }
 
   async wait(ms: number): Promise<void> {
@@ -79,6 +106,25 @@ class Mailing extends Driver {
       ok(pools <= 3 * residentKeys, `${pools} pools`);
       ok(this.engine.state.order.residentCount <= residentKeys, "ordered keys");
     }
+  }
+
+  /** Loses rows, rebuilds the store as `recover` does, and runs the leader jobs. */
+  async recover(isLost: (rowKey: string) => boolean = () => false): Promise<void> {
+    const { engine } = this;
+    const { kv } = engine;
+    engine.checkpoint();
+    const rowKeys = Array.from({ length: kv.rows.size }, (_, i) => kv.rows.keyAt(i));
+    const batch = kv.batch();
+    for (const key of rowKeys) if (key !== stateKey.toString("latin1")) batch.del(keyBytes(key));
+    for (const key of rowKeys.filter(isLost)) kv.rows.del(key);
+    const put = batch.put.bind(batch);
+    const writer = { put, putUpgraded: put, maybeFlush: async () => undefined };
+    for (const rebuild of [rebuildBlocks, rebuildOtherRows])
+      await rebuild(kv, writer, () => undefined, moduleRegistry);
+    batch.land();
+    await engine.crash(true);
+    engine.check();
+    await this.wait(0);
   }
 
   assertNoRowsLeft(): void {
@@ -219,6 +265,98 @@ describe("with more keys than stay in memory", () => {
     equal((await mailing.work()).length, many.length - 2);
     mailing.assertNoRowsLeft();
   });
+
+  test("thousands of blocked keys are redriven or purged", async (t) => {
+    const many = keysOf(iterations(5_000));
+    const mailing = await Mailing.open();
+    const { engine } = mailing;
+    // Checking the invariants after every command would take seconds.
+    const check = t.mock.method(engine, "check", () => undefined);
+    await mailing.setQueue(queue, { ordered: true });
+    const heads = await mailing.create(many, { max: 1 });
+    await mailing.create(many);
+    let dead = 0;
+    while (dead < many.length) dead += (await mailing.work(500, "nack")).length;
+    await mailing.restart();
+    equal(engine.state.order.residentCount, 100);
+    const ids = heads.filter((_, i) => i % 2 === 0).map((key) => ({ key, offset: 0 }));
+    const purge = { kind: "purge", tenant, queue, states: maskOf(null) } as const;
+    for (let from = 0; from < ids.length; from += 250) {
+      await engine.run(mailing.now, [{ ...purge, ids: ids.slice(from, from + 250) }]);
+    }
+    while (engine.counts(tenant, queue)["dead"] !== 0) {
+      await engine.run(mailing.now, [{ kind: "redrive", tenant, queue, ids: [], limit: 250 }]);
+    }
+    await mailing.wait(0);
+    deepEqual([...engine.state.order.blockedQueues()], []);
+    equal(engine.counts(tenant, queue)["ready"], many.length);
+    await mailing.assertBounded();
+    const expected = [...many, ...many.filter((_, i) => i % 2 === 1)];
+    deepEqual((await mailing.drain()).sort(), expected.sort());
+    check.mock.restore();
+    engine.check();
+    mailing.assertNoRowsLeft();
+  });
+
+  test("misplaced ordered keys wait on disk, and are still reported", async () => {
+    const mailing = await Mailing.open();
+    const { engine } = mailing;
+    engine.state.home = { shard: 0, shards: 4 };
+    const misplaced = keys.filter((key) => homeShardOfKey(key, 4) !== 0);
+    await mailing.setQueue("source", { copyTo: [queue] });
+    await mailing.setQueue(queue, { ordered: true });
+    await mailing.create(misplaced, { to: "source", delayMs: 500 });
+    await mailing.assertBounded();
+    equal(engine.state.order.misplacedQueues().length, 1);
+    await mailing.wait(500);
+    equal((await mailing.work()).length, misplaced.length);
+    deepEqual(engine.state.order.misplacedQueues(), []);
+  });
+
+  test("`recover` keeps the keys on disk, in their order", async () => {
+    const mailing = await Mailing.open();
+    await mailing.create(["big", "big", ...keys, "", "late"]);
+    await mailing.recover();
+    await mailing.assertBounded();
+    deepEqual(await mailing.drain(), ["big", ...keys, "", "late", "big"]);
+    mailing.assertNoRowsLeft();
+  });
+
+  test("`recover` keeps the used rate permits of blocked and idle keys", async () => {
+    const mailing = await Mailing.open();
+    await mailing.limit({ rate: 1, periodSeconds: 60 });
+    await mailing.create([...keys, ...keys.slice(10)]);
+    await mailing.work();
+    await mailing.recover();
+    await mailing.create(keys.slice(0, 10));
+    deepEqual(await mailing.drain(), []);
+    await mailing.assertBounded();
+    await mailing.wait(61_000);
+    deepEqual((await mailing.drain()).sort(), keys);
+    await mailing.wait(65_000);
+    mailing.assertNoRowsLeft();
+  });
+
+  for (const share of [0, 0.1, 0.5, 1]) {
+    test(`\`recover\` restores ordered keys that have lost a share of ${share} of their rows`, async () => {
+      const stream = new Stream(1, "rows");
+      const mailing = await Mailing.open();
+      await mailing.setQueue(queue, { ordered: true });
+      await mailing.create([...keys, ...keys]);
+      const blocked = await mailing.work(5, "fail");
+      equal((await mailing.claim(queue, 3)).length, 3);
+      await mailing.recover((key) => /^[CFGHKOYZ]/.test(key) && stream.unit() < share);
+      await mailing.wait(60_000);
+      await mailing.wait(60_000);
+      const open = keys.filter((key) => !blocked.includes(key));
+      ok(mailing.limiters.keyQueueCount <= 3 * residentKeys, `${mailing.limiters.keyQueueCount}`);
+      equal(mailing.engine.state.order.residentCount, blocked.length);
+      deepEqual((await mailing.work()).sort(), open);
+      for (const key of blocked) await mailing.run({ kind: "skipHead", tenant, queue, key });
+      deepEqual((await mailing.drain()).sort(), keys);
+      mailing.assertNoRowsLeft();
+    });
+  }
 
   test("keys from an earlier feature level move to disk and keep their order", async () => {
     const mailing = await Mailing.open(featureLevels.rules);

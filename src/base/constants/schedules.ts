@@ -121,6 +121,8 @@ export const scheduleConstants = {
   /** Blocks, and approximate payload bytes, that one step copies to dead-letter queues. */
   deadLetterBlocks: 64,
   deadLetterBytes: 4 * 1024 * 1024,
+  /** Blocks with pending dead-letter copies whose keys a shard keeps in memory, at about 100 bytes each. */
+  deadLetterWindow: 2_048,
   /** Explicit times per schedule. */
   scheduleTimes: 1000,
 } as const;

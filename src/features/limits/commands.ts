@@ -21,7 +21,7 @@ import {
   type QueueModule,
   type ResultCodec,
 } from "../../queue/module.ts";
-import { valueBytes } from "../../queue/pools.ts";
+import { remoteKeyPool, valueBytes } from "../../queue/pools.ts";
 import { readU32 } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 import { breakerPrefix } from "../breakers/breaker.ts";
@@ -298,7 +298,8 @@ export const limitModule = {
     },
     {
       prefix: limiterPrefixes.keyQueue,
-      memory: { boundedBy: "constants.residentKeys, and constants.taskKeys for keys with leases" },
+      // Other keys are bounded by constants.residentKeys, or by constants.taskKeys if they have leases.
+      memory: remoteKeyPool,
       load(state, rowKey, row) {
         const queue = state.queues.get(readU32(rowKey, 1));
         if (!queue) return;

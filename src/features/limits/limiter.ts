@@ -17,6 +17,7 @@ import {
   slackMsOf,
   windowMsOf,
 } from "../../base/limit-rules.ts";
+import { taskKeyIn } from "../../base/task/metadata.ts";
 import { type Pool, type PoolLedger, stringBytes, valueBytes } from "../../queue/pools.ts";
 import type { TaskBlock } from "../../queue/state/block.ts";
 import type { DueItem } from "../../queue/state/due-heap.ts";
@@ -38,6 +39,8 @@ export const limitPool: Pool = { name: "limits", remedy: "delete limits or their
 export const limitBytes = 2_300;
 /** The memory of a `Limiter` without its keys and weights. */
 export const limiterBytes = 1_000;
+/** The memory of a key outside its home shard: its pool, key queue, allocation and ledger. */
+export const remoteKeyBytes = 2_000;
 
 /** Returns the memory of a key's override with its pool; 0 for none. */
 export function overrideBytes(key: string, override: KeyOverride | null): number {
@@ -496,6 +499,18 @@ export class Limiter implements QueueLimiter {
     }
     const own = [this.breakers.get(""), keyQueue?.breaker, keyQueue?.lock ?? undefined];
     return [...this.pools, ...(keyQueue?.pools ?? []), ...own.filter((one) => one !== undefined)];
+  }
+
+  remoteKeyGrowth(rules: Buffer | undefined): number {
+    let bytes = 0;
+    for (const { settings, keys, keyAllocations } of this.limits) {
+      if (settings?.perKey === undefined) continue;
+      const key = rules && taskKeyIn(rules);
+      const isNew =
+        key === undefined || (key !== "" && keyAllocations.isRemote(key) && !keys.has(key));
+      if (isNew) bytes += remoteKeyBytes;
+    }
+    return bytes;
   }
 
   get open(): readonly number[] {

@@ -18,7 +18,7 @@ import type {
   MissingLimit,
   PermitHolder,
 } from "../../queue/limiters.ts";
-import { queuePool, TenantCounts, valueBytes } from "../../queue/pools.ts";
+import { queuePool, remoteKeyPool, TenantCounts, valueBytes } from "../../queue/pools.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
 import { col, type TaskBlock } from "../../queue/state/block.ts";
 import { DueHeap } from "../../queue/state/due-heap.ts";
@@ -45,6 +45,7 @@ import {
   limitKey,
   limitPool,
   PermitPool,
+  remoteKeyBytes,
 } from "./limiter.ts";
 import { EvictedPools } from "./parking/evicted-pools.ts";
 import { firstKeyQueueId, parkedRowKey } from "./parking/parked-keys.ts";
@@ -443,6 +444,8 @@ export class ShardLimiters implements Limiters {
       pool = new PermitPool(limit, key);
       pool.applyRule();
       limit.keys.set(key, pool);
+      if (limit.remotePools.has(pool))
+        limit.memory.charge(remoteKeyPool, limit.tenant, remoteKeyBytes);
       if (this.evictedPools.take(pool)) this.pools.add(pool);
     }
     return pool;
@@ -630,7 +633,8 @@ export class ShardLimiters implements Limiters {
     const { key, limit } = pool;
     this.evictedPools.idle.delete(pool);
     limit.keys.delete(key ?? "");
-    limit.remotePools.delete(pool);
+    if (limit.remotePools.delete(pool))
+      limit.memory.charge(remoteKeyPool, limit.tenant, -remoteKeyBytes);
     this.saving.delete(pool);
     this.dropLimitIfUnused(limit);
   }

@@ -195,7 +195,7 @@ export const orderingModule = {
   rows: [
     {
       prefix: orderPrefixes.key,
-      memory: { boundedBy: "constants.residentKeys, and constants.taskKeys for misplaced keys" },
+      memory: { boundedBy: "constants.residentKeys, and the leader job that moves others to disk" },
       load: (state, key, row) => keyOrderOf(state).provide(key.slice(1), row),
     },
     {

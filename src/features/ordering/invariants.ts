@@ -16,7 +16,9 @@ import type { State } from "../../queue/state/state.ts";
 import {
   encodeOrderedKey,
   encodeStoredCounts,
+  isMisplaced,
   keyOrderOf,
+  noStoredCounts,
   type OrderedKey,
   orderPrefixes,
   positionRowKey,
@@ -73,9 +75,11 @@ function checkCounts(state: State, rows: Rows): void {
     const isCounts = key.startsWith(orderPrefixes.counts);
     if (!isCounts && key.charAt(0) !== orderPrefixes.stored.charAt(0)) continue;
     const queueId = readU32(key, isCounts ? 1 : 2);
-    const counts = counted.get(queueId) ?? { all: 0, blocked: 0 };
+    const counts = counted.get(queueId) ?? noStoredCounts();
     counted.set(queueId, counts);
     if (!isCounts) counts[key.startsWith(orderPrefixes.stored) ? "all" : "blocked"]++;
+    if (key.startsWith(orderPrefixes.stored) && isMisplaced(state, key.slice(6)))
+      counts.misplaced++;
   }
   for (const [queueId, counts] of counted) {
     const row = rows.get(orderPrefixes.counts + u32String(queueId)) ?? Buffer.alloc(0);

@@ -14,7 +14,7 @@
  *
  * The position rows stay in the store, and are removed when `first` passes them (advance.ts). From
  * feature level 6 so do the keys: they are read on demand and cached. Only *resident* keys are always
- * in memory: those that the leader job must advance, misplaced ones, and the first blocked ones.
+ * in memory: those that the leader job must advance, and the first blocked ones.
  */
 import { asBuffer, ByteReader, latin1Bytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
@@ -74,9 +74,16 @@ export const decodeOrderedKey = (row: Uint8Array) => keyRow.read(new ByteReader(
 export interface StoredCounts {
   all: number;
   blocked: number;
+  misplaced: number;
 }
 
-const countsRow = recordOf<StoredCounts>({ all: field.varint, blocked: field.varint });
+export const noStoredCounts = (): StoredCounts => ({ all: 0, blocked: 0, misplaced: 0 });
+
+const countsRow = recordOf<StoredCounts>({
+  all: field.varint,
+  blocked: field.varint,
+  misplaced: field.varint,
+});
 
 export const encodeStoredCounts = (counts: StoredCounts) => encodeRow(countsRow, counts);
 
@@ -191,7 +198,7 @@ export class ShardKeyOrder implements KeyOrder {
   }
 
   storedCounts(queueId: number): StoredCounts {
-    return this.queues.get(queueId)?.stored ?? { all: 0, blocked: 0 };
+    return this.queues.get(queueId)?.stored ?? noStoredCounts();
   }
 
   findById(id: string): OrderedKey | undefined {
@@ -318,7 +325,10 @@ export class ShardKeyOrder implements KeyOrder {
   }
 
   countKey(queueId: number, key: string, change: 1 | -1): void {
-    if (!isMisplaced(this.state, key)) return;
+    if (isMisplaced(this.state, key)) this.countMisplaced(queueId, change);
+  }
+
+  private countMisplaced(queueId: number, change: number): void {
     const count = (this.misplaced.get(queueId) ?? 0) + change;
     if (count === 0) this.misplaced.delete(queueId);
     else this.misplaced.set(queueId, count);
@@ -334,7 +344,7 @@ export class ShardKeyOrder implements KeyOrder {
   private keysOf(queueId: number): QueueKeys {
     let keys = this.queues.get(queueId);
     if (!keys) {
-      keys = { all: new Map(), blocked: new Set(), stored: { all: 0, blocked: 0 } };
+      keys = { all: new Map(), blocked: new Set(), stored: noStoredCounts() };
       this.queues.set(queueId, keys);
     }
     return keys;
@@ -351,7 +361,7 @@ export class ShardKeyOrder implements KeyOrder {
   }
 
   private needsMemory(ordered: OrderedKey): boolean {
-    if (this.needsJob(ordered) || isMisplaced(this.state, ordered.key)) return true;
+    if (this.needsJob(ordered)) return true;
     if (!ordered.isBlocked) return false;
     const { blocked } = this.keysOf(ordered.queueId);
     const hasCapacity = this.residentBlocked < constants.residentKeys;
@@ -384,6 +394,7 @@ export class ShardKeyOrder implements KeyOrder {
     if (rows === "resident") this.residentCount += change;
     else stored.all += change;
     if (rows === "blocked") stored.blocked += change;
+    if (rows !== "resident" && isMisplaced(this.state, key)) stored.misplaced += change;
   }
 
   private updateRows(
@@ -414,6 +425,7 @@ export class ShardKeyOrder implements KeyOrder {
   provideCounts(queueId: number, row: Buffer): void {
     const keys = this.keysOf(queueId);
     this.keyCount += Object.assign(keys.stored, countsRow.read(new ByteReader(row))).all;
+    this.countMisplaced(queueId, keys.stored.misplaced);
     this.indexQueue(queueId, keys);
   }
 }

@@ -5,6 +5,7 @@
  *
  * Copies wait while the node is short of disk space or memory, but not for a quota: the dead tasks
  * count against it too, so a tenant whose quota they fill would never get their copies.
+ * Any number of them can wait, because only a window of their rows is in memory.
  */
 
 import { asBuffer, ByteWriter } from "../../base/bytes.ts";
@@ -25,7 +26,13 @@ import {
 import type { Prefetch } from "../prefetch.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
 import { prefixes } from "../state/keys.ts";
-import { deadLetterPrefix, pendingCopies, pendingDeadLetters } from "../state/on-finish.ts";
+import {
+  deadLetterPrefix,
+  pendingCopies,
+  pendingDeadLetters,
+  pendingOffsets,
+} from "../state/on-finish.ts";
+import { type RowRange, rangeAfter, rowKeysIn } from "../state/row-range.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
 import { type CreateOrigin, createCopy, newBlockKey } from "./create.ts";
@@ -33,7 +40,7 @@ import { prefetchBlock } from "./task-refs.ts";
 
 export interface CopyDeadLettersCommand {
   readonly kind: "copyDeadLetters";
-  /** The keys of the blocks whose dead tasks are copied; 1..255 of them. */
+  /** The keys of up to 255 blocks whose dead tasks are copied. Without any, it refills the window. */
   readonly keys: readonly string[];
 }
 
@@ -52,21 +59,29 @@ const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
     return { kind: "copyDeadLetters", keys };
   },
   prefetch(state, { keys }) {
+    if (keys.length === 0) {
+      const range = nextRange(state);
+      return state.loadedRanges.has(range.gte) ? null : [{ kind: "range", ...range }];
+    }
     let missing: Prefetch[] | null = null;
     for (const key of keys)
-      if (pendingDeadLetters(state).has(key)) missing = prefetchRecords(state, key, missing);
+      if (pendingOffsets(state, key)) missing = prefetchRecords(state, key, missing);
     return missing;
   },
   apply(state, { keys }, at) {
+    if (keys.length === 0) refillWindow(state);
     const pending = pendingDeadLetters(state);
     for (const [blockCount, key] of keys.entries()) {
-      const offsets = pending.get(key);
-      if (!pending.delete(key)) continue;
+      const offsets = pendingOffsets(state, key);
+      if (!offsets) continue;
+      pending.window.delete(key);
+      pending.count--;
       state.overlay.remove(deadLetterPrefix + key);
       const block = state.block(key);
       // A dead task may have been redriven or removed since.
-      const dead =
-        offsets?.filter((offset) => block?.get(col.STATE, offset) === taskState.dead) ?? [];
+      const dead = [...offsets].filter(
+        (offset) => block?.get(col.STATE, offset) === taskState.dead,
+      );
       // The copy of a superseded task would run after the newer payload.
       const copied = dead.filter((offset) => !block?.isSuperseded(offset));
       if (block && copied.length > 0)
@@ -75,6 +90,22 @@ const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
     return doneResult;
   },
 };
+
+function nextRange(state: State): RowRange {
+  const { cursor } = pendingDeadLetters(state);
+  return rangeAfter(state.overlay, deadLetterPrefix, cursor, constants.deadLetterWindow);
+}
+
+/** Continues from the cursor, because a scan from the start would visit the rows just deleted. */
+function refillWindow(state: State): void {
+  const pending = pendingDeadLetters(state);
+  const range = nextRange(state);
+  const rowKeys = rowKeysIn(state.overlay, range, state.loadedRanges.get(range.gte) ?? []);
+  const keys = rowKeys.slice(0, constants.deadLetterWindow).map((rowKey) => rowKey.slice(1));
+  pending.window.clear();
+  for (const key of keys) pending.window.add(key);
+  pending.cursor = keys.at(-1) ?? "";
+}
 
 /** Requests the block, and then its payload row unless the records are inline. */
 function prefetchRecords(state: State, key: string, missing: Prefetch[] | null): Prefetch[] | null {
@@ -155,13 +186,13 @@ function idOf({ home }: State, { key }: TaskBlock, offset: number): string {
 const leaderJob: LeaderJob<CopyDeadLettersCommand> = {
   admission: "create",
   wait(state, { admission }) {
-    if (pendingDeadLetters(state).size === 0) return Number.POSITIVE_INFINITY;
+    if (pendingDeadLetters(state).count === 0) return Number.POSITIVE_INFINITY;
     return admission?.check("", footprintOfBytes(1)) ? constants.admissionRetryMs : 0;
   },
   command(state, { admission }) {
     const keys: string[] = [];
     let bytes = 0;
-    for (const key of pendingDeadLetters(state).keys()) {
+    for (const key of pendingDeadLetters(state).window) {
       // A block that is not in memory may have any size, so it gets a command of its own.
       bytes += state.block(key)?.recordBytes ?? constants.deadLetterBytes;
       const isFull = bytes > constants.deadLetterBytes || keys.length >= constants.deadLetterBlocks;
@@ -179,17 +210,16 @@ export const deadLetterModule = {
     {
       prefix: deadLetterPrefix,
       memory: pendingCopies.memory,
-      load: (state, key, row) => void pendingDeadLetters(state).set(key.slice(1), [...row]),
+      load: (state, key) => pendingDeadLetters(state).add(key.slice(1)),
       recover: (key, row, put) => put(key, row),
     },
   ],
   leaderJob,
   check(state, rows) {
-    const stored = [...rows].filter(([key]) => key.startsWith(deadLetterPrefix));
-    const pending = pendingDeadLetters(state);
-    const isSame = stored.every(([key, row]) => pending.get(key.slice(1))?.join() === row.join());
-    if (!isSame || stored.length !== pending.size) {
-      throw new Error(`dead letters: ${stored.length} stored, ${pending.size} in memory`);
+    const stored = [...rows.keys()].filter((key) => key.startsWith(deadLetterPrefix));
+    const { count, window } = pendingDeadLetters(state);
+    if (stored.length !== count || [...window].some((key) => !rows.has(deadLetterPrefix + key))) {
+      throw new Error(`dead letters: ${stored.length} stored, ${count} counted`);
     }
   },
 } as const satisfies QueueModule;

@@ -10,8 +10,9 @@ import type { StoreReader, TaskGroup } from "../guard.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../state/block.ts";
-import { endOfPrefix, prefixes, u32String } from "../state/keys.ts";
+import { prefixes, u32String } from "../state/keys.ts";
 import type { Queue } from "../state/queue.ts";
+import { type RowRange, rangeAfter, rowKeysIn } from "../state/row-range.ts";
 import type { State } from "../state/state.ts";
 import { prefetchGuards, redriveTasks } from "../transition.ts";
 import type { TaskRefs } from "./task-refs.ts";
@@ -99,43 +100,23 @@ function prefetchDead(state: State, command: RedriveCommand): Prefetch[] | null 
   const queue = state.findQueue(command.tenant, command.queue);
   if (!queue) return null;
   if (command.ids.length > 0) return prefetchTasks(state, command);
-  const { gte, lt } = deadRange(queue);
-  if (!state.loadedRanges.has(gte)) {
-    const limit = command.limit + removedIn(state, gte, lt);
-    return [{ kind: "range", gte, lt, limit }];
-  }
+  const range = deadRange(state, queue, command.limit);
+  if (!state.loadedRanges.has(range.gte)) return [{ kind: "range", ...range }];
   let missing: Prefetch[] | null = null;
   for (const key of deadBlocks(state, queue, command.limit))
     missing = prefetchBlock(state, key, missing);
   return missing;
 }
 
-function deadRange(queue: Queue): { gte: string; lt: string } {
-  const gte = prefixes.dead + u32String(queue.id);
-  return { gte, lt: endOfPrefix(gte) };
-}
-
-/** Counts the removed rows of a range that the store may still hold, and that a read must skip. */
-function removedIn(state: State, gte: string, lt: string): number {
-  let removed = 0;
-  state.overlay.forRange(gte, lt, (_, value) => {
-    if (value === null) removed++;
-  });
-  return removed;
+function deadRange({ overlay }: State, queue: Queue, limit: number): RowRange {
+  return rangeAfter(overlay, prefixes.dead + u32String(queue.id), "", limit);
 }
 
 /** Returns the keys of the queue's first blocks with dead tasks, in key order. */
 function deadBlocks(state: State, queue: Queue, limit: number): string[] {
-  const { gte, lt } = deadRange(queue);
-  const keys = new Set(state.loadedRanges.get(gte));
-  state.overlay.forRange(gte, lt, (key, value) => {
-    if (value === null) keys.delete(key);
-    else keys.add(key);
-  });
-  return [...keys]
-    .sort()
-    .slice(0, limit)
-    .map((key) => key.slice(gte.length));
+  const range = deadRange(state, queue, limit);
+  const rowKeys = rowKeysIn(state.overlay, range, state.loadedRanges.get(range.gte) ?? []);
+  return rowKeys.slice(0, limit).map((key) => key.slice(prefixes.dead.length + 4));
 }
 
 function selectDead(state: State, command: RedriveCommand): TaskGroup[] {

@@ -3,6 +3,7 @@
  * queue. For a task without rules in a queue without settings, this costs two comparisons with
  * null.
  */
+import { constants } from "../../base/constants/index.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import { col, type TaskBlock, taskState } from "./block.ts";
 import { followUpPrefixes } from "./keys.ts";
@@ -27,22 +28,46 @@ export function onTaskFinished(state: State, block: TaskBlock, offset: number): 
  */
 export const deadLetterPrefix = "y";
 
+/** What a replica keeps in memory about those rows. The effect of a command never depends on it. */
+class PendingDeadLetters {
+  /** The number of rows. */
+  count = 0;
+  /** The block keys of the rows that are copied next. */
+  readonly window = new Set<string>();
+  /** The block key after which the window is refilled. */
+  cursor = "";
+
+  get isComplete(): boolean {
+    return this.window.size === this.count;
+  }
+
+  /** Counts a new row. It does not pass the rows outside the window, which could otherwise starve. */
+  add(key: string): void {
+    if (this.isComplete && this.count < constants.deadLetterWindow) this.window.add(key);
+    this.count++;
+  }
+}
+
 export const pendingCopies = {
-  memory: { boundedBy: "the leader job, which copies them whenever new tasks are admitted" },
-  create: () => new Map<string, readonly number[]>(),
+  memory: { boundedBy: "constants.deadLetterWindow" },
+  create: () => new PendingDeadLetters(),
 };
 
-/** Returns the offsets of the dead tasks that are not yet copied, by block key. */
-export function pendingDeadLetters(state: State): Map<string, readonly number[]> {
+export function pendingDeadLetters(state: State): PendingDeadLetters {
   return state.moduleState(pendingCopies);
+}
+
+/** Returns the offsets of a block's dead tasks that are not yet copied; undefined if it has none. */
+export function pendingOffsets(state: State, key: string): Uint8Array | undefined {
+  const { isComplete, window } = pendingDeadLetters(state);
+  return isComplete && !window.has(key) ? undefined : state.readRow(deadLetterPrefix + key);
 }
 
 function recordDeadLetter(state: State, { key, queue }: TaskBlock, offset: number): void {
   if (queue.settings?.deadLetterQueue === undefined) return;
-  const pending = pendingDeadLetters(state);
-  const known = pending.get(key) ?? [];
-  if (known.includes(offset)) return;
-  const offsets = [...known, offset];
-  pending.set(key, offsets);
+  const known = pendingOffsets(state, key);
+  if (known?.includes(offset)) return;
+  if (!known) pendingDeadLetters(state).add(key);
+  const offsets = [...(known ?? []), offset];
   state.overlay.replace(deadLetterPrefix + key, Buffer.from(offsets));
 }

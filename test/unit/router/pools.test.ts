@@ -1,20 +1,26 @@
 /** The memory pools, through the admission step of real shards. */
 import assert from "node:assert/strict";
 import { describe, type TestContext, test } from "node:test";
+import { ByteWriter } from "../../../src/base/bytes.ts";
 import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import { KiB, MiB } from "../../../src/base/constants/index.ts";
 import { defaultTenantQuotas } from "../../../src/base/constants/tenancy.ts";
 import { errorCodes, QueueError } from "../../../src/base/errors.ts";
 import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { isWarningVisible } from "../../../src/base/health-warning.ts";
+import { homeShardOfKey } from "../../../src/base/task/home-shard.ts";
+import { encodeMetadata } from "../../../src/base/task/metadata.ts";
 import { findElection } from "../../../src/features/elections/state.ts";
 import { schedulePool } from "../../../src/features/schedules/state.ts";
 import { findFullPools } from "../../../src/monitoring/pool-monitor.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
+import { remoteKeyPool } from "../../../src/queue/pools.ts";
 import type { Command } from "../../../src/queue/registry.ts";
+import { encodeTaskRecord } from "../../../src/queue/state/task-record.ts";
 import { PoolGuard } from "../../../src/router/pool-guard.ts";
 import { changeAllShards, type SettingsCommand } from "../../../src/router/settings-delivery.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
+import { blockKeyOf } from "../../queue/ops.ts";
 import {
   bidOf,
   heartbeatOf,
@@ -73,6 +79,42 @@ describe("a tenant that fills a pool", () => {
       if (kind.pool !== "elections") assert.ok(guard.usedBy("acme") < 0.75 * used);
     });
   }
+
+  test("with keys outside their home shard can still create other tasks", async (t) => {
+    const { node, client, guard } = await openNode(t, 4);
+    for (const tenant of ["acme", "other"]) {
+      const limit = { tenant, name: "api", settings: { perKey: { concurrency: 1 } } };
+      await changeAllShards(client, { kind: "setLimit", ...limit }, { errors: {} });
+      await node.admin.setQueue(tenant, "q", { limits: ["api"] });
+    }
+    const keys = Array.from({ length: 200 }, (_, i) => `key-${i}`);
+    const [first = "", ...others] = keys.filter((key) => homeShardOfKey(key, 4) !== 0);
+    const header = { maxAttempts: 1, delayMs: 0, runAtMs: 0, metadata: null };
+    const out = new ByteWriter(64);
+    encodeTaskRecord(out, header, Buffer.from("1"), 0, 1);
+    const task = { queue: "q", priority: 0, count: 1, records: out.finish(), requestHash: null };
+    let created = 0;
+    const createInFirstShard = (tenant: string, taskKey: string) => {
+      const key = Buffer.from(blockKeyOf(++created, false), "latin1");
+      const rules = taskKey === "" ? null : encodeMetadata({ key: taskKey });
+      return client.submit(0, { kind: "create", tenant, key, rules, ...task });
+    };
+    await assert.rejects(async () => {
+      for (const key of [first, ...others]) await createInFirstShard("acme", key);
+    }, /"remote_keys"/);
+    const used = guard.usedBy("acme", remoteKeyPool);
+    assert.ok(used > 0.25 * budget && used < 0.5 * budget, `${used} bytes`);
+
+    for (const key of ["", first]) await createInFirstShard("acme", key);
+    await createInFirstShard("other", first);
+    await node.create(
+      "acme",
+      keys.map((key) => ({ metadata: encodeMetadata({ key }) })),
+    );
+    assert.equal(guard.usedBy("acme", remoteKeyPool), used);
+    await node.admin.setQueue("acme", "q", { maxAttempts: 2 });
+    assert.equal(guard.usedBy("acme", remoteKeyPool), 0);
+  });
 
   test("stays within its share with concurrent requests to 16 shards", async (t) => {
     const { client, guard } = await openNode(t, 16);

@@ -98,7 +98,7 @@ export const keyAllocationModule = {
     {
       // `recover` drops these rows, which returns all permits to the home shards.
       prefix: keyAllocationPrefix,
-      memory: { boundedBy: "the keys that have tasks outside their home shard" },
+      memory: { boundedBy: "one per remote key, whose charge includes it" },
       load(state, rowKey, value) {
         const [tenant = "", name = "", key = ""] = rowKey.slice(1).split("\0");
         const limit = limitersOf(state).limit(tenant, name);
