@@ -23,7 +23,7 @@ export interface JobTiming {
   readonly busyMs: number;
   /** The minimum pause after any other round, and before the first one, in ms. */
   readonly idleMs: number;
-  /** Caps the longer pause that follows a slow round, in ms. Defaults to no cap. */
+  /** Caps the longer pause that follows a slow round, in ms. Defaults to `pauseMsMax`. */
   readonly maxPauseMs?: number;
 }
 
@@ -39,11 +39,16 @@ type Round = (awaitIo: AwaitIo) => Promise<boolean>;
 
 /** A pause lasts this many times as long as the round before it, which bounds a job's CPU share. */
 const pauseFactor = 10;
+/**
+ * A round can also be slow because the event loop was busy, or because it waited for a dead node.
+ * Without this cap, a job would then stop for minutes.
+ */
+const pauseMsMax = 2_000;
 
 /** Runs one round after another. A round that fails with a QueueError is retried after `idleMs`. */
 export function startPeriodicJob(
   { clock, timers }: Omit<JobDeps, "shards">,
-  { busyMs, idleMs, maxPauseMs = Number.POSITIVE_INFINITY }: JobTiming,
+  { busyMs, idleMs, maxPauseMs = pauseMsMax }: JobTiming,
   round: Round,
 ): Job {
   let isStopped = false;
@@ -74,12 +79,6 @@ export function startPeriodicJob(
 /** Starts a periodic job that keeps the shards consistent with each other. One shard needs none. */
 export function startCrossShardJob(deps: JobDeps, round: Round): Job {
   if (deps.shards.ids.length === 1) return { stop: () => undefined };
-  // A round can be slow because it waited for a dead node. Without the cap, no permit moved and
-  // tasks waited for a minute.
-  const timing = {
-    busyMs: constants.allocationMs,
-    idleMs: constants.allocationIdleMs,
-    maxPauseMs: 2_000,
-  };
+  const timing = { busyMs: constants.allocationMs, idleMs: constants.allocationIdleMs };
   return { ...startPeriodicJob(deps, timing, round), runsDuringDrain: true };
 }

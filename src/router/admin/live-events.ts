@@ -6,7 +6,7 @@
  */
 
 import { constants } from "../../base/constants/index.ts";
-import type { Effects, TimerHandle } from "../../base/effects.ts";
+import type { Effects } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { Router, TaskView } from "../router.ts";
 import { TenantShares } from "../tenant-shares.ts";
@@ -49,8 +49,8 @@ export interface LiveDeps extends FeedDeps, Pick<Effects, "clock" | "timers"> {
 const pollMs = 200;
 const queuesMs = 1_000;
 /**
- * Scans of queues take at most a fiftieth of the time, but the pause between scans never exceeds
- * `queuesMsMax`.
+ * Scans of a tenant's queues take at most a fiftieth of the time, but the pause between scans never
+ * exceeds `queuesMsMax`.
  */
 const queuesPauseFactor = 50;
 const queuesMsMax = 5_000;
@@ -69,16 +69,23 @@ interface Subscriber {
   change: number;
 }
 
+/**
+ * The listeners of one tenant. Each tenant is polled independently, because its reads queue behind
+ * its requests.
+ */
+class TenantListeners {
+  readonly all = new Set<Subscriber>();
+  committed = -1;
+  pollsLeft = 0;
+  queuesAtMs = 0;
+  queuesPauseMs = queuesMs;
+}
+
 export class LiveEventPoller {
   private readonly deps: LiveDeps;
-  private readonly all = new Set<Subscriber>();
+  private readonly tenants = new Map<string, TenantListeners>();
   private readonly feeds = new Map<string, QueueFeed>();
   private readonly shares: TenantShares;
-  private timer: TimerHandle | null = null;
-  private committed = -1;
-  private pollsLeft = 0;
-  private queuesAtMs = 0;
-  private queuesPauseMs = queuesMs;
 
   constructor(deps: LiveDeps) {
     this.deps = deps;
@@ -96,45 +103,45 @@ export class LiveEventPoller {
       throw new QueueError("overloaded", "too many event listeners", { retryAfterSeconds: 5 });
     }
     const subscriber: Subscriber = { listener, position: listener.after ?? "", change: 0 };
-    this.all.add(subscriber);
+    const { all } = this.tenants.get(tenant) ?? this.watch(tenant, new TenantListeners());
+    all.add(subscriber);
     const first = listener.task ? this.sendTask(subscriber) : this.beginQueues(subscriber);
-    this.watch();
     const stop = () => {
-      if (this.all.delete(subscriber)) this.shares.add(tenant, -1);
+      if (all.delete(subscriber)) this.shares.add(tenant, -1);
     };
     return { first, stop };
   }
 
-  private watch(): void {
-    this.timer ??= this.deps.timers.after(pollMs, () => {
+  /** Polls a tenant until it has no listeners. */
+  private watch(tenant: string, own: TenantListeners): TenantListeners {
+    this.tenants.set(tenant, own);
+    this.deps.timers.after(pollMs, () => {
       const over = (): void => {
-        this.timer = null;
-        if (this.all.size > 0) this.watch();
+        if (own.all.size > 0) this.watch(tenant, own);
+        else this.tenants.delete(tenant);
       };
       // Ignore errors such as a missing leader; the next poll retries.
-      this.poll().then(over, over);
+      this.poll(tenant, own).then(over, over);
     });
+    return own;
   }
 
-  private async poll(): Promise<void> {
+  private async poll(tenant: string, own: TenantListeners): Promise<void> {
     const { clock, routes } = this.deps;
     const replicas = routes.replicas();
     const committed = replicas.reduce((sum, { group }) => sum + group.commitIndex, 0);
-    if (committed !== this.committed) this.pollsLeft = pollsAfterCommit;
-    this.committed = committed;
+    if (committed !== own.committed) own.pollsLeft = pollsAfterCommit;
+    own.committed = committed;
     const hasRemoteShards = replicas.length < routes.shardCount;
-    const isDue = clock.monotonicMs() - this.queuesAtMs >= this.queuesPauseMs;
-    if (this.pollsLeft === 0 && !(hasRemoteShards && isDue)) return;
-    if (this.pollsLeft > 0) this.pollsLeft--;
-    for (const subscriber of this.all)
-      if (subscriber.listener.task) await this.sendTask(subscriber);
+    const isDue = clock.monotonicMs() - own.queuesAtMs >= own.queuesPauseMs;
+    if (own.pollsLeft === 0 && !(hasRemoteShards && isDue)) return;
+    if (own.pollsLeft > 0) own.pollsLeft--;
+    for (const subscriber of own.all) if (subscriber.listener.task) await this.sendTask(subscriber);
     if (!isDue) return;
-    this.queuesAtMs = clock.monotonicMs();
-    const tenants = new Set<string>();
-    for (const { listener } of this.all) if (!listener.task) tenants.add(listener.tenant);
-    for (const tenant of tenants) await this.sendQueues(tenant);
-    const tookMs = clock.monotonicMs() - this.queuesAtMs;
-    this.queuesPauseMs = Math.min(Math.max(queuesMs, queuesPauseFactor * tookMs), queuesMsMax);
+    own.queuesAtMs = clock.monotonicMs();
+    if ([...own.all].some(({ listener }) => !listener.task)) await this.sendQueues(tenant, own);
+    const tookMs = clock.monotonicMs() - own.queuesAtMs;
+    own.queuesPauseMs = Math.min(Math.max(queuesMs, queuesPauseFactor * tookMs), queuesMsMax);
   }
 
   // One task
@@ -177,13 +184,12 @@ export class LiveEventPoller {
     if (change !== null) await this.sendChanges(subscriber, feed, new Map());
   }
 
-  private async sendQueues(tenant: string): Promise<void> {
+  private async sendQueues(tenant: string, { all }: TenantListeners): Promise<void> {
     const feed = this.feedOf(tenant);
     await feed.refresh();
     const views = new Map<string, Promise<QueueView>>();
-    for (const subscriber of this.all) {
-      if (subscriber.listener.task || subscriber.listener.tenant !== tenant) continue;
-      await this.sendChanges(subscriber, feed, views);
+    for (const subscriber of all) {
+      if (!subscriber.listener.task) await this.sendChanges(subscriber, feed, views);
     }
   }
 
@@ -221,9 +227,8 @@ export class LiveEventPoller {
   }
 
   private forgetFeed(): void {
-    const used = new Set([...this.all].map(({ listener }) => listener.tenant));
     for (const tenant of this.feeds.keys()) {
-      if (used.has(tenant)) continue;
+      if (this.tenants.has(tenant)) continue;
       this.feeds.delete(tenant);
       return;
     }

@@ -132,3 +132,25 @@ test("a slow reader skips updates and then receives the current state", async ()
   await reader.until((texts) => texts.length > 1);
   assert.deepEqual(reader.texts, ["a 0", "a 3"]);
 });
+
+test("a tenant whose reads wait does not delay the events of another", async (t) => {
+  const [[slow], [id]] = [
+    await node.create("busy", [{ queue: "a" }]),
+    await node.create("t", [{ queue: "a" }]),
+  ];
+  assert.ok(slow && id);
+  const { versionTag } = TaskHistoryRouter.prototype;
+  t.mock.method(
+    TaskHistoryRouter.prototype,
+    "versionTag",
+    function (this: TaskHistoryRouter, tenant: string, task: Uint8Array) {
+      return tenant === "busy" ? new Promise(() => undefined) : versionTag.call(this, tenant, task);
+    },
+  );
+  const busy = new Reader({ tenant: "busy", task: slow });
+  const reader = new Reader({ task: id });
+  await reader.until((texts) => texts[0] === "ready ");
+  await node.claim("t", "a", 1);
+  await reader.until((texts) => texts.includes("leased "));
+  assert.deepEqual(busy.texts, []);
+});

@@ -240,3 +240,18 @@ test("a periodic job pauses longer after a round that computes, but not after a 
   assert.equal(second - first, 220);
   assert.ok(third - second >= 2_000);
 });
+
+test("a periodic job resumes within seconds of a round that a busy event loop prolonged", async () => {
+  const { effects } = h;
+  let rounds = 0;
+  const job = startPeriodicJob(effects, { busyMs: 20, idleMs: 100 }, async () => {
+    if (++rounds === 1) await Promise.resolve().then(() => (effects.nowMs += 10_000));
+    return true;
+  });
+  for (const ms of [100, 2_000]) {
+    effects.advance(ms);
+    await h.soon();
+  }
+  await job.stop();
+  assert.equal(rounds, 2);
+});

@@ -25,6 +25,8 @@ let reads: string[];
 let sent: WebhookMessage[];
 let responses: (DeliveryFailure | null)[];
 let leads: boolean;
+/** Reads of the queue "slow" wait for this, as they do behind their tenant's requests. */
+let slowRead: Promise<void>;
 let poll: () => void;
 
 beforeEach(() => {
@@ -39,6 +41,7 @@ beforeEach(() => {
       admin: {
         queue: async (tenant, queue) => {
           reads.push(queue);
+          if (queue === "slow") await slowRead;
           if (queue === "unreadable") throw new QueueError("no_leader", "away");
           return {
             ready: ready[`${tenant} ${queue}`] ?? 0,
@@ -60,7 +63,7 @@ beforeEach(() => {
           poll = run;
           return { cancel: none };
         },
-        soon: none,
+        soon: (run) => void setImmediate(run),
       },
       logger,
     },
@@ -157,6 +160,21 @@ describe("subscribers", () => {
     assert.ok(notified.includes("a"));
     assert.equal(await advance(4_999), "");
     assert.equal(await advance(1), "a");
+  });
+
+  test("are notified while another tenant's reads wait, and that tenant afterwards", async () => {
+    let finishRead: () => void = none;
+    slowRead = new Promise((resolve) => {
+      finishRead = resolve;
+    });
+    subscribe("b", { tenant: "busy", queues: ["slow"] });
+    subscribe("a");
+    ready = { "t mail": 1, "busy slow": 1 };
+    assert.equal(await advance(0), "a");
+    assert.equal(await advance(5_000), "a");
+    assert.equal(reads.filter((queue) => queue === "slow").length, 1);
+    finishRead();
+    assert.equal(await advance(250), "b");
   });
 
   test("are notified while eight tenants wait for thousands of hosts", async () => {

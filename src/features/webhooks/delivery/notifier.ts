@@ -45,6 +45,7 @@ interface TenantSchedules {
   next: number;
   /** The number of times that a poll has visited a subscription. */
   visited: number;
+  isPolling: boolean;
 }
 
 /** One poll of one tenant's subscriptions. */
@@ -100,16 +101,34 @@ export class Notifier {
       if (!byTenant.has(tenant)) this.tenants.delete(tenant);
     let sliceMs = clock.monotonicMs();
     for (const [tenant, subscriptions] of byTenant) {
-      const schedules = this.tenants.get(tenant) ?? { groups: new Map(), next: 0, visited: 0 };
-      this.tenants.set(tenant, schedules);
-      // A renewal moves a subscription to the end, but positions must be stable.
-      subscriptions.sort((a, b) => (a.name < b.name ? -1 : 1));
-      await this.pollTenant({ tenant, subscriptions, schedules, depths: new Map(), visits: 0 });
+      await this.startPoll(tenant, subscriptions);
       if (clock.monotonicMs() - sliceMs < constants.notifierSliceMs) continue;
       await awaitIo(new Promise<void>((resolve) => timers.soon(resolve)));
       sliceMs = clock.monotonicMs();
     }
     return byTenant.size > 0;
+  }
+
+  /**
+   * Polls a tenant unless its last poll is still running. Resolves in the next event-loop iteration
+   * at the latest: a poll's reads queue behind its tenant's requests, which must not delay others.
+   */
+  private async startPoll(tenant: string, subscriptions: Subscription[]): Promise<void> {
+    const known = this.tenants.get(tenant);
+    if (known?.isPolling) return;
+    const schedules = known ?? { groups: new Map(), next: 0, visited: 0, isPolling: false };
+    this.tenants.set(tenant, schedules);
+    schedules.isPolling = true;
+    // A renewal moves a subscription to the end, but positions must be stable.
+    subscriptions.sort((a, b) => (a.name < b.name ? -1 : 1));
+    const poll = { tenant, subscriptions, schedules, depths: new Map(), visits: 0 };
+    await new Promise<void>((resolve) => {
+      this.deps.timers.soon(resolve);
+      void this.pollTenant(poll).then(() => {
+        schedules.isPolling = false;
+        resolve();
+      });
+    });
   }
 
   /** Visits a bounded number of subscriptions, continuing where the last poll ended. */
@@ -157,7 +176,7 @@ export class Notifier {
     if (groups.delete(key)) groups.set(key, schedule);
     if (schedule.isCalling || schedule.nextMs > clock.monotonicMs()) return false;
     const work = await this.findWork(poll, queues, schedule.calls);
-    if (work === null) return false;
+    if (work === null || this.isStopped) return false;
     if (!this.hasSlot(one) || poll.visits > 2 * constants.notifierVisits) return true;
     const members = one.mode === "fanout" ? [one] : membersOf(poll, one, work.queue);
     const rotation = one.mode === "hash" ? Math.floor(clock.wallMs() / minuteMs) : schedule.calls;
