@@ -36,6 +36,11 @@ const idleHeapBytes = 32 * MiB;
 const collectPauseFactor = 10;
 const collectPauseMsMin = 1_000;
 const collectPauseMsMax = 20_000;
+/**
+ * Above the low mark, resident memory that grows by this fraction of its limit cancels the doubling.
+ * V8 does not know the limit, and lets tens of megabytes of dead buffers accumulate.
+ */
+const collectGrowth = 0.02;
 /** The interval between a member's reports of its pressure, and how long each one applies. */
 const reportMs = 1_000;
 const reportValidMs = 3_000;
@@ -69,6 +74,8 @@ export class MemoryMonitor {
   private isCritical = false;
   private nextCollectMs = Number.NEGATIVE_INFINITY;
   private collectPauseMs = 0;
+  /** The end of the pause without doubling, and the resident bytes that justify a collection then. */
+  private early = { fromMs: 0, residentBytes: Number.POSITIVE_INFINITY };
   private nextReportMs = Number.NEGATIVE_INFINITY;
 
   constructor(deps: MemoryMonitorDeps) {
@@ -102,7 +109,7 @@ export class MemoryMonitor {
     this.timer = timers.after(sampleMs, () => this.sample());
     let found = this.measure();
     if (found === null) this.collectPauseMs = 0;
-    else if (clock.monotonicMs() >= this.nextCollectMs) {
+    else if (this.isCollectionDue()) {
       this.collect();
       found = this.measure();
       // Other threads return the freed pages to the kernel, so the next sample decides.
@@ -142,15 +149,25 @@ export class MemoryMonitor {
     };
   }
 
+  private isCollectionDue(): boolean {
+    const { clock, probe } = this.deps;
+    const nowMs = clock.monotonicMs();
+    if (nowMs >= this.nextCollectMs) return true;
+    return nowMs >= this.early.fromMs && probe.read().residentBytes >= this.early.residentBytes;
+  }
+
   /** Removes garbage, which an idle process would otherwise keep for a long time. */
   private collect(): void {
-    const { clock, probe } = this.deps;
+    const { clock, probe, limits } = this.deps;
     const fromMs = clock.monotonicMs();
     probe.collect();
     const nowMs = clock.monotonicMs();
-    const pauseMs = Math.max(collectPauseFactor * (nowMs - fromMs), 2 * this.collectPauseMs);
-    this.collectPauseMs = Math.min(Math.max(pauseMs, collectPauseMsMin), collectPauseMsMax);
+    const pauseMs = Math.max(collectPauseFactor * (nowMs - fromMs), collectPauseMsMin);
+    this.collectPauseMs = Math.min(Math.max(pauseMs, 2 * this.collectPauseMs), collectPauseMsMax);
     this.nextCollectMs = nowMs + this.collectPauseMs;
+    const grownBytes = probe.read().residentBytes + limits.memoryBytes * collectGrowth;
+    const residentBytes = Math.max(grownBytes, limits.memoryBytes * marks.low.resident);
+    this.early = { fromMs: nowMs + pauseMs, residentBytes };
   }
 
   private update(): void {

@@ -122,6 +122,10 @@ export class Admission {
       reason === null ? null : new QueueError("overloaded", reason, { retryAfterSeconds: 1 });
   }
 
+  get isLowOnMemory(): boolean {
+    return this.memoryError !== null;
+  }
+
   /** Rejects everything new, and all claims, from now on. Returns the error that they get. */
   drain(): QueueError {
     this.drainError ??= new QueueError("draining", "the node is stopping", {

@@ -219,6 +219,8 @@ export interface Router {
   readonly budget: RequestBudget;
   /** The bounds that this machine sets for connections and buffers. */
   readonly nodeBudget: NodeBudget;
+  /** Returns whether new work is rejected because of memory pressure. */
+  readonly isLowOnMemory: () => boolean;
   /** A feature level that all members support (base/feature-level.ts). */
   readonly featureLevel: number;
   /**

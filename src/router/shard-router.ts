@@ -96,6 +96,7 @@ export class ShardRouter implements Router, ShardListener {
   readonly scheduler: FairScheduler;
   readonly budget: RequestBudget;
   readonly nodeBudget: NodeBudget;
+  readonly isLowOnMemory = () => this.admission.isLowOnMemory;
   readonly watches: TopicWatches;
   /** The writes of the request that this view serves (`trackingRouter`), or null. */
   readonly writes: WriteTracker | null = null;
@@ -139,7 +140,7 @@ export class ShardRouter implements Router, ShardListener {
       cluster: deps.cluster ?? null,
     });
     this.idempotentIds = new IdempotentIds(this.routes, timers);
-    this.watches = new TopicWatches(clock, timers, buffers.watchedElections);
+    this.watches = new TopicWatches(clock, timers, buffers.watchedElections, this.isLowOnMemory);
     this.queryServer = new QueryServer(deps.queries ?? []);
     this.reads = new TaskReads({
       waitsMax: buffers.waitingReads,
@@ -158,6 +159,7 @@ export class ShardRouter implements Router, ShardListener {
     this.usageExchange = this.exchange && new UsageExchange(shared);
     this.waiters = new Waiters({
       bounds: buffers,
+      isLowOnMemory: this.isLowOnMemory,
       timers,
       metrics: this.metrics.claim,
       traces: this.metrics.traces,

@@ -130,11 +130,15 @@ export class TaskReads {
       const stop =
         options.waitMs > 0 ? this.onFinished(tenant, at.blockKey, finished.notify) : null;
       try {
-        const read = await this.read(tenant, id, consistency);
-        const left = until - clock.monotonicMs();
-        const isOver = left <= 0 || this.deps.isDraining() || options.signal?.aborted;
-        if (read.result || !stop || isOver) return { task: viewOf(id, read), result: read.result };
-        await this.wait(finished, left, options);
+        // An unfinished task stays out of this function's variables, or its payload would be held
+        // for the whole wait.
+        const found = await this.read(tenant, id, consistency).then((read) => {
+          const isOver =
+            clock.monotonicMs() >= until || this.deps.isDraining() || options.signal?.aborted;
+          return read.result || !stop || isOver ? read : null;
+        });
+        if (found) return { task: viewOf(id, found), result: found.result };
+        await this.wait(finished, Math.max(until - clock.monotonicMs(), 0), options);
         // This replica has just reported the event, so its own state is new enough.
         if (consistency === "linearizable") consistency = "stale";
       } finally {

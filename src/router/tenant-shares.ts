@@ -7,16 +7,22 @@ import { TenantCounts } from "../queue/pools.ts";
 
 /** The size of the reserve, as a fraction of the bound. */
 const shareReserve = 1 / 4;
+/** The fraction of the bound that one tenant may hold while the node is low on memory. */
+const pressureShare = 1 / 4;
 
 export class TenantShares extends TenantCounts {
   readonly max: number;
+  private readonly isLowOnMemory: () => boolean;
 
-  constructor(max: number) {
+  /** @param isLowOnMemory - for bounds that stand for much memory, which shrink under pressure */
+  constructor(max: number, isLowOnMemory = () => false) {
     super();
+    this.isLowOnMemory = isLowOnMemory;
     this.max = max;
   }
 
   hasCapacity(tenant: string, amount = 1): boolean {
+    if (this.isLowOnMemory() && this.of(tenant) + amount > this.max * pressureShare) return false;
     const total = this.total + amount;
     return total <= this.max || this.of(tenant) + amount <= this.max * (1 + shareReserve) - total;
   }

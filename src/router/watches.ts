@@ -30,8 +30,8 @@ export class TopicWatches {
   private readonly waits = new Map<string, Set<() => void>>();
   private readonly shares: TenantShares;
 
-  constructor(clock: Clock, timers: Timers, topicsMax: number) {
-    this.shares = new TenantShares(topicsMax);
+  constructor(clock: Clock, timers: Timers, topicsMax: number, isLowOnMemory: () => boolean) {
+    this.shares = new TenantShares(topicsMax, isLowOnMemory);
     this.clock = clock;
     this.timers = timers;
   }

@@ -51,9 +51,14 @@ export class WriteTracker {
     return this.applied.has(replica);
   }
 
+  /** Whether the request has had an effect, or may still have one. */
+  get mayHaveWritten(): boolean {
+    return this.possible > 0;
+  }
+
   /** Returns the error to report for a request that failed with `error`. */
   errorFor(error: QueueError): QueueError {
-    return this.possible > 0 ? errorAfterWrite(error) : error;
+    return this.mayHaveWritten ? errorAfterWrite(error) : error;
   }
 }
 

@@ -42,6 +42,7 @@ export class ReadyQueueLists {
       this.used.set(list, count - 1);
     } else if (this.used.delete(list)) {
       this.flow.addNames(-bytesOf(list));
+      if (list === this.last) this.last = [];
     }
   }
 }

@@ -36,7 +36,7 @@ import { TenantSemaphore } from "../../router/scheduled-work.ts";
 import { TenantShares } from "../../router/tenant-shares.ts";
 import type { WriteTracker } from "../../router/write-tracker.ts";
 import type { DashboardFiles } from "./dashboard-files.ts";
-import { jsonType, ResponseBatch } from "./response-batch.ts";
+import { jsonType, offHeap, ResponseBatch } from "./response-batch.ts";
 
 /** The services whose calls depend on which node leads a shard. */
 export interface RoutedServices {
@@ -174,7 +174,7 @@ export function createHttpContext(
     batches: new TenantSemaphore(constants.batchesPerTenant),
     waits: new Set(),
     longPolls: new TenantShares(buffers.waitingReads),
-    heldBodies: new TenantShares(buffers.httpHeldBodiesBytes),
+    heldBodies: new TenantShares(buffers.httpHeldBodiesBytes, deps.router.isLowOnMemory),
     isDraining: false,
     deferredRejections: null,
   };
@@ -199,11 +199,15 @@ declare module "fastify" {
      * When the task link that replaces the token expires, in ms since the epoch; 0 without a link.
      */
     linkUntilMs: number;
+    /** What the request counts toward `HttpContext.heldBodies`. */
+    heldBytes: number;
+    /** Lets the tenant's next large batch start. Null unless the request is one. */
+    endBatch: (() => void) | null;
   }
 }
 
 export function sendJson(reply: FastifyReply, status: number, text: string | Buffer): void {
-  reply.code(status).header("content-type", jsonType).send(text);
+  reply.code(status).header("content-type", jsonType).send(offHeap(text));
 }
 
 export const tooManyBodies = new QueueError(
@@ -213,22 +217,30 @@ export const tooManyBodies = new QueueError(
 );
 
 /**
- * Counts a large request or response body until the response has been sent.
+ * Counts a large request or response body until the response has been sent. A request counts with
+ * the largest size that was passed for it.
  * @returns false if the tenant has no capacity for it
  */
 export function tryHoldBody(
   { heldBodies }: HttpContext,
-  { identity }: FastifyRequest,
+  request: FastifyRequest,
   reply: FastifyReply,
   bytes: number,
 ): boolean {
   if (bytes <= constants.httpSmallBodyBytes || isDisconnected(reply)) return true;
+  const { identity, heldBytes } = request;
   const tenant = identity?.tenant ?? "";
+  const more = bytes - heldBytes;
+  if (more <= 0) return true;
   // A tenant's only body is accepted whatever its size, so that the maximum always works.
-  if (heldBodies.of(tenant) > 0 && !heldBodies.hasCapacity(tenant, bytes)) return false;
-  heldBodies.add(tenant, bytes);
-  reply.raw.once("close", () => heldBodies.add(tenant, -bytes));
-  return true;
+  const fits = heldBodies.of(tenant) === heldBytes || heldBodies.hasCapacity(tenant, more);
+  // A rejected request releases its part at once, or requests that grow together would all fail.
+  request.heldBytes = fits ? bytes : 0;
+  heldBodies.add(tenant, request.heldBytes - heldBytes);
+  if (fits && heldBytes === 0) {
+    reply.raw.once("close", () => heldBodies.add(tenant, -request.heldBytes));
+  }
+  return fits;
 }
 
 /** Sets the headers that every response has, including responses to requests that ran no hook. */

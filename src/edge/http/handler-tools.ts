@@ -7,13 +7,36 @@ import type { LogFields } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import { runInSteps } from "../../router/scheduled-work.ts";
+import { isDisconnected, tooManyBodies, tryHoldBody } from "./context.ts";
 import { clampOrDefault } from "./fields.ts";
+import { offHeap } from "./response-batch.ts";
 import { type HttpCall, JsonText } from "./route.ts";
 import { fieldError } from "./validation.ts";
 
 /** Runs work whose size the client controls in its tenant's time slices. */
 export function inSteps<Result>({ deps, tenant }: HttpCall, steps: Steps<Result>): Promise<Result> {
   return runInSteps(deps.router.scheduler, tenant, steps);
+}
+
+/**
+ * Reserves memory for a response. Nothing fits if the client has disconnected.
+ * @throws QueueError overloaded
+ */
+export function holdResponse({ context, request, reply }: HttpCall, bytes: number): void {
+  if (isDisconnected(reply) || !tryHoldBody(context, request, reply, bytes)) throw tooManyBodies;
+}
+
+/**
+ * Serializes a response with a stored payload, unless the tenant has no capacity for it. One commit
+ * or read can complete hundreds of requests, whose responses would otherwise all exist at once.
+ * @param bytesMin - the size of the payload and the result
+ * @throws QueueError overloaded
+ */
+export function heldJson(call: HttpCall, bytesMin: number, serialize: () => string): JsonText {
+  holdResponse(call, bytesMin);
+  const text = offHeap(serialize());
+  holdResponse(call, text.length);
+  return new JsonText(text);
 }
 
 /** The length of JSON that is encoded at once. */
@@ -127,6 +150,7 @@ export async function longPoll<T>(
   const wait = new AbortController();
   waits.add(wait);
   request.waitMs = waitMs;
+  request.endBatch?.();
   reply.raw.once("close", () => wait.abort());
   try {
     return await work({ waitMs, signal: wait.signal });

@@ -4,13 +4,21 @@
  * would evict the serialization code from the CPU caches.
  */
 import type { FastifyReply } from "fastify";
-import { constants } from "../../base/constants/index.ts";
+import { constants, KiB } from "../../base/constants/index.ts";
 
 export const jsonType = "application/json; charset=utf-8";
 
+/** Shorter texts are sent in one piece with their headers. */
+const offHeapChars = 64 * KiB;
+
+/** Encodes a long text. Node.js keeps both a string and its encoding until the client has read it. */
+export function offHeap(text: string | Buffer): string | Buffer {
+  return typeof text === "string" && text.length > offHeapChars ? Buffer.from(text) : text;
+}
+
 interface PendingResponse {
   readonly reply: FastifyReply;
-  readonly text: string;
+  readonly text: string | Buffer;
 }
 
 export class ResponseBatch {
@@ -19,7 +27,7 @@ export class ResponseBatch {
   /** Sends a JSON response after the current code has run, before the event loop continues. */
   sendJson(reply: FastifyReply, status: number, text: string): void {
     reply.code(status).header("content-type", jsonType);
-    const count = this.pending.push({ reply, text });
+    const count = this.pending.push({ reply, text: offHeap(text) });
     if (count === 1) queueMicrotask(() => this.send());
     else if (count === constants.httpResponseBatch) this.send();
   }

@@ -170,8 +170,8 @@ export async function runHandler(
     const isFinal = body === undefined || body instanceof JsonText;
     const json = isFinal ? body : await inSteps(call, serializeBody(body));
     if (isDisconnected(reply)) return;
-    // Only the response to a read can be dropped.
-    const droppableBytes = endpoint.startsWith("GET ") ? (json?.text.length ?? 0) : 0;
+    // The response to a write is not dropped.
+    const droppableBytes = call.writes?.mayHaveWritten ? 0 : (json?.text.length ?? 0);
     if (!tryHoldBody(call.context, call.request, reply, droppableBytes)) throw tooManyBodies;
     if (json === undefined) reply.send();
     else sendJson(reply, reply.statusCode, json.text);
@@ -281,13 +281,14 @@ function isNull(bytes: Buffer): boolean {
  */
 function limitBatches(
   { batches }: HttpContext,
-  { identity }: FastifyRequest,
+  request: FastifyRequest,
   reply: FastifyReply,
   start: () => void,
 ): void {
-  void batches.run(identity?.tenant ?? "", () => {
+  void batches.run(request.identity?.tenant ?? "", () => {
     if (isDisconnected(reply)) return Promise.resolve();
-    return new Promise((resolve) => {
+    return new Promise<void>((resolve) => {
+      request.endBatch = resolve;
       reply.raw.once("close", resolve);
       start();
     });

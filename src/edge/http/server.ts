@@ -132,6 +132,8 @@ function createApp(context: HttpContext, connections: HttpConnections): FastifyI
   app.decorateRequest("identity", null);
   app.decorateRequest("waitMs", 0);
   app.decorateRequest("linkUntilMs", 0);
+  app.decorateRequest("heldBytes", 0);
+  app.decorateRequest("endBatch", null);
   const { httpBodiesBytes } = deps.router.nodeBudget.buffers;
   readBodies(app, Math.max(httpBodiesBytes, 2 * options.bodyBytes), requestBudget);
   handleErrors(app, context);

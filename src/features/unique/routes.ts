@@ -11,7 +11,8 @@ import {
   rejectOrderedKey,
   validateNewTask,
 } from "../../edge/http/fields.ts";
-import { JsonText, routeFactory, routeTags } from "../../edge/http/route.ts";
+import { heldJson } from "../../edge/http/handler-tools.ts";
+import { routeFactory, routeTags } from "../../edge/http/route.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { createUniqueTaskBody } from "./schema.ts";
 import type { UniqueRule, UniqueService } from "./service.ts";
@@ -49,8 +50,9 @@ export const uniqueRoutes = [
         payload: body.payload,
       };
       const { outcome, taskId } = await call.service.create(tenant, task, rule);
-      const json = call.json.task(await call.deps.router.task(tenant, taskId, "linearizable"));
-      return new JsonText(`${json.slice(0, -1)},"outcome":"${outcome}"}`);
+      const stored = await call.deps.router.task(tenant, taskId, "linearizable");
+      const serialize = () => `${call.json.task(stored).slice(0, -1)},"outcome":"${outcome}"}`;
+      return heldJson(call, stored.payload.length, serialize);
     },
   }),
 ];

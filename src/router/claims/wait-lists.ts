@@ -34,10 +34,10 @@ export class WaitLists<W extends ListedClaim<W>> {
   private readonly lists: TenantShares;
   private readonly tenants = new Map<string, TenantLists<W>>();
 
-  constructor(bounds: BufferBudget = defaultBudget.buffers) {
+  constructor(bounds: BufferBudget = defaultBudget.buffers, isLowOnMemory?: () => boolean) {
     this.claims = new TenantShares(bounds.waitingClaims);
     this.entries = new TenantShares(bounds.waitingQueueRefs);
-    this.lists = new TenantShares(bounds.waitingQueues);
+    this.lists = new TenantShares(bounds.waitingQueues, isLowOnMemory);
   }
 
   /** The number of waiting claims. */

@@ -48,6 +48,7 @@ export interface WaiterDeps {
   hasLimits(tenant: string, queue: string): boolean;
   /** Defaults to those of `defaultBudget`. */
   readonly bounds?: BufferBudget;
+  readonly isLowOnMemory?: () => boolean;
   /** Absent if every shard has a local replica. */
   readonly remoteWork?: RemoteWork;
 }
@@ -87,7 +88,7 @@ export class Waiters implements WaiterOwner {
 
   constructor(deps: WaiterDeps) {
     this.deps = deps;
-    this.lists = new WaitLists(deps.bounds);
+    this.lists = new WaitLists(deps.bounds, deps.isLowOnMemory);
     const waitingFor = (tenant: string, queue: string) => this.lists.tasksFor(tenant, queue);
     this.demand = new ClaimDemand({ ...deps, waitingFor });
     this.turns = new Turns({

@@ -113,6 +113,7 @@ export function sendRequest(
     ip: "127.0.0.1",
     raw: exchange.raw,
     routeOptions: {},
+    heldBytes: 0,
     compileValidationSchema: validatorOf,
   } as unknown as FastifyRequest;
   const run = async () => {

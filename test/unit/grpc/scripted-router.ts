@@ -56,6 +56,7 @@ interface WaitingClaim {
 }
 
 export class ScriptedRouter implements Router {
+  readonly isLowOnMemory = () => false;
   nodeBudget = defaultBudget;
   featureLevel = newestFeatureLevel;
   queueSettings = () => null;

@@ -41,6 +41,7 @@ export interface Setup {
   readonly connections?: number;
   readonly payloadBytes?: number;
   readonly bodyBytes?: number;
+  readonly heldBodiesBytes?: number;
   readonly corsOrigins?: readonly string[];
   readonly slowMs?: number;
   readonly dashboard?: DashboardFiles;
@@ -81,6 +82,10 @@ export class Harness {
 
   constructor(setup: Setup) {
     const clock = createClock();
+    if (setup.heldBodiesBytes !== undefined) {
+      const buffers = { ...defaultBudget.buffers, httpHeldBodiesBytes: setup.heldBodiesBytes };
+      this.router.nodeBudget = { ...defaultBudget, buffers };
+    }
     const write = (line: string) => this.logLines.push(line);
     const services = {
       schedules: this.schedules,

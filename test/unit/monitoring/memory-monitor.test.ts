@@ -90,6 +90,16 @@ test("lasting pressure forces few collections, and ends in an idle process whose
   assert.equal(node.after({}), null);
 });
 
+test("during lasting pressure, garbage that nears the memory limit is collected at once", () => {
+  const node = new Process();
+  node.after({ live: 80, resident: 160 });
+  node.effects.advance(60_000);
+  for (let i = 0; i < 5; i++) {
+    node.after({ garbage: 15 });
+    assert.equal(node.garbage, 0);
+  }
+});
+
 test("a leader rejects work for as long as a follower reports a full heap", () => {
   const [leader, follower] = [new Process(), new Process()];
   follower.after({ live: 80 });

@@ -85,3 +85,10 @@ test("tenants that fill any of the bounds leave capacity for another tenant's cl
     assert.ok(lists.hasCapacity(claim(["mail"], "bystander")));
   }
 });
+
+test("under memory pressure, a tenant's claims wait for a quarter as many queues", () => {
+  const lists = new WaitLists<Claim>({ ...defaultBudget.buffers, waitingQueues: 400 }, () => true);
+  while (lists.hasCapacity(claim(["new"]))) lists.add(claim([`q${lists.count}`]));
+  assert.equal(lists.count, 100);
+  assert.ok(lists.hasCapacity(claim(["mail"], "bystander")));
+});

@@ -31,6 +31,8 @@ import {
 } from "../fields.ts";
 import {
   cursorPosition,
+  heldJson,
+  holdResponse,
   inSteps,
   limitOf,
   longPoll,
@@ -163,7 +165,8 @@ export const readRoutes = [
     response: [200, taskSchema, "The canceled task"],
     async handle(call) {
       const id = requestedId(call);
-      return new JsonText(call.json.task(await call.deps.router.cancel(call.tenant, id)));
+      const task = await call.deps.router.cancel(call.tenant, id);
+      return heldJson(call, task.payload.length, () => call.json.task(task));
     },
   }),
 ];
@@ -211,8 +214,9 @@ async function taskByKey(call: HttpCall, consistency: ReadConsistency, baseId: B
 
 async function taskWithHistory(call: HttpCall, consistency: ReadConsistency, id: Buffer) {
   const task = await readVisibleTask(call, id, consistency);
+  holdResponse(call, task.payload.length);
   const history = await call.deps.taskHistory.read(task.tenant, id, "rest");
-  return new JsonText(call.json.withHistory(task, history));
+  return heldJson(call, task.payload.length, () => call.json.withHistory(task, history));
 }
 
 async function getResult(call: HttpCall<unknown, unknown, keyof typeof resultQuery>) {
@@ -248,8 +252,10 @@ async function getResult(call: HttpCall<unknown, unknown, keyof typeof resultQue
   if (result === null && dialect === "codeq") {
     throw new QueueError("not_found", "the task has no result yet");
   }
-  const resultJson = result === null ? "null" : json.result(task.id, result);
-  return new JsonText(`{"task":${json.task(task)},"result":${resultJson}}`);
+  return heldJson(call, task.payload.length + (result?.result?.length ?? 0), () => {
+    const resultJson = result === null ? "null" : json.result(task.id, result);
+    return `{"task":${json.task(task)},"result":${resultJson}}`;
+  });
 }
 
 async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery>) {

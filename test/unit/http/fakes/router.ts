@@ -57,6 +57,8 @@ export interface ItemResult {
 
 export class FakeRouter implements Router {
   nodeBudget = defaultBudget;
+  isUnderPressure = false;
+  readonly isLowOnMemory = () => this.isUnderPressure;
   featureLevel = newestFeatureLevel;
   queueSettings = () => null;
   inheritedAttempts = (_tenant: string, _queue: string, serverDefault: number) => serverDefault;
