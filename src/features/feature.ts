@@ -3,13 +3,12 @@
 import type { Calendar } from "../base/calendar.ts";
 import type { NodeBudget } from "../base/constants/budget.ts";
 import type { Effects } from "../base/effects.ts";
-import type { HealthWarning } from "../base/health-warning.ts";
 import type { Config, ConfigFiles } from "../config/config.ts";
 import type { HttpRoute } from "../edge/http/route.ts";
 import type { QueueModule } from "../queue/module.ts";
 import type { Admin } from "../router/admin/admin.ts";
 import type { NodeDescription } from "../router/admin/cluster-status.ts";
-import type { Job } from "../router/periodic-job.ts";
+import type { HealthCheck, Job } from "../router/periodic-job.ts";
 import type { ShardClient } from "../router/shard-client.ts";
 import type { ShardRouter } from "../router/shard-router.ts";
 import type { Query } from "../shard/queries/query.ts";
@@ -54,7 +53,7 @@ export interface Feature<Service = unknown> {
   registerMetrics?(context: FeatureContext): void;
 
   /** Finds problems in the feature's state that need an operator. Called every few seconds. */
-  checkHealth?(context: FeatureContext): readonly HealthWarning[];
+  checkHealth?(context: FeatureContext): ReturnType<HealthCheck>;
 
   readonly shardHooks?: ShardHooks;
 

@@ -69,8 +69,12 @@ function busiestOf(shards: readonly Shard[]): ActiveQueue[] {
     })),
   );
   all.sort((a, b) => b.events - a.events);
-  const ranked = interleaveTenants(all, ({ activity }) => activity.queue.tenant.name);
-  return ranked.slice(0, constants.metricQueues).map(({ shard, activity }) => {
+  const ranked = interleaveTenants(
+    all,
+    ({ activity }) => activity.queue.tenant.name,
+    constants.metricQueues,
+  );
+  return ranked.map(({ shard, activity }) => {
     const { name: queue, tenant } = activity.queue;
     return { activity, labels: { shard: String(shard.id), tenant: tenant.name, queue } };
   });

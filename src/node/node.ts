@@ -459,7 +459,7 @@ export class QueueNode implements ManagedNode {
     const checks = [
       checkConnections(this.effects, nodeId, this.connectionTable),
       ...this.jobs.flatMap((job) => job.checkHealth ?? []),
-      () => features.flatMap((feature) => feature.checkHealth?.(context) ?? []),
+      ...features.map((feature) => () => feature.checkHealth?.(context) ?? []),
       () => this.authenticator?.checkHealth() ?? [],
       () => (tls ? findExpiringCertificate(nodeId, tls.validity, clock.wallMs()) : []),
     ];

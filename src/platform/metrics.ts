@@ -17,6 +17,7 @@ import type {
   HistogramSample,
   Metrics,
 } from "../base/effects.ts";
+import { type Steps, scanInSteps } from "../base/fair-scheduler.ts";
 
 export interface MetricsRegistry extends Metrics {
   /** Renders the exposition for one scrape. */
@@ -123,7 +124,7 @@ class HistogramFamily {
 type Family =
   | { readonly kind: "counter"; readonly metric: PromCounter; readonly series: Series[] }
   | { readonly kind: "gauge"; readonly metric: PromGauge; readonly series: Series[] }
-  | { readonly kind: "collected"; readonly text: () => string }
+  | { readonly kind: "collected"; readonly text: () => Steps<string> }
   | { readonly kind: "histogram"; readonly metric: HistogramFamily };
 
 export function createMetrics(): MetricsRegistry {
@@ -161,11 +162,11 @@ class PromMetrics implements MetricsRegistry {
   }
 
   gaugeFrom(name: string, help: string, collect: () => readonly GaugeSample[]): void {
-    this.collected(name, help, "gauge", () => collect().map((row) => lineOf(name, row)));
+    this.collected(name, help, "gauge", collect, (row) => [lineOf(name, row)]);
   }
 
   counterFrom(name: string, help: string, collect: () => readonly GaugeSample[]): void {
-    this.collected(name, help, "counter", () => collect().map((row) => lineOf(name, row)));
+    this.collected(name, help, "counter", collect, (row) => [lineOf(name, row)]);
   }
 
   histogramFrom(
@@ -175,18 +176,25 @@ class PromMetrics implements MetricsRegistry {
     collect: () => readonly HistogramSample[],
   ): void {
     const bounds = [...buckets.map(String), "+Inf"];
-    this.collected(name, help, "histogram", () =>
-      collect().flatMap((sample) => histogramLines(name, bounds, sample)),
-    );
+    this.collected(name, help, "histogram", collect, (row) => histogramLines(name, bounds, row));
   }
 
-  private collected(name: string, help: string, type: string, lines: () => string[]): void {
+  private collected<Sample>(
+    name: string,
+    help: string,
+    type: string,
+    collect: () => readonly Sample[],
+    linesOf: (sample: Sample) => string[],
+  ): void {
     assert(!this.families.has(name), "a collected metric is registered once", name);
     const head = `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n`;
-    const text = () => {
-      const rows = lines().slice(0, constants.metricRows);
-      return rows.length === 0 ? "" : head + rows.join("");
-    };
+    function* text(): Steps<string> {
+      const samples = collect();
+      yield;
+      const rows: string[] = [];
+      yield* scanInSteps(samples, (sample) => rows.push(...linesOf(sample)));
+      return rows.length === 0 ? "" : head + rows.slice(0, constants.metricRows).join("");
+    }
     this.families.set(name, { kind: "collected", text });
   }
 
@@ -221,16 +229,22 @@ class PromMetrics implements MetricsRegistry {
     const texts: string[] = [];
     let collected = "";
     let fromMs = performance.now();
+    const isDue = () => performance.now() - fromMs >= renderMs;
+    const pause = async () => {
+      await new Promise((resolve) => setImmediate(resolve));
+      fromMs = performance.now();
+    };
     for (const [name, family] of this.families) {
       if (family.kind === "collected") {
-        collected += family.text();
+        const steps = family.text();
+        let step = steps.next();
+        for (; !step.done; step = steps.next()) if (isDue()) await pause();
+        collected += step.value;
       } else {
         refresh(family);
         texts.push(`${await this.registry.getSingleMetricAsString(name)}\n`);
       }
-      if (performance.now() - fromMs < renderMs) continue;
-      await new Promise((resolve) => setImmediate(resolve));
-      fromMs = performance.now();
+      if (isDue()) await pause();
     }
     return texts.join("\n") + collected;
   }

@@ -26,11 +26,6 @@ export const field = {
     write: (out, v) => out.u8(v ? 1 : 0),
     read: (input) => input.u8() === 1,
   } as FieldCodec<boolean>,
-  /** Like `sized`, but the decoded bytes are a copy that does not retain the input. */
-  sizedCopy: {
-    write: (out, v) => out.sized(v),
-    read: (input) => Buffer.from(input.sized()),
-  } as FieldCodec<Buffer>,
   /** For bytes that stay in memory. A copy from Node's pool would keep 8 KiB alive. */
   sizedKept: {
     write: (out, v) => out.sized(v),
@@ -83,20 +78,23 @@ export function writeList<T>(
 export function readList<T>(input: ByteReader, read: (input: ByteReader) => T): T[] {
   const length = input.varint();
   if (length > input.left) throw new DecodeError(`${length} items`);
-  return Array.from({ length }, () => read(input));
+  const items = new Array<T>(length);
+  for (let i = 0; i < length; i++) items[i] = read(input);
+  return items;
 }
 
 /** Returns the codec of an object whose fields are stored in the order of `fields`. */
 export function recordOf<T>(fields: { readonly [K in keyof T]: FieldCodec<T[K]> }): FieldCodec<T> {
-  const entries = Object.entries(fields) as [keyof T, FieldCodec<T[keyof T]>][];
+  const names = Object.keys(fields) as (keyof T)[];
+  const codecs = Object.values(fields) as FieldCodec<unknown>[];
   return {
     write(out, value) {
-      for (const [name, codec] of entries) codec.write(out, value[name]);
+      for (let i = 0; i < names.length; i++) codecs[i]?.write(out, value[names[i] as keyof T]);
     },
     read(input) {
-      const value = {} as T;
-      for (const [name, codec] of entries) value[name] = codec.read(input);
-      return value;
+      const value = {} as Record<keyof T, unknown>;
+      for (let i = 0; i < names.length; i++) value[names[i] as keyof T] = codecs[i]?.read(input);
+      return value as T;
     },
   };
 }

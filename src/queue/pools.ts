@@ -220,18 +220,25 @@ export class TenantSlots extends TenantCounts {
 /**
  * Reorders items round robin by tenant, and keeps the order within each tenant. Any prefix of the
  * result gives each tenant an equal share of its places.
+ * @param max - the maximum length of the result
  */
-export function interleaveTenants<T>(items: Iterable<T>, tenantOf: (item: T) => string): T[] {
+export function interleaveTenants<T>(
+  items: Iterable<T>,
+  tenantOf: (item: T) => string,
+  max = Number.POSITIVE_INFINITY,
+): T[] {
   const counts = new TenantCounts();
   const rounds: T[][] = [];
   for (const item of items) {
     const tenant = tenantOf(item);
-    const round = rounds[counts.of(tenant)];
+    const count = counts.of(tenant);
+    if (count >= max) continue;
+    const round = rounds[count];
     if (round) round.push(item);
     else rounds.push([item]);
     counts.add(tenant, 1);
   }
-  return rounds.flat();
+  return rounds.flat().slice(0, max);
 }
 
 /** A module's in-memory state in one shard (`State.moduleState`). */

@@ -24,6 +24,19 @@ export function runInSteps<Result>(
   });
 }
 
+/** Runs steps in a tenant's time slices. */
+export type StepRunner = <Result>(tenant: string, steps: Steps<Result>) => Promise<Result>;
+
+/** Runs the first step at once, and only the others in time slices. For work that is mostly small. */
+export function runInStepsIfLong<Result>(
+  inSteps: StepRunner,
+  tenant: string,
+  steps: Steps<Result>,
+): Result | Promise<Result> {
+  const { done, value } = steps.next();
+  return done ? value : inSteps(tenant, steps);
+}
+
 interface TenantSlots {
   running: number;
   readonly waiting: (() => void)[];

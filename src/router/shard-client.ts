@@ -159,7 +159,7 @@ export class ShardClient {
     if (routes.leads(shard)) return routes.reads(shard).query(query, args);
     const remote = routes.remote(shard);
     if (!remote) throw routes.notLeader(shard);
-    return remoteReads(remote).query(query, args);
+    return remoteReads(remote, this.inSteps.bind(this)).query(query, args);
   }
 
   /** Runs a linearizable query on every shard, and returns the results by shard number. */

@@ -55,7 +55,7 @@ import type {
 } from "./router.ts";
 import { CatchUpTracker, healthOf, leaderName } from "./router-health.ts";
 import { type RouterMetrics, silentRouterMetrics } from "./router-metrics.ts";
-import { runInSteps } from "./scheduled-work.ts";
+import { runInSteps, type StepRunner } from "./scheduled-work.ts";
 import { SettleBatchBuilder } from "./settle-batch.ts";
 import { QueueFinder } from "./settle-guard.ts";
 import { ShardClient } from "./shard-client.ts";
@@ -134,14 +134,16 @@ export class ShardRouter implements Router, ShardListener {
     });
     this.shardCount = deps.shards.length;
     this.metrics = deps.metrics ?? silentRouterMetrics;
+    const inSteps: StepRunner = (tenant, steps) => runInSteps(this.scheduler, tenant, steps);
     this.routes = new ShardRoutes({
+      inSteps,
       registry: deps.registry,
       shards: deps.shards,
       cluster: deps.cluster ?? null,
     });
     this.idempotentIds = new IdempotentIds(this.routes, timers);
     this.watches = new TopicWatches(clock, timers, buffers.watchedElections, this.isLowOnMemory);
-    this.queryServer = new QueryServer(deps.queries ?? []);
+    this.queryServer = new QueryServer(deps.queries ?? [], inSteps);
     this.reads = new TaskReads({
       waitsMax: buffers.waitingReads,
       routes: this.routes,
@@ -302,13 +304,14 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   /** Sends the demand for these queues, by tenant, to the leaders of the shards. */
-  publishDemand(queues: ReadonlyMap<string, ReadonlySet<string>>): void {
+  *publishDemand(findQueues: Steps<ReadonlyMap<string, ReadonlySet<string>>>): Steps<void> {
     const { cluster, shards, nodeId } = this.deps;
     if (!cluster) return;
+    const queues = yield* findQueues;
     const leaders = new Set(shards.flatMap((_, shard) => cluster.leaderOf(shard)?.storeId ?? []));
     // The processes of one node have the same node id, and different shards.
     const sender = `${nodeId} ${this.routes.any()?.id}`;
-    this.demand.publish(sender, queues, leaders, (to, body, callback) =>
+    yield* this.demand.publish(sender, queues, leaders, (to, body, callback) =>
       this.routes.callNode(to, rpcKinds.demand, callback, [body]),
     );
   }

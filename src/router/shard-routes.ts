@@ -14,6 +14,7 @@ import type { OwnerConnections } from "./claims/work-exchange.ts";
 import { remoteReads } from "./remote/remote-queries.ts";
 import { RemoteShard, type ShardTarget } from "./remote/remote-shard.ts";
 import type { RpcCallback, RpcClient } from "./remote/rpc-client.ts";
+import type { StepRunner } from "./scheduled-work.ts";
 
 /** This node's view of the other nodes. */
 export interface ClusterView {
@@ -43,6 +44,7 @@ export interface RoutesDeps {
   readonly shards: readonly (Shard | null)[];
   /** Null on a standalone node. */
   readonly cluster: ClusterView | null;
+  readonly inSteps: StepRunner;
 }
 
 export class ShardRoutes {
@@ -181,7 +183,7 @@ export class ShardRoutes {
     if (replica) return replica.reads;
     const remote = this.remote(shard);
     if (!remote) throw this.notLeader(shard);
-    return remoteReads(remote);
+    return remoteReads(remote, this.deps.inSteps);
   }
 
   /** Returns the error for a shard that this node does not lead. */

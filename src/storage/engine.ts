@@ -5,7 +5,9 @@
  * To add an engine, implement this interface, pass the suites in test/contract/, and select it in
  * storage/default-engine.ts.
  */
+
 import type { Clock, Logger, Timers } from "../base/effects.ts";
+import type { Steps } from "../base/fair-scheduler.ts";
 import type { JournalOptions } from "./journal.ts";
 import type { Kv } from "./kv.ts";
 import type { StoreCopier } from "./store-copy.ts";
@@ -69,7 +71,7 @@ export interface StorageEngine extends StoreCopier {
    */
   parts(path: string): readonly StorePart[];
   /** Verifies every byte of a part. @throws StorageError corrupt; missing if it is gone; io */
-  check(part: StorePart): void;
+  check(part: StorePart): Steps<void>;
   /**
    * @param path - the damaged store, which must not be open and is not modified
    * @param copyPath - where to put a copy: on the same disk, with enough free space

@@ -6,12 +6,13 @@
 
 import { constants } from "../base/constants/index.ts";
 import type { Clock, TimerHandle, Timers } from "../base/effects.ts";
+import type { Steps } from "../base/fair-scheduler.ts";
 import type { StorageEngine, StorePart } from "./engine.ts";
 import { StorageError } from "./kv.ts";
 
 /**
  * Verifies the newest tables of a closed store.
- * @param yieldToLoop - awaited after each table, so that other shards keep running during a
+ * @param yieldToLoop - awaited after each step, so that other shards keep running during a
  *   snapshot install
  * @throws StorageError corrupt
  */
@@ -25,7 +26,7 @@ export async function checkAtStart(
   for (const part of [...engine.parts(path)].reverse()) {
     bytes += part.bytes;
     if (bytes > bytesMax) return;
-    engine.check(part);
+    for (const _ of engine.check(part)) await yieldToLoop();
     await yieldToLoop();
   }
 }
@@ -88,17 +89,24 @@ class Scrubber implements Scrub {
       this.startRound(Math.max(0, constants.scrubRoundMs - tookMs));
       return;
     }
-    const size = this.check(part);
-    if (size < 0) return;
-    this.bytes += size;
-    this.sleep((size / constants.scrubBytesPerSecond) * 1000 + 1, () => this.next());
+    this.check(this.steps(part));
+  }
+
+  /** Runs one step per event-loop iteration, and then pauses in proportion to the part's size. */
+  private check(steps: Steps<number>): void {
+    const { done, value: size } = steps.next();
+    if (!done) this.sleep(1, () => this.check(steps));
+    else if (size >= 0) {
+      this.bytes += size;
+      this.sleep((size / constants.scrubBytesPerSecond) * 1000 + 1, () => this.next());
+    }
   }
 
   /** Returns the part's size; 0 if the store has deleted it; -1 if it is damaged. */
-  private check(part: StorePart): number {
+  private *steps(part: StorePart): Steps<number> {
     const { engine, onCorrupt } = this.deps;
     try {
-      engine.check(part);
+      yield* engine.check(part);
       return part.bytes;
     } catch (error) {
       // A compaction may delete a part at any time, after moving its rows to another one.

@@ -20,8 +20,12 @@ const names = (count: number) => Array.from({ length: count }, (_, i) => `r${i}`
 
 /** Rebalances from the given owners. Returns the count per member, and how many resources moved. */
 function after(members: readonly Assignee[], owners: Map<string, string>) {
-  const changes = assignResources(members, owners);
-  for (const [name, owner] of changes) owners.set(name, owner);
+  const sorted = [...owners.keys()].sort();
+  const changes = assignResources(
+    members,
+    sorted.map((name) => owners.get(name) ?? ""),
+  );
+  for (const [i, owner] of changes) owners.set(sorted[i] ?? "", owner);
   const counts: Record<string, number> = {};
   for (const owner of owners.values()) counts[owner] = (counts[owner] ?? 0) + 1;
   return { counts, moved: changes.size };

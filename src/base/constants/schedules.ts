@@ -35,6 +35,8 @@ export const scheduleConstants = {
   /** A run counts as one more task for this many payload bytes, and for this many tracked runs. */
   scheduleTaskBytes: 8 * KiB,
   scheduleTaskRuns: 50,
+  /** A run that starts another block counts as this many more tasks. */
+  scheduleBlockTasks: 2,
   /** Steps of the calendar after which a command leaves further next-run times to the next one. */
   scheduleStepTimes: 10,
   /**

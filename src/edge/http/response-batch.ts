@@ -25,7 +25,7 @@ export class ResponseBatch {
   private pending: PendingResponse[] = [];
 
   /** Sends a JSON response after the current code has run, before the event loop continues. */
-  sendJson(reply: FastifyReply, status: number, text: string): void {
+  sendJson(reply: FastifyReply, status: number, text: string | Buffer): void {
     reply.code(status).header("content-type", jsonType);
     const count = this.pending.push({ reply, text: offHeap(text) });
     if (count === 1) queueMicrotask(() => this.send());

@@ -3,6 +3,7 @@
  * pools from saving up for a costly task that no worker is about to take.
  */
 import { constants } from "../../base/constants/index.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import type { DemandOf } from "../../router/claims/demand.ts";
 import { type Job, type JobDeps, startPeriodicJob } from "../../router/periodic-job.ts";
@@ -18,30 +19,43 @@ export function startDemandJob(deps: JobDeps & { readonly router: ShardRouter })
   const { allocationIdleMs: idleMs } = constants;
   /** The shards to which commands are in flight. The exchange must not wait for them. */
   const busy = new Set<number>();
-  const job = startPeriodicJob(deps, { busyMs: idleMs, idleMs, maxPauseMs: 500 }, async () => {
-    router.demand.sweep();
-    const replicas = shards.routes.replicas().filter(({ state }) => hasLevel(state, "rules"));
-    // Every shard has every limit and the settings of every queue.
-    if (replicas[0]) router.publishDemand(limitedQueues(limitersOf(replicas[0].state)));
-    for (const { id, leads, state } of replicas) {
-      if (!leads || busy.has(id)) continue;
-      const commands = planStopSaving(limitersOf(state), router.demand.of);
-      if (commands.length === 0) continue;
-      busy.add(id);
-      void Promise.all(commands.map((one) => shards.trySubmit(id, one))).then(() =>
-        busy.delete(id),
-      );
-    }
-    return false;
-  });
+  const job = startPeriodicJob(
+    deps,
+    { busyMs: idleMs, idleMs, maxPauseMs: 500 },
+    async (awaitIo) => {
+      router.demand.sweep();
+      const replicas = shards.routes.replicas().filter(({ state }) => hasLevel(state, "rules"));
+      // Every shard has every limit and the settings of every queue.
+      if (replicas[0]) {
+        const steps = router.publishDemand(limitedQueues(limitersOf(replicas[0].state)));
+        // Waiting for a time slice must not lengthen the pause, or reports would expire.
+        if (!steps.next().done) await awaitIo(shards.inSteps("", steps));
+      }
+      for (const { id, leads, state } of replicas) {
+        if (!leads || busy.has(id)) continue;
+        const commands = planStopSaving(limitersOf(state), router.demand.of);
+        if (commands.length === 0) continue;
+        busy.add(id);
+        void Promise.all(commands.map((one) => shards.trySubmit(id, one))).then(() =>
+          busy.delete(id),
+        );
+      }
+      return false;
+    },
+  );
   return { ...job, runsDuringDrain: true };
 }
 
-function limitedQueues({ limits }: ShardLimiters): Map<string, Set<string>> {
+function* limitedQueues({ limits }: ShardLimiters): Steps<Map<string, Set<string>>> {
   const queues = new Map<string, Set<string>>();
+  let visited = 0;
   for (const { tenant, limiters } of limits.values()) {
-    for (const { queue } of limiters)
-      queues.set(tenant, (queues.get(tenant) ?? new Set<string>()).add(queue.name));
+    const names = queues.get(tenant) ?? new Set<string>();
+    for (const { queue } of limiters) {
+      names.add(queue.name);
+      if (++visited % constants.scanStepItems === 0) yield;
+    }
+    if (names.size > 0) queues.set(tenant, names);
   }
   return queues;
 }

@@ -105,8 +105,8 @@ function backlogsOf({ wall }: State, limit: Limit): QueueBacklog[] {
 /** Returns the running and waiting tasks of the first `max` limits, for metrics. */
 export function limitStats(state: State, max = Number.POSITIVE_INFINITY) {
   const limits = [...limitersOf(state).limits.values()].filter(({ settings }) => settings !== null);
-  const ranked = interleaveTenants(limits, ({ tenant }) => tenant);
-  return ranked.slice(0, max).map((limit) => {
+  const ranked = interleaveTenants(limits, ({ tenant }) => tenant, max);
+  return ranked.map((limit) => {
     const { tenant, name } = limit;
     let running = 0;
     for (const { queue } of limit.limiters) running += queue.occupied;

@@ -14,77 +14,74 @@ export interface Assignee {
 }
 
 interface Assignment extends Assignee {
-  readonly names: string[];
+  /** The indexes of its resources. */
+  readonly resources: number[];
 }
 
 /**
- * Computes a balanced assignment.
- * @param owners - the owner of each resource by name, or ""
- * @returns the new owner of each resource that moves; "" if no member has capacity
+ * Computes a balanced assignment. It runs once per command of a rebalance, on up to 10,000
+ * resources, so it works with their indexes.
+ * @param owners - the owner of each resource, or "", ordered by the resources' names
+ * @param max - the maximum number of moves to return
+ * @returns the new owner of each resource that moves, by its index; "" if no member has capacity
  */
 export function assignResources(
   members: readonly Assignee[],
-  owners: ReadonlyMap<string, string>,
-): Map<string, string> {
+  owners: readonly string[],
+  max = Number.POSITIVE_INFINITY,
+): Map<number, string> {
   const assignments = new Map<string, Assignment>();
   for (const { id, weight, cap, isStandby } of [...members].sort(byId))
-    assignments.set(id, { id, weight, cap, isStandby, names: [] });
-  const free: string[] = [];
-  for (const name of [...owners.keys()].sort()) {
-    const member = assignments.get(owners.get(name) as string);
-    if (member && !isFull(member)) member.names.push(name);
-    else free.push(name);
-  }
+    assignments.set(id, { id, weight, cap, isStandby, resources: [] });
+  const free: number[] = [];
+  owners.forEach((owner, i) => {
+    const member = assignments.get(owner);
+    if (member && !isFull(member)) member.resources.push(i);
+    else free.push(i);
+  });
   const regular = [...assignments.values()].filter(({ isStandby }) => !isStandby);
   const standby = [...assignments.values()].filter(({ isStandby }) => isStandby);
   // Standbys give up resources for which a regular member has capacity.
-  for (const member of standby) free.push(...member.names.splice(0));
-  const left = spread(regular, free);
-  const before = new Map(left.map((name) => [name, owners.get(name) as string]));
-  for (const name of left) {
-    const member = assignments.get(before.get(name) as string);
-    if (member?.isStandby && !isFull(member)) member.names.push(name);
-  }
-  const kept = new Set(standby.flatMap(({ names }) => names));
-  const unassigned = spread(
-    standby,
-    left.filter((name) => !kept.has(name)),
-  );
+  for (const member of standby) free.push(...member.resources.splice(0));
+  const left = spread(regular, free).filter((i) => {
+    const member = assignments.get(owners[i] as string);
+    const isKept = member?.isStandby && !isFull(member);
+    if (isKept) member.resources.push(i);
+    return !isKept;
+  });
+  const unassigned = spread(standby, left);
   balance(regular);
   balance(standby);
-  const changes = new Map<string, string>();
-  for (const name of unassigned) if (owners.get(name) !== "") changes.set(name, "");
-  for (const { id, names } of assignments.values()) {
-    for (const name of names) if (owners.get(name) !== id) changes.set(name, id);
+  const moves = new Map<number, string>();
+  for (const { id, resources } of [{ id: "", resources: unassigned }, ...assignments.values()]) {
+    for (let n = 0; n < resources.length && moves.size < max; n++) {
+      const i = resources[n] as number;
+      if (owners[i] !== id) moves.set(i, id);
+    }
   }
-  return changes;
+  return moves;
 }
 
 function byId(a: Assignee, b: Assignee): number {
   return a.id < b.id ? -1 : 1;
 }
 
-function isFull({ cap, names }: Assignment): boolean {
-  return cap > 0 && names.length >= cap;
+function isFull({ cap, resources }: Assignment): boolean {
+  return cap > 0 && resources.length >= cap;
 }
 
 /**
  * Assigns each resource in turn to the least loaded member.
  * @returns the resources for which no member has capacity
  */
-function spread(assignments: readonly Assignment[], names: readonly string[]): string[] {
-  const left: string[] = [];
+function spread(assignments: readonly Assignment[], resources: readonly number[]): number[] {
   const targets = new Ranking(assignments, targetRank);
-  for (const name of names) {
-    const { first } = targets;
-    const target = assignments[first];
-    if (!target) left.push(name);
-    else {
-      target.names.push(name);
-      targets.update(first);
-    }
+  let count = 0;
+  for (let to = targets.first; to >= 0 && count < resources.length; to = targets.first) {
+    assignments[to]?.resources.push(resources[count++] as number);
+    targets.update(to);
   }
-  return left;
+  return resources.slice(count);
 }
 
 /** Moves one resource at a time for as long as that evens out the load. */
@@ -92,14 +89,16 @@ function balance(assignments: readonly Assignment[]): void {
   const targets = new Ranking(assignments, targetRank);
   const sources = new Ranking(assignments, (member) => -loadOf(member, 0));
   for (;;) {
-    const [to, from] = [targets.first, sources.first];
-    const [target, source] = [assignments[to], assignments[from]];
+    const to = targets.first;
+    const from = sources.first;
+    const target = assignments[to];
+    const source = assignments[from];
     if (!target || !source || loadOf(target, 1) >= loadOf(source, 0)) return;
-    target.names.push(source.names.pop() as string);
-    for (const ranking of [targets, sources]) {
-      ranking.update(to);
-      ranking.update(from);
-    }
+    target.resources.push(source.resources.pop() as number);
+    targets.update(to);
+    targets.update(from);
+    sources.update(to);
+    sources.update(from);
   }
 }
 
@@ -146,6 +145,6 @@ class Ranking {
   }
 }
 
-function loadOf({ names, weight }: Assignment, extra: number): number {
-  return (names.length + extra) / weight;
+function loadOf({ resources, weight }: Assignment, extra: number): number {
+  return (resources.length + extra) / weight;
 }

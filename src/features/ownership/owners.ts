@@ -143,17 +143,15 @@ function rebalance(state: State, group: Group, at: LogPosition, budget: RowBudge
   if (!isDone) scheduleExpiry(state, state.counters.timeMs);
 }
 
-/** Changes the planned owners of up to `max` resources. Returns how many should change. */
+/** Changes the planned owners of up to `max` resources. Returns how many, plus 1 if more remain. */
 function planMoves(state: State, group: Group, at: LogPosition, max: number): number {
-  const owners = new Map<string, string>();
-  for (const { name, next, isPaused } of sortedResources(group)) {
-    if (!isPaused) owners.set(name, next);
-  }
-  const moves = assignResources([...group.members.values()].filter(isPresent), owners);
+  const resources = sortedResources(group).filter(({ isPaused }) => !isPaused);
+  const owners = resources.map(({ next }) => next);
+  const moves = assignResources([...group.members.values()].filter(isPresent), owners, max + 1);
   let left = max;
-  for (const [name, next] of moves) {
+  for (const [i, next] of moves) {
     if (left-- <= 0) break;
-    const resource = group.resources.get(name) as Resource;
+    const resource = resources[i] as Resource;
     resource.next = next;
     putResource(state, group, resource);
     // The current owner must now release it, or may keep it after all.

@@ -1,10 +1,9 @@
 /**
  * Queries on ownership groups. Arguments and results are JSON, so property names are wire names.
  */
-import type { Steps } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
 import { type PageArgs, pagePart, type Query } from "../../shard/queries/query.ts";
-import { findGroup, type Group, groupsOf } from "./state.ts";
+import { findGroup, type Group, groupsOf, sortedResources } from "./state.ts";
 
 export interface GroupCounts {
   readonly group: string;
@@ -44,8 +43,8 @@ export interface MemberVersionsArgs {
   readonly seats: readonly { readonly group: string; readonly member: string }[];
 }
 
-/** Copies the group in one step, so that the view is consistent, and sorts the copy afterwards. */
-function* viewGroup(state: State, args: GroupName): Steps<GroupView | null> {
+/** Copies the group in one step, so that the view is consistent. */
+function viewGroup(state: State, args: GroupName): GroupView | null {
   const group = findGroup(state, args.tenant, args.group);
   if (!group) return null;
   const summary = summaryOf(group);
@@ -54,14 +53,12 @@ function* viewGroup(state: State, args: GroupName): Steps<GroupView | null> {
       return { member: id, owned: owned.size, weight, isStandby, version };
     },
   );
-  const resourceList = [...group.resources.values()]
+  const resourceList = sortedResources(group)
     .filter(({ isRemoved }) => !isRemoved)
     .map(({ name: resource, owner, token, sinceMs, isPaused }) => {
       return { resource, owner, token, sinceMs: state.wall.of(sinceMs), isPaused };
     });
-  yield;
   memberList.sort((a, b) => (a.member < b.member ? -1 : 1));
-  resourceList.sort((a, b) => (a.resource < b.resource ? -1 : 1));
   return { ...summary, memberList, resourceList };
 }
 

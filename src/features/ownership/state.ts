@@ -61,7 +61,7 @@ export interface Resource {
 export interface Group extends NamedObject {
   readonly members: Map<string, ResourceOwner>;
   readonly resources: Map<string, Resource>;
-  /** A cache for `sortedResources`. */
+  /** A cache for `sortedResources`, which lacks the resources that were added since. */
   sorted?: readonly Resource[] | undefined;
   /** The queue time of the pending rebalance; 0 if there is none. */
   rebalanceMs: number;
@@ -138,7 +138,6 @@ export function createResource(state: State, group: Group, name: string): Resour
     isRemoved: false,
   };
   group.resources.set(name, resource);
-  group.sorted = undefined;
   state.memory.charge(ownershipPool, group.tenant, resourceBytes(name));
   return resource;
 }
@@ -152,7 +151,11 @@ export function dropResource(state: State, group: Group, name: string): void {
 
 /** Returns the resources by name. The order of `resources` differs between replicas. */
 export function sortedResources(group: Group): readonly Resource[] {
-  group.sorted ??= [...group.resources.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
+  const { resources, sorted = [] } = group;
+  if (sorted.length === resources.size) return sorted;
+  // New resources come last in the map, and sorting a mostly sorted list is fast.
+  const added = [...resources.values()].slice(sorted.length);
+  group.sorted = sorted.concat(added).sort((a, b) => (a.name < b.name ? -1 : 1));
   return group.sorted;
 }
 

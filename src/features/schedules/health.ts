@@ -1,5 +1,7 @@
 /** Reports schedules that do not run although they are due. */
 import { formatAge } from "../../base/age.ts";
+import { constants } from "../../base/constants/index.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
 import type { HealthWarning } from "../../base/health-warning.ts";
 import type { State } from "../../queue/state/state.ts";
 import { schedulesOf, unplanned } from "./state.ts";
@@ -9,8 +11,8 @@ const lateMs = 30_000;
 /** The most schedules that are reported per shard, since one cause may delay thousands. */
 const lateSchedulesMax = 10;
 
-export function findScheduleProblems(state: State, wallMs: number): HealthWarning[] {
-  return [...findBlockedSchedules(state), ...findLateSchedules(state, wallMs)];
+export function* findScheduleProblems(state: State, wallMs: number): Steps<HealthWarning[]> {
+  return [...findBlockedSchedules(state), ...(yield* findLateSchedules(state, wallMs))];
 }
 
 /** Reports one schedule per tenant, because the cause is usually the same for all of them. */
@@ -27,10 +29,12 @@ function findBlockedSchedules(state: State): HealthWarning[] {
 }
 
 /** Paused and blocked schedules, and those that wait for their previous run, are not late. */
-export function findLateSchedules(state: State, wallMs: number): HealthWarning[] {
+export function* findLateSchedules(state: State, wallMs: number): Steps<HealthWarning[]> {
   const found: HealthWarning[] = [];
   const schedules = schedulesOf(state);
+  let visited = 0;
   for (const schedule of schedules.all()) {
+    if (++visited % constants.scanStepItems === 0) yield;
     const { definition, nextMs, isPaused, isHeld } = schedule;
     const byMs = wallMs - nextMs - definition.shiftMs;
     if (isPaused || isHeld || nextMs <= unplanned || byMs < lateMs) continue;

@@ -16,10 +16,13 @@ export const schedulesFeature: Feature<ScheduleService> = {
   createService: (context) => new ScheduleService(context),
   routes: scheduleRoutes,
   registerMetrics: registerScheduleMetrics,
-  checkHealth: ({ shards }) =>
-    shards.routes
-      .replicas()
-      .flatMap((shard) => (shard.leads ? findScheduleProblems(shard.state, shard.wallMs()) : [])),
+  async checkHealth({ shards }) {
+    const led = shards.routes.replicas().filter(({ leads }) => leads);
+    const scans = led.map((shard) =>
+      shards.inSteps("", findScheduleProblems(shard.state, shard.wallMs())),
+    );
+    return (await Promise.all(scans)).flat();
+  },
   // Early collections cost throughput. They pay off only if many schedules can be due at once.
   shardHooks: { prefersEarlyCollection: (state) => schedulesOf(state).size >= 1000 },
   createCalendar: (config, files) =>

@@ -34,6 +34,7 @@ export function planMoves(
   const tasksMax = stepTasks(wallMs - (due.first?.dueMs ?? wallMs));
   let tasks = 0;
   let visited = 0;
+  let previous: Schedule | null = null;
   // Schedules stay in the heap until the command is applied, because it may fail.
   for (const schedule of due.upTo(wallMs)) {
     if (tasks >= tasksMax || visited++ >= constants.stepTasks) break;
@@ -50,6 +51,10 @@ export function planMoves(
     if (move) moves.push(move);
     else unknown.push(schedule);
     tasks += Math.max(weight - 1, weight * (move?.runs.length ?? 0));
+    if (move?.runs.length) {
+      if (previous && !sharesBlock(previous, schedule)) tasks += constants.scheduleBlockTasks;
+      previous = schedule;
+    }
     admission.admit(schedule, move?.runs.length ?? 0);
   }
   for (const schedule of unknown) due.set(schedule, wallMs + constants.scheduleRetryMs);
@@ -62,6 +67,11 @@ function weightOf({ definition, runs }: Schedule): number {
   return (
     1 + Math.floor(definition.record.length / scheduleTaskBytes + runs.length / scheduleTaskRuns)
   );
+}
+
+/** Returns whether consecutive runs of these schedules are likely to be stored in one block. */
+function sharesBlock({ definition: a }: Schedule, { definition: b }: Schedule): boolean {
+  return a.queue === b.queue && a.priority === b.priority && a.tenant === b.tenant;
 }
 
 /** Returns null if there is no move yet. `continueSlowPlans` finishes a plan that takes too long. */

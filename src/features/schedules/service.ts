@@ -155,9 +155,17 @@ export class ScheduleService {
   }
 
   async list(tenant: string, page: PageBounds) {
-    const parts = await this.deps.shards.queryAll(schedulesQuery, pageArgs(tenant, page));
-    const found = parts.map((part, shard) =>
-      part.map((rows) => ({ rows, shard, name: nameOfDefinition(rows.definition) })),
+    const { shards } = this.deps;
+    const parts = await shards.queryAll(schedulesQuery, pageArgs(tenant, page));
+    const found = await Promise.all(
+      parts.map((part, shard) => {
+        const named = (rows: ScheduleRows) => ({
+          rows,
+          shard,
+          name: nameOfDefinition(rows.definition),
+        });
+        return shards.inSteps(tenant, mapInSteps(part, named));
+      }),
     );
     const { items, next } = mergePage(
       found,
@@ -165,7 +173,7 @@ export class ScheduleService {
       ({ name }) => name,
       ({ rows }) => scheduleRowBytes(rows),
     );
-    const views = await this.deps.shards.inSteps(tenant, this.views(items));
+    const views = await shards.inSteps(tenant, this.views(items));
     return { schedules: await this.withBlockedReasons(tenant, views), next };
   }
 

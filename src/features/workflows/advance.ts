@@ -6,7 +6,7 @@
 import { asBuffer } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { hasLevel } from "../../base/feature-level.ts";
-import { cancel } from "../../queue/commands/admin.ts";
+import { cancelTask } from "../../queue/commands/admin.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
 import {
   col,
@@ -150,7 +150,8 @@ export class WorkflowAdvancer {
     this.flow.setOutcome(i, outcome, block ? this.resultBytes(block, member.offset) : 0);
     this.hasChanged = true;
     if (isFailure(outcome) && this.flow.failsWith(i)) this.forcedState ??= "failed";
-    this.pending.push(...this.flow.affectedBy(i));
+    // Once the end is forced, no task is evaluated.
+    if (this.forcedState === null) this.pending.push(...this.flow.affectedBy(i));
   }
 
   /**
@@ -197,7 +198,7 @@ export class WorkflowAdvancer {
     const block = this.blockOf(member);
     if (member.outcome === 0 && block) {
       const { offset } = member;
-      cancel(state, { tenant: flow.tenant, key: Buffer.from(block.key, "latin1"), offset });
+      cancelTask(state, block, offset);
       if (reason !== 0) state.setResult(block, offset, reason);
     }
     this.updateOutcome(i);

@@ -30,7 +30,7 @@ import { createWorkflowTasks } from "./create-tasks.ts";
 import { footprintOfCreation, footprintOfExtension, footprintOfRedrive } from "./footprints.ts";
 import { workflowGuard } from "./guard.ts";
 import { checkWorkflows } from "./invariants.ts";
-import { type NewWorkflowTask, newTasksCodec, validateGraph } from "./new-tasks.ts";
+import { type NewWorkflowTask, newTasksCodec, resolveGraph } from "./new-tasks.ts";
 import {
   deadlineBytes,
   deadlinePool,
@@ -135,8 +135,8 @@ const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
   },
   apply(state, { tenant, key, options, tasks }, at) {
     if (loadWorkflow(state, workflowId(tenant, key))) return done(true);
-    const message = validateGraph({ names: new Map(), edges: 0 }, tasks);
-    if (message !== "") return rejected("invalid_argument", message);
+    const edges = resolveGraph({ names: new Map(), edges: 0 }, tasks);
+    if (typeof edges === "string") return rejected("invalid_argument", edges);
     const rejection = checkQueues(state, tenant, tasks);
     if (rejection) return rejection;
     const { deadlines } = workflowsOf(state);
@@ -149,7 +149,7 @@ const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
       );
     }
     const flow = new Workflow(tenant, key, options);
-    const overflow = createWorkflowTasks(state, flow, tasks, at);
+    const overflow = createWorkflowTasks(state, flow, { tasks, edges }, at);
     if (overflow) return rejected(overflow.code, overflow.message);
     flow.createdMs = state.counters.timeMs;
     state.tally("workflow created");
@@ -229,10 +229,9 @@ function extend(
   if (added.length > 0 && flow.state !== "active") {
     return rejected("already_settled", `the workflow has ended: ${flow.state}`);
   }
-  let edges = 0;
-  for (const { after } of flow.members) edges += after.length;
-  const message = validateGraph({ names: flow.byName, edges }, added);
-  if (message !== "") return rejected("invalid_argument", message);
+  const edgeCount = flow.members.reduce((count, { after }) => count + after.length, 0);
+  const edges = resolveGraph({ names: flow.byName, edges: edgeCount }, added);
+  if (typeof edges === "string") return rejected("invalid_argument", edges);
   const self = waiter ? leasedMember(state, flow, waiter) : -1;
   if (waiter && self < 0 && added.length === 0 && isAlreadyWaiting(state, waiter))
     return done(true);
@@ -241,7 +240,7 @@ function extend(
   if (dependent !== "")
     return rejected("invalid_argument", `${dependent} waits for the task that would wait`);
   if (added.length > 0) {
-    const rejection = createWorkflowTasks(state, flow, added, at);
+    const rejection = createWorkflowTasks(state, flow, { tasks: added, edges }, at);
     if (rejection) return rejected(rejection.code, rejection.message);
   }
   if (self >= 0) waitFor(state, flow, self, tasks);

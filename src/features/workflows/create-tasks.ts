@@ -8,7 +8,7 @@ import { createBlock } from "../../queue/commands/create.ts";
 import type { LogPosition } from "../../queue/module.ts";
 import type { State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
-import type { NewWorkflowTask } from "./new-tasks.ts";
+import type { NewWorkflowTask, ResolvedEdges } from "./new-tasks.ts";
 import type { Workflow } from "./state.ts";
 
 interface PendingBlock {
@@ -30,7 +30,7 @@ export interface WorkflowRejection {
 export function createWorkflowTasks(
   state: State,
   flow: Workflow,
-  tasks: readonly NewWorkflowTask[],
+  { tasks, edges }: { readonly tasks: readonly NewWorkflowTask[]; readonly edges: ResolvedEdges },
   at: LogPosition,
 ): WorkflowRejection | null {
   const groups: PendingBlock[] = [];
@@ -56,19 +56,14 @@ export function createWorkflowTasks(
     const created = createBlock(state, at, number, { ...fields, records: Buffer.concat(records) });
     flow.blocks.push({ key: created.blockKey, queue });
   }
-  for (const [i, { name, delayMs, record }] of tasks.entries()) {
+  tasks.forEach(({ name, delayMs, record }, i) => {
     const { group, offset } = locations[i] as (typeof locations)[number];
     const blockIndex = first + group.number;
-    const fields = { name, blockIndex, offset, delayMs, bytes: record.length };
-    flow.add({ ...fields, after: [], outcome: 0, resultBytes: 0 });
-  }
-  for (const { name, after } of tasks) {
-    const member = flow.members[flow.byName.get(name) ?? -1];
-    if (!member) continue;
-    member.after = after.map((edge) => {
-      return { before: flow.byName.get(edge.name) ?? 0, onFailure: edge.onFailure };
-    });
-  }
+    const after = edges[i] ?? [];
+    // Built without a spread, which is slower and gives the members several shapes.
+    const bytes = record.length;
+    flow.add({ name, blockIndex, offset, delayMs, bytes, after, outcome: 0, resultBytes: 0 });
+  });
   flow.link();
   return null;
 }

@@ -17,7 +17,7 @@ import {
 } from "../../router/shard-client.ts";
 import type { WorkflowAccess } from "./access.ts";
 import type { WorkflowResult } from "./commands.ts";
-import { type NewEdge, type NewWorkflowTask, tooManyEdges } from "./new-tasks.ts";
+import { encodedTaskBytes, type NewEdge, type NewWorkflowTask, tooManyEdges } from "./new-tasks.ts";
 import { type WorkflowView, workflowsQuery, workflowViewBytes } from "./queries.ts";
 import { type WorkflowSettings, waitsForOthers } from "./state.ts";
 
@@ -67,7 +67,7 @@ export class WorkflowService {
       options,
       tasks: await this.shards.inSteps(tenant, mapInSteps(tasks, withRecord)),
     } as const;
-    return (await this.submit(tenant, key, command, bytesOf(command.tasks))).flag;
+    return (await this.submit(tenant, key, command, encodedTaskBytes(command.tasks))).flag;
   }
 
   /**
@@ -94,7 +94,7 @@ export class WorkflowService {
     const isRestricted = access.queues !== null || access.cancelQueues !== null;
     const isChecked = isRestricted && this.shards.routes.featureLevel >= featureLevels.rules;
     const sent = isChecked ? { ...command, access } : command;
-    return (await this.submit(tenant, key, sent, bytesOf(tasks))).flag;
+    return (await this.submit(tenant, key, sent, encodedTaskBytes(tasks))).flag;
   }
 
   async get(tenant: string, key: string): Promise<WorkflowView> {
@@ -163,16 +163,6 @@ function checkSize(tasks: readonly WorkflowTaskInput[], bytesMax: number): void 
   const rule = `tasks: the payloads of one request total at most ${bytesMax} bytes`;
   const message = `${rule}; add the other tasks to the workflow in another request`;
   throw new QueueError("payload_too_large", message, { field: "tasks" });
-}
-
-/** Estimates the size of the command, for admission control. */
-function bytesOf(tasks: readonly NewWorkflowTask[]): number {
-  let bytes = 0;
-  for (const { name, queue, record, after } of tasks) {
-    bytes += name.length + queue.length + record.length + 16;
-    for (const edge of after) bytes += edge.name.length + 3;
-  }
-  return bytes;
 }
 
 export type { NewEdge };

@@ -24,6 +24,7 @@ import type { State } from "../../queue/state/state.ts";
  */
 export const failureRules = ["cancel", "run", "fail"] as const;
 export type FailureRule = (typeof failureRules)[number];
+const ruleIndexes: Readonly<Record<FailureRule, number>> = { cancel: 0, run: 1, fail: 2 };
 
 /** Stored by index. `expired` means that the workflow did not finish by its deadline. */
 export const workflowStates = ["active", "completed", "failed", "canceled", "expired"] as const;
@@ -88,8 +89,8 @@ export class Workflow {
   /** The members whose failure fails the whole workflow. */
   private readonly fatal = new Set<number>();
   /** By member: its unfinished predecessors, and the failed ones without which it cannot run. */
-  private waitingFor: number[] = [];
-  private failedFor: number[] = [];
+  private waitingFor = new Int32Array(0);
+  private failedFor = new Int32Array(0);
   /** The indexes of the members that wait for a child (`Edge.isChild`), by the child's index. */
   readonly parents = new Map<number, number[]>();
   /** Parallel to `blocks`. */
@@ -121,68 +122,73 @@ export class Workflow {
     this.members.push(member);
   }
 
-  /** Rebuilds the derived indexes. Call it after members or edges change. */
+  /**
+   * Rebuilds the derived indexes. Call it after members or edges change. The loops over edges use
+   * indexes, because this code often runs before it is optimized, when iterators are slow.
+   */
   link(): void {
+    const { members } = this;
     this.next.length = 0;
     this.dependents.length = 0;
     this.parents.clear();
     this.fatal.clear();
-    for (const _ of this.members) {
+    const byOffset = this.blocks.map((): number[] => []);
+    members.forEach(({ blockIndex, offset }, i) => {
       this.next.push([]);
       this.dependents.push([]);
-    }
-    for (const [i, { after }] of this.members.entries()) {
-      for (const { before, isChild, onFailure } of after) {
-        this.next[before]?.push(i);
-        if (onFailure !== "run") this.dependents[before]?.push(i);
-        if (onFailure === "fail") this.fatal.add(before);
-        if (isChild) this.parents.set(before, [...(this.parents.get(before) ?? []), i]);
-      }
-    }
-    const byOffset = this.blocks.map((): number[] => []);
-    for (const [i, { blockIndex, offset }] of this.members.entries())
       (byOffset[blockIndex] as number[])[offset] = i;
+    });
+    for (let i = 0; i < members.length; i++) this.linkEdges(i);
     this.byBlock.length = 0;
-    this.open = 0;
     for (const own of byOffset) {
-      const seen = Uint8Array.from(own, (i) => this.members[i]?.outcome ?? 0);
-      this.byBlock.push({ members: Int32Array.from(own), seen });
-      for (const outcome of seen) if (outcome === 0) this.open++;
+      this.byBlock.push({ members: new Int32Array(own), seen: new Uint8Array(own.length) });
     }
-    this.ends = Buffer.alloc(4 * this.members.length);
-    this.waitingFor = this.members.map(() => 0);
-    this.failedFor = this.members.map(() => 0);
-    for (const i of this.members.keys()) {
+    this.open = 0;
+    this.ends = Buffer.alloc(4 * members.length);
+    this.waitingFor = new Int32Array(members.length);
+    this.failedFor = new Int32Array(members.length);
+    for (let i = 0; i < members.length; i++) {
       this.writeOutcome(i);
       this.countOutcome(i, 1);
     }
   }
 
-  /** Adds a member's outcome to the counts of its successors, or removes it. */
+  private linkEdges(i: number): void {
+    const { after } = this.members[i] as WorkflowMember;
+    for (let n = 0; n < after.length; n++) {
+      const { before, isChild, onFailure } = after[n] as Edge;
+      this.next[before]?.push(i);
+      if (onFailure !== "run") this.dependents[before]?.push(i);
+      if (onFailure === "fail") this.fatal.add(before);
+      if (isChild) this.parents.set(before, [...(this.parents.get(before) ?? []), i]);
+    }
+  }
+
+  /** Adds a member's outcome to `open` and to the counts of its successors, or removes it. */
   private countOutcome(i: number, change: 1 | -1): void {
     const { outcome } = this.members[i] as WorkflowMember;
     if (outcome === taskState.completed) return;
+    this.open += outcome === 0 ? change : 0;
     const counts = outcome === 0 ? this.waitingFor : this.failedFor;
-    const affected = outcome === 0 ? this.next[i] : this.dependents[i];
-    for (const next of affected ?? []) counts[next] = (counts[next] ?? 0) + change;
+    const affected = (outcome === 0 ? this.next : this.dependents)[i] as number[];
+    for (let n = 0; n < affected.length; n++) (counts[affected[n] as number] as number) += change;
   }
 
   private writeOutcome(i: number): void {
-    const { outcome, resultBytes } = this.members[i] as WorkflowMember;
+    const { outcome, resultBytes, blockIndex, offset } = this.members[i] as WorkflowMember;
     this.ends[i] = outcome;
     this.ends.writeUIntBE(resultBytes, this.members.length + 3 * i, 3);
+    (this.byBlock[blockIndex] as BlockMembers).seen[offset] = outcome;
   }
 
   /** Records a member's outcome; 0 means that it was redriven. */
   setOutcome(i: number, outcome: number, resultBytes: number): void {
     const member = this.members[i] as WorkflowMember;
-    this.open += (outcome === 0 ? 1 : 0) - (member.outcome === 0 ? 1 : 0);
     this.countOutcome(i, -1);
     member.outcome = outcome;
     this.countOutcome(i, 1);
     member.resultBytes = resultBytes;
     this.writeOutcome(i);
-    (this.byBlock[member.blockIndex] as BlockMembers).seen[member.offset] = outcome;
   }
 
   /** Decides what happens to a waiting task, given the outcomes of its predecessors. */
@@ -241,25 +247,22 @@ export function encodeWorkflow(flow: Workflow): Buffer {
     out.latin1(queue);
   }
   out.varint(members.length);
-  for (const { name, blockIndex, offset, delayMs, bytes, after } of members) {
+  const children: number[] = [];
+  members.forEach(({ name, blockIndex, offset, delayMs, bytes, after }, i) => {
     out.latin1(name);
     out.varint(blockIndex);
     out.u8(offset);
     out.varint(delayMs);
     out.varint(bytes);
     out.varint(after.length);
-    for (const { before, onFailure } of after) {
-      out.varint(before * failureRules.length + failureRules.indexOf(onFailure));
+    for (let n = 0; n < after.length; n++) {
+      const { before, onFailure, isChild } = after[n] as Edge;
+      out.varint(before * failureRules.length + ruleIndexes[onFailure]);
+      if (isChild) children.push(i, n);
     }
-  }
+  });
   // Appended, so that a workflow without children keeps its earlier format.
-  for (const [i, { after }] of members.entries()) {
-    for (const [n, { isChild }] of after.entries()) {
-      if (!isChild) continue;
-      out.varint(i);
-      out.varint(n);
-    }
-  }
+  for (const index of children) out.varint(index);
   return out.finish();
 }
 
@@ -277,11 +280,12 @@ export function decodeWorkflow(input: ByteReader): Workflow {
   for (let i = 0; i < members; i++) {
     const [name, blockIndex, offset] = [input.latin1(), input.varint(), input.u8()];
     const [delayMs, bytes] = [input.varint(), input.varint()];
-    const after = Array.from({ length: countOf(input) }, () => {
+    const after = new Array<Edge>(countOf(input));
+    for (let n = 0; n < after.length; n++) {
       const edge = input.varint();
       const onFailure = failureRules[edge % failureRules.length] as FailureRule;
-      return { before: Math.floor(edge / failureRules.length), onFailure };
-    });
+      after[n] = { before: Math.floor(edge / failureRules.length), onFailure };
+    }
     flow.add({ name, blockIndex, offset, delayMs, bytes, after, outcome: 0, resultBytes: 0 });
   }
   while (input.left > 0) {

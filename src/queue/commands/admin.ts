@@ -32,10 +32,16 @@ import { setPaused } from "./timed-pause.ts";
 export function cancel(state: State, command: Omit<CancelCommand, "kind">): CancelResult {
   const block = state.block(command.key.toString("latin1"));
   const { offset } = command;
-  const was = block && offset < block.count ? block.get(col.STATE, offset) : taskState.removed;
-  if (!block || was === taskState.removed || block.queue.tenant.name !== command.tenant) {
+  if (!block || offset >= block.count || block.queue.tenant.name !== command.tenant) {
     return canceled(errorCodes.not_found.number);
   }
+  return cancelTask(state, block, offset);
+}
+
+/** Cancels a task of a block that is in memory. */
+export function cancelTask(state: State, block: TaskBlock, offset: number): CancelResult {
+  const was = block.get(col.STATE, offset);
+  if (was === taskState.removed) return canceled(errorCodes.not_found.number);
   if (was === taskState.canceled) {
     makeCancelFinal(state, block, offset);
     return canceled(0);

@@ -5,6 +5,7 @@
  */
 import type { StoreId } from "../../base/brand.ts";
 import { DecodeError } from "../../base/bytes.ts";
+import { type Steps, scanInSteps } from "../../base/fair-scheduler.ts";
 import type { PeerRequest, RpcCallback } from "../remote/rpc-client.ts";
 import type { ClaimRequest } from "../router.ts";
 import { tasksWantedBy } from "./wait-lists.ts";
@@ -57,11 +58,20 @@ interface Report {
   readonly queues: readonly (readonly [string, number, number])[];
 }
 
+type ReportRow = Report["queues"][number];
+
+/** The last report of another node. */
+interface PeerDemand {
+  readonly atMs: number;
+  /** By `demandKey`. */
+  readonly queues: ReadonlyMap<string, ReportRow>;
+}
+
 export class ClaimDemand {
   private readonly deps: DemandDeps;
   /** By `demandKey`. */
   private readonly recent = new Map<string, Activity>();
-  private readonly peers = new Map<string, { atMs: number; queues: Map<string, QueueDemand> }>();
+  private readonly peers = new Map<string, PeerDemand>();
   /** This node's last report. */
   private own: Report | null = null;
   private readonly calling = new Set<StoreId>();
@@ -110,8 +120,8 @@ export class ClaimDemand {
       for (const { atMs, queues } of this.peers.values()) {
         const there = nowMs - atMs < reportMs && queues.get(demandKey(tenant, name));
         if (!there) continue;
-        waiting += there.waiting;
-        idleMs = Math.min(idleMs, there.idleMs + nowMs - atMs);
+        waiting += there[1];
+        idleMs = Math.min(idleMs, there[2] + nowMs - atMs);
       }
     }
     return { waiting, idleMs };
@@ -139,20 +149,17 @@ export class ClaimDemand {
    * Sends this node's demand to other nodes, unless it has none. Call it periodically.
    * @param queues - the queues that are subject to limits, by tenant
    */
-  publish(
+  *publish(
     node: string,
     queues: ReadonlyMap<string, ReadonlySet<string>>,
     peers: Iterable<StoreId>,
     send: SendReport,
-  ): void {
-    const nowMs = this.deps.nowMs();
+  ): Steps<void> {
     const found: [string, number, number][] = [];
-    for (const [tenant, names] of queues) {
-      for (const name of [anyQueue, ...names]) {
-        const { waiting, idleMs } = this.local(tenant, name, nowMs, true);
-        if (idleMs <= rememberMs) found.push([demandKey(tenant, name), waiting, Math.ceil(idleMs)]);
-      }
-    }
+    yield* scanInSteps(namesOf(queues), ([tenant, name]) => {
+      const { waiting, idleMs } = this.local(tenant, name, this.deps.nowMs(), true);
+      if (idleMs <= rememberMs) found.push([demandKey(tenant, name), waiting, Math.ceil(idleMs)]);
+    });
     const wasEmpty = !this.own?.queues.length;
     found.sort((a, b) => a[2] - b[2]);
     this.own = { node, ageMs: 0, queues: found.slice(0, reportQueuesMax) };
@@ -173,28 +180,40 @@ export class ClaimDemand {
 
   /** Handles another node's report. @throws DecodeError */
   serve(request: PeerRequest): void {
-    this.accept(request.body);
+    const senders = this.accept(request.body);
     const nowMs = this.deps.nowMs();
-    const reports = [...this.peers].map(([node, { atMs, queues }]): Report => {
-      const rows = [...queues].map(([key, one]) => [key, one.waiting, one.idleMs] as const);
-      return { node, ageMs: nowMs - atMs, queues: rows };
-    });
+    const reports = [...this.peers]
+      .filter(([node]) => !senders.includes(node))
+      .map(([node, { atMs, queues }]): Report => {
+        return { node, ageMs: nowMs - atMs, queues: [...queues.values()] };
+      });
     request.reply([Buffer.from(JSON.stringify(this.own ? [this.own, ...reports] : reports))]);
   }
 
-  /** @throws DecodeError */
-  private accept(body: Buffer): void {
+  /** Returns the nodes whose reports the message has. @throws DecodeError */
+  private accept(body: Buffer): string[] {
     try {
-      for (const { node, ageMs, queues } of JSON.parse(body.toString()) as Report[]) {
+      const reports = JSON.parse(body.toString()) as Report[];
+      for (const { node, ageMs, queues } of reports) {
         const atMs = this.deps.nowMs() - ageMs;
         const known = this.peers.get(node);
         if (node === this.own?.node || (known && known.atMs > atMs)) continue;
-        const rows = queues.map(([key, waiting, idleMs]) => [key, { waiting, idleMs }] as const);
-        this.peers.set(node, { atMs, queues: new Map(rows) });
+        const byKey = new Map<string, ReportRow>();
+        for (const row of queues) byKey.set(row[0], row);
+        this.peers.set(node, { atMs, queues: byKey });
       }
+      return reports.map(({ node }) => node);
     } catch {
       throw new DecodeError("not a report of claims");
     }
+  }
+}
+
+/** Lists each tenant's queues and its `anyQueue`. */
+function* namesOf(queues: ReadonlyMap<string, ReadonlySet<string>>): Iterable<[string, string]> {
+  for (const [tenant, names] of queues) {
+    yield [tenant, anyQueue];
+    for (const name of names) yield [tenant, name];
   }
 }
 

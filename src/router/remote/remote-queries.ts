@@ -12,22 +12,37 @@ import {
   withWaitsForOption,
   writeTaskTails,
 } from "../../shard/queries/core-queries.ts";
-import { type Query, type ShardReads, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import {
+  type Query,
+  type ShardReads,
+  subtypedQueryNumber,
+  tenantOfQuery,
+} from "../../shard/queries/query.ts";
 import type { TaskRead } from "../../shard/queries/task-reads.ts";
-import { decodeJson, encodeWith, type WireCodec, wire } from "../../shard/queries/wire.ts";
+import {
+  decodeJson,
+  decodeJsonInSteps,
+  encodeJsonInSteps,
+  encodeWith,
+  type WireCodec,
+  wire,
+} from "../../shard/queries/wire.ts";
+import { runInStepsIfLong, type StepRunner } from "../scheduled-work.ts";
 import type { RemoteShard } from "./remote-shard.ts";
 import type { PeerRequest } from "./rpc-client.ts";
 import { rpcKinds } from "./rpc-codec.ts";
 
 /** Returns the reads of a shard on another node. */
-export function remoteReads(remote: RemoteShard): ShardReads {
+export function remoteReads(remote: RemoteShard, inSteps: StepRunner): ShardReads {
   return {
     id: remote.id,
     // The other node runs a barrier before every query.
     barrier: () => Promise.resolve(),
-    query: async (query, args) =>
+    query: async <Args, Result>(query: Query<Args, Result>, args: Args) =>
       remote.request(rpcKinds.query, encodeQuery(query, args), (body) =>
-        (query.result ?? wire.json()).read(new ByteReader(body)),
+        query.result
+          ? query.result.read(new ByteReader(body))
+          : runInStepsIfLong(inSteps, tenantOfQuery(args), decodeJsonInSteps<Result>(body)),
       ),
   };
 }
@@ -42,8 +57,10 @@ function encodeQuery({ number, subtype, args: codec = wire.json() }: Query, args
 /** Serves the queries of other nodes. */
 export class QueryServer {
   private readonly queries = new Map<number | string, Query>();
+  private readonly inSteps: StepRunner;
 
-  constructor(featureQueries: readonly Query[]) {
+  constructor(featureQueries: readonly Query[], inSteps: StepRunner) {
+    this.inSteps = inSteps;
     for (const query of [...coreQueries, ...featureQueries]) {
       const key = query.subtype ?? query.number;
       assert(!this.queries.has(key), "query numbers and subtypes are unique", key);
@@ -62,7 +79,9 @@ export class QueryServer {
     const args = (query.args ?? wire.json()).read(input);
     respond(request, async () => {
       await reads.barrier();
-      return encodeWith(query.result ?? wire.json(), await reads.query(query, args));
+      const result = await reads.query(query, args);
+      if (query.result) return encodeWith(query.result, result);
+      return runInStepsIfLong(this.inSteps, tenantOfQuery(args), encodeJsonInSteps(result));
     });
   }
 }

@@ -50,7 +50,12 @@ export async function runQuery<Args, Result>(
     const result = query.run(shard, args);
     return isSteps<Result>(result) ? yield* result : result;
   }
-  return shard.inSteps((args as { tenant?: string } | null)?.tenant ?? "", steps());
+  return shard.inSteps(tenantOfQuery(args), steps());
+}
+
+/** Returns the tenant in whose time slices a query with these arguments runs, or "". */
+export function tenantOfQuery(args: unknown): string {
+  return (args as { tenant?: string } | null)?.tenant ?? "";
 }
 
 function isSteps<Result>(value: unknown): value is Steps<Result> {

@@ -13,8 +13,9 @@
  * and the meta-index the filter block after them, each as a prefix-compressed key and a handle.
  */
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
-import { constants } from "../../base/constants/index.ts";
+import { constants, KiB } from "../../base/constants/index.ts";
 import { crc32c } from "../../base/crc32c.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
 import type { StorePart } from "../engine.ts";
 import type { Files } from "../files.ts";
 import { StorageError } from "../kv.ts";
@@ -40,18 +41,22 @@ export function tableParts(files: Files, path: string): readonly StorePart[] {
   });
 }
 
+/** The bytes that one step checksums, in about half a millisecond. */
+const stepBytes = 256 * KiB;
+
 /**
- * Reads one table (about 1 ms per MiB from memory) and verifies every byte of it.
+ * Reads one table (about 1 ms per MiB from memory) and verifies every byte of it. A small table takes one step.
  * @throws StorageError corrupt; missing if it is gone; io
  */
-export function checkTable(files: Files, path: string): void {
+export function* checkTable(files: Files, path: string): Steps<void> {
   const size = files.sizeSync(path);
   if (size < footerBytes || size > constants.tableCheckBytes) throw corrupt(path, `${size} bytes`);
+  // Read at once, because a snapshot may replace the file between two steps.
   const table = files.readSync(path, 0, size);
   if (!table.subarray(-tableMagic.length).equals(tableMagic)) throw corrupt(path, "footer");
   try {
     const footer = table.subarray(size - footerBytes, size - tableMagic.length);
-    const end = checkBlocks(path, table, new ByteReader(footer));
+    const end = yield* checkBlocks(path, table, new ByteReader(footer));
     if (!isCanonicalFooter(footer)) throw corrupt(path, "footer");
     if (end !== size - footerBytes) throw corrupt(path, `blocks end at ${end} of ${size}`);
   } catch (error) {
@@ -61,11 +66,11 @@ export function checkTable(files: Files, path: string): void {
 }
 
 /** Verifies all blocks and that they are contiguous. Returns the end of the last one. */
-function checkBlocks(path: string, table: Buffer, footer: ByteReader): number {
+function* checkBlocks(path: string, table: Buffer, footer: ByteReader): Steps<number> {
   const meta = readBlockHandle(footer);
   const index = readBlockHandle(footer);
-  const dataEnd = checkListed(path, table, checkBlock(path, table, index), 0);
-  const filterEnd = checkListed(path, table, checkBlock(path, table, meta), dataEnd);
+  const dataEnd = yield* checkListed(path, table, yield* checkBlock(path, table, index), 0);
+  const filterEnd = yield* checkListed(path, table, yield* checkBlock(path, table, meta), dataEnd);
   if (meta.at !== filterEnd) throw corrupt(path, `meta-index not at ${filterEnd}`);
   const metaEnd = meta.at + meta.size + trailerBytes;
   if (index.at !== metaEnd) throw corrupt(path, `index not at ${metaEnd}`);
@@ -75,7 +80,7 @@ function checkBlocks(path: string, table: Buffer, footer: ByteReader): number {
 /**
  * Verifies the blocks listed in an index block, starting at `from`. Returns the end of the last.
  */
-function checkListed(path: string, table: Buffer, list: Buffer, from: number): number {
+function* checkListed(path: string, table: Buffer, list: Buffer, from: number): Steps<number> {
   if (list.length < 4) throw corrupt(path, "list of blocks");
   const restarts = list.readUInt32LE(list.length - 4);
   const entries = new ByteReader(list, 0, Math.max(0, list.length - 4 - 4 * restarts));
@@ -87,7 +92,7 @@ function checkListed(path: string, table: Buffer, list: Buffer, from: number): n
     entries.skip(keyBytes);
     const handle = readBlockHandle(new ByteReader(entries.bytes(handleBytes)));
     if (handle.at !== end) throw corrupt(path, `block at ${handle.at}, not at ${end}`);
-    checkBlock(path, table, handle);
+    yield* checkBlock(path, table, handle);
     end = handle.at + handle.size + trailerBytes;
   }
   return end;
@@ -106,10 +111,18 @@ export function readBlockHandle(reader: ByteReader): BlockHandle {
 }
 
 /** Verifies the checksum of a block and returns its contents. */
-function checkBlock(path: string, table: Buffer, { at, size }: BlockHandle): Buffer {
+function* checkBlock(path: string, table: Buffer, { at, size }: BlockHandle): Steps<Buffer> {
   const end = at + size;
   if (end + trailerBytes > table.length) throw corrupt(path, `block at ${at}: ${size} bytes`);
-  const masked = maskCrc(crc32c(table, at, end + 1));
+  let crc = 0;
+  // A step ends at each multiple of `stepBytes` in the file, however large the blocks are.
+  for (let from = at; from <= end; ) {
+    const to = Math.min(from - (from % stepBytes) + stepBytes, end + 1);
+    crc = crc32c(table, from, to, crc);
+    if (to % stepBytes === 0) yield;
+    from = to;
+  }
+  const masked = maskCrc(crc);
   if (table.readUInt32LE(end + 1) !== masked) throw corrupt(path, `checksum of the block at ${at}`);
   return table.subarray(at, end);
 }

@@ -4,6 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, describe, test } from "node:test";
+import { denseGraph } from "../attacks/loads.ts";
 import { iterationMsMax, longestIterations, targetEnv, tokens } from "../attacks/target.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
@@ -49,8 +50,14 @@ async function until(condition: () => Promise<boolean>): Promise<void> {
   while (!(await condition())) await new Promise((resolve) => setTimeout(resolve, 200));
 }
 
+/** Requests the metrics, once the previous rendering is no longer cached. */
+async function scrape(): Promise<void> {
+  await new Promise((resolve) => setTimeout(resolve, 2_000));
+  await (await fetch(`http://127.0.0.1:${server.ports.metrics}/metrics`)).text();
+}
+
 /** Work that includes one command of the maximum size. A command is applied in one iteration. */
-const largeCommands = /^(workflow, (create|extend|cancel|redrive)|ownership, (?!read)|batch of)/u;
+const largeCommands = /^(workflow.*, (create|extend|cancel|redrive)|batch of)/u;
 
 /** Records the better of two attempts, because the first also compiles the code. */
 async function measure(name: string, work: (attempt: number) => Promise<unknown>): Promise<void> {
@@ -126,6 +133,16 @@ async function workflows(): Promise<void> {
       if (results.length > 0) await send("POST /tasks/batch/results", { results });
     }
   });
+  const dense = denseGraph(1000);
+  await measure("workflow with 1,000 keys, create", (i) =>
+    send("POST /workflows", { key: `d${i}`, tasks: dense }),
+  );
+  await measure("workflow with 1,000 keys, cancel", (i) =>
+    send(`POST /workflows/d${i}/cancel`, {}),
+  );
+  await measure("workflow with 1,000 keys, redrive", (i) =>
+    send(`POST /workflows/d${i}/redrive`, {}),
+  );
   await measureAtOnce("list of workflows", "GET /workflows?limit=1000");
 }
 
@@ -181,6 +198,7 @@ async function limits(): Promise<void> {
     send(`PUT /limits/limit-${i % 3}/keys/${"k".repeat(100)}${i}`, { concurrency: 2 }),
   );
   await measureAtOnce("list of limits", "GET /limits?limit=1000");
+  await measure("metrics of limits and ownership", scrape);
 }
 
 async function tasksAndQueues(): Promise<void> {
@@ -212,6 +230,7 @@ async function tasksAndQueues(): Promise<void> {
     };
     await Promise.all(times(8, open));
   });
+  await measure("metrics of 30,000 queues", scrape);
   await measure("purge", () =>
     send("POST /admin/queues/many/purge", { states: ["ready"], limit: 10_000 }),
   );

@@ -13,6 +13,7 @@ import {
 } from "../../../src/router/remote/remote-queries.ts";
 import type { RemoteShard } from "../../../src/router/remote/remote-shard.ts";
 import type { PeerRequest } from "../../../src/router/remote/rpc-client.ts";
+import type { StepRunner } from "../../../src/router/scheduled-work.ts";
 import { coreQueries, tasksQuery } from "../../../src/shard/queries/core-queries.ts";
 import type { Query, ShardReads } from "../../../src/shard/queries/query.ts";
 import type { TaskRead } from "../../../src/shard/queries/task-reads.ts";
@@ -48,7 +49,15 @@ const task: TaskRead = {
   },
 };
 
-const server = new QueryServer(featureQueries);
+let slicedSteps = 0;
+const inSteps: StepRunner = async (_, steps) => {
+  for (;;) {
+    const { done, value } = steps.next();
+    if (done) return value;
+    slicedSteps++;
+  }
+};
+const server = new QueryServer(featureQueries, inSteps);
 
 /** Returns a remote shard whose requests go to `serve`, and the hex of the messages exchanged. */
 function connect(serve: (request: PeerRequest) => void) {
@@ -75,7 +84,7 @@ async function exchange(query: Query, args: unknown, result: unknown) {
   };
   const reads = { barrier: async () => undefined, query: run } as unknown as ShardReads;
   const { remote, messages } = connect((request) => server.serve(reads, request));
-  return { decoded: await remoteReads(remote).query(query, args), messages };
+  return { decoded: await remoteReads(remote, inSteps).query(query, args), messages };
 }
 
 const tenant = "t";
@@ -185,4 +194,20 @@ test("returns as many tasks as fit in a response, but at least one", async () =>
   assert.deepEqual(await read([task, null, task]), [listed, null, listed]);
   assert.deepEqual(await read([long, listed]), [long]);
   assert.deepEqual(await read([listed, null, long]), [listed, null]);
+});
+
+test("a long JSON list is encoded and decoded in steps, and stays JSON for earlier releases", async () => {
+  const query = featureQueries.find(({ number }) => number === 11) as Query;
+  for (const [count, length] of [
+    [1000, 4000],
+    [40, 100_000],
+    [10_000, 300],
+  ] as const) {
+    const items = Array.from({ length: count }, (_, i) => ({ i, text: "é,\n]".padEnd(length) }));
+    slicedSteps = 0;
+    const { decoded, messages } = await exchange(query, page, items);
+    assert.deepEqual(decoded, items);
+    assert.deepEqual(JSON.parse(Buffer.from(messages[1] ?? "", "hex").toString()), items);
+    assert.ok(slicedSteps > 70, `${slicedSteps} steps`);
+  }
 });

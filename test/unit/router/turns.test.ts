@@ -2,6 +2,7 @@
 import { deepEqual, equal } from "node:assert/strict";
 import { test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
+import { finishSteps } from "../../../src/base/fair-scheduler.ts";
 import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import type { LimitSettings } from "../../../src/base/limit-rules.ts";
 import type { PeerRequest } from "../../../src/router/remote/rpc-client.ts";
@@ -83,8 +84,10 @@ test("a claim yields to a worker on another node, but not for long", () => {
   const other = begin(9);
   other.wait("b", 2);
   const queues = new Map([[tenant, new Set(["a", "b"])]]);
-  other.h.waiters.demand.publish("n2", queues, [toStoreId(1)], (_, body) =>
-    h.waiters.demand.serve({ body, reply: () => true } as unknown as PeerRequest),
+  finishSteps(
+    other.h.waiters.demand.publish("n2", queues, [toStoreId(1)], (_, body) =>
+      h.waiters.demand.serve({ body, reply: () => true } as unknown as PeerRequest),
+    ),
   );
   wait("a", 3);
   deepEqual(open(3), [1, 0]);

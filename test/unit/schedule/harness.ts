@@ -27,9 +27,9 @@ import { packedZones } from "../calendar/zones.ts";
 export const zones = packedZones();
 export const calendar = new ZoneCalendar(new ZoneRules(zones));
 export const at = (text: string) => parseTime(`2026-12-19T${text}Z`) ?? 0;
-const capacity = { count: 3, perTenant: 2, bytes: 1000 };
 
 export class Harness {
+  capacity = { count: 3, perTenant: 2, bytes: 1000 };
   readonly state = moduleRegistry.createState(true);
   private readonly applier = new Applier(this.state, moduleRegistry);
   private index = 0;
@@ -76,7 +76,7 @@ export class Harness {
       tenant: "t",
       definition,
       fromMs,
-      capacity,
+      capacity: this.capacity,
     });
     return result.kind === "scheduled" ? result.code : -1;
   }

@@ -28,7 +28,7 @@ describe("a schedule", () => {
     const harness = new Harness();
     harness.set({});
     harness.runLeaderJob("12:00:31");
-    const late = (time: string) => findLateSchedules(harness.state, at(time)).length;
+    const late = (time: string) => finishSteps(findLateSchedules(harness.state, at(time))).length;
     assert.deepEqual([late("12:01:10"), late("12:01:40")], [0, 1]);
     harness.runLeaderJob("12:01:40");
     assert.equal(late("12:01:40"), 0);

@@ -101,3 +101,16 @@ test("one command creates few runs of a schedule with a large payload", () => {
   poll(harness, at("13:00:00"), () => schedule.runCount > 0);
   assert.ok(schedule.runCount * record.length < 2 * 1024 * 1024, `${schedule.runCount} runs`);
 });
+
+test("a command creates fewer runs if each needs a block of its own", () => {
+  const movesOf = (queueOf: (i: number) => string) => {
+    const harness = new Harness();
+    harness.capacity = { count: 30, perTenant: 30, bytes: 100_000 };
+    for (let i = 0; i < 30; i++) harness.set({ name: `s${i}`, queue: queueOf(i) });
+    harness.runLeaderJob("12:00:31");
+    const now = { queueMs: at("12:01:00"), wallMs: at("12:01:00"), calendar: harness.calendar };
+    harness.apply(scheduleModule.leaderJob.command(harness.state, now), now.queueMs);
+    return schedulesOf(harness.state).counts.made;
+  };
+  assert.deepEqual([movesOf(() => "q"), movesOf((i) => `q${i}`)], [20, 8]);
+});

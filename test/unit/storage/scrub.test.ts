@@ -76,7 +76,9 @@ describe("tables of a store", () => {
     writeFileSync(table, whole);
     turns = 0;
     await checkAtStart(engine, path, 512 * MiB, turn);
-    assert.equal(turns, engine.parts(path).length, "the event loop turns after each table");
+    const stepsOf = ({ bytes }: { bytes: number }) => Math.ceil(bytes / (257 * 1024));
+    const steps = engine.parts(path).reduce((sum, part) => sum + stepsOf(part), 0);
+    assert.ok(turns >= steps, "the event loop turns after each table, and within a large one");
   });
 
   test("the MANIFEST's end may be torn, but not its middle", () => {

@@ -6,6 +6,7 @@ import { claimTaskBody, claimTasksBody, taskListSchema } from "../../../api/sche
 import type { Identity } from "../../../auth/authenticator.ts";
 import { constants, KiB } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
+import type { Steps } from "../../../base/fair-scheduler.ts";
 import type { Grant } from "../../../base/task/grant.ts";
 import { payloadBytesOf } from "../../../base/task/grant.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
@@ -23,8 +24,8 @@ import type { TaskSerializer } from "../task-json.ts";
 
 const defaultBatchCount = 10;
 
-/** Payload bytes that one step serializes, in under a millisecond. */
-const stepBytes = 64 * KiB;
+/** The length of JSON that one step serializes, in under a millisecond. */
+const stepChars = 64 * KiB;
 
 const route = routeFactory(routeTags.workers);
 
@@ -109,17 +110,16 @@ function sendTasks(call: HttpCall, grants: readonly Grant[], isBatch: boolean): 
     sendError(context, call, tooManyBodies);
     return;
   }
-  const serializer = serializeTasks(call.json, grants);
+  const serializer = serializeTasks(call.json, grants, isBatch);
   const step = (): boolean => {
     if (isDisconnected(reply)) {
       for (const grant of grants) release(deps, grant);
       return true;
     }
-    const { done, value: tasks } = serializer.next();
+    const { done, value: body } = serializer.next();
     if (!done) return false;
     recordHolder(call, grants);
-    const [first = ""] = tasks;
-    context.responses.sendJson(reply, 200, isBatch ? `{"tasks":[${tasks.join()}]}` : first);
+    context.responses.sendJson(reply, 200, body);
     return true;
   };
   // Most responses are short and need no time slice of their own.
@@ -135,26 +135,31 @@ function recordHolder({ deps, request }: HttpCall, grants: readonly Grant[]): vo
   }
 }
 
-/** Serializes the tasks. It yields between steps, because every payload is validated as JSON. */
+/**
+ * Serializes the response. It yields between steps, because every payload is validated as JSON, and
+ * each step encodes its own part.
+ */
 function* serializeTasks(
   json: TaskSerializer,
   grants: readonly Grant[],
-): Generator<undefined, readonly string[], undefined> {
-  const tasks: string[] = [];
-  let bytes = 0;
+  isBatch: boolean,
+): Steps<string | Buffer> {
+  const chunks: Buffer[] = [];
+  let text = isBatch ? '{"tasks":[' : "";
+  let comma = "";
   for (const grant of grants) {
     for (let i = 0; i < grant.count; i++) {
-      if (bytes > stepBytes) {
-        bytes = 0;
+      if (text.length > stepChars) {
+        chunks.push(Buffer.from(text));
+        text = "";
         yield;
       }
-      tasks.push(json.granted(grant, i));
-      bytes += (grant.payloadTo[i] ?? 0) - (grant.payloadFrom[i] ?? 0);
-      // The results of a task's dependencies are part of its metadata.
-      bytes += grant.metadata?.[i]?.length ?? 0;
+      text += comma + json.granted(grant, i);
+      comma = ",";
     }
   }
-  return tasks;
+  if (isBatch) text += "]}";
+  return chunks.length === 0 ? text : Buffer.concat([...chunks, Buffer.from(text)]);
 }
 
 /** Releases the tasks that a client will not receive. */
