@@ -22,7 +22,7 @@ export function shardStats(sources: StatsSources): ShardStats {
     lastIndex,
     featureLevel: state.counters.featureLevel,
     applied,
-    overlayOps: state.overlay.ops + state.dirtyBlocks.length,
+    overlayOps: state.overlay.ops + state.overlay.frozenOps + state.dirtyBlocks.length,
     overlayBytes: unsavedBytes,
     blockBytes: state.blockBytes,
     blocks: state.blocks.size,

@@ -37,7 +37,12 @@ export class Overlay {
     return this.active.size;
   }
 
-  /** Their approximate size. */
+  /** The number of changes in the checkpoint that is being written. */
+  get frozenOps(): number {
+    return this.isThawPending ? 0 : (this.frozen?.size ?? 0);
+  }
+
+  /** The approximate size of `ops`, in bytes. */
   get bytes(): number {
     return this.changeBytes;
   }

@@ -14,9 +14,10 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
+import { logFault } from "../../../src/storage/level/torn-write.ts";
 import { isNightly } from "../../prerequisites.ts";
 import { type Ended, type Env, launchServer, runQuorumq, startServer } from "../process.ts";
-import { Tasks } from "./tasks.ts";
+import { filler, Tasks } from "./tasks.ts";
 
 const root = mkdtempSync("/var/tmp/quorumq-recover-");
 /** A store with tables and a log file, as a killed node leaves it. */
@@ -231,14 +232,19 @@ describe("missing or damaged files", () => {
   test("a log file with a damaged middle: the log ends at the gap", async () => {
     const path = damagedCopy((_, store) => {
       const log = filesOf(store, /\.log$/)[0] as string;
-      // The last write may be a checkpoint that fills half of the log. Damage there counts as a torn write.
-      flip(log, statSync(log).size / 8);
+      // Damage in the last write counts as a torn write, and a wrong length as the end of the log.
+      const bytes = readFileSync(log);
+      const firstPayload = bytes.indexOf(filler);
+      assert.ok(firstPayload > 0);
+      flip(log, firstPayload);
+      assert.equal(logFault(readFileSync(log))?.isTorn, false);
     });
     assert.equal(await starts(path), 74);
     const { found, text } = await recoverAndCheck(path);
     assert.match(text, /damaged: .*dropping \d+ bytes/);
     assert.match(text, /lost: .*possibly other data in the damaged parts/);
-    assert.ok((found.get("same") ?? 0) >= total / 2, JSON.stringify([...found]));
+    // The tasks of the first two starts are in tables.
+    assert.ok((found.get("gone") ?? 0) <= total / 3, JSON.stringify([...found]));
   });
 });
 

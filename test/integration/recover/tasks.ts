@@ -26,7 +26,7 @@ interface Acknowledged {
 const clientCount = 8;
 const queues = ["mail", "images", "reports"];
 /** Large enough for several blocks per table. */
-const filler = "x".repeat(120);
+export const filler = "x".repeat(120);
 
 export class Tasks {
   readonly acknowledged = new Map<string, Acknowledged>();
