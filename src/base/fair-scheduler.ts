@@ -8,6 +8,10 @@
  * While nothing is queued, work runs synchronously. While only one tenant is active, slices are
  * longer because they delay nobody else. Short slices cost 25% more CPU per task, since log entries
  * and socket writes get smaller.
+ *
+ * Taking turns is not enough for latency, because a command cannot be interrupted, and a light
+ * tenant's request waits at every stage. So a tenant that uses more than its share of the time is
+ * paused while a light tenant is active (`TimeShares`).
  */
 
 import { constants } from "./constants/index.ts";
@@ -109,15 +113,60 @@ class TenantWork {
   }
 }
 
-export class FairScheduler {
+/**
+ * Limits a heavy tenant to a share of the event loop's time while a light tenant is active. As in
+ * anticipatory disk scheduling, a light tenant stays active briefly after each request, since its next
+ * one is likely to follow. Without a light tenant nobody is paused.
+ */
+export class TimeShares {
   private readonly clock: Pick<Clock, "monotonicMs">;
-  private readonly timers: Pick<Timers, "soon">;
+  /** The monotonic time at which each tenant's past work is paid off at its share (GCRA). */
+  private readonly paidOffMs = new Map<string, number>();
+  private lightTenant = "";
+  private lightUntilMs = Number.NEGATIVE_INFINITY;
+
+  constructor(clock: Pick<Clock, "monotonicMs">) {
+    this.clock = clock;
+  }
+
+  /**
+   * Records work that has just ended.
+   * @param tenant - "" for the node's own work, which can be paused but never counts as light
+   */
+  charge(tenant: string, ms: number): void {
+    const nowMs = this.clock.monotonicMs();
+    const fromMs = nowMs - ms;
+    // The light tenant could not send its next request during this work.
+    if (this.lightUntilMs > fromMs) this.lightUntilMs += ms;
+    const paidOffMs = Math.max(this.paidOffMs.get(tenant) ?? 0, fromMs) + ms / constants.heavyShare;
+    if (tenant !== "" && paidOffMs - nowMs < constants.heavyDebtMs / 2) {
+      this.lightTenant = tenant;
+      this.lightUntilMs = nowMs + constants.lightActiveMs;
+    } else if (tenant === this.lightTenant) this.lightTenant = "";
+    if (this.paidOffMs.size >= constants.chargedTenants) this.paidOffMs.clear();
+    this.paidOffMs.set(tenant, Math.min(paidOffMs, nowMs + constants.heavyDebtMsMax));
+  }
+
+  /** Returns whether the tenant's work must wait. Poll again after `constants.pausePollMs`. */
+  isPaused(tenant: string): boolean {
+    if (this.lightTenant === "" || this.lightTenant === tenant) return false;
+    const nowMs = this.clock.monotonicMs();
+    if (nowMs >= this.lightUntilMs) return false;
+    return (this.paidOffMs.get(tenant) ?? 0) - nowMs > constants.heavyDebtMs;
+  }
+}
+
+export class FairScheduler {
+  readonly shares: TimeShares;
+  private readonly clock: Pick<Clock, "monotonicMs">;
+  private readonly timers: Pick<Timers, "soon" | "after">;
   /** Tenants with pending work. */
   private readonly tenants = new Map<string, TenantWork>();
   /** The `usedMs` of the most recently served tenant. */
   private virtualTimeMs = 0;
   private spentMs = 0;
   private isScheduled = false;
+  private isPolling = false;
   private lastTenant = "";
   /** Remaining iterations with short slices because several tenants are active. */
   private sharedLeft = 0;
@@ -125,10 +174,12 @@ export class FairScheduler {
   constructor({ clock, timers }: { readonly clock: Clock; readonly timers: Timers }) {
     this.clock = clock;
     this.timers = timers;
+    this.shares = new TimeShares(clock);
   }
 
   /** Records that a tenant is active. Call it for all work, including small requests. */
   recordActivity(tenant: string): void {
+    if (this.isShared) this.shares.charge(tenant, 0);
     if (tenant === this.lastTenant || tenant === "") return;
     if (this.lastTenant !== "") this.sharedLeft = constants.sharedIterations;
     this.lastTenant = tenant;
@@ -163,8 +214,8 @@ export class FairScheduler {
 
   /** Like `run`, for work that the node may start by itself, which makes no tenant active. */
   runQuietly(tenant: string, client: object, step: WorkStep): void {
-    if (this.spentMs < this.sliceMs && !this.hasPending(tenant, client) && this.runStep(step))
-      return;
+    const mayRun = this.spentMs < this.sliceMs && !this.hasPending(tenant, client);
+    if (mayRun && !this.shares.isPaused(tenant) && this.runStep(tenant, step)) return;
     let work = this.tenants.get(tenant);
     if (!work) {
       work = new TenantWork(this.virtualTimeMs);
@@ -184,7 +235,7 @@ export class FairScheduler {
   }
 
   /** @returns whether the work is complete */
-  private runStep(step: WorkStep): boolean {
+  private runStep(tenant: string, step: WorkStep): boolean {
     const fromMs = this.clock.monotonicMs();
     const untilMs = fromMs + constants.sliceStepMs;
     let isDone = step();
@@ -194,6 +245,7 @@ export class FairScheduler {
       nowMs = this.clock.monotonicMs();
     }
     this.spentMs += nowMs - fromMs;
+    if (this.isShared) this.shares.charge(tenant, nowMs - fromMs);
     this.schedule();
     return isDone;
   }
@@ -209,16 +261,31 @@ export class FairScheduler {
     this.isScheduled = false;
     this.spentMs = 0;
     if (this.sharedLeft > 0) this.sharedLeft--;
-    while (this.tenants.size > 0 && this.spentMs < this.sliceMs) this.step();
+    while (this.tenants.size > 0 && this.spentMs < this.sliceMs) {
+      const next = this.next();
+      if (next === null) {
+        this.pollLater();
+        return;
+      }
+      this.step(...next);
+    }
     if (this.tenants.size > 0) this.schedule();
   }
 
-  private step(): void {
-    const [tenant, work] = this.next();
+  private pollLater(): void {
+    if (this.isPolling) return;
+    this.isPolling = true;
+    this.timers.after(constants.pausePollMs, () => {
+      this.isPolling = false;
+      this.schedule();
+    });
+  }
+
+  private step(tenant: string, work: TenantWork): void {
     const [pending] = work.clients.values() as Iterable<ClientWork> as [ClientWork];
     if (this.isShared) this.recordActivity(tenant);
     const before = this.spentMs;
-    const isDone = this.runStep(pending.steps[0] as WorkStep);
+    const isDone = this.runStep(tenant, pending.steps[0] as WorkStep);
     work.usedMs += this.spentMs - before;
     if (isDone) pending.steps.shift();
     // Move the client to the end of the round robin if it has more work.
@@ -227,13 +294,14 @@ export class FairScheduler {
     if (work.clients.size === 0) this.tenants.delete(tenant);
   }
 
-  private next(): [string, TenantWork] {
+  /** Returns the tenant that has used the least time, or null if all are paused. */
+  private next(): [string, TenantWork] | null {
     let min: [string, TenantWork] | null = null;
     for (const entry of this.tenants) {
-      if (min === null || entry[1].usedMs < min[1].usedMs) min = entry;
+      if (min !== null && entry[1].usedMs >= min[1].usedMs) continue;
+      if (!this.shares.isPaused(entry[0])) min = entry;
     }
-    const found = min as [string, TenantWork];
-    this.virtualTimeMs = Math.max(this.virtualTimeMs, found[1].usedMs);
-    return found;
+    if (min !== null) this.virtualTimeMs = Math.max(this.virtualTimeMs, min[1].usedMs);
+    return min;
   }
 }

@@ -9,7 +9,7 @@ import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import type { Effects, TimerHandle } from "../base/effects.ts";
 import type { QueueError } from "../base/errors.ts";
-import { FairScheduler, type Steps } from "../base/fair-scheduler.ts";
+import { FairScheduler, type Steps, type TimeShares } from "../base/fair-scheduler.ts";
 import { featureLevels } from "../base/feature-level.ts";
 import { RequestBudget } from "../base/request-budget.ts";
 import type { Grant } from "../base/task/grant.ts";
@@ -319,6 +319,10 @@ export class ShardRouter implements Router, ShardListener {
   /** Runs steps in a tenant's time slices. @param tenant - "" for the node's own work */
   inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result> {
     return runInSteps(this.scheduler, tenant, steps);
+  }
+
+  get shares(): TimeShares {
+    return this.scheduler.shares;
   }
 
   /** The number of claims waiting on this node. */

@@ -57,6 +57,8 @@ export interface ApplierDeps extends Pick<Effects, "clock" | "timers"> {
   /** Applies a committed membership change. */
   confChange(entry: Entry): void;
   checkpoints(): CheckpointPressure;
+  /** Reports the time that a command and its follow-ups took, if the shard has several tenants. */
+  charge(command: Command, ms: number): void;
   /** Called after each slice. */
   onSliceEnd(): void;
   fatal(error: unknown): void;
@@ -89,6 +91,10 @@ export class EntryApplier {
   /** Whether the rest of this entry consists of internal commands. */
   private inInternalCommands = false;
   private point: AppliedPoint;
+  /** The command whose time is being measured, and its time in earlier slices. */
+  private timed: Command | null = null;
+  private timedMs = 0;
+  private timedFromMs = 0;
 
   constructor(deps: ApplierDeps, applied: AppliedPoint) {
     this.deps = deps;
@@ -165,9 +171,12 @@ export class EntryApplier {
         return;
       }
       const fromMs = clock.monotonicMs();
+      this.timedFromMs = fromMs;
       const pause = this.runSlice();
+      const toMs = clock.monotonicMs();
+      this.timedMs += toMs - this.timedFromMs;
       // The checkpoint may take just as long, so it gets its own event-loop iteration.
-      const isLong = clock.monotonicMs() - fromMs > constants.shardYieldMs;
+      const isLong = toMs - fromMs > constants.shardYieldMs;
       this.isShort = !isLong;
       const mayWait = pause === "done" || pause === "yield";
       if (isLong && mayWait && this.deps.checkpoints().isReady) {
@@ -251,7 +260,7 @@ export class EntryApplier {
       this.deferredResult?.();
       this.deferredResult = null;
       const isNew = this.command === null;
-      this.command ??= this.reader.next();
+      if (isNew) this.command = this.nextCommand(this.reader);
       if (!this.command) break;
       if (this.yieldsToResponses(this.command)) return "yield";
       // Decoding a large command, or the follow-ups before it, may have used up the slice.
@@ -274,6 +283,18 @@ export class EntryApplier {
     this.reader = null;
     this.callbacks = null;
     return null;
+  }
+
+  /** Charges the previous command, and starts to time the next one. */
+  private nextCommand(reader: EntryReader): Command | null {
+    const { clock, state } = this.deps;
+    if (this.timed === null && state.tenants.size < 2) return reader.next();
+    const nowMs = clock.monotonicMs();
+    if (this.timed) this.deps.charge(this.timed, this.timedMs + nowMs - this.timedFromMs);
+    this.timedMs = 0;
+    this.timedFromMs = nowMs;
+    this.timed = reader.next();
+    return this.timed;
   }
 
   /**

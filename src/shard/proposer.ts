@@ -4,12 +4,13 @@
  * come from different senders.
  *
  * Each tenant has its own backlog, and entries are filled by deficit round robin, so one tenant's
- * flood does not delay the others.
+ * flood does not delay the others. A heavy tenant may also be paused (base/fair-scheduler.ts).
  */
 
 import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import { errorCodes, QueueError } from "../base/errors.ts";
+import type { TimeShares } from "../base/fair-scheduler.ts";
 import { type BlockKeySource, blockKeyBytes, taskIdBytes } from "../base/task/id.ts";
 import { taskKeyIn } from "../base/task/metadata.ts";
 import type { CreateResult } from "../queue/command.ts";
@@ -76,6 +77,9 @@ export function canShareBlock(
 
 /** The maximum number of commands per tenant that `waitingWork` yields. */
 const scannedCommandsMax = 256;
+
+/** The apply time over which the cost of a kind of command is averaged. */
+const applyTimeWindowMs = 50;
 
 /** A block under construction: several drafts merged into one create command. */
 class BlockDraft implements CommandCallback {
@@ -169,6 +173,8 @@ class TenantBacklog {
   bytes = 0;
   /** The weight that it may still add in this round; negative after an overdraft. */
   credit = 0;
+  /** Whether the next entry leaves it out. */
+  isPaused = false;
   readonly openBlocks = new Map<string, BlockDraft>();
 
   constructor(tenant: string) {
@@ -212,6 +218,8 @@ export class Proposer {
   private lastTenant = "";
   /** How many more entries use the smaller weight limit for multi-tenant load. */
   private sharedLeft = 0;
+  /** Decaying sums of the apply time and the estimated work of each kind of command. */
+  private readonly applyTimes = new Map<Command["kind"], { ms: number; work: number }>();
 
   /** @param isServing - whether a command added now will be proposed or failed by `failAll` */
   constructor(
@@ -281,10 +289,35 @@ export class Proposer {
     this.push(backlog, { callback, command, bytes, section });
   }
 
+  /** Decides which tenants the next entry leaves out. */
+  pause(shares: Pick<TimeShares, "isPaused"> | undefined): void {
+    for (const backlog of this.backlogs.values()) {
+      backlog.isPaused = shares?.isPaused(backlog.tenant) === true;
+    }
+  }
+
+  /** Corrects the weight of later commands of the same kind, which depends on the state too. */
+  recordApplyTime(command: Command, ms: number): void {
+    const sums = this.applyTimes.get(command.kind) ?? { ms: 0, work: 0 };
+    this.applyTimes.set(command.kind, sums);
+    const kept = Math.max(0, 1 - ms / applyTimeWindowMs);
+    sums.ms = sums.ms * kept + ms;
+    sums.work = sums.work * kept + workOf(tasksOf(command));
+  }
+
+  private weightOf({ command, callback }: QueuedCommand, bytes: number): number {
+    const work = workOf(command === null ? (callback as BlockDraft).count : tasksOf(command));
+    const sums = this.sharedLeft > 0 ? this.applyTimes.get(command?.kind ?? "create") : undefined;
+    if (!sums) return bytes + work;
+    const ms = (work * sums.ms) / sums.work;
+    const measured = (ms / constants.sharedEntryMs) * constants.sharedEntryWeight;
+    return Math.max(bytes + work, Math.min(measured, constants.sharedEntryWeight));
+  }
+
   /** Yields the first waiting commands of the wanted tenants, and the internal commands. */
   *waitingWork(isWanted: (tenant: string) => boolean): Iterable<Command | NewTasks> {
-    for (const { tenant, waiting, head } of this.backlogs.values()) {
-      if (tenant !== "" && !isWanted(tenant)) continue;
+    for (const { tenant, waiting, head, isPaused } of this.backlogs.values()) {
+      if (isPaused || (tenant !== "" && !isWanted(tenant))) continue;
       const end = Math.min(waiting.length, head + scannedCommandsMax);
       for (let i = head; i < end; i++) {
         const { command, callback } = waiting[i] as QueuedCommand;
@@ -354,7 +387,7 @@ export class Proposer {
     }
   }
 
-  /** Builds one entry from the backlogs, round robin. Returns null if nothing is waiting. */
+  /** Builds one entry from the backlogs, round robin. Returns null if all are empty or paused. */
   take(leaderTimeMs: number): ProposedEntry | null {
     if (this.waitingCount === 0) return null;
     this.trackTenants();
@@ -362,6 +395,7 @@ export class Proposer {
     let hasInternal = false;
     // A backlog that is reinserted at the end is visited again by this loop.
     for (const backlog of this.backlogs.values()) {
+      if (backlog.isPaused) continue;
       const isOnly = this.backlogs.size === 1;
       if (!isOnly) backlog.credit += constants.proposerQuantum;
       hasInternal ||= backlog.tenant === "";
@@ -370,6 +404,7 @@ export class Proposer {
       this.backlogs.delete(backlog.tenant);
       if (backlog.count > 0) this.backlogs.set(backlog.tenant, backlog);
     }
+    if (draft.items.length === 0) return null;
     const { bytes } = draft;
     // Each tenant's commands are already in order, and claims do not affect other tenants.
     const items = hasInternal ? draft.items.toSorted((a, b) => a.section - b.section) : draft.items;
@@ -396,7 +431,7 @@ export class Proposer {
     while (backlog.count > 0 && (isOnly || backlog.credit > 0)) {
       const item = backlog.waiting[backlog.head] as QueuedCommand;
       const bytes = sizeOf(item);
-      const weight = weightOf(item, bytes);
+      const weight = this.weightOf(item, bytes);
       const fits =
         items.length < constants.entryCommands &&
         draft.bytes + bytes <= constants.entryBytes &&
@@ -451,13 +486,13 @@ function sizeOf(item: QueuedCommand): number {
   return item.command === null ? item.bytes + (item.callback as BlockDraft).bytes : item.bytes;
 }
 
-function weightOf(item: QueuedCommand, bytes: number): number {
-  return bytes + constants.proposerCommandWeight + tasksOf(item) * constants.proposerTaskWeight;
+/** Returns the part of a command's weight that does not depend on its size. */
+function workOf(tasks: number): number {
+  return constants.proposerCommandWeight + tasks * constants.proposerTaskWeight;
 }
 
 /** Returns how many tasks a command may touch, which predicts its cost better than its size. */
-function tasksOf({ command, callback }: QueuedCommand): number {
-  if (command === null) return (callback as BlockDraft).count;
+function tasksOf(command: Command): number {
   switch (command.kind) {
     case "create":
     case "claim":

@@ -9,6 +9,7 @@ import type { ShardBudget } from "../base/constants/budget.ts";
 import type { TenantQuotas } from "../base/constants/tenancy.ts";
 import type { Effects, GarbageCollector } from "../base/effects.ts";
 import type { QueueError } from "../base/errors.ts";
+import type { TimeShares } from "../base/fair-scheduler.ts";
 import type { Grant } from "../base/task/grant.ts";
 import type { ClaimedTasks, Settings } from "../queue/command.ts";
 import type { StoreReader } from "../queue/footprint.ts";
@@ -224,6 +225,8 @@ export interface ShardOptions {
  * delivered after each round of applying, never synchronously from a call to the shard.
  */
 export interface ShardListener extends Partial<Pick<ShardData, "inSteps">> {
+  /** Is charged for each command, and decides whose commands must wait. */
+  readonly shares?: TimeShares;
   /**
    * Called before a log entry is built. A claim submitted now with `isLast` receives the tasks that
    * the same entry creates, which takes one commit instead of two.

@@ -9,6 +9,7 @@
 
 import type { ShardId } from "../base/brand.ts";
 import { defaultBudget, type ShardBudget } from "../base/constants/budget.ts";
+import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import { QueueError } from "../base/errors.ts";
 import { finishSteps, type Steps } from "../base/fair-scheduler.ts";
@@ -89,6 +90,7 @@ export class LiveShard implements Shard, ShardData {
   private listener: ShardListener | null = null;
   private readonly proposals = new Proposals();
   private flushScheduled = false;
+  private isPolling = false;
   private readonly fence: FenceWriter;
   private readonly tokens: TokenGuard;
   private serving = false;
@@ -271,6 +273,10 @@ export class LiveShard implements Shard, ShardData {
         levelRaised: (level) => this.levels.raised(level),
         confChange: (entry) => this.consensus.changeMembership(entry),
         checkpoints: () => this.checkpointer,
+        charge: (command, ms) => {
+          this.proposer.recordApplyTime(command, ms);
+          this.listener?.shares?.charge("tenant" in command ? command.tenant : "", ms);
+        },
         onSliceEnd: () => this.onSliceEnd(),
         fatal: (error) => this.fail(error),
       },
@@ -479,11 +485,22 @@ export class LiveShard implements Shard, ShardData {
     // FIFO.
     if (this.proposals.weight > this.proposer.weightMax) return;
     const now = this.leaderClock.now();
+    this.proposer.pause(this.listener?.shares);
     this.listener?.beforeEntry?.(this, (isWanted) =>
       pendingTasks(this.proposer.waitingWork(isWanted), this.state, now),
     );
     const proposal = this.proposer.take(now);
     if (proposal) this.propose(proposal);
+    else this.flushAfterPause();
+  }
+
+  private flushAfterPause(): void {
+    if (this.isPolling) return;
+    this.isPolling = true;
+    this.deps.timers.after(constants.pausePollMs, () => {
+      this.isPolling = false;
+      this.scheduleFlush();
+    });
   }
 
   /**

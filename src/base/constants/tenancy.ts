@@ -15,6 +15,21 @@ export const tenancyConstants = {
   sliceMs: 1.5,
   /** The time slice when only one tenant is active. */
   sliceSingleTenantMs: 4,
+  /**
+   * The share of the time that a heavy tenant's steps and commands get while a light tenant is active.
+   * Its network I/O, checkpoints and garbage collection take about as much again.
+   */
+  heavyShare: 1 / 3,
+  /** A tenant this far ahead of its share is heavy. One that is less than half as far is light. */
+  heavyDebtMs: 8,
+  /** Bounds one pause. */
+  heavyDebtMsMax: 150,
+  /** How long a light tenant stays active after its last work: one round trip and one disk write. */
+  lightActiveMs: 5,
+  /** The interval at which paused work checks whether it may continue. */
+  pausePollMs: 1,
+  /** Tenants whose use of time is remembered. Beyond this, all start again without debt. */
+  chargedTenants: 4096,
   /** Items in memory that one step of a scan visits. */
   scanStepItems: 256,
   /** Iterations with work from only one tenant after which the others count as inactive. */
@@ -42,6 +57,8 @@ export const tenancyConstants = {
    * entry.
    */
   sharedEntryWeight: 256 * KiB,
+  /** The time to apply `sharedEntryWeight`. Commands that are measured to be slower weigh more. */
+  sharedEntryMs: 2,
   /** Consecutive entries from one tenant after which the others count as inactive. */
   sharedEntries: 64,
   proposerCommandWeight: 3 * KiB,

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
-import { FairScheduler, type WorkStep } from "../../../src/base/fair-scheduler.ts";
+import { FairScheduler, TimeShares, type WorkStep } from "../../../src/base/fair-scheduler.ts";
 
 /** A clock that only work advances, and an event loop that the test steps. */
 function loop() {
@@ -11,7 +11,13 @@ function loop() {
     clock: { monotonicMs: () => nowMs, wallMs: () => nowMs },
     timers: {
       soon: (callback) => soon.push(callback),
-      after: () => assert.fail("no timer is needed"),
+      after: (ms, callback) => {
+        soon.push(() => {
+          nowMs += ms;
+          callback();
+        });
+        return { cancel: () => undefined };
+      },
     },
   });
   /** Work of `steps` steps that take `ms` each. */
@@ -153,4 +159,79 @@ test("a single tenant gets longer slices until another one becomes active", () =
   assert.ok(iterate() <= 2 * constants.sliceStepMs + 0.1);
   for (let i = 0; i < constants.sharedIterations; i++) iterate();
   assert.ok(iterate() >= constants.sliceSingleTenantMs - 0.1);
+});
+
+/** Time shares on a clock that only work and waiting advance. */
+function sharedTime() {
+  let nowMs = 0;
+  const shares = new TimeShares({ monotonicMs: () => nowMs });
+  const wait = (ms: number) => {
+    nowMs += ms;
+  };
+  const work = (tenant: string, ms: number) => {
+    wait(ms);
+    shares.charge(tenant, ms);
+  };
+  /** Runs commands of 10 ms for 10 s, beside light requests. @returns their share of the time */
+  const heavyShare = (tenant: string, lightEveryMs: number): number => {
+    let [usedMs, lightMs] = [0, nowMs];
+    for (const endMs = nowMs + 10_000; nowMs < endMs; ) {
+      if (nowMs >= lightMs) {
+        work("light", 0.1);
+        lightMs = nowMs + lightEveryMs;
+      }
+      if (shares.isPaused(tenant)) wait(1);
+      else {
+        work(tenant, 10);
+        usedMs += 10;
+      }
+    }
+    return usedMs / 10_000;
+  };
+  return { shares, wait, work, heavyShare };
+}
+
+test("a heavy tenant, and the node's own work, get their share beside an active light tenant", () => {
+  for (const tenant of ["heavy", ""]) {
+    const share = sharedTime().heavyShare(tenant, 1);
+    assert.ok(Math.abs(share - constants.heavyShare) < 0.01, `${share}`);
+  }
+});
+
+test("occasional light requests cost a heavy tenant little", () => {
+  assert.ok(sharedTime().heavyShare("heavy", 100) > 0.9);
+});
+
+test("heavy tenants do not pause each other, and the node's own work pauses nobody", () => {
+  const { shares, work } = sharedTime();
+  for (let i = 0; i < 100; i++) {
+    for (const tenant of ["a", "b"]) work(tenant, 10);
+    work("", 0.1);
+    assert.ok(!shares.isPaused("a") && !shares.isPaused("b"));
+  }
+});
+
+test("a pause is bounded, however long the work before it", () => {
+  const { shares, wait, work } = sharedTime();
+  work("light", 0.1);
+  work("heavy", 60_000);
+  assert.ok(shares.isPaused("heavy"));
+  wait(constants.heavyDebtMsMax);
+  work("light", 0.1);
+  assert.ok(!shares.isPaused("heavy"));
+});
+
+test("paused steps continue when the light tenant stays away", () => {
+  const { turns: scheduler, work, turn: iterate } = loop();
+  let isDone = false;
+  const steps = work(2, 30, () => {
+    isDone = true;
+  });
+  scheduler.recordActivity("heavy");
+  for (let i = 0; i < 2; i++) scheduler.recordActivity("light");
+  scheduler.run("heavy", {}, steps);
+  scheduler.recordActivity("light");
+  assert.equal(iterate(), 0);
+  for (let i = 0; i < 3 * constants.lightActiveMs; i++) iterate();
+  assert.ok(isDone);
 });

@@ -173,3 +173,26 @@ test("internal commands go after client commands", () => {
   const kinds = commands(all.take(1000)).map(({ kind }) => kind);
   assert.deepEqual(kinds, ["create", "create", "expire"]);
 });
+
+test("a paused tenant's commands wait, and those of others do not", () => {
+  const all = proposer();
+  for (const tenant of ["a", "b"]) all.addCreate(draft(tenant));
+  all.pause({ isPaused: (tenant) => tenant === "a" });
+  const next = () => commands(all.take(1000)).map(({ tenant }) => tenant);
+  assert.deepEqual([next(), next()], [["b"], []]);
+  assert.deepEqual([...all.waitingWork(() => true)], []);
+  all.pause({ isPaused: () => false });
+  assert.deepEqual(next(), ["a"]);
+});
+
+test("with several tenants, an entry has fewer commands of a kind that applies slowly", () => {
+  const all = proposer();
+  const sink = { done: () => undefined, failed: () => undefined };
+  const request = { queues: null, count: 1, bytesMax: 1, leaseMs: 1, workerId: "w" };
+  const claim = { kind: "claim", tenant: "a", isLeaseOpen: false, ...request } as const;
+  for (let i = 0; i < 1000; i++) all.add(claim, 0, sink);
+  all.addCreate(draft("b"));
+  assert.ok(commands(all.take(1000)).length > 50);
+  all.recordApplyTime(claim, constants.sharedEntryMs / 4);
+  assert.equal(commands(all.take(1000)).length, 4);
+});
