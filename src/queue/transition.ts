@@ -71,6 +71,9 @@ function operation(from: number[], to: number[], effects: Partial<Operation> = {
   };
 }
 
+/** Beyond this many changed due times, one pass over the block is faster than one per time. */
+const countedTimesMin = 8;
+
 /** The worker received the task and responded. */
 const reported = { startDeadline: "clear" } as const;
 const handedBack = { ...reported, attempts: "refund" } as const;
@@ -353,15 +356,17 @@ export class Transition {
   /** An index row exists if and only if some task of the block belongs to it. */
   private updateRows(index: DueIndex, changes: readonly number[]): void {
     const { block, state } = this;
+    const isDue = index === state.due;
+    const counts = isDue && changes.length > 2 * countedTimesMin ? block.countsByDue() : null;
     for (let i = 0; i < changes.length; i += 2) {
       const timeMs = changes[i] as number;
       const change = changes[i + 1] as number;
       if (change === 0) continue;
       const entered = Math.max(change, 0);
-      const count =
-        index === state.due ? block.countDue(timeMs) : block.countRetained(timeMs, entered + 1);
+      let count = counts && (counts.get(timeMs) ?? 0);
+      count ??= isDue ? block.countDue(timeMs) : block.countRetained(timeMs, entered + 1);
       if (count !== entered) continue;
-      const rows = index === state.due && timeMs >= wallDueBase ? state.wallDue : index;
+      const rows = isDue && timeMs >= wallDueBase ? state.wallDue : index;
       if (change > 0) rows.add(state.overlay, timeMs, block.key);
       else rows.remove(state.overlay, timeMs, block.key);
     }

@@ -358,7 +358,7 @@ export class ShardLimiters implements Limiters {
       // Overrides are deleted with their limit, because they could not be removed afterwards.
       this.setOverride(pool, settings && pool.override);
     }
-    this.relinkQueues(limit);
+    for (const { queue } of [...limit.limiters]) this.settingsChanged(queue);
     this.dropLimitIfUnused(limit);
   }
 
@@ -420,7 +420,12 @@ export class ShardLimiters implements Limiters {
     for (const limiter of [...limit.limiters].sort((a, b) => a.queue.id - b.queue.id)) {
       for (let priority = 0; priority < 10; priority++) this.parking.load(limiter, priority, key);
     }
-    this.relinkQueues(limit);
+    for (const limiter of [...limit.limiters]) {
+      this.stopSavingFor(limiter.queue);
+      // Earlier releases relink all keys, which may record the running tasks of others.
+      if (hasLevel(this.host, "admission")) this.relink(limiter.keyQueuesOf(key));
+      else this.settingsChanged(limiter.queue);
+    }
   }
 
   /** Applies the override and the limit's current settings to the pool and its used permits. */
@@ -432,10 +437,6 @@ export class ShardLimiters implements Limiters {
     if (hasLevel(this.host, "rules")) pool.window.retime(before, pool.rate, timeMs);
     if (pool.savesFor) this.stopSaving(pool);
     this.pools.add(pool);
-  }
-
-  private relinkQueues({ limiters }: Limit): void {
-    for (const { queue } of [...limiters]) this.settingsChanged(queue);
   }
 
   private poolOf(limit: Limit, key: string): PermitPool {
@@ -512,12 +513,16 @@ export class ShardLimiters implements Limiters {
     for (const limit of limiter.limits) limit.limiters.add(limiter);
     limiter.pools = limiter.limits.map(({ all }) => all).filter((pool) => pool.isBounded);
     for (const pool of limiter.pools) this.lease(pool, queue.occupied);
-    for (const keyQueue of limiter.keyQueues.values()) {
+    this.relink(limiter.keyQueues.values());
+    for (const limit of before) this.dropLimitIfUnused(limit);
+  }
+
+  private relink(keyQueues: Iterable<KeyQueue>): void {
+    for (const keyQueue of keyQueues) {
       this.leave(keyQueue);
       this.join(keyQueue);
       recordRunningTasks(this.host.overlay, keyQueue);
     }
-    for (const limit of before) this.dropLimitIfUnused(limit);
   }
 
   /** Attaches a key queue to the pools of its key. */

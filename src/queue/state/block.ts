@@ -228,6 +228,17 @@ export class TaskBlock {
     return found;
   }
 
+  /** Returns `countDue` for every time for which it is not 0. */
+  countsByDue(): ReadonlyMap<number, number> {
+    const counts = new Map<number, number>();
+    const add = (due: number) => counts.set(due, (counts.get(due) ?? 0) + 1);
+    for (let i = 0; i < this.count; i++) {
+      if (isPending(this.get(col.STATE, i))) add(this.get(col.DUE, i));
+      if (this.waitsForStart(i)) add(this.get(col.START_BY, i));
+    }
+    return counts;
+  }
+
   private countStartBy(due: number): number {
     let found = 0;
     for (let i = 0; i < this.count; i++) {
