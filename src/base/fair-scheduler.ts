@@ -123,7 +123,9 @@ export class TimeShares {
   /** The monotonic time at which each tenant's past work is paid off at its share (GCRA). */
   private readonly paidOffMs = new Map<string, number>();
   private lightTenant = "";
-  private lightUntilMs = Number.NEGATIVE_INFINITY;
+  /** The time since the light tenant's last work in which it could have sent another request. */
+  private idleMs = 0;
+  private polledMs = 0;
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
     this.clock = clock;
@@ -135,23 +137,41 @@ export class TimeShares {
    */
   charge(tenant: string, ms: number): void {
     const nowMs = this.clock.monotonicMs();
-    const fromMs = nowMs - ms;
-    // The light tenant could not send its next request during this work.
-    if (this.lightUntilMs > fromMs) this.lightUntilMs += ms;
-    const paidOffMs = Math.max(this.paidOffMs.get(tenant) ?? 0, fromMs) + ms / constants.heavyShare;
-    if (tenant !== "" && paidOffMs - nowMs < constants.heavyDebtMs / 2) {
+    const fromMs = Math.max(this.paidOffMs.get(tenant) ?? 0, nowMs - ms);
+    let paidOffMs = fromMs + ms / constants.heavyShare;
+    const isLight = paidOffMs - nowMs < constants.heavyDebtMs / 2;
+    if (isLight && tenant !== "") {
       this.lightTenant = tenant;
-      this.lightUntilMs = nowMs + constants.lightActiveMs;
+      this.idleMs = 0;
+      this.polledMs = nowMs;
     } else if (tenant === this.lightTenant) this.lightTenant = "";
+    // The heavy tenants divide one share among them.
+    if (!isLight) paidOffMs += (ms / constants.heavyShare) * this.countHeavy(tenant, nowMs);
     if (this.paidOffMs.size >= constants.chargedTenants) this.paidOffMs.clear();
     this.paidOffMs.set(tenant, Math.min(paidOffMs, nowMs + constants.heavyDebtMsMax));
+  }
+
+  /** Counts the heavy tenants other than `tenant`, and forgets those without debt. */
+  private countHeavy(tenant: string, nowMs: number): number {
+    let count = 0;
+    for (const [name, paidOffMs] of this.paidOffMs) {
+      if (paidOffMs <= nowMs) this.paidOffMs.delete(name);
+      else if (name !== tenant && paidOffMs - nowMs >= constants.heavyDebtMs / 2) count++;
+    }
+    return count;
   }
 
   /** Returns whether the tenant's work must wait. Poll again after `constants.pausePollMs`. */
   isPaused(tenant: string): boolean {
     if (this.lightTenant === "" || this.lightTenant === tenant) return false;
     const nowMs = this.clock.monotonicMs();
-    if (nowMs >= this.lightUntilMs) return false;
+    // In a longer interval the event loop was busy, and could not have read a request.
+    this.idleMs += Math.min(nowMs - this.polledMs, constants.pausePollMs);
+    this.polledMs = nowMs;
+    if (this.idleMs > constants.lightActiveMs) {
+      this.lightTenant = "";
+      return false;
+    }
     return (this.paidOffMs.get(tenant) ?? 0) - nowMs > constants.heavyDebtMs;
   }
 }

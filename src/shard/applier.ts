@@ -57,7 +57,9 @@ export interface ApplierDeps extends Pick<Effects, "clock" | "timers"> {
   /** Applies a committed membership change. */
   confChange(entry: Entry): void;
   checkpoints(): CheckpointPressure;
-  /** Reports the time that a command and its follow-ups took, if the shard has several tenants. */
+  /** Returns whether the shard has several tenants. */
+  isShared(): boolean;
+  /** Reports the time that a command and its follow-ups took, while `isShared`. */
   charge(command: Command, ms: number): void;
   /** Called after each slice. */
   onSliceEnd(): void;
@@ -214,9 +216,9 @@ export class EntryApplier {
   }
 
   private runSlice(): PauseReason {
-    const { clock, state } = this.deps;
-    const isShared = state.tenants.size > 1;
-    const untilMs = clock.monotonicMs() + (isShared ? sharedSliceMs : singleTenantSliceMs);
+    const { clock } = this.deps;
+    const untilMs =
+      clock.monotonicMs() + (this.deps.isShared() ? sharedSliceMs : singleTenantSliceMs);
     for (;;) {
       const batch = this.batches[0];
       if (!batch) return "done";
@@ -287,9 +289,8 @@ export class EntryApplier {
 
   /** Charges the previous command, and starts to time the next one. */
   private nextCommand(reader: EntryReader): Command | null {
-    const { clock, state } = this.deps;
-    if (this.timed === null && state.tenants.size < 2) return reader.next();
-    const nowMs = clock.monotonicMs();
+    if (this.timed === null && !this.deps.isShared()) return reader.next();
+    const nowMs = this.deps.clock.monotonicMs();
     if (this.timed) this.deps.charge(this.timed, this.timedMs + nowMs - this.timedFromMs);
     this.timedMs = 0;
     this.timedFromMs = nowMs;

@@ -234,6 +234,11 @@ export class Proposer {
     this.limits = limits;
   }
 
+  /** Whether recent entries had commands of several tenants. */
+  get isShared(): boolean {
+    return this.sharedLeft > 0;
+  }
+
   get isEmpty(): boolean {
     return this.waitingCount === 0;
   }
@@ -307,7 +312,7 @@ export class Proposer {
 
   private weightOf({ command, callback }: QueuedCommand, bytes: number): number {
     const work = workOf(command === null ? (callback as BlockDraft).count : tasksOf(command));
-    const sums = this.sharedLeft > 0 ? this.applyTimes.get(command?.kind ?? "create") : undefined;
+    const sums = this.isShared ? this.applyTimes.get(command?.kind ?? "create") : undefined;
     if (!sums) return bytes + work;
     const ms = (work * sums.ms) / sums.work;
     const measured = (ms / constants.sharedEntryMs) * constants.sharedEntryWeight;
@@ -458,7 +463,7 @@ export class Proposer {
 
   /** The maximum weight of one entry, and of all proposed but unapplied entries. */
   get weightMax(): number {
-    return this.sharedLeft > 0 ? constants.sharedEntryWeight : constants.entryWeight;
+    return this.isShared ? constants.sharedEntryWeight : constants.entryWeight;
   }
 
   private trackTenants(): void {

@@ -273,6 +273,8 @@ export class LiveShard implements Shard, ShardData {
         levelRaised: (level) => this.levels.raised(level),
         confChange: (entry) => this.consensus.changeMembership(entry),
         checkpoints: () => this.checkpointer,
+        // A tenant with only elections or ownership groups has no queues.
+        isShared: () => state.tenants.size > 1 || this.proposer.isShared,
         charge: (command, ms) => {
           this.proposer.recordApplyTime(command, ms);
           this.listener?.shares?.charge("tenant" in command ? command.tenant : "", ms);

@@ -235,3 +235,18 @@ test("paused steps continue when the light tenant stays away", () => {
   for (let i = 0; i < 3 * constants.lightActiveMs; i++) iterate();
   assert.ok(isDone);
 });
+
+test("heavy tenants divide one share among them", () => {
+  const { shares, wait, work } = sharedTime();
+  let usedMs = 0;
+  for (let idleMs = 0; idleMs + usedMs < 10_000; idleMs++) {
+    for (const tenant of ["a", "b", "c"]) {
+      work("light", 0);
+      if (shares.isPaused(tenant)) continue;
+      work(tenant, 10);
+      usedMs += 10;
+    }
+    wait(1);
+  }
+  assert.ok(usedMs / 10_000 < constants.heavyShare + 0.05, `${usedMs}`);
+});
