@@ -1,0 +1,229 @@
+/**
+ * `npm run bench:everyday -- [shape ...] [options]`
+ *
+ * Measures the tasks that applications create (load/everyday-shapes.ts) with single awaited calls. The
+ * systems take turns, each on a new server.
+ *
+ *   --other <dist>     also measures another build, with its own client
+ *   --peers <names>    also measures bullmq, rabbitmq or both, separated by a comma
+ *   --rounds 3         --nodes 1    --shards 1    --scale 1 (of the task counts)
+ *   --seconds 300      the length of the shape `sustained`, which runs only if it is named
+ *   --retention 86400  in seconds
+ *   --profile <folder> writes CPU profiles of this build's server and client
+ *   --save <name>      writes results/<date>-<name>.json
+ */
+import { fork } from "node:child_process";
+import { once } from "node:events";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { fileURLToPath, pathToFileURL } from "node:url";
+import { parseArgs } from "node:util";
+import { ClusterProcess } from "./cluster-process.ts";
+import {
+  type EverydayEvent,
+  type EverydayPlan,
+  type EverydayTarget,
+  type Shape,
+  shapes,
+} from "./load/everyday-shapes.ts";
+import { buildLoad, loadEntry } from "./load-build.ts";
+import { describeMachine } from "./measure/machine.ts";
+import { cpuMs, parseCpuTicks, UsageSampler } from "./measure/process-usage.ts";
+import { median } from "./measurement.ts";
+import { NodeProcess } from "./node-process.ts";
+import { distFolder, resultsFolder } from "./paths.ts";
+import { RabbitmqServer, rabbitmqVersion } from "./peers/rabbitmq-server.ts";
+import { RedisServer, redisVersion } from "./peers/redis-server.ts";
+
+const { values, positionals } = parseArgs({
+  allowPositionals: true,
+  options: {
+    other: { type: "string" },
+    peers: { type: "string", default: "" },
+    rounds: { type: "string", default: "3" },
+    nodes: { type: "string", default: "1" },
+    shards: { type: "string", default: "1" },
+    scale: { type: "string", default: "1" },
+    seconds: { type: "string", default: "300" },
+    retention: { type: "string", default: "86400" },
+    data: { type: "string", default: "/var/tmp" },
+    profile: { type: "string" },
+    save: { type: "string" },
+  },
+});
+const nodeCount = Number(values.nodes);
+
+/** One measured period: a phase, or ten seconds of a sustained run. */
+export interface Period {
+  readonly phase: "add" | "work" | "cycle";
+  /** Tasks per second. */
+  readonly rate: number;
+  readonly createP99Ms: number;
+  /** CPU time per task: the servers' main threads, their other threads, and the client. */
+  readonly mainUs: number;
+  readonly othersUs: number;
+  readonly clientUs: number;
+  /** Of the first server: peak anonymous memory, and the size of its directory (QuorumQ only). */
+  readonly memoryMb: number;
+  readonly diskMb: number;
+}
+
+interface Server {
+  readonly target: EverydayTarget;
+  readonly pids: readonly number[];
+  diskBytes?(): number;
+  stop(): Promise<void>;
+}
+
+interface Candidate {
+  readonly name: string;
+  readonly dist?: URL;
+  readonly execArgv?: readonly string[];
+  start(): Promise<Server>;
+}
+
+function quorumq(name: string, dist: URL, execArgv: readonly string[]): Candidate {
+  const env = {
+    QUORUMQ_STORAGE_NUM_SHARDS: values.shards,
+    QUORUMQ_RETENTION_DONE_SECONDS: values.retention,
+  };
+  const options = { folder: values.data, dist, env, execArgv };
+  const proto = new URL("../proto/producerpb.proto", dist);
+  const hasUniqueStream = existsSync(proto) && readFileSync(proto, "utf8").includes("unique_key");
+  async function start(): Promise<Server> {
+    const cluster = nodeCount > 1 ? await ClusterProcess.start(options, nodeCount) : null;
+    const leader = await (cluster?.leader() ?? NodeProcess.start(options));
+    const followers = cluster?.nodes.filter((node) => node !== leader) ?? [];
+    return {
+      target: { system: "quorumq", node: leader.target, hasUniqueStream },
+      pids: [leader, ...followers].map(({ pid }) => pid),
+      diskBytes: () => leader.diskBytes(),
+      stop: () => (cluster ?? leader).stop(),
+    };
+  }
+  return { name, dist, execArgv, start };
+}
+
+const peers: Readonly<Record<string, () => Candidate>> = {
+  bullmq: () => ({
+    name: `BullMQ (${redisVersion()}, synced each second)`,
+    async start() {
+      const server = await RedisServer.start(values.data, "everysec");
+      const target = { system: "bullmq", port: server.port } as const;
+      return { target, pids: [server.pid], stop: () => server.stop() };
+    },
+  }),
+  rabbitmq: () => ({
+    name: `RabbitMQ (${rabbitmqVersion()}, quorum queue)`,
+    async start() {
+      const server = await RabbitmqServer.start(values.data, nodeCount);
+      const target = { system: "rabbitmq", port: server.ports[0] ?? 0 } as const;
+      const pids = server.ports.map((_, i) => server.pidOf(i));
+      return { target, pids, stop: () => server.stop() };
+    },
+  }),
+};
+
+/** Returns the CPU times so far in ms: the servers' main threads, all their threads, and the client. */
+function cpuOf({ pids }: Server, clientPid: number): readonly [number, number, number] {
+  const mainMs = (pid: number) =>
+    10 * parseCpuTicks(readFileSync(`/proc/${pid}/task/${pid}/stat`, "latin1"));
+  const sum = (of: (pid: number) => number) => pids.reduce((total, pid) => total + of(pid), 0);
+  return [sum(mainMs), sum(cpuMs), cpuMs(clientPid)];
+}
+
+/** @throws Error if the load generator fails, as it does for a lost or duplicated task */
+async function measure(candidate: Candidate, shape: Shape): Promise<Period[]> {
+  const server = await candidate.start();
+  const env = { ...process.env, QUORUMQ_BENCH_DIST: fileURLToPath(candidate.dist ?? distFolder) };
+  const entry = loadEntry.replace(/main\.js$/u, "everyday-load.js");
+  const child = fork(entry, [], { env, execArgv: [...(candidate.execArgv ?? [])] });
+  const periods: Period[] = [];
+  const memory = new UsageSampler(server.pids[0] ?? 0);
+  let before = cpuOf(server, child.pid ?? 0);
+  child.on("message", (event: EverydayEvent) => {
+    const now = cpuOf(server, child.pid ?? 0);
+    if (event.kind === "end") {
+      const us = (i: 0 | 1 | 2) => Math.round((1000 * (now[i] - before[i])) / event.tasks);
+      periods.push({
+        phase: event.phase,
+        rate: Math.round((1000 * event.tasks) / event.ms),
+        createP99Ms: event.p99Ms,
+        ...{ mainUs: us(0), othersUs: us(1) - us(0), clientUs: us(2) },
+        memoryMb: Math.round(memory.rssMax / 1e6),
+        diskMb: Math.round((server.diskBytes?.() ?? 0) / 1e6),
+      });
+      memory.rssMax = 0;
+      console.log(`${candidate.name}: ${JSON.stringify(periods.at(-1))}`);
+    }
+    before = now;
+  });
+  child.send({
+    target: server.target,
+    shape: { ...shape, tasks: Math.ceil(shape.tasks * Number(values.scale)) },
+    seconds: shape.tasks === 0 ? Number(values.seconds) : 0,
+    retentionSeconds: Number(values.retention),
+  } satisfies EverydayPlan);
+  const [code] = await once(child, "exit");
+  memory.cancel();
+  await server.stop();
+  if (code !== 0) throw new Error(`${candidate.name}: the load generator exited with ${code}`);
+  return periods;
+}
+
+/** Returns the rates by which runs are compared. */
+function figuresOf(periods: readonly Period[]): Record<string, number> {
+  if (periods[0]?.phase !== "cycle") {
+    return Object.fromEntries(periods.map(({ phase, rate }) => [phase, rate]));
+  }
+  const mean = (some: readonly Period[]) =>
+    some.reduce((sum, { rate }) => sum + rate, 0) / some.length;
+  return { "first minute": mean(periods.slice(0, 6)), "last minute": mean(periods.slice(-6)) };
+}
+
+/** Prints each system's medians, and the median ratio of this build to it within a round. */
+function printSummary(title: string, runs: Readonly<Record<string, Period[][]>>): void {
+  const [own = []] = Object.values(runs).map((rounds) => rounds.map(figuresOf));
+  for (const [name, rounds] of Object.entries(runs)) {
+    const figures = rounds.map(figuresOf);
+    const cells = Object.keys(own[0] ?? {}).map((figure) => {
+      const rates = figures.map((round) => round[figure] ?? 0);
+      const ratio = median(rates.map((rate, i) => (own[i]?.[figure] ?? 0) / rate));
+      return `${figure} ${Math.round(median(rates)).toLocaleString("en")}/s (${ratio.toFixed(2)})`;
+    });
+    console.log(`= ${title} · ${name} · ${cells.join(" · ")}`);
+  }
+}
+
+function pick<T>(table: Readonly<Record<string, T>>, name: string): T {
+  const found = table[name];
+  if (found) return found;
+  console.error(`${name}: must be one of ${Object.keys(table).join(", ")}`);
+  return process.exit(64);
+}
+
+const profile = values.profile ? ["--cpu-prof", `--cpu-prof-dir=${values.profile}`] : [];
+const candidates = [
+  quorumq("QuorumQ", distFolder, profile),
+  ...(values.other ? [quorumq("other build", pathToFileURL(`${values.other}/`), [])] : []),
+  ...values.peers.split(",").flatMap((name) => (name ? pick(peers, name)() : [])),
+];
+const names = positionals.length > 0 ? positionals : Object.keys(shapes).slice(0, -1);
+const results: Record<string, Record<string, Period[][]>> = {};
+buildLoad();
+for (const [name, shape] of names.map((name) => [name, pick<Shape>(shapes, name)] as const)) {
+  const runs: Record<string, Period[][]> = {};
+  for (let round = 0; round < Number(values.rounds); round++) {
+    for (const candidate of candidates) {
+      runs[candidate.name] = [...(runs[candidate.name] ?? []), await measure(candidate, shape)];
+    }
+  }
+  printSummary(shape.title, runs);
+  results[name] = runs;
+}
+if (values.save) {
+  const date = new Date().toISOString().slice(0, 10);
+  const { nodes, shards, retention } = values;
+  const saved = { date, machine: describeMachine(values.data), nodes, shards, retention, results };
+  writeFileSync(join(resultsFolder, `${date}-${values.save}.json`), `${JSON.stringify(saved)}\n`);
+}

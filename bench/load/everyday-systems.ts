@@ -1,0 +1,155 @@
+/** The clients of the everyday benchmark, each used as its documentation recommends. */
+import { randomUUID } from "node:crypto";
+import type * as Sdk from "../../src/client/index.ts";
+import { distFolder } from "../paths.ts";
+import type { EverydayPlan, Shape } from "./everyday-shapes.ts";
+import type { Target } from "./protocol.ts";
+
+export interface System {
+  /** Resolves when the server has acknowledged the task. */
+  add(number: number): Promise<unknown>;
+  /** Starts workers. The returned function stops them once their results are acknowledged. */
+  work(concurrency: number, handler: (number: number) => void): Promise<() => Promise<unknown>>;
+  /** Returns the number of unfinished tasks that the server has. */
+  unfinished(): Promise<number>;
+}
+
+interface Payload {
+  readonly number: number;
+}
+
+/** Derives each task's queue, options and payload from its number. */
+function tasksOf({ payloadBytes, resultBytes, queues = 1, priorities = 1 }: Shape) {
+  const names = Array.from({ length: queues }, (_, i) => `bench-${i}`);
+  // A third of the payload is small fields, and the rest is text.
+  const item = (i: number) => ({ sku: `SKU-${100_000 + i}`, quantity: 1 + (i % 4), price: 19.5 });
+  const items = Array.from({ length: Math.floor(payloadBytes / 150) }, (_, i) => item(i));
+  const text = "x".repeat(Math.max(0, payloadBytes - JSON.stringify(items).length));
+  const body = payloadBytes > 0 ? { items, text } : { text: "hello" };
+  return {
+    names,
+    queueOf: (number: number) => names[number % queues] as string,
+    priorityOf: (number: number) => Math.floor(number / queues) % priorities,
+    payloadOf: (number: number): Payload => ({ number, ...body }),
+    result: resultBytes ? { text: "r".repeat(resultBytes - 11) } : undefined,
+  };
+}
+
+async function quorumq(node: Target, hasUniqueStream: boolean, shape: Shape): Promise<System> {
+  const sdk = (await import(new URL("client/index.js", distFolder).href)) as typeof Sdk;
+  const { grpc: endpoints, token } = node;
+  const producer = sdk.createProducer({ endpoints, token });
+  const http = sdk.createHttpClient({ endpoints: node.http, token });
+  const { names, queueOf, priorityOf, payloadOf, result } = tasksOf(shape);
+  const { identity, keys, priorities } = shape;
+  const usesHttp = identity === "unique over HTTP" || (identity === "unique" && !hasUniqueStream);
+  return {
+    add(number) {
+      const [queue, payload] = [queueOf(number), payloadOf(number)];
+      if (usesHttp) return http.createUnique(queue, payload, { uniqueKey: randomUUID() });
+      const options: Record<string, unknown> = {};
+      if (identity) options[identity === "unique" ? "uniqueKey" : "idempotencyKey"] = randomUUID();
+      if (keys) options["key"] = `customer-${number % keys}`;
+      if (priorities) options["priority"] = priorityOf(number);
+      return producer.enqueue(queue, payload, options);
+    },
+    async work(concurrency, handler) {
+      const worker = sdk.createWorker(
+        { endpoints, token },
+        {
+          queues: names,
+          concurrency,
+          async handler(task) {
+            handler((task.json() as Payload).number);
+            return result;
+          },
+        },
+      );
+      await worker.start();
+      return () => worker.stop();
+    },
+    async unfinished() {
+      const queues = await Promise.all(names.map((name) => http.queue(name)));
+      return queues.reduce((sum, one) => sum + one.ready + one.delayed + one.leased + one.dead, 0);
+    },
+  };
+}
+
+/** BullMQ has fairness keys only in its commercial edition, so they are left out. */
+async function bullmq(port: number, { shape, retentionSeconds }: EverydayPlan): Promise<System> {
+  const { Queue, Worker } = await import("bullmq");
+  const connection = { host: "127.0.0.1", port, maxRetriesPerRequest: null };
+  const defaultJobOptions = { removeOnComplete: { age: retentionSeconds } };
+  const { names, priorityOf, payloadOf, result } = tasksOf(shape);
+  const queues = names.map((name) => new Queue(name, { connection, defaultJobOptions }));
+  const { identity, priorities } = shape;
+  return {
+    async add(number) {
+      await queues[number % queues.length]?.add("task", payloadOf(number), {
+        ...(identity === "idempotency" && { jobId: randomUUID() }),
+        ...(identity?.startsWith("unique") && { deduplication: { id: randomUUID() } }),
+        ...(priorities && { priority: 1 + priorityOf(number) }),
+      });
+    },
+    async work(total, handler) {
+      const run = async ({ data }: { readonly data: Payload }) => {
+        handler(data.number);
+        return result;
+      };
+      const concurrency = Math.ceil(total / names.length);
+      const workers = names.map((name) => new Worker(name, run, { connection, concurrency }));
+      await Promise.all(workers.map((worker) => worker.waitUntilReady()));
+      return () => Promise.all(workers.map((worker) => worker.close()));
+    },
+    async unfinished() {
+      const states = ["waiting", "prioritized", "delayed", "active", "failed"] as const;
+      const counts = await Promise.all(queues.map((queue) => queue.getJobCountByTypes(...states)));
+      return counts.reduce((sum, count) => sum + count, 0);
+    },
+  };
+}
+
+/**
+ * Quorum queues with publisher confirms. They neither deduplicate nor keep results or finished
+ * messages, so RabbitMQ does less work than the others: it only carries the id and the priority.
+ */
+async function rabbitmq(port: number, shape: Shape): Promise<System> {
+  const { connect } = await import("amqplib");
+  const url = `amqp://127.0.0.1:${port}`;
+  const publisher = await (await connect(url)).createConfirmChannel();
+  const { names, queueOf, priorityOf, payloadOf } = tasksOf(shape);
+  const quorum = { durable: true, arguments: { "x-queue-type": "quorum" } };
+  for (const name of names) await publisher.assertQueue(name, quorum);
+  return {
+    add: (number) =>
+      new Promise((resolve, reject) => {
+        const body = Buffer.from(JSON.stringify(payloadOf(number)));
+        const id = shape.identity && { messageId: randomUUID() };
+        const options = { persistent: true, priority: priorityOf(number), ...id };
+        const confirm = (error: unknown) => (error ? reject(error) : resolve(null));
+        publisher.sendToQueue(queueOf(number), body, options, confirm);
+      }),
+    async work(total, handler) {
+      const consumer = await (await connect(url)).createChannel();
+      await consumer.prefetch(Math.ceil(total / names.length));
+      for (const name of names) {
+        await consumer.consume(name, (message) => {
+          if (message === null) throw new Error("the queue was deleted");
+          handler((JSON.parse(message.content.toString()) as Payload).number);
+          consumer.ack(message);
+        });
+      }
+      return () => consumer.close();
+    },
+    async unfinished() {
+      const queues = await Promise.all(names.map((name) => publisher.checkQueue(name)));
+      return queues.reduce((sum, { messageCount }) => sum + messageCount, 0);
+    },
+  };
+}
+
+export function connectSystem(plan: EverydayPlan): Promise<System> {
+  const { target, shape } = plan;
+  if (target.system === "quorumq") return quorumq(target.node, target.hasUniqueStream, shape);
+  return target.system === "bullmq" ? bullmq(target.port, plan) : rabbitmq(target.port, shape);
+}
