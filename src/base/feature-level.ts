@@ -18,6 +18,7 @@
  *   tasks. Below this level, commands keep the effect that they have on earlier builds.
  * - admission: rights that are checked while a command is applied, memory pools instead of totals per
  *   shard, and waiting keys that are stored only on disk.
+ * - layout: cheaper commands and rows for tasks that do not share a block.
  */
 export const featureLevels = {
   first: 1,
@@ -26,10 +27,11 @@ export const featureLevels = {
   journal: 4,
   rules: 5,
   admission: 6,
+  layout: 7,
 } as const;
 
 /** The newest level that this build reads and writes. */
-export const newestFeatureLevel = 6;
+export const newestFeatureLevel = 7;
 
 /** Returns whether a shard's state has reached a level. */
 export function hasLevel(
