@@ -93,6 +93,7 @@ const adapters = {
   "platform/exposition-data.ts": ["@opentelemetry/sdk-metrics"],
   "platform/logger.ts": ["pino"],
   "platform/metrics.ts": ["prom-client"],
+  "platform/native-crc32c.ts": ["@node-rs/crc32"],
   "platform/telemetry.ts": [
     "@opentelemetry/exporter-metrics-otlp-grpc",
     "@opentelemetry/exporter-metrics-otlp-proto",

@@ -74,6 +74,9 @@ async function main(): Promise<void> {
     // A node and the client commands have their own handlers.
     if (named?.name !== "serve") process.on("uncaughtException", exitWith);
   }
+  if (named !== undefined || isVerify || argv[0] === "serve-shard") {
+    await (await import("./platform/native-crc32c.ts")).loadNativeCrc32c();
+  }
   if (isVerify) {
     return (await import("./ops/backup/restore-command.ts")).runRestore(
       [...argv.slice(2), "--check"],

@@ -1,7 +1,7 @@
 /**
  * Builds dist/ from src/:
  *
- *   main.cjs, node/, cli/, chunks/   the server and CLI, with all libraries but classic-level
+ *   main.cjs, node/, cli/, chunks/   the server and CLI, with all libraries but the native ones
  *   client/index.cjs, index.js       the SDK; each file is self-contained
  *   client/examples/                 the SDK's example programs
  *   types/                           the SDK's types
@@ -103,8 +103,8 @@ function buildProgram() {
     format: "esm",
     splitting: true,
     plugins: [builtValidators],
-    // A native addon, which loads its binary from its own package folder.
-    external: ["classic-level"],
+    // Native addons, which load their binaries from their own package folders.
+    external: ["@node-rs/crc32", "classic-level"],
     // Node reads the maps at startup, and embedded sources would add 40 ms.
     sourcesContent: false,
     banner: {

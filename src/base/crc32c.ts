@@ -3,8 +3,19 @@
  *
  * Uses slicing-by-8. Measured on Node 20: 990 MB/s on 40 bytes and 1,310 MB/s from 4 KiB, against
  * 460 MB/s with a single table. Sixteen tables gain 10% on long input but use another 8 KiB of
- * cache.
+ * cache. Long input goes to a native implementation, if one was loaded: 4,600 MB/s.
  */
+
+type NativeCrc32c = (bytes: Uint8Array, seed: number) => number;
+
+/** A native call has a fixed cost of about this many bytes. */
+const nativeBytesMin = 320;
+let native: NativeCrc32c | null = null;
+
+/** Sets the implementation for long input (platform/native-crc32c.ts); null = the tables. */
+export function useNativeCrc32c(implementation: NativeCrc32c | null): void {
+  native = implementation;
+}
 
 /** The polynomial 0x1edc6f41 with its bits reversed. */
 const polynomial = 0x82f63b78;
@@ -18,6 +29,7 @@ type Table = Int32Array;
  * `seed` to continue it: crc32c(b, 0, n) = crc32c(b, k, n, crc32c(b, 0, k)).
  */
 export function crc32c(bytes: Uint8Array, from = 0, to = bytes.length, seed = 0): number {
+  if (to - from >= nativeBytesMin && native !== null) return native(bytes.subarray(from, to), seed);
   let crc = ~seed;
   let i = from;
   for (const last = to - 8; i <= last; i += 8) {

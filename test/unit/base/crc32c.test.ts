@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import fc from "fast-check";
-import { crc32c } from "../../../src/base/crc32c.ts";
+import { crc32c, useNativeCrc32c } from "../../../src/base/crc32c.ts";
+import { loadNativeCrc32c } from "../../../src/platform/native-crc32c.ts";
 
 it("matches the vectors of RFC 3720, appendix B.4", () => {
   const up = Buffer.from(Array.from({ length: 32 }, (_, i) => i));
@@ -31,6 +32,17 @@ it("a checksum in several calls equals one over all bytes", () => {
       assert.equal(crc32c(bytes, at, bytes.length, crc32c(bytes, 0, at)), crc32c(bytes));
     }),
   );
+});
+
+it("the native implementation agrees with the tables for any bounds and seed", async (t) => {
+  t.after(() => useNativeCrc32c(null));
+  const bytes = Uint8Array.from({ length: 70_000 }, (_, i) => (i * i) >> 3);
+  const cases = fc.sample(fc.tuple(fc.nat(99), fc.nat(2000), fc.nat(2 ** 32 - 1)), { seed: 1 });
+  cases.push([0, bytes.length, 0], [1, 65_537, 2 ** 32 - 1]);
+  const checksums = () => cases.map(([at, size, seed]) => crc32c(bytes, at, at + size, seed));
+  const ofTables = checksums();
+  assert.ok(await loadNativeCrc32c(), "this platform has a binary");
+  assert.deepEqual(checksums(), ofTables);
 });
 
 function bitwise(bytes: Uint8Array): number {
