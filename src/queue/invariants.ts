@@ -133,7 +133,7 @@ class Counts {
 
 /** Adds the keys of all rows that the block's tasks require. */
 function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
-  if (block.inlineRecords === null) wanted.add(prefixes.payload + block.key);
+  if (block.inlineRecords === null) wanted.add(block.payloadKey);
   for (let i = 0; i < block.count; i++) {
     const current = block.get(col.STATE, i);
     if (current === taskState.removed) {

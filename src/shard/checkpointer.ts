@@ -207,7 +207,7 @@ export class Checkpointer {
     this.inFlight = false;
     this.durableGeneration = generation;
     state.overlay.forFrozenPuts(prefixes.payload, (key, records) => {
-      payloads.put(key.slice(1), asBuffer(records));
+      payloads.put(key, asBuffer(records));
     });
     state.overlay.thaw();
     if (!state.overlay.isFrozen) state.savingBlocks = [];

@@ -30,7 +30,7 @@ export function grantOf(
 
 /** Returns null if the records must be read from the store. */
 function grantInMemory(shard: ShardData, claimed: ClaimedTasks, workerId: string): Grant | null {
-  const records = shard.records.inMemory(claimed.block);
+  const records = shard.records.tryRead(claimed.block);
   return records ? withRecords(headerOf(shard, claimed, workerId), claimed, records) : null;
 }
 

@@ -1,12 +1,23 @@
+import { asBuffer } from "../base/bytes.ts";
 import { KiB } from "../base/constants/index.ts";
 import { Slab } from "../base/slab.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
-import { keyBytes, prefixes } from "../queue/state/keys.ts";
+import { isTimedPayloadKey, keyBytes } from "../queue/state/keys.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv } from "../storage/kv.ts";
 
 /** Reads up to this size never wait for others. */
 const smallReadBytes = 64 * KiB;
+/** The most synchronous reads in one run of JavaScript, at about 5 µs each. */
+const syncReadsMax = 256;
+
+/**
+ * Returns whether a payload row is read synchronously and never cached. That applies to the small
+ * row of a single task, which is usually needed once, and costs less to read than to cache.
+ */
+function isReadDirectly(key: string, bytes: number): boolean {
+  return bytes <= 4 * KiB && isTimedPayloadKey(key);
+}
 
 export class RecordReader {
   readonly cache: PayloadCache;
@@ -16,6 +27,7 @@ export class RecordReader {
   /** The size of the large reads in progress, and those that wait for them, in order. */
   private readingBytes = 0;
   private readonly waiting: { readonly bytes: number; start(): void }[] = [];
+  private syncReads = 0;
 
   constructor(state: State, kv: Kv, cacheBytes: number) {
     this.cache = new PayloadCache(cacheBytes);
@@ -24,19 +36,27 @@ export class RecordReader {
     this.kv = kv;
   }
 
-  /** Returns undefined if the records must be read from the store. */
-  inMemory(block: TaskBlock): Buffer | undefined {
+  /** Returns undefined if the caller must wait for `read`. */
+  tryRead(block: TaskBlock): Buffer | undefined {
     if (block.inlineRecords) return block.inlineRecords;
-    const unsaved = this.state.overlay.get(prefixes.payload + block.key);
-    if (!unsaved) return this.cache.get(block.key);
-    return Buffer.from(unsaved.buffer, unsaved.byteOffset, unsaved.length);
+    const key = block.payloadKey;
+    const unsaved = this.state.overlay.get(key);
+    if (unsaved) return Buffer.isBuffer(unsaved) ? unsaved : asBuffer(unsaved);
+    if (!isReadDirectly(key, block.recordBytes)) return this.cache.get(key);
+    if (this.syncReads === syncReadsMax) return undefined;
+    if (this.syncReads++ === 0) queueMicrotask(this.resetSyncReads);
+    return this.kv.getSync(keyBytes(key));
   }
+
+  private readonly resetSyncReads = (): void => {
+    this.syncReads = 0;
+  };
 
   /**
    * Reads records that are not in memory. Returns undefined if the block no longer exists. Large
    * reads are queued, because the claims of one log entry can request a gigabyte.
    */
-  read({ key, recordBytes: bytes }: TaskBlock): Promise<Buffer | undefined> {
+  read({ payloadKey: key, recordBytes: bytes }: TaskBlock): Promise<Buffer | undefined> {
     if (bytes <= smallReadBytes) return this.readNow(key);
     return new Promise<void>((start) => {
       this.waiting.push({ bytes, start });
@@ -58,16 +78,16 @@ export class RecordReader {
     }
   }
 
-  private async readNow(blockKey: string): Promise<Buffer | undefined> {
-    const records = await this.kv.get(keyBytes(prefixes.payload + blockKey));
-    if (records) this.cache.put(blockKey, records);
+  private async readNow(key: string): Promise<Buffer | undefined> {
+    const records = await this.kv.get(keyBytes(key));
+    if (records) this.cache.put(key, records);
     return records;
   }
 }
 
 /**
  * A FIFO cache, limited by bytes, of the task records of recent blocks, so that a claim soon after
- * a create needs no read. The rows are immutable, so entries never go stale.
+ * a create needs no read. It is indexed by the keys of the payload rows.
  */
 
 /** The overhead of an entry: its key, buffer object and map slot. */
@@ -85,22 +105,29 @@ export class PayloadCache {
     this.bytesMax = bytesMax;
   }
 
-  get(blockKey: string): Buffer | undefined {
-    return this.entries.get(blockKey);
+  get(key: string): Buffer | undefined {
+    return this.entries.get(key);
   }
 
-  put(blockKey: string, records: Buffer): void {
-    if (records.length > this.bytesMax || this.entries.has(blockKey)) return;
+  /** Replaces an earlier entry, because a client may use the id of a removed task again. */
+  put(key: string, records: Buffer): void {
+    const earlier = this.entries.get(key);
+    if (earlier) this.delete(key, earlier);
+    if (records.length > this.bytesMax || isReadDirectly(key, records.length)) return;
     // A slice would keep its whole underlying buffer alive.
     const isSlice = records.buffer.byteLength > 2 * records.length;
-    this.entries.set(blockKey, isSlice ? this.kept.copy(records) : records);
+    this.entries.set(key, isSlice ? this.kept.copy(records) : records);
     this.bytes += records.length + entryBytes;
     if (this.bytes <= this.bytesMax) return;
     // Evict in bulk, because each new iterator first skips the holes left by deleted entries.
-    for (const [key, oldest] of this.entries) {
+    for (const [oldestKey, oldest] of this.entries) {
       if (this.bytes <= this.bytesMax * lowWatermark) return;
-      this.entries.delete(key);
-      this.bytes -= oldest.length + entryBytes;
+      this.delete(oldestKey, oldest);
     }
+  }
+
+  private delete(key: string, records: Buffer): void {
+    this.entries.delete(key);
+    this.bytes -= records.length + entryBytes;
   }
 }

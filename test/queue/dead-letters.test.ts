@@ -15,7 +15,6 @@ import type { TopicSettings } from "../../src/base/topics.ts";
 import type { WebhookQueueSettings } from "../../src/base/webhook-secrets.ts";
 import { deadLetterModule } from "../../src/queue/commands/dead-letters.ts";
 import { col, taskState } from "../../src/queue/state/block.ts";
-import { prefixes } from "../../src/queue/state/keys.ts";
 import { pendingDeadLetters } from "../../src/queue/state/on-finish.ts";
 import { RecordCursor } from "../../src/queue/state/task-record.ts";
 import { iterations } from "../prerequisites.ts";
@@ -126,7 +125,7 @@ class Scenario extends RandomScenario {
     const rows = this.engine.exported();
     const copies = claimed.grants.map(({ key, offset }) => {
       const block = this.engine.peek(key);
-      const records = block?.inlineRecords ?? rows.get(prefixes.payload + key);
+      const records = block?.inlineRecords ?? rows.get(block?.payloadKey ?? "");
       ok(block && records);
       deepEqual(block.rules?.fields, { doneRetentionSeconds: 100 });
       const cursor = new RecordCursor(Buffer.from(records));

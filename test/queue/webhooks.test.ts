@@ -12,7 +12,6 @@ import { decodeMetadata } from "../../src/base/task/metadata.ts";
 import { taskStates } from "../../src/base/task/state.ts";
 import { type FinalState, systemTenant } from "../../src/base/webhooks.ts";
 import { col, taskState } from "../../src/queue/state/block.ts";
-import { prefixes } from "../../src/queue/state/keys.ts";
 import { RecordCursor } from "../../src/queue/state/task-record.ts";
 import { blockKeyOf, type Outcome, type SettleItem, type TaskName, taskIdOf } from "./ops.ts";
 import { RandomScenario } from "./random-scenario.ts";
@@ -149,7 +148,7 @@ class Scenario extends RandomScenario {
       const block = this.engine.peek(key);
       equal(block?.queue.name, tenant);
       equal(block?.get(col.MAX_ATTEMPTS, offset), 20);
-      const records = block?.inlineRecords ?? rows.get(prefixes.payload + key);
+      const records = block?.inlineRecords ?? rows.get(block?.payloadKey ?? "");
       ok(records);
       const cursor = new RecordCursor(Buffer.from(records));
       for (let i = 0; i <= offset; i++) cursor.next();

@@ -47,7 +47,7 @@ export const fixedRunAtsQuery: Query<{ readonly from: string }, FixedRunAts> = {
 async function findInBlock(shard: ShardData, block: TaskBlock, atMs: number) {
   const isWaiting = (offset: number) =>
     block.get(col.STATE, offset) === taskState.delayed && block.get(col.DUE, offset) === atMs;
-  const records = shard.records.inMemory(block) ?? (await shard.records.read(block));
+  const records = shard.records.tryRead(block) ?? (await shard.records.read(block));
   if (!records) return [];
   const cursor = new RecordCursor(records);
   const ids: Buffer[] = [];

@@ -6,7 +6,12 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import { homeShardOfKey } from "../../base/task/home-shard.ts";
-import { type BlockOrigin, derivedBlockKey, legacyBlockKey } from "../../base/task/id.ts";
+import {
+  type BlockOrigin,
+  derivedBlockKey,
+  legacyBlockKey,
+  taskIdBytes,
+} from "../../base/task/id.ts";
 import { decodeMetadata, encodeMetadata, hasTag, taskKeyIn } from "../../base/task/metadata.ts";
 import {
   copyTargetOf,
@@ -19,7 +24,6 @@ import { type Footprint, footprintOfTasks, noFootprint } from "../footprint.ts";
 import type { LogPosition } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, TaskBlock } from "../state/block.ts";
-import { prefixes } from "../state/keys.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
 import { readRules } from "../state/task-rules.ts";
@@ -28,6 +32,8 @@ import { checkQueueAccepts } from "./closed-queues.ts";
 
 /** A single task's record up to this size is stored in the block's row, which saves a row. */
 const inlineBytesMax = 1024;
+/** The same for a block with a random key, whose row compactions rewrite many times. */
+const randomInlineBytesMax = 128;
 
 /**
  * Checks for an existing block even if the server generated the id: a client that has seen one id
@@ -124,7 +130,10 @@ export function create(
     return rejected(state, errorCodes.overloaded.number);
   }
   const queue = found ?? state.addQueue(command.tenant, command.queue);
-  const inline = command.count === 1 && command.records.length <= inlineBytesMax;
+  const isRandom = key.length === taskIdBytes && hasLevel(state, "layout");
+  const inline =
+    command.count === 1 &&
+    command.records.length <= (isRandom ? randomInlineBytesMax : inlineBytesMax);
   const block = new TaskBlock({
     key,
     count: command.count,
@@ -135,10 +144,11 @@ export function create(
     rules,
     columns: state.columns.allocate(command.count),
     inlineRecords: inline ? state.kept.copy(command.records) : null,
+    hasTimedPayload: isRandom && !inline,
     recordBytes: command.records.length,
   });
   state.addBlock(block);
-  if (!inline) state.overlay.put(prefixes.payload + key, command.records);
+  if (!inline) state.overlay.put(block.payloadKey, command.records);
   const runAt = enqueue(state, block, command.records, at === null);
   if (at !== null && queue.settings?.copyTo) createCopies(state, block, command, at);
   return { kind: "created", code: 0, duplicate: false, createdAt: state.wallMs, runAt };

@@ -25,7 +25,6 @@ import {
 } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
-import { prefixes } from "../state/keys.ts";
 import {
   deadLetterPrefix,
   pendingCopies,
@@ -111,14 +110,13 @@ function refillWindow(state: State): void {
 function prefetchRecords(state: State, key: string, missing: Prefetch[] | null): Prefetch[] | null {
   const block = state.block(key);
   if (!block) return prefetchBlock(state, key, missing);
-  const row = prefixes.payload + key;
+  const row = block.payloadKey;
   const isLoaded = state.overlay.get(row) !== undefined || state.loadedRows.has(row);
   if (block.inlineRecords !== null || isLoaded) return missing;
   return [...(missing ?? []), { kind: "row", key: row }];
 }
 
-function recordsOf(state: State, { key, inlineRecords }: TaskBlock): Buffer {
-  const row = prefixes.payload + key;
+function recordsOf(state: State, { payloadKey: row, inlineRecords }: TaskBlock): Buffer {
   const found = inlineRecords ?? state.overlay.get(row) ?? state.loadedRows.get(row);
   return found ? asBuffer(found) : Buffer.alloc(0);
 }

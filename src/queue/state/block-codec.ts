@@ -3,7 +3,7 @@
  * of most blocks change together, so a row takes about 60 bytes regardless of their number.
  *
  *   queue id u32, priority u8, count u16, created u48
- *   flags u8 (1 hash, 2 inline records, 4 column count, 8 rules)
+ *   flags u8 (1 hash, 2 inline records, 4 column count, 8 rules, 16 timed payload row)
  *   [column count u8, if there are more than the first release's 12]
  *   record bytes varint, [request hash 16], [rules sized: task-rules.ts]
  *   workers: count varint, each UTF-8 sized
@@ -26,7 +26,8 @@ const flagHash = 1;
 const flagInline = 2;
 const flagColumns = 4;
 const flagRules = 8;
-const knownFlags = flagHash | flagInline | flagColumns | flagRules;
+const flagTimedPayload = 16;
+const knownFlags = flagHash | flagInline | flagColumns | flagRules | flagTimedPayload;
 /** The columns of the first release. A row with more stores its column count. */
 const firstColumns = 12;
 const modeZero = 0;
@@ -43,7 +44,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   const columns = usedColumns(block);
   const flags = (block.requestHash ? flagHash : 0) | (block.inlineRecords ? flagInline : 0);
   const more = (columns > firstColumns ? flagColumns : 0) | (block.rules ? flagRules : 0);
-  out.u8(flags | more);
+  out.u8(flags | more | (block.hasTimedPayload ? flagTimedPayload : 0));
   if (columns > firstColumns) out.u8(columns);
   out.varint(block.recordBytes);
   if (block.requestHash) out.bytes(block.requestHash);
@@ -133,6 +134,7 @@ export function decodeBlock(
     rules,
     columns,
     inlineRecords,
+    hasTimedPayload: (flags & flagTimedPayload) !== 0,
     recordBytes,
   });
   block.workers = workers;

@@ -10,6 +10,7 @@
  * - A finished task belongs to the retention row (DUE, block).
  * - A task with a start deadline also belongs to the due row (START_BY, block) until it starts.
  */
+import { prefixes, u48String } from "./keys.ts";
 import type { Queue } from "./queue.ts";
 import type { TaskRules } from "./task-rules.ts";
 
@@ -118,6 +119,11 @@ export class TaskBlock {
   workers: string[] = [];
   /** The task records if they are stored in the block's row; null if they are in a payload row. */
   inlineRecords: Buffer | null;
+  /**
+   * Whether the key of its payload row starts with its creation time. A version 8 id is random, and
+   * compactions would rewrite payloads under random keys again and again.
+   */
+  readonly hasTimedPayload: boolean;
   readonly recordBytes: number;
   /** The number of tasks that have not been removed. */
   live: number;
@@ -141,6 +147,7 @@ export class TaskBlock {
     this.rules = fields.rules ?? null;
     this.columns = fields.columns;
     this.inlineRecords = fields.inlineRecords;
+    this.hasTimedPayload = fields.hasTimedPayload ?? false;
     this.recordBytes = fields.recordBytes;
     this.live = fields.count;
   }
@@ -151,6 +158,11 @@ export class TaskBlock {
 
   set(column: number, offset: number, value: number): void {
     this.columns[column * this.count + offset] = value;
+  }
+
+  /** The key of the row with its task records, unless they are inline. */
+  get payloadKey(): string {
+    return prefixes.payload + (this.hasTimedPayload ? u48String(this.createdAt) : "") + this.key;
   }
 
   get hasOptionalColumns(): boolean {
@@ -313,6 +325,7 @@ export interface BlockFields {
   readonly rules?: TaskRules | null;
   readonly columns: Float64Array;
   readonly inlineRecords: Buffer | null;
+  readonly hasTimedPayload?: boolean;
   readonly recordBytes: number;
 }
 

@@ -9,7 +9,7 @@
  * | Q      | queue id u32                                | tenant, name, paused, counts         |
  * | T      | tenant name                                 | round-robin cursor of its claims     |
  * | R      | block key (14 or 16 bytes)                  | the block (block-codec.ts)           |
- * | P      | block key                                   | its task records (payloads)          |
+ * | P      | [created u48], block key                    | its task records (payloads)          |
  * | I      | queue id u32, 9 − priority u8, sequence u64 | ready since u48, block key           |
  * | D      | due u48 ms, block key                       | empty: leases or delays end          |
  * | E      | due u48 ms, block key                       | empty: retention ends                |
@@ -23,6 +23,7 @@
  * In memory, keys are latin1 strings, which hash fast and sort like the bytes.
  */
 import { latin1Bytes } from "../../base/bytes.ts";
+import { taskIdBytes } from "../../base/task/id.ts";
 
 export const prefixes = {
   log: "L",
@@ -91,6 +92,11 @@ export function readU48(text: string, at: number): number {
 
 export function readU64(text: string, at: number): number {
   return readU32(text, at) * 0x1_0000_0000 + readU32(text, at + 4);
+}
+
+/** Returns whether a payload row's key has a creation time (`TaskBlock.hasTimedPayload`). */
+export function isTimedPayloadKey(key: string): boolean {
+  return key.length === 1 + 6 + taskIdBytes;
 }
 
 /** The number of characters before the sequence in a ready row's key. */

@@ -311,7 +311,7 @@ export class State {
     // A block that was never saved has no row. The next checkpoint skips it because it has no
     // tasks.
     if (block.saved) this.overlay.remove(prefixes.block + block.key);
-    if (block.inlineRecords === null) this.overlay.remove(prefixes.payload + block.key);
+    if (block.inlineRecords === null) this.overlay.remove(block.payloadKey);
   }
 
   findQueue(tenant: string, name: string): Queue | undefined {

@@ -209,7 +209,7 @@ class RecordFilter {
   /** Reads a block's records without caching them. Returns undefined if the block is gone. */
   private async recordsOf(block: TaskBlock): Promise<Buffer | undefined> {
     const { records, kv } = this.shard;
-    const found = records.inMemory(block) ?? (await kv.get(keyBytes(prefixes.payload + block.key)));
+    const found = records.tryRead(block) ?? (await kv.get(keyBytes(block.payloadKey)));
     this.bytesLeft -= found?.length ?? 0;
     return found;
   }
@@ -364,7 +364,7 @@ export async function readTasks(
     head: headOf(shard.state.wall, block, offset),
     result: block.get(col.RESULT, offset),
   }));
-  const records = shard.records.inMemory(block) ?? (await shard.records.read(block));
+  const records = shard.records.tryRead(block) ?? (await shard.records.read(block));
   const views: (TaskRead | null)[] = [];
   for (const [i, { offset }] of refs.entries()) {
     const { head, result } = seen[i] ?? { head: null, result: 0 };

@@ -73,7 +73,7 @@ export async function readTask(
     const head = headOf(shard.state.wall, block, offset);
     if (!head) return null;
     const reference = block.get(col.RESULT, offset);
-    const records = shard.records.inMemory(block) ?? (await shard.records.read(block));
+    const records = shard.records.tryRead(block) ?? (await shard.records.read(block));
     const outcome = await readOutcome(shard, reference);
     if (records && outcome) return completeRead(head, records, offset, outcome);
   }

@@ -4,6 +4,7 @@
  */
 import { ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
+import { taskIdBytes } from "../../base/task/id.ts";
 import { UnsupportedFormatError } from "../../base/unsupported-format.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
 import type { KeyQueueRebuilder } from "../../queue/limiters.ts";
@@ -19,6 +20,7 @@ import {
 } from "../../queue/state/block.ts";
 import { decodeBlock, encodeBlock } from "../../queue/state/block-codec.ts";
 import {
+  isTimedPayloadKey,
   keyBytes,
   prefixes,
   readU48,
@@ -177,14 +179,13 @@ class BlocksRebuild {
       if (!hasUnknownQueue) this.broken.add(blockKey);
       return;
     }
-    const records = block.inlineRecords ?? (await this.recordsOf(blockKey));
+    const records = block.inlineRecords ?? (await this.source.get(keyBytes(block.payloadKey)));
     if (!records || !holdsRecords(records, block)) {
       this.quarantine("a block without its payloads", key, row);
       report.withoutPayload += block.live;
       return;
     }
-    if (block.inlineRecords === null)
-      this.writer.put(keyBytes(prefixes.payload + blockKey), records);
+    if (block.inlineRecords === null) this.writer.put(keyBytes(block.payloadKey), records);
     await this.keepResults(block);
     await this.keepHistory(block);
     await this.putIndexes(block);
@@ -193,10 +194,6 @@ class BlocksRebuild {
     this.scratch.reset();
     encodeBlock(this.scratch, block);
     this.writer.put(key, this.scratch.copy());
-  }
-
-  private async recordsOf(blockKey: string): Promise<Buffer | null> {
-    return (await this.source.get(keyBytes(prefixes.payload + blockKey))) ?? null;
   }
 
   /** Copies a block's results and clears references to missing ones. */
@@ -290,12 +287,20 @@ class BlocksRebuild {
   /** Reports payloads without a block. Whether their tasks had finished is unknown. */
   async findOrphans(): Promise<void> {
     for await (const { key, value } of rowsOf(this.source, prefixes.payload)) {
-      const blockKey = key.toString("latin1", 1);
-      const hasRow = (await this.source.get(keyBytes(prefixes.block + blockKey))) !== undefined;
-      if (hasRow && !this.broken.has(blockKey)) continue;
+      if (await this.hasBlock(key.toString("latin1"))) continue;
       this.quarantine("payloads of a missing block", key, value);
       this.report.withoutState += countOfRecords(value);
     }
+  }
+
+  private async hasBlock(payloadKey: string): Promise<boolean> {
+    const blockKey = payloadKey.slice(isTimedPayloadKey(payloadKey) ? -taskIdBytes : 1);
+    const row = await this.source.get(keyBytes(prefixes.block + blockKey));
+    if (!row || this.broken.has(blockKey)) return false;
+    // The row may belong to another task with the same idempotency key. A block of an unknown queue
+    // has already been counted.
+    const block = tryDecode(() => decodeBlock(blockKey, row, (id) => this.queues.get(id)));
+    return !block || block.payloadKey === payloadKey;
   }
 
   putQueues(): void {

@@ -66,7 +66,7 @@ function checkWebhookDeliveries(
   for (const [key, block] of blocks) {
     if (block.queue.tenant.name !== systemTenant) continue;
     blocks.delete(key);
-    const records = block.inlineRecords ?? rows.get(prefixes.payload + key) ?? Buffer.alloc(0);
+    const records = block.inlineRecords ?? rows.get(block.payloadKey) ?? Buffer.alloc(0);
     const cursor = new RecordCursor(Buffer.from(records));
     for (let i = 0; i < block.count; i++) {
       cursor.next();

@@ -14,7 +14,7 @@ import { LiveShard } from "../../../src/shard/shard.ts";
 import { createFenceFile } from "../../../src/storage/fence-file.ts";
 import { createGroupCommit } from "../../../src/storage/group-commit.ts";
 import type { Kv } from "../../../src/storage/kv.ts";
-import { openDataDirectory } from "../../../src/storage/store-directory.ts";
+import { type DataDirectory, openDataDirectory } from "../../../src/storage/store-directory.ts";
 import { createVoteFile } from "../../../src/storage/vote-file.ts";
 import { createMemoryFiles } from "../../sim/memory-files.ts";
 import { createMemoryKv } from "../../sim/memory-kv.ts";
@@ -41,6 +41,7 @@ export class Shards {
   shards: LiveShard[] = [];
   router: ShardRouter;
   admin: AdminRouter;
+  private directory: DataDirectory | null = null;
 
   private readonly bounds: Pick<RouterDeps, "nodeBudget" | "tenants">;
 
@@ -95,6 +96,7 @@ export class Shards {
         allowUnsafeFilesystem: false,
       },
     );
+    this.directory = directory;
     const onFatal = (error: unknown) => {
       throw error;
     };
@@ -137,6 +139,8 @@ export class Shards {
 
   async close(): Promise<void> {
     for (const shard of this.shards) await shard.close();
+    await this.directory?.release();
+    this.directory = null;
   }
 
   /** @returns the ids, 16 bytes each */

@@ -10,7 +10,6 @@ import { Applier } from "../../../src/queue/apply.ts";
 import type { ClaimedTasks } from "../../../src/queue/command.ts";
 import type { Command } from "../../../src/queue/registry.ts";
 import type { TaskBlock } from "../../../src/queue/state/block.ts";
-import { prefixes } from "../../../src/queue/state/keys.ts";
 import type { Queue } from "../../../src/queue/state/queue.ts";
 import { encodeTaskRecord } from "../../../src/queue/state/task-record.ts";
 import { Waiters } from "../../../src/router/claims/waiters.ts";
@@ -34,8 +33,8 @@ export class HandShard {
   readonly shardCount = 2;
   readonly state = moduleRegistry.createState(true);
   readonly records = {
-    inMemory: (run: TaskBlock) =>
-      run.inlineRecords ?? this.state.overlay.get(prefixes.payload + run.key) ?? undefined,
+    tryRead: (run: TaskBlock) =>
+      run.inlineRecords ?? this.state.overlay.get(run.payloadKey) ?? undefined,
   };
   leads = true;
   /** The pending commands, oldest first. */

@@ -118,7 +118,7 @@ export class Harness {
     const times: string[] = [];
     for (const block of this.state.blocks.values()) {
       if (block.queue.name !== queue) continue;
-      const records = block.inlineRecords ?? this.state.overlay.get(`P${block.key}`);
+      const records = block.inlineRecords ?? this.state.overlay.get(block.payloadKey);
       const cursor = new RecordCursor(Buffer.from(records ?? []));
       for (let i = 0; i < block.count; i++) {
         cursor.next();

@@ -12,7 +12,7 @@ test("large reads take turns, whatever their size, and small ones do not wait fo
   const get = () => new Promise((resolve) => started.push(() => resolve(undefined)));
   const reader = new RecordReader({} as State, { get } as unknown as Kv, 2 * MiB);
   const reads = [MiB, MiB, 8 * MiB, MiB, 100].map((recordBytes, i) =>
-    reader.read({ key: `block ${i}`, recordBytes } as TaskBlock),
+    reader.read({ payloadKey: `block ${i}`, recordBytes } as TaskBlock),
   );
   for (const concurrent of [3, 1, 1]) {
     await nextIteration();

@@ -1,0 +1,79 @@
+/** Where the payloads of tasks with idempotency keys are stored, and that they are found there. */
+import { deepEqual, equal } from "node:assert/strict";
+import { test } from "node:test";
+import { featureLevels } from "../../../src/base/feature-level.ts";
+import { isTimedPayloadKey, keyBytes, prefixes } from "../../../src/queue/state/keys.ts";
+import { ShardClient } from "../../../src/router/shard-client.ts";
+import { PayloadCache } from "../../../src/shard/record-reader.ts";
+import { openShards, type Shards } from "../router/shards.ts";
+
+function raiseLevel({ router }: Shards, level: number) {
+  const client = new ShardClient(router);
+  return Promise.all(client.ids.map((id) => client.submit(id, { kind: "raiseLevel", level })));
+}
+
+/** Stops the shard, returns the keys of its payload rows, and starts it again. */
+async function restart(shards: Shards): Promise<string[]> {
+  await shards.close();
+  const kv = shards.stores.pop();
+  const rows = await kv?.range({ gte: keyBytes(prefixes.payload), lt: keyBytes("Q"), limit: 1000 });
+  await kv?.close();
+  await shards.open(1);
+  return (rows ?? []).map(({ key }) => key.toString("latin1"));
+}
+
+async function claimPayloads(shards: Shards): Promise<string[]> {
+  const grants = await shards.claim("t", "q", 1000);
+  return grants.map(({ payloads, payloadFrom, payloadTo }) =>
+    payloads.toString("latin1", payloadFrom[0], payloadTo[0]),
+  );
+}
+
+test("payloads leave the random key space at the level layout, and earlier ones stay readable", async () => {
+  const shards = await openShards(1);
+  const payloads: string[] = [];
+  for (const level of [featureLevels.admission, featureLevels.layout]) {
+    await raiseLevel(shards, level);
+    for (const bytes of [10, 500, 2000, 70_000]) {
+      const payload = `${level}`.repeat(bytes);
+      payloads.push(payload);
+      await shards.create("t", [{ idempotencyKey: `${level} ${bytes}` }], payload);
+    }
+  }
+  const keys = await restart(shards);
+  deepEqual([keys.length, keys.filter(isTimedPayloadKey).length], [5, 3]);
+  deepEqual(await claimPayloads(shards), payloads);
+  await shards.close();
+});
+
+test("a claim reads more payloads from the store than it may read synchronously", async () => {
+  const shards = await openShards(1);
+  await raiseLevel(shards, featureLevels.layout);
+  const payloads = Array.from({ length: 300 }, (_, i) => `${i}`.padEnd(200, "x"));
+  await Promise.all(payloads.map((one) => shards.create("t", [{ idempotencyKey: one }], one)));
+  await restart(shards);
+  deepEqual(await claimPayloads(shards), payloads);
+  await shards.close();
+});
+
+test("a purge removes the payload row, and the key can then have another payload", async () => {
+  const shards = await openShards(1);
+  await raiseLevel(shards, featureLevels.layout);
+  await shards.create("t", [{ idempotencyKey: "k" }], "a".repeat(500));
+  await restart(shards);
+  const all = { states: null, ids: null, limit: 10, signal: new AbortController().signal };
+  equal(await shards.admin.purge("t", "q", all), 1);
+  await shards.create("t", [{ idempotencyKey: "k" }], "b".repeat(500));
+  equal((await restart(shards)).length, 1);
+  deepEqual(await claimPayloads(shards), ["b".repeat(500)]);
+  await shards.close();
+});
+
+test("the cache does not keep the payload of a removed task whose id is used again", () => {
+  const cache = new PayloadCache(1000);
+  cache.put("Pid", Buffer.from("first"));
+  cache.put("Pid", Buffer.from("second"));
+  equal(cache.get("Pid")?.toString(), "second");
+  cache.put("Pid", Buffer.alloc(2000));
+  equal(cache.get("Pid"), undefined);
+});
