@@ -11,6 +11,7 @@ import type { RouterMetrics } from "../router/router-metrics.ts";
 import type { ShardRouter } from "../router/shard-router.ts";
 import { TaskTraces } from "../router/task-traces.ts";
 import type { Shard } from "../shard/shard-port.ts";
+import type { FilterMetrics } from "../storage/filtered-kv.ts";
 import type { FreeSpace } from "../storage/free-space.ts";
 import type { GroupCommitMetrics } from "../storage/group-commit.ts";
 import { HealthMonitor, type HealthMonitorDeps, syncMetric } from "./health-monitor.ts";
@@ -35,6 +36,21 @@ export function createCommitMetrics(metrics: Metrics, shard: number): GroupCommi
     ),
     batchBytes: histogram("quorumq_commit_batch_bytes", "Bytes in one synced batch", byteBuckets),
     syncSeconds: histogram(syncMetric, "Time to write and sync one batch", secondsBuckets),
+  };
+}
+
+export function createFilterMetrics(metrics: Metrics, shard: number): FilterMetrics {
+  const labels = { shard: String(shard) };
+  const reads = (source: string) =>
+    metrics.counter(
+      "quorumq_absent_reads_total",
+      "Reads of rows that do not exist, by what determined that",
+      { ...labels, source },
+    );
+  return {
+    spared: reads("filter"),
+    missed: reads("store"),
+    bytes: metrics.gauge("quorumq_key_filter_bytes", "Memory of the filter of absent keys", labels),
   };
 }
 

@@ -5,7 +5,7 @@ import { constants } from "../base/constants/index.ts";
 import { budgetOf } from "../cluster/node-budget.ts";
 import type { Config } from "../config/config.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
-import { createCommitMetrics } from "../monitoring/node-metrics.ts";
+import { createCommitMetrics, createFilterMetrics } from "../monitoring/node-metrics.ts";
 import { eventLoopIdleMs } from "../platform/system.ts";
 import type { Settings } from "../queue/command.ts";
 import type { FeatureLevelSource } from "../shard/feature-level-manager.ts";
@@ -20,6 +20,7 @@ import { sampleFreeSpace } from "../storage/free-space.ts";
 import { createGroupCommit } from "../storage/group-commit.ts";
 import { InlineWrites } from "../storage/inline-writes.ts";
 import type { JournalOptions } from "../storage/journal.ts";
+import { defaultScans } from "../storage/key-filter.ts";
 import type { Kv } from "../storage/kv.ts";
 import { checkAtStart } from "../storage/scrub.ts";
 import type { ShardDirectory } from "../storage/store-directory.ts";
@@ -59,7 +60,7 @@ export function openReplica(
   const stores = createReplicaStores({
     files,
     path: directory.path,
-    openKv: (path) => openChecked(deps, path),
+    openKv: (path) => openChecked(deps, path, directory.shard),
     createCommit: (kv) => createGroupCommit({ kv, clock, metrics, onFatal }),
     hasSpace: (bytes) => {
       const { freeBytes, reserveBytes } = sampleFreeSpace(files, config.storage.path);
@@ -75,14 +76,17 @@ export function openReplica(
   );
 }
 
-async function openChecked(deps: OpenReplicaDeps, path: string): Promise<Kv> {
+async function openChecked(deps: OpenReplicaDeps, path: string, shard: number): Promise<Kv> {
   const { config, effects, engine, onFatal } = deps;
   const { clock, timers, logger } = effects;
   const pause = () => new Promise<void>((resolve) => timers.soon(resolve));
   await checkAtStart(engine, path, constants.startCheckBytes / config.storage.numShards, pause);
+  const { writeBufferBytes, filterBytes } = budgetOf(config, effects.machine).shard;
+  const metrics = createFilterMetrics(effects.metrics, shard);
   return engine.open(path, {
     createIfMissing: false,
-    writeBufferBytes: budgetOf(config, effects.machine).shard.writeBufferBytes,
+    writeBufferBytes,
+    filter: { ...defaultScans, bytesMax: filterBytes, metrics },
     journal: journalOptions(deps),
     compaction: {
       clock,

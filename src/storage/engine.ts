@@ -8,6 +8,7 @@
 
 import type { Clock, Logger, Timers } from "../base/effects.ts";
 import type { Steps } from "../base/fair-scheduler.ts";
+import type { FilterOptions } from "./filtered-kv.ts";
 import type { JournalOptions } from "./journal.ts";
 import type { Kv } from "./kv.ts";
 import type { StoreCopier } from "./store-copy.ts";
@@ -22,6 +23,8 @@ export interface OpenOptions {
   readonly writeBufferBytes?: number;
   /** Enables background compaction, which limits disk usage until the store is closed. */
   readonly compaction?: CompactionOptions;
+  /** Enables the filter that spares reads of absent keys. */
+  readonly filter?: FilterOptions;
   /** Enables the journal for transient rows. An existing journal is always replayed. */
   readonly journal?: JournalOptions;
 }

@@ -91,3 +91,13 @@ export interface Kv {
   /** Waits for the in-flight write, then closes. No further calls are allowed. */
   close(): Promise<void>;
 }
+
+export type KvKeyRange = Omit<KvRange, "limitBytes">;
+
+/** A store that can have a filter (filtered-kv.ts). */
+export interface ScannableKv extends Kv {
+  /** Like `range`, but returns only the keys, and does not verify their records. */
+  keys(range: KvKeyRange): Promise<Buffer[]>;
+  /** @throws StorageError closed, or io if the store has failed */
+  assertUsable(): void;
+}

@@ -5,10 +5,11 @@
  */
 import { assert } from "../../src/base/assert.ts";
 import {
-  type Kv,
   type KvBatch,
+  type KvKeyRange,
   type KvRange,
   type KvRow,
+  type ScannableKv,
   StorageError,
 } from "../../src/storage/kv.ts";
 import {
@@ -28,7 +29,7 @@ export async function createMemoryKv(
   disk: VirtualDisk,
   path: string,
   options: { readonly createIfMissing: boolean },
-): Promise<Kv> {
+): Promise<ScannableKv> {
   if (options.createIfMissing) {
     const { directory, name } = disk.parent(path);
     if (!directory.entries.has(name)) {
@@ -42,7 +43,7 @@ export async function createMemoryKv(
   return new MemoryKv(disk, store, path);
 }
 
-class MemoryKv implements Kv {
+class MemoryKv implements ScannableKv {
   readonly #disk: VirtualDisk;
   readonly #store: VirtualStore;
   readonly #path: string;
@@ -77,6 +78,11 @@ class MemoryKv implements Kv {
     this.assertUsable();
     assert(range.limit >= 1, "rows of a range", range.limit);
     return this.#later(() => this.#rows(range));
+  }
+
+  async keys(range: KvKeyRange): Promise<Buffer[]> {
+    this.assertUsable();
+    return this.#later(() => this.#keysOf(range).map((key) => Buffer.from(key, "latin1")));
   }
 
   batch(): KvBatch {
@@ -163,16 +169,21 @@ class MemoryKv implements Kv {
     }
   }
 
-  #rows(range: KvRange): KvRow[] {
+  #keysOf(range: KvKeyRange): string[] {
     const { rows } = this.#store;
     const from = rows.lowerBound(range.gte.toString("latin1"));
     const end = rows.lowerBound(range.lt.toString("latin1"));
+    return Array.from({ length: Math.min(end - from, range.limit) }, (_, i) =>
+      rows.keyAt(range.reverse === true ? end - 1 - i : from + i),
+    );
+  }
+
+  #rows(range: KvRange): KvRow[] {
     const bytesMax = range.limitBytes ?? Number.POSITIVE_INFINITY;
     const found: KvRow[] = [];
     let bytes = 0;
-    for (let i = 0; from + i < end && found.length < range.limit; i++) {
-      const text = rows.keyAt(range.reverse === true ? end - 1 - i : from + i);
-      const record = rows.get(text) as Buffer;
+    for (const text of this.#keysOf(range)) {
+      const record = this.#store.rows.get(text) as Buffer;
       bytes += text.length + record.length - recordOverhead;
       if (bytes > bytesMax && found.length > 0) break;
       const key = Buffer.from(text, "latin1");

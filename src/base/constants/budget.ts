@@ -59,6 +59,7 @@ export interface ShardBudget {
   /** The shard's part of `NodeBudget.poolBytes`. */
   readonly poolBytes: number;
   readonly writeBufferBytes: number;
+  readonly filterBytes: number;
   readonly overlayBytes: number;
   readonly windowBytes: number;
   readonly windowRows: number;
@@ -145,6 +146,7 @@ export function computeBudget(machine: MachineLimits, shape: NodeShape): NodeBud
         32,
         constants.writeBufferBytesMin,
       ),
+      filterBytes: perShard(constants.filterBytes / shape.shards, 64, 128 * KiB),
       overlayBytes: perShard(constants.overlayBytes, 128, constants.checkpointBytes),
       windowBytes: perShard(constants.windowBytes, 32, 1 * MiB),
       windowRows: perShard(constants.windowRows, 10 * KiB, 4_096),

@@ -183,6 +183,8 @@ export const constants = {
    */
   writeBufferBytes: 32 * MiB,
   writeBufferBytesMin: 1 * MiB,
+  /** Memory of a node's filters of absent keys (storage/key-filter.ts), for about 30 million keys. */
+  filterBytes: 64 * MiB,
   /**
    * Total journal size of a node, and the minimum per shard. It holds the entries between two
    * checkpoints.

@@ -1,6 +1,7 @@
 /** LevelDB as a storage engine. */
 import type { OpenOptions, StorageEngine } from "../engine.ts";
 import type { Files } from "../files.ts";
+import { withFilter } from "../filtered-kv.ts";
 import { replayJournal } from "../journal.ts";
 import { withJournal } from "../journaled-kv.ts";
 import type { Kv } from "../kv.ts";
@@ -23,7 +24,7 @@ export function createLevelEngine(files: Files): StorageEngine {
 }
 
 async function openStore(files: Files, path: string, options: OpenOptions): Promise<Kv> {
-  const { compaction, journal, ...rest } = options;
+  const { compaction, filter, journal, ...rest } = options;
   if (!options.createIfMissing) truncateTornWrites(files, path);
   const kv = await createLevelKv(path, rest);
   try {
@@ -34,5 +35,6 @@ async function openStore(files: Files, path: string, options: OpenOptions): Prom
     throw error;
   }
   if (compaction) kv.setCompactor(new StoreCompactor({ kv, ...compaction }));
-  return journal ? withJournal(files, path, kv, journal) : kv;
+  const filtered = filter ? withFilter(kv, filter) : kv;
+  return journal ? withJournal(files, path, filtered, journal) : filtered;
 }

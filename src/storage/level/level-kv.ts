@@ -18,12 +18,19 @@ import { assert } from "../../base/assert.ts";
 import { constants, KiB, MiB } from "../../base/constants/index.ts";
 import { ScratchBuffer } from "../../base/scratch-buffer.ts";
 import type { OpenOptions } from "../engine.ts";
-import { type Kv, type KvBatch, type KvRange, type KvRow, StorageError } from "../kv.ts";
+import {
+  type KvBatch,
+  type KvKeyRange,
+  type KvRange,
+  type KvRow,
+  type ScannableKv,
+  StorageError,
+} from "../kv.ts";
 import { directoryBytes } from "../node-files.ts";
 import { readRecord, recordOverhead, recordVersions, writeRecord } from "../record.ts";
 import type { CompactableStore, StoreCompactor } from "./store-compactor.ts";
 
-export interface LevelKvOptions extends Omit<OpenOptions, "compaction" | "journal"> {
+export interface LevelKvOptions extends Omit<OpenOptions, "compaction" | "filter" | "journal"> {
   /**
    * Called for each record that fails its checksum, which is then treated as missing. Only for
    * salvaging a damaged store; without it, such a record fails the store.
@@ -77,7 +84,7 @@ export async function repairLevel(path: string): Promise<void> {
   }
 }
 
-export class LevelKv implements Kv, CompactableStore {
+export class LevelKv implements ScannableKv, CompactableStore {
   readonly #level: Level;
   readonly #path: string;
   readonly #onBadRecord: LevelKvOptions["onBadRecord"];
@@ -89,6 +96,8 @@ export class LevelKv implements Kv, CompactableStore {
   #removedRows = 0;
   #isCompacting = false;
   #cap = 2 ** 48;
+  /** The calls of `keys` in progress. */
+  readonly #scans = new Set<Promise<unknown>>();
   /**
    * Invariant: at most one write is in flight, because a write after a failed one would be lost.
    */
@@ -186,6 +195,30 @@ export class LevelKv implements Kv, CompactableStore {
     }
   }
 
+  async keys(range: KvKeyRange): Promise<Buffer[]> {
+    this.assertUsable();
+    const iterator = this.#level.iterator({
+      ...range,
+      ...keysAsBuffers,
+      values: false,
+      // An omitted value is still converted, and an empty string needs no allocation.
+      valueEncoding: "utf8",
+      highWaterMarkBytes: 2 ** 31,
+    });
+    // LevelDB skips a table that it cannot read, and classic-level reports that only on an attempt
+    // to read past the end or the limit. The public `nextv` never makes that attempt at the limit.
+    const scan = (iterator as unknown as NativeIterator)._nextv(range.limit + 1);
+    this.#scans.add(scan);
+    try {
+      return (await scan).map(([key]) => key);
+    } catch (error) {
+      throw this.#fail(error);
+    } finally {
+      this.#scans.delete(scan);
+      await iterator.close();
+    }
+  }
+
   batch(): KvBatch {
     this.assertUsable();
     return new LevelBatch(this, this.#level.batch(), this.#scratch);
@@ -243,6 +276,7 @@ export class LevelKv implements Kv, CompactableStore {
     if (this.#closed) return;
     this.#closed = true;
     await this.#compactor?.stop();
+    await Promise.allSettled(this.#scans);
     // LevelDB waits for the write in flight (the contract suite checks this).
     await this.#level.close();
   }
@@ -282,6 +316,11 @@ export class LevelKv implements Kv, CompactableStore {
 type NativeBatch = ReturnType<Level["batch"]> & {
   write(options: { readonly sync: boolean }): Promise<void>;
 };
+
+/** The methods that classic-level implements for abstract-level, which call the binding directly. */
+interface NativeIterator {
+  _nextv(size: number): Promise<[Buffer, string][]>;
+}
 
 /**
  * LevelDB copies a put immediately (verified by a probe), so all batches share a scratch buffer.

@@ -1,13 +1,15 @@
 /** Process-level helpers of a simulated node: logging, shutdown and opening stores. */
 import type { Logger, Random } from "../../../src/base/effects.ts";
 import type { Replica } from "../../../src/shard/replication/replica.ts";
+import { withFilter } from "../../../src/storage/filtered-kv.ts";
 import { InlineWrites } from "../../../src/storage/inline-writes.ts";
 import { replayJournal } from "../../../src/storage/journal.ts";
 import { withJournal } from "../../../src/storage/journaled-kv.ts";
-import type { Kv } from "../../../src/storage/kv.ts";
+import type { Kv, ScannableKv } from "../../../src/storage/kv.ts";
 import type { ProcessTime } from "../clock.ts";
 import { createMemoryFiles } from "../memory-files.ts";
 import { createMemoryKv } from "../memory-kv.ts";
+import { tinyFilter } from "../tiny-filter.ts";
 import type { VirtualDisk } from "../virtual-disk.ts";
 
 const noopHistogram = { observe: () => undefined };
@@ -51,18 +53,22 @@ export function openAlive(
   disk: VirtualDisk,
   path: string,
   options: { readonly createIfMissing: boolean },
-): Promise<Kv> {
+): Promise<ScannableKv> {
   return proc.alive ? createMemoryKv(disk, path, options) : new Promise(() => undefined);
 }
 
 /** Small enough that the journal often fills up between two checkpoints. */
 const journalBytes = 4096;
 
-/** Wraps a newly opened store in a journal, as the real storage engine does. */
+/** Wraps a newly opened store in a filter and a journal, as the real storage engine does. */
 export async function journaled(
   proc: ProcessTime,
   disk: VirtualDisk,
-  { path, kv, random }: { readonly path: string; readonly kv: Kv; readonly random: Random },
+  {
+    path,
+    kv,
+    random,
+  }: { readonly path: string; readonly kv: ScannableKv; readonly random: Random },
 ): Promise<Kv> {
   if (!proc.alive) return new Promise(() => undefined);
   const files = createMemoryFiles(disk);
@@ -71,5 +77,9 @@ export async function journaled(
   // waits.
   const maySync = random.unit() < 0.2;
   const inline = new InlineWrites({ clock: proc, idleMs: () => proc.monotonicMs(), maySync });
-  return withJournal(files, path, kv, { bytes: journalBytes, random, inline });
+  return withJournal(files, path, withFilter(kv, tinyFilter), {
+    bytes: journalBytes,
+    random,
+    inline,
+  });
 }

@@ -43,6 +43,7 @@ test("the buffers of a small container fit beside a full heap, and hold the larg
     });
     const ofShard =
       2 * shard.writeBufferBytes +
+      shard.filterBytes +
       shard.overlayBytes +
       shard.payloadCacheBytes +
       shard.logCacheBytes +

@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { mkdtemp, rm } from "node:fs/promises";
+import { mkdtemp, readdir, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test } from "node:test";
@@ -10,6 +10,7 @@ import { createLevelKv } from "../../../../src/storage/level/level-kv.ts";
 import { createNodeFiles } from "../../../../src/storage/node-files.ts";
 import { type KvHarness, runKvSuite } from "../../../contract/kv-suite.ts";
 import { createSeededRandom } from "../../../sim/seeded-random.ts";
+import { tinyFilter } from "../../../sim/tiny-filter.ts";
 
 async function createHarness(open: StorageEngine["open"]): Promise<KvHarness> {
   const directory = await mkdtemp(join(tmpdir(), "quorumq-kv-"));
@@ -40,8 +41,8 @@ const engine = createLevelEngine(createNodeFiles());
 const journal = { bytes: 4096, random: createSeededRandom(1), inline: null };
 
 runKvSuite("LevelDB", () => createHarness(createLevelKv));
-runKvSuite("LevelDB with a journal", () =>
-  createHarness((path, options) => engine.open(path, { ...options, journal })),
+runKvSuite("LevelDB with a filter and a journal", () =>
+  createHarness((path, options) => engine.open(path, { ...options, filter: tinyFilter, journal })),
 );
 
 test("a compaction keeps every row, also during writes", async () => {
@@ -67,6 +68,27 @@ test("a compaction keeps every row, also during writes", async () => {
   assert.ok(kv.writtenBytes > 50, `${kv.writtenBytes}`);
   assert.ok((await kv.diskBytes()) > 0);
   assert.equal(typeof (await kv.sizeOf(Buffer.from("a"), Buffer.from("z"))), "number");
+  await kv.close();
+  await rm(directory, { recursive: true, force: true });
+});
+
+test("a scan of keys fails if it had to skip a table, and a store closes during one", async () => {
+  const directory = await mkdtemp(join(tmpdir(), "quorumq-kv-"));
+  const all = { gte: Buffer.from("a"), lt: Buffer.from("z"), limit: 2 };
+  for (const keys of ["a", "bcd"]) {
+    const kv = await createLevelKv(directory, { createIfMissing: true });
+    const batch = kv.batch();
+    for (const key of keys) batch.put(Buffer.from(key), Buffer.alloc(0));
+    await batch.write();
+    const scans = Promise.all([kv.keys(all), kv.keys({ ...all, reverse: true })]);
+    const [found] = await Promise.all([scans, kv.close()]);
+    assert.equal(found.join(" "), keys === "a" ? "a a" : "a,b d,c");
+  }
+  const tables = (await readdir(directory)).filter((name) => name.endsWith(".ldb"));
+  assert.equal(tables.length, 1);
+  await writeFile(join(directory, tables[0] as string), Buffer.alloc(4096));
+  const kv = await createLevelKv(directory, { createIfMissing: false });
+  await assert.rejects(kv.keys(all), { code: "corrupt" });
   await kv.close();
   await rm(directory, { recursive: true, force: true });
 });
