@@ -7,7 +7,7 @@
  *   --other <dist>     also measures another build, with its own client
  *   --peers <names>    also measures bullmq, rabbitmq or both, separated by a comma
  *   --rounds 3         --nodes 1    --shards 1    --scale 1 (of the task counts)
- *   --seconds 300      the length of the shape `sustained`, which runs only if it is named
+ *   --seconds 300      the length of `sustained` and `protobuf`, which run only if they are named
  *   --retention 86400  in seconds
  *   --profile <folder> writes CPU profiles of this build's server and client
  *   --save <name>      writes results/<date>-<name>.json
@@ -208,7 +208,8 @@ const candidates = [
   ...(values.other ? [quorumq("other build", pathToFileURL(`${values.other}/`), [])] : []),
   ...values.peers.split(",").flatMap((name) => (name ? pick(peers, name)() : [])),
 ];
-const names = positionals.length > 0 ? positionals : Object.keys(shapes).slice(0, -1);
+const phased = Object.entries(shapes).flatMap(([name, { tasks }]) => (tasks > 0 ? name : []));
+const names = positionals.length > 0 ? positionals : phased;
 const results: Record<string, Record<string, Period[][]>> = {};
 buildLoad();
 for (const [name, shape] of names.map((name) => [name, pick<Shape>(shapes, name)] as const)) {

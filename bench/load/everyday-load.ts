@@ -4,10 +4,11 @@
  */
 import { once } from "node:events";
 import { createHistogram } from "node:perf_hooks";
-import type { EverydayEvent, EverydayPlan } from "./everyday-shapes.ts";
+import type { EverydayEvent, EverydayPlan, Shape } from "./everyday-shapes.ts";
 import { connectSystem, type System } from "./everyday-systems.ts";
 
-const inFlight = 64;
+const callsInFlight = 64;
+const batchesInFlight = 8;
 const concurrency = 50;
 /** Unmeasured tasks before each phase, as a share of the measured ones. */
 const warmUpShare = 0.25;
@@ -24,13 +25,15 @@ class Run {
   created = 0;
   worked = 0;
   private readonly system: System;
+  private readonly inFlight: number;
   private readonly seen = new Uint8Array(tasksMax / 8);
   private readonly createUs = createHistogram();
   private fromMs = 0;
   /** Callers of `untilWorked`, by the count that they wait for. */
   private readonly waiting = new Map<number, PromiseLike<void> & { resolve(): void }>();
 
-  constructor(system: System) {
+  constructor(system: System, { batch }: Shape) {
+    this.inFlight = batch ? batch * batchesInFlight : callsInFlight;
     this.system = system;
   }
 
@@ -54,7 +57,7 @@ class Run {
         this.createUs.record(Math.ceil(1000 * (performance.now() - fromMs)) || 1);
       }
     };
-    await Promise.all(Array.from({ length: inFlight }, loop));
+    await Promise.all(Array.from({ length: this.inFlight }, loop));
   }
 
   /** Starts the worker. @returns a function that waits for all tasks and verifies the run */
@@ -132,6 +135,6 @@ async function runTogether(run: Run, seconds: number): Promise<void> {
 
 process.on("disconnect", () => process.exit(1));
 const [plan] = (await once(process, "message")) as [EverydayPlan];
-const run = new Run(await connectSystem(plan));
+const run = new Run(await connectSystem(plan), plan.shape);
 await (plan.seconds > 0 ? runTogether(run, plan.seconds) : runInPhases(run, plan.shape.tasks));
 process.exit(0);

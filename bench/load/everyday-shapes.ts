@@ -3,7 +3,7 @@ import type { Target } from "./protocol.ts";
 
 export interface Shape {
   readonly title: string;
-  /** Measured tasks per phase. */
+  /** Measured tasks per phase. With 0, producers and worker run together for a given time. */
   readonly tasks: number;
   /** The approximate size of the JSON payload. */
   readonly payloadBytes: number;
@@ -15,6 +15,8 @@ export interface Shape {
   readonly priorities?: number;
   /** The approximate size of the handler's result. */
   readonly resultBytes?: number;
+  /** Tasks per message of a client without the SDK (protobuf-client.ts). */
+  readonly batch?: number;
 }
 
 export const shapes = {
@@ -45,6 +47,7 @@ export const shapes = {
     identity: "idempotency",
     resultBytes: 150,
   },
+  protobuf: { title: "batches of 128 without the SDK", tasks: 0, payloadBytes: 0, batch: 128 },
 } as const satisfies Record<string, Shape>;
 
 export type EverydayTarget =

@@ -3,6 +3,7 @@ import { randomUUID } from "node:crypto";
 import type * as Sdk from "../../src/client/index.ts";
 import { distFolder } from "../paths.ts";
 import type { EverydayPlan, Shape } from "./everyday-shapes.ts";
+import { protobufClient } from "./protobuf-client.ts";
 import type { Target } from "./protocol.ts";
 
 export interface System {
@@ -72,6 +73,7 @@ async function quorumq(node: Target, hasUniqueStream: boolean, shape: Shape): Pr
       const queues = await Promise.all(names.map((name) => http.queue(name)));
       return queues.reduce((sum, one) => sum + one.ready + one.delayed + one.leased + one.dead, 0);
     },
+    ...(shape.batch && protobufClient(node, queueOf(0), shape.batch)),
   };
 }
 
