@@ -1,7 +1,7 @@
 /**
  * Compares the throughput of this build with that of another one.
  *
- *   npm run bench:compare -- <dist folder of another build> [cycle|single|http] [slices]
+ *   npm run bench:compare -- <dist folder of another build> [cycle|single|http|protobuf] [slices]
  *
  * `--nodes 3` compares clusters. Both load generators use this build's client; with
  * `--own-clients`, each uses the client of its own build. `--threads 2` runs this build with two
@@ -10,12 +10,14 @@
  * Both builds run throughout, and their load generators alternate: one runs while the other is
  * paused. Changes in machine speed affect both equally, so the ratio is accurate to about 3 %.
  */
+import { once } from "node:events";
 import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
 import { ClusterProcess } from "./cluster-process.ts";
+import { shapes } from "./load/everyday-shapes.ts";
 import type { HttpPlan, StreamPlan, Target } from "./load/protocol.ts";
 import { buildLoad } from "./load-build.ts";
-import { runLoad } from "./load-process.ts";
+import { forkEverydayLoad, runLoad } from "./load-process.ts";
 import { metricSum } from "./measure/exposition.ts";
 import { cpuMs } from "./measure/process-usage.ts";
 import { sleep } from "./measure/sleep.ts";
@@ -33,12 +35,13 @@ const settleMs = 200;
 /** Long enough that the load generator never stops on its own. */
 const endlessMs = 3_600_000;
 
-type PlanOf = (target: Target, shape: LoadShape) => StreamPlan | HttpPlan;
+type PlanOf = ((target: Target, shape: LoadShape) => StreamPlan | HttpPlan) | "protobuf";
 
 const plans: Readonly<Record<string, PlanOf>> = {
   cycle: batchPlan,
   single: singlePlan,
   http: (target, shape) => httpPlan(target, shape, [target.http]),
+  protobuf: "protobuf",
 };
 
 interface Slice {
@@ -80,7 +83,8 @@ class Side {
   async warmUp(planOf: PlanOf, loads: number): Promise<void> {
     const shape = { warmupMs: 0, measureMs: endlessMs, payloadBytes: 14 };
     const leader = await this.system.leader();
-    for (let i = 0; i < loads; i++) {
+    if (planOf === "protobuf") this.results.push(this.runProtobufClient(leader.target));
+    for (let i = 0; i < loads && planOf !== "protobuf"; i++) {
       const plan = { ...planOf(leader.target, shape), queue: `bench${i}` };
       const result = runLoad(plan, {
         serverPid: leader.pid,
@@ -95,6 +99,16 @@ class Side {
     }
     await sleep(warmupMs);
     this.signalLoads("SIGSTOP");
+  }
+
+  private async runProtobufClient(node: Target): Promise<readonly string[]> {
+    const target = { system: "quorumq", node, hasUniqueStream: false } as const;
+    const plan = { target, shape: shapes.protobuf, seconds: endlessMs / 1000, retentionSeconds: 0 };
+    const child = forkEverydayLoad(plan, this.client);
+    this.loadPids.push(child.pid ?? 0);
+    this.stopLoad.signal.addEventListener("abort", () => child.send("stop"));
+    const [code] = await once(child, "exit");
+    return code === 0 ? [] : [`the load generator exited with ${code}`];
   }
 
   private signalLoads(signal: "SIGSTOP" | "SIGCONT"): void {
@@ -154,7 +168,7 @@ function parse() {
   const planOf = plans[work];
   if (other === undefined || planOf === undefined) {
     console.error(
-      "usage: npm run bench:compare -- <dist folder> [cycle|single|http] [slices] [--nodes 3] [--own-clients] [--threads 2]",
+      "usage: npm run bench:compare -- <dist folder> [cycle|single|http|protobuf] [slices] [--nodes 3] [--own-clients] [--threads 2]",
     );
     process.exit(64);
   }

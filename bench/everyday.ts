@@ -1,32 +1,17 @@
-/**
- * `npm run bench:everyday -- [shape ...] [options]`
- *
- * Measures the tasks that applications create (load/everyday-shapes.ts) with single awaited calls. The
- * systems take turns, each on a new server.
- *
- *   --other <dist>     also measures another build, with its own client
- *   --peers <names>    also measures bullmq, rabbitmq or both, separated by a comma
- *   --rounds 3         --nodes 1    --shards 1    --scale 1 (of the task counts)
- *   --seconds 300      the length of `sustained` and `protobuf`, which run only if they are named
- *   --retention 86400  in seconds
- *   --profile <folder> writes CPU profiles of this build's server and client
- *   --save <name>      writes results/<date>-<name>.json
- */
-import { fork } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fileURLToPath, pathToFileURL } from "node:url";
+import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
 import { ClusterProcess } from "./cluster-process.ts";
 import {
   type EverydayEvent,
-  type EverydayPlan,
   type EverydayTarget,
   type Shape,
   shapes,
 } from "./load/everyday-shapes.ts";
-import { buildLoad, loadEntry } from "./load-build.ts";
+import { buildLoad } from "./load-build.ts";
+import { forkEverydayLoad } from "./load-process.ts";
 import { describeMachine } from "./measure/machine.ts";
 import { cpuMs, parseCpuTicks, UsageSampler } from "./measure/process-usage.ts";
 import { median } from "./measurement.ts";
@@ -135,9 +120,13 @@ function cpuOf({ pids }: Server, clientPid: number): readonly [number, number, n
 /** @throws Error if the load generator fails, as it does for a lost or duplicated task */
 async function measure(candidate: Candidate, shape: Shape): Promise<Period[]> {
   const server = await candidate.start();
-  const env = { ...process.env, QUORUMQ_BENCH_DIST: fileURLToPath(candidate.dist ?? distFolder) };
-  const entry = loadEntry.replace(/main\.js$/u, "everyday-load.js");
-  const child = fork(entry, [], { env, execArgv: [...(candidate.execArgv ?? [])] });
+  const plan = {
+    target: server.target,
+    shape: { ...shape, tasks: Math.ceil(shape.tasks * Number(values.scale)) },
+    seconds: shape.tasks === 0 ? Number(values.seconds) : 0,
+    retentionSeconds: Number(values.retention),
+  };
+  const child = forkEverydayLoad(plan, candidate.dist, candidate.execArgv);
   const periods: Period[] = [];
   const memory = new UsageSampler(server.pids[0] ?? 0);
   let before = cpuOf(server, child.pid ?? 0);
@@ -158,12 +147,6 @@ async function measure(candidate: Candidate, shape: Shape): Promise<Period[]> {
     }
     before = now;
   });
-  child.send({
-    target: server.target,
-    shape: { ...shape, tasks: Math.ceil(shape.tasks * Number(values.scale)) },
-    seconds: shape.tasks === 0 ? Number(values.seconds) : 0,
-    retentionSeconds: Number(values.retention),
-  } satisfies EverydayPlan);
   const [code] = await once(child, "exit");
   memory.cancel();
   await server.stop();

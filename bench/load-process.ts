@@ -2,8 +2,9 @@
  * Runs a plan in a separate process, and records the CPU and memory usage of that process and the
  * server.
  */
-import { fork } from "node:child_process";
+import { type ChildProcess, fork } from "node:child_process";
 import { fileURLToPath } from "node:url";
+import type { EverydayPlan } from "./load/everyday-shapes.ts";
 import { type LoadEvent, type LoadPlan, type LoadResult, stopMessage } from "./load/protocol.ts";
 import { loadEntry } from "./load-build.ts";
 import { type Usage, UsageSampler } from "./measure/process-usage.ts";
@@ -95,4 +96,20 @@ export function runLoad(plan: LoadPlan, options: RunOptions): Promise<LoadOutcom
     child.send(plan);
     options.stop?.addEventListener("abort", () => child.send(stopMessage));
   });
+}
+
+/**
+ * Starts load/everyday-load.ts with a plan. Any further message ends a timed run early.
+ * @param dist - the build whose client generates the load
+ */
+export function forkEverydayLoad(
+  plan: EverydayPlan,
+  dist = distFolder,
+  execArgv: readonly string[] = [],
+): ChildProcess {
+  const env = { ...process.env, QUORUMQ_BENCH_DIST: fileURLToPath(dist) };
+  const entry = loadEntry.replace(/main\.js$/u, "everyday-load.js");
+  const child = fork(entry, [], { env, execArgv: [...execArgv] });
+  child.send(plan);
+  return child;
 }

@@ -129,6 +129,9 @@ async function runTogether(run: Run, seconds: number): Promise<void> {
     if (--periodsLeft > 0) run.start();
     else clearInterval(timer);
   }, periodMs);
+  process.once("message", () => {
+    periodsLeft = 0;
+  });
   await run.create(() => periodsLeft > 0, aheadMax);
   await finish();
 }
