@@ -91,6 +91,7 @@ export class LiveShard implements Shard, ShardData {
   private readonly proposals = new Proposals();
   private flushScheduled = false;
   private isPolling = false;
+  private proposedMs = 0;
   private readonly fence: FenceWriter;
   private readonly tokens: TokenGuard;
   private serving = false;
@@ -486,6 +487,10 @@ export class LiveShard implements Shard, ShardData {
     // Keep the backlog in the proposer, which is fair to tenants, and not in the log, which is
     // FIFO.
     if (this.proposals.weight > this.proposer.weightMax) return;
+    if (this.isReplicating()) {
+      this.flushAfterPause();
+      return;
+    }
     const now = this.leaderClock.now();
     this.proposer.pause(this.listener?.shares);
     this.listener?.beforeEntry?.(this, (isWanted) =>
@@ -494,6 +499,13 @@ export class LiveShard implements Shard, ShardData {
     const proposal = this.proposer.take(now);
     if (proposal) this.propose(proposal);
     else this.flushAfterPause();
+  }
+
+  /** Returns whether the last entry is likely to commit soon, so that the next one can still grow. */
+  private isReplicating(): boolean {
+    const { lastIndex, commitIndex } = this.consensus.raft;
+    if (lastIndex === commitIndex) return false;
+    return this.deps.clock.monotonicMs() - this.proposedMs < constants.entryHoldMs;
   }
 
   private flushAfterPause(): void {
@@ -519,6 +531,7 @@ export class LiveShard implements Shard, ShardData {
     const outcome = this.consensus.raft.propose(proposal.data);
     if (outcome.kind === "accepted") {
       this.proposals.add(outcome, proposal);
+      this.proposedMs = this.deps.clock.monotonicMs();
     } else {
       const error = new QueueError("overloaded", "too much is waiting to be committed");
       for (const callback of proposal.callbacks) callback.failed(error);

@@ -57,6 +57,11 @@ export const tenancyConstants = {
    * entry.
    */
   sharedEntryWeight: 256 * KiB,
+  /**
+   * How long the next entry waits for the previous one to commit. Every entry costs each replica a
+   * sync and a socket write. Beyond this, as on a slow network, entries are pipelined.
+   */
+  entryHoldMs: 4,
   /** The time to apply `sharedEntryWeight`. Commands that are measured to be slower weigh more. */
   sharedEntryMs: 2,
   /** Consecutive entries from one tenant after which the others count as inactive. */
