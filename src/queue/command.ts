@@ -173,8 +173,8 @@ export interface ClaimResult {
 /** The tasks that one claim took from one block. */
 export interface ClaimedTasks {
   readonly block: TaskBlock;
-  readonly offsets: Uint8Array;
-  readonly attempts: Uint16Array;
+  readonly offsets: readonly number[];
+  readonly attempts: readonly number[];
   readonly leaseToken: number;
   readonly leaseUntil: number;
   /** See `Grant.isSuspect`. */

@@ -31,6 +31,9 @@ const singleTenantSliceMs = 8;
  */
 const clockCheckInterval = 8;
 
+/** From this many blocks on, a claim's response is sent before the settles after it are applied. */
+const earlyResponseBlocks = 8;
+
 function isHotPath({ kind }: Command): boolean {
   return kind === "create" || kind === "claim" || kind === "settle";
 }
@@ -92,6 +95,8 @@ export class EntryApplier {
   private isShort = false;
   /** Whether the rest of this entry consists of internal commands. */
   private inInternalCommands = false;
+  /** The blocks that this entry has granted to local callers since it last yielded to them. */
+  private grantedBlocks = 0;
   private point: AppliedPoint;
   /** The command whose time is being measured, and its time in earlier slices. */
   private timed: Command | null = null;
@@ -250,6 +255,7 @@ export class EntryApplier {
       this.reader = new EntryReader(this.deps.registry, entry.data);
       this.callbacks = this.deps.takeCallbacks(entry);
       this.inInternalCommands = false;
+      this.grantedBlocks = 0;
       beginEntry(this.deps.state, this.reader.timeMs);
     }
     for (;;) {
@@ -303,6 +309,7 @@ export class EntryApplier {
    * a workflow task finds the next task ready even if rows must be loaded first.
    */
   private deliverResult(callback: CommandCallback | undefined, result: CommandResult): void {
+    if (callback && result.kind === "claimed") this.grantedBlocks += result.grants.length;
     const waits = result.kind === "settled" && this.deps.state.pendingFollowUps.size > 0;
     if (waits) this.deferredResult = () => callback?.done(result);
     else callback?.done(result);
@@ -310,9 +317,14 @@ export class EntryApplier {
 
   /**
    * Yields once before an entry's internal commands, so that client responses go out first.
-   * Schedules, for example, take several ms per entry.
+   * Schedules, for example, take several ms per entry. It also yields between claims and settles,
+   * so that workers run their tasks meanwhile (`Proposer.addBeforeSettles`).
    */
   private yieldsToResponses(command: Command): boolean {
+    if (command.kind === "settle" && this.grantedBlocks >= earlyResponseBlocks) {
+      this.grantedBlocks = 0;
+      return true;
+    }
     if (this.inInternalCommands || "tenant" in command) return false;
     this.inInternalCommands = true;
     return this.callbacks !== null && (this.reader?.position ?? 0) > 1;

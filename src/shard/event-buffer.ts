@@ -5,10 +5,13 @@
 
 import type { TaskBlock } from "../queue/state/block.ts";
 import type { Queue } from "../queue/state/queue.ts";
+import type { ReadyList } from "../queue/state/ready-list.ts";
 import type { ApplyEvents } from "../queue/state/state.ts";
 import type { Shard, ShardListener } from "./shard-port.ts";
 
 export class EventBuffer implements ApplyEvents {
+  /** The number of claimed rows by list. `BacklogReader` consumes it. */
+  readonly claimedRows = new Map<ReadyList, number>();
   private readonly shard: Shard;
   private readonly readyQueues = new Set<Queue>();
   private readonly finishedBlocks = new Set<string>();
@@ -22,6 +25,10 @@ export class EventBuffer implements ApplyEvents {
 
   readyAdded(queue: Queue): void {
     this.readyQueues.add(queue);
+  }
+
+  claimedFrom(list: ReadyList): void {
+    this.claimedRows.set(list, (this.claimedRows.get(list) ?? 0) + 1);
   }
 
   finished(block: TaskBlock): void {

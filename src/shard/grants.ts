@@ -1,15 +1,25 @@
 /** Builds grants: the claimed tasks as they leave the shard, as columns over one payload buffer. */
+import { putLatin1 } from "../base/bytes.ts";
 import type { Grant } from "../base/task/grant.ts";
-import { writeTaskId } from "../base/task/id.ts";
+import { blockKeyBytes, taskIdBytes, writeTaskId } from "../base/task/id.ts";
 import type { ClaimedTasks } from "../queue/command.ts";
 import { col } from "../queue/state/block.ts";
-import { keyBytes } from "../queue/state/keys.ts";
 import { RecordCursor } from "../queue/state/task-record.ts";
 import type { ShardData } from "./queries/query.ts";
 import type { PendingGrant, ShardHooks } from "./shard-port.ts";
 
-/** The fields copied synchronously from the block's columns. The payloads may be loaded later. */
-type GrantHeader = Omit<Grant, "payloads" | "payloadFrom" | "payloadTo" | "metadata">;
+/** A grant whose records may be added later, once they are loaded. */
+interface GrantDraft extends Grant {
+  payloads: Buffer;
+  readonly payloadFrom: number[];
+  readonly payloadTo: number[];
+  metadata: (Buffer | null)[] | null;
+}
+
+const noRecords = Buffer.alloc(0);
+/** Scratch space for the two lengths of block keys. */
+const generatedKey = Buffer.alloc(blockKeyBytes);
+const keyedKey = Buffer.alloc(taskIdBytes);
 
 /**
  * Returns the grant of a claim, synchronously if its records are in memory and it needs no
@@ -21,38 +31,32 @@ export function grantOf(
   workerId: string,
   hooks?: readonly ShardHooks[],
 ): PendingGrant {
-  let grant: PendingGrant =
-    grantInMemory(shard, claimed, workerId) ?? grantFromStore(shard, claimed, workerId);
+  const draft = draftOf(shard, claimed, workerId);
+  const records = shard.records.tryRead(claimed.block);
+  let grant: PendingGrant = records
+    ? withRecords(draft, claimed, records)
+    : grantFromStore(shard, draft, claimed);
   if (claimed.block.rules === null || hooks === undefined) return grant;
   for (const { extendGrant } of hooks) if (extendGrant) grant = extendGrant(shard, claimed, grant);
   return grant;
 }
 
-/** Returns null if the records must be read from the store. */
-function grantInMemory(shard: ShardData, claimed: ClaimedTasks, workerId: string): Grant | null {
-  const records = shard.records.tryRead(claimed.block);
-  return records ? withRecords(headerOf(shard, claimed, workerId), claimed, records) : null;
-}
-
 /** Resolves to null if the block was removed in the meantime. */
-function grantFromStore(
-  shard: ShardData,
-  claimed: ClaimedTasks,
-  workerId: string,
-): Promise<Grant | null> {
-  const header = headerOf(shard, claimed, workerId);
+function grantFromStore(shard: ShardData, draft: GrantDraft, claimed: ClaimedTasks): PendingGrant {
   return shard.records.read(claimed.block).then((records) => {
-    return records ? withRecords(header, claimed, records) : null;
+    return records ? withRecords(draft, claimed, records) : null;
   });
 }
 
-function headerOf(shard: ShardData, claimed: ClaimedTasks, workerId: string): GrantHeader {
+/** Copies the block's columns, which may change before its records are loaded. */
+function draftOf(shard: ShardData, claimed: ClaimedTasks, workerId: string): GrantDraft {
   const { block, offsets, attempts } = claimed;
   const { wall } = shard.state;
   const count = offsets.length;
-  const key = keyBytes(block.key);
+  const key = block.key.length === taskIdBytes ? keyedKey : generatedKey;
+  putLatin1(block.key, key);
   const ids = Buffer.allocUnsafe(16 * count);
-  const maxAttempts = new Uint16Array(count);
+  const maxAttempts = new Array<number>(count);
   for (let i = 0; i < count; i++) {
     const offset = offsets[i] as number;
     writeTaskId(key, offset, shard.id, shard.shardCount, ids, 16 * i);
@@ -72,19 +76,16 @@ function headerOf(shard: ShardData, claimed: ClaimedTasks, workerId: string): Gr
     ids,
     attempts,
     maxAttempts,
+    payloads: noRecords,
+    payloadFrom: new Array<number>(count),
+    payloadTo: new Array<number>(count),
+    metadata: null,
   };
 }
 
 /** Scans the records once, relying on the offsets of one claimed ready row being ascending. */
-function withRecords(
-  header: GrantHeader,
-  { block, offsets }: ClaimedTasks,
-  records: Buffer,
-): Grant {
-  const { count } = header;
-  const payloadFrom = new Uint32Array(count);
-  const payloadTo = new Uint32Array(count);
-  let metadata: (Buffer | null)[] | null = null;
+function withRecords(grant: GrantDraft, { block, offsets }: ClaimedTasks, records: Buffer): Grant {
+  const { count, payloadFrom, payloadTo } = grant;
   const resumes = block.recordOffset <= (offsets[0] as number);
   const cursor = new RecordCursor(records, resumes ? block.recordAt : 0);
   let offset = resumes ? block.recordOffset - 1 : -1;
@@ -97,29 +98,11 @@ function withRecords(
     payloadTo[i] = cursor.payloadTo;
     const own = cursor.metadata();
     if (!own) continue;
-    metadata ??= new Array<Buffer | null>(count).fill(null);
-    metadata[i] = own;
+    grant.metadata ??= new Array<Buffer | null>(count).fill(null);
+    grant.metadata[i] = own;
   }
   block.recordOffset = offset + 1;
   block.recordAt = cursor.at;
-  // The fields are listed explicitly, because a spread costs more than the rest of this function.
-  return {
-    tenant: header.tenant,
-    queue: header.queue,
-    priority: header.priority,
-    workerId: header.workerId,
-    leaseToken: header.leaseToken,
-    leaseUntilMs: header.leaseUntilMs,
-    createdAtMs: header.createdAtMs,
-    updatedAtMs: header.updatedAtMs,
-    count,
-    isSuspect: header.isSuspect === true,
-    ids: header.ids,
-    attempts: header.attempts,
-    maxAttempts: header.maxAttempts,
-    payloads: records,
-    payloadFrom,
-    payloadTo,
-    metadata,
-  };
+  grant.payloads = records;
+  return grant;
 }

@@ -7,7 +7,7 @@
 import type { Prefetch } from "../queue/prefetch.ts";
 import type { DueIndex } from "../queue/state/due-index.ts";
 import { keyBytes, prefixes } from "../queue/state/keys.ts";
-import type { ReadyList } from "../queue/state/ready-list.ts";
+import type { ReadyList, ReadyRow } from "../queue/state/ready-list.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv } from "../storage/kv.ts";
 
@@ -43,7 +43,7 @@ function isSmall(need: Prefetch): boolean {
   return need.kind === "block" || (need.kind === "row" && need.isSmall === true);
 }
 
-function blockRowKey(key: string): Buffer {
+export function blockRowKey(key: string): Buffer {
   return keyBytes(prefixes.block + key);
 }
 
@@ -85,12 +85,14 @@ async function loadAll(
 }
 
 async function loadReady(state: State, kv: Kv, list: ReadyList, limit: number): Promise<void> {
+  const rows = await readReadyRows(kv, list, limit);
+  list.load(state.overlay, rows, rows.length < limit);
+}
+
+/** Reads the rows after a list's window. */
+export async function readReadyRows(kv: Kv, list: ReadyList, limit: number): Promise<ReadyRow[]> {
   const rows = await kv.range({ ...list.restRange(), limit });
-  list.load(
-    state.overlay,
-    rows.map((row) => ({ key: row.key.toString("latin1"), value: row.value })),
-    rows.length < limit,
-  );
+  return rows.map((row) => ({ key: row.key.toString("latin1"), value: row.value }));
 }
 
 export async function loadDue(state: State, kv: Kv, index: DueIndex, limit: number): Promise<void> {

@@ -13,7 +13,7 @@ import { errorCodes, QueueError } from "../base/errors.ts";
 import type { TimeShares } from "../base/fair-scheduler.ts";
 import { type BlockKeySource, blockKeyBytes, taskIdBytes } from "../base/task/id.ts";
 import { taskKeyIn } from "../base/task/metadata.ts";
-import type { CreateResult } from "../queue/command.ts";
+import type { ClaimCommand, CreateResult } from "../queue/command.ts";
 import { commandOverheadBytes, EntryWriter } from "../queue/command-codec.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../queue/registry.ts";
 
@@ -175,6 +175,8 @@ class TenantBacklog {
   credit = 0;
   /** Whether the next entry leaves it out. */
   isPaused = false;
+  /** The number of settles at the end of `waiting` that arrived since the last entry. */
+  lastSettles = 0;
   readonly openBlocks = new Map<string, BlockDraft>();
 
   constructor(tenant: string) {
@@ -188,6 +190,7 @@ class TenantBacklog {
   add(item: QueuedCommand): void {
     this.waiting.push(item);
     this.bytes += item.bytes;
+    this.lastSettles = item.command?.kind === "settle" ? this.lastSettles + 1 : 0;
   }
 
   /** Drops the taken items once they make up half of the array. */
@@ -292,6 +295,19 @@ export class Proposer {
       backlog.openBlocks.delete(openBlockName(command.queue, command.priority, command.rules));
     }
     this.push(backlog, { callback, command, bytes, section });
+  }
+
+  /**
+   * Adds a claim before the settles that have just arrived. A worker sends its results and its next
+   * Ready together, and can then run the new tasks while the shard applies the results.
+   */
+  addBeforeSettles(claim: ClaimCommand, bulkBytes: number, callback: CommandCallback): void {
+    const backlog = this.backlogOf(claim.tenant);
+    const { waiting, lastSettles } = backlog;
+    this.add(claim, bulkBytes, callback);
+    const item = waiting.pop() as QueuedCommand;
+    waiting.splice(waiting.length - lastSettles, 0, item);
+    backlog.lastSettles = lastSettles;
   }
 
   /** Decides which tenants the next entry leaves out. */
@@ -431,6 +447,7 @@ export class Proposer {
     const { items } = draft;
     // A block must not grow after it has been taken.
     backlog.openBlocks.clear();
+    backlog.lastSettles = 0;
     // A backlog's first command is exempt from the smaller multi-tenant limit.
     let weightMax: number = constants.entryWeight;
     while (backlog.count > 0 && (isOnly || backlog.credit > 0)) {

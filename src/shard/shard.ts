@@ -16,6 +16,7 @@ import { finishSteps, type Steps } from "../base/fair-scheduler.ts";
 import { featureLevels, hasLevel } from "../base/feature-level.ts";
 import { createBlockKeySource } from "../base/task/id.ts";
 import { EntryWriter } from "../queue/command-codec.ts";
+import { hasBacklog } from "../queue/commands/claim.ts";
 import { isClosed } from "../queue/commands/closed-queues.ts";
 import { equalSettings } from "../queue/commands/settings.ts";
 import { anchorTerm } from "../queue/commands/time-anchor.ts";
@@ -27,6 +28,7 @@ import type { State } from "../queue/state/state.ts";
 import { NO_ONE, type SoftState, type StorageApplyMessage } from "../raft/types.ts";
 import type { Kv } from "../storage/kv.ts";
 import { EntryApplier } from "./applier.ts";
+import { BacklogReader } from "./backlog-reader.ts";
 import type { AppliedPoint } from "./checkpoint.ts";
 import { Checkpointer } from "./checkpointer.ts";
 import { EventBuffer } from "./event-buffer.ts";
@@ -73,6 +75,7 @@ export class LiveShard implements Shard, ShardData {
   readonly state: State;
   readonly kv: Kv;
   readonly records: RecordReader;
+  private readonly backlog: BacklogReader;
   private readonly budget: ShardBudget;
   private readonly deps: ShardDeps;
   private readonly options: ShardOptions;
@@ -133,6 +136,7 @@ export class LiveShard implements Shard, ShardData {
     const clocks = new WallClocks(deps.clock, options.storeId, deps.joinerClocks);
     this.timekeeper = this.createTimekeeper(clocks);
     state.events = this.events;
+    this.backlog = new BacklogReader(this, options.readAhead ?? defaultReadAhead);
     this.applier = this.createApplier(applied);
     this.checkpointer = this.createCheckpointer();
     this.writer = this.createWriter();
@@ -401,7 +405,10 @@ export class LiveShard implements Shard, ShardData {
   submit(command: Command, bulkBytes: number, callback: CommandCallback, isLast = false): void {
     if (this.failIfRejected(this.upgradeError(command), callback)) return;
     const stamped = this.deps.registry.stamp(command, this.timekeeper);
-    this.proposer.add(this.levels.downgrade(stamped), bulkBytes, callback, isLast);
+    const logged = this.levels.downgrade(stamped);
+    if (logged.kind === "claim" && !isLast && hasBacklog(this.state, logged)) {
+      this.proposer.addBeforeSettles(logged, bulkBytes, callback);
+    } else this.proposer.add(logged, bulkBytes, callback, isLast);
     // With `isLast`, the command's entry is already being built.
     if (!isLast) this.scheduleFlush();
   }
@@ -647,6 +654,7 @@ export class LiveShard implements Shard, ShardData {
     this.consensus.reads.applied();
     this.consensus.membership.confirm();
     this.events.flush(this.listener);
+    if (this.applier.isBetweenEntries) this.backlog.readAhead(this.events.claimedRows);
     this.jobs.poll();
     // Flush first, so that waiting commands share the checkpoint's write instead of queuing after
     // it.
@@ -664,8 +672,9 @@ export class LiveShard implements Shard, ShardData {
 
   private stop(): void {
     this.closed = true;
-    const { applier, checkpointer, jobs, writer, fence, consensus } = this;
-    for (const part of [applier, checkpointer, jobs, writer, fence, consensus]) part.stop();
+    const { applier, backlog, checkpointer, jobs, writer, fence, consensus } = this;
+    for (const part of [applier, backlog, checkpointer, jobs, writer, fence, consensus])
+      part.stop();
   }
 
   /** Stops as in a crash, without acknowledging anything, because a snapshot replaces the store. */

@@ -61,7 +61,7 @@ const noBytes = Buffer.alloc(0);
 
 /** Encodes a `task` event for the first task of the grant. */
 export function encodeTask(grant: Grant): Buffer {
-  const shared = encodeShared(grant);
+  const shared = new SharedFields().of(grant);
   const size = (grant.payloadTo[0] as number) - (grant.payloadFrom[0] as number);
   const writer = frameWriter(shared.length + ownBytes + size + 8);
   const lengthBytes = varintBytes(shared.length + ownBytes + size);
@@ -79,11 +79,9 @@ export function encodeTaskBatch(grants: readonly Grant[], needsSlots = false): B
   let bytes = 0;
   for (const grant of grants) bytes += expectedBytes(grant);
   const writer = frameWriter(bytes);
-  let last: Grant | null = null;
-  let shared: Buffer = noBytes;
+  const fields = new SharedFields();
   for (const grant of grants) {
-    if (last === null || !sharesFields(last, grant)) shared = encodeShared(grant);
-    last = grant;
+    const shared = fields.of(grant);
     for (let i = 0; i < grant.count; i++) {
       const size = (grant.payloadTo[i] as number) - (grant.payloadFrom[i] as number);
       const lengthBytes = varintBytes(shared.length + ownBytes - 4 + size);
@@ -106,35 +104,58 @@ function expectedBytes(grant: Grant): number {
 }
 
 /**
- * Returns whether `encodeShared` gives the same bytes for both. Keyed tasks arrive in many small
- * grants for which it does.
+ * Encodes the fields that all tasks of a grant share. Tasks with a key arrive in a grant each, and
+ * consecutive ones differ in little but their creation time, so that field comes last.
  */
-function sharesFields(a: Grant, b: Grant): boolean {
+class SharedFields {
+  private readonly writer = new ByteWriter(256);
+  private last: Grant | null = null;
+  private claimEnd = 0;
+  private queueEnd = 0;
+  private bytes: Buffer = noBytes;
+
+  /** The result is valid until the next call. */
+  of(grant: Grant): Buffer {
+    const { writer, last } = this;
+    this.last = grant;
+    const isSameClaim = last !== null && sharesClaim(last, grant);
+    const isSameQueue =
+      isSameClaim && last.queue === grant.queue && last.priority === grant.priority;
+    if (isSameQueue && last.createdAtMs === grant.createdAtMs) return this.bytes;
+    if (!isSameClaim) this.putClaim(grant);
+    if (!isSameQueue) {
+      writer.length = this.claimEnd;
+      putTextField(writer, 2, grant.queue);
+      putNumberField(writer, 4, grant.priority);
+      this.queueEnd = writer.length;
+    }
+    writer.length = this.queueEnd;
+    putTimestampField(writer, 12, grant.createdAtMs);
+    this.bytes = writer.buffer.subarray(0, writer.length);
+    return this.bytes;
+  }
+
+  private putClaim(grant: Grant): void {
+    const { writer } = this;
+    writer.reset();
+    putTextField(writer, 7, "IN_PROGRESS");
+    putTextField(writer, 8, grant.workerId);
+    putTextField(writer, 9, formatTime(grant.leaseUntilMs));
+    putTextField(writer, 11, grant.tenant);
+    putTimestampField(writer, 13, grant.updatedAtMs);
+    putNumberField(writer, 20, grant.leaseToken);
+    this.claimEnd = writer.length;
+  }
+}
+
+function sharesClaim(a: Grant, b: Grant): boolean {
   return (
-    a.createdAtMs === b.createdAtMs &&
     a.updatedAtMs === b.updatedAtMs &&
     a.leaseUntilMs === b.leaseUntilMs &&
     a.leaseToken === b.leaseToken &&
-    a.priority === b.priority &&
-    a.queue === b.queue &&
     a.workerId === b.workerId &&
     a.tenant === b.tenant
   );
-}
-
-/** Encodes the fields that all tasks of a grant share. */
-function encodeShared(grant: Grant): Buffer {
-  const writer = new ByteWriter(256);
-  putTextField(writer, 2, grant.queue);
-  putNumberField(writer, 4, grant.priority);
-  putTextField(writer, 7, "IN_PROGRESS");
-  putTextField(writer, 8, grant.workerId);
-  putTextField(writer, 9, formatTime(grant.leaseUntilMs));
-  putTextField(writer, 11, grant.tenant);
-  putTimestampField(writer, 12, grant.createdAtMs);
-  putTimestampField(writer, 13, grant.updatedAtMs);
-  putNumberField(writer, 20, grant.leaseToken);
-  return writer.finish();
 }
 
 function putTask(writer: ByteWriter, grant: Grant, i: number, shared: Buffer): void {

@@ -19,12 +19,12 @@ export interface Grant {
   readonly isSuspect?: boolean;
   /** 16 bytes per task. */
   readonly ids: Buffer;
-  readonly attempts: Uint16Array;
-  readonly maxAttempts: Uint16Array;
+  readonly attempts: ArrayLike<number>;
+  readonly maxAttempts: ArrayLike<number>;
   /** The payload of task i is payloads[payloadFrom[i]..payloadTo[i]). */
   readonly payloads: Buffer;
-  readonly payloadFrom: Uint32Array;
-  readonly payloadTo: Uint32Array;
+  readonly payloadFrom: ArrayLike<number>;
+  readonly payloadTo: ArrayLike<number>;
   /** Each task's encoded metadata, or null if no task in the grant has any. */
   readonly metadata: readonly (Buffer | null)[] | null;
 }

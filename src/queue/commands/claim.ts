@@ -59,6 +59,25 @@ export function planClaim(state: State, command: ClaimCommand): ClaimPlan {
   return plan;
 }
 
+/**
+ * Returns whether the claim's queues have enough ready tasks to fill it, and no limit, order or
+ * breaker through which a settle could change what it may take.
+ */
+export function hasBacklog(state: State, { tenant: name, queues, count }: ClaimCommand): boolean {
+  const tenant = state.tenants.get(name);
+  if (!tenant) return false;
+  if (queues === null) {
+    return !tenant.hasSettings && tenant.claimable.some(([one]) => (one?.openTotal ?? 0) >= count);
+  }
+  let ready = 0;
+  for (const queueName of queues) {
+    const queue = tenant.queues.get(queueName);
+    if (queue?.limiter && queue.settings) return false;
+    if (queue && !queue.paused) ready += queue.openTotal;
+  }
+  return ready >= count;
+}
+
 function wantsMore(plan: ClaimPlan): boolean {
   return plan.left > 0 && !plan.full && plan.prefetch.length === 0 && !plan.limited?.needsKeys;
 }
@@ -173,24 +192,23 @@ function lease(
   pick: ClaimPick,
   leaseToken: number,
 ): ClaimedTasks {
-  const { block, segment } = pick;
+  const { block, segment, offsets } = pick;
   const leaseMs = leaseMsOf(command, block);
   const leaseUntil = state.counters.timeMs + leaseMs;
-  const count = pick.offsets.length;
-  const offsets = new Uint8Array(count);
-  const attempts = new Uint16Array(count);
+  const count = offsets.length;
+  const attempts = new Array<number>(count);
   const worker = block.internWorker(command.workerId);
   const transition = new Transition(state, block);
   for (let i = 0; i < count; i++) {
-    const offset = pick.offsets[i] as number;
+    const offset = offsets[i] as number;
     block.set(col.TOKEN, offset, leaseToken);
     block.set(col.WORKER, offset, worker);
     block.set(col.LEASE, offset, leaseMs);
     transition.move(operations.claim, offset, taskState.leased, leaseUntil);
-    offsets[i] = offset;
     attempts[i] = block.get(col.ATTEMPTS, offset);
   }
-  segment.from = (pick.offsets[count - 1] as number) + 1;
+  segment.from = (offsets[count - 1] as number) + 1;
   transition.commit();
+  state.events.claimedFrom(pick.list);
   return { block, offsets, attempts, leaseToken, leaseUntil, isSuspect: hasSuspect };
 }

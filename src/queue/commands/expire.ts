@@ -23,11 +23,9 @@ import { operations, Transition } from "../transition.ts";
 
 const noError = new Uint8Array(0);
 
-type DueRow = Pick<DueNode, "due" | "blockKey">;
-
 export interface ExpirePlan {
-  readonly due: DueRow[];
-  readonly retention: DueRow[];
+  readonly due: DueNode[];
+  readonly retention: DueNode[];
   readonly prefetch: Prefetch[];
   /** The number of tasks that the plan affects. */
   tasks: number;
@@ -60,6 +58,7 @@ function countRetainedAt(block: TaskBlock, due: number): number {
 
 /** Returns the i-th row if it is due; null if none is; undefined if more rows must be loaded. */
 function dueRow(index: DueIndex, i: number, nowMs: number, plan: Pick<ExpirePlan, "prefetch">) {
+  if (index.nextDue() > nowMs) return null;
   const node = index.at(i);
   if (node) return node.due <= nowMs ? node : null;
   if (!index.mayHoldBefore(nowMs)) return null;
@@ -75,7 +74,7 @@ export function pendingRows(
   state: State,
   plan: Pick<ExpirePlan, "prefetch">,
   nowMs = state.counters.timeMs,
-): () => DueRow | null | undefined {
+): () => DueNode | null | undefined {
   const { due, wallDue, wall } = state;
   let [i, j] = [0, 0];
   return () => {
@@ -90,15 +89,15 @@ export function pendingRows(
   };
 }
 
-function compareRows(a: DueRow, b: DueRow): number {
+function compareRows(a: DueNode, b: DueNode): number {
   return a.due - b.due || (a.blockKey === b.blockKey ? 0 : a.blockKey < b.blockKey ? -1 : 1);
 }
 
 function collect(
   state: State,
   plan: ExpirePlan,
-  next: () => DueRow | null | undefined,
-  into: DueRow[],
+  next: () => DueNode | null | undefined,
+  into: DueNode[],
   limit: number,
   count: (block: TaskBlock, due: number) => number,
 ): void {

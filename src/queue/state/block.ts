@@ -210,7 +210,9 @@ export class TaskBlock {
     const at = this.workers.indexOf(workerId);
     if (at >= 0) return at + 1;
     if (this.workers.length >= 2 * this.count) this.compactWorkers();
-    this.workers.push(workerId);
+    // Pushing to an empty array would reserve space for 16 more items.
+    if (this.workers.length === 0) this.workers = [workerId];
+    else this.workers.push(workerId);
     return this.workers.length;
   }
 

@@ -4,38 +4,48 @@
  * for finished tasks. A window of the earliest rows is in memory. Later rows are in the overlay and
  * the store.
  *
+ * The window groups its rows by time, because the blocks of one claim share one. Most leases end
+ * before the next checkpoint, so a new group's rows are put into the overlay only on demand.
+ *
  * Invariant: every row up to the horizon is in the window. If `complete` is set, all rows are.
  */
+import { DueHeap, type DueItem } from "./due-heap.ts";
 import { keyBytes, readU48, u48String } from "./keys.ts";
-import type { Overlay } from "./overlay.ts";
+import type { DeferredRows, Overlay } from "./overlay.ts";
 
 export interface DueNode {
-  /** The row key. */
-  readonly key: string;
   readonly due: number;
   readonly blockKey: string;
-  gone: boolean;
 }
 
-/**
- * The rows kept in memory. At twice this number the later half is evicted. That sorts the whole
- * window within one command, so it is small enough to take only a few ms.
- */
+/** The window's rows of one time. Never empty. */
+interface Group extends DueItem {
+  readonly blockKeys: Set<string>;
+  /** Whether neither the overlay nor the store has its rows. */
+  isDeferred: boolean;
+}
+
+/** The rows kept in memory. At twice this number, the latest groups are evicted. */
 const windowRows = 4096;
 const noValue = Buffer.alloc(0);
 
-export class DueIndex {
+/** The block key follows a one-byte prefix and a six-byte time. */
+const blockKeyFrom = 7;
+
+export class DueIndex implements DeferredRows {
   private readonly prefix: string;
   /** The range of its row keys. */
   readonly gte: string;
   readonly lt: string;
-  private heap: DueNode[] = [];
-  /** The earliest nodes in order, which `at` has taken off the heap. */
-  private front: DueNode[] = [];
-  /** By row key. */
-  private nodes = new Map<string, DueNode>();
-  /** The key of the window's last row; "" if it is empty. */
-  private horizonKey = "";
+  private readonly groups = new Map<number, Group>();
+  private readonly heap = new DueHeap<Group>();
+  private readonly deferred = new Set<Group>();
+  /** The number of rows in the window. */
+  size = 0;
+  /** The earliest rows in order, and the groups after them; null after any change. */
+  private front: { readonly nodes: DueNode[]; readonly rest: Iterator<Group> } | null = null;
+  /** The last possible row of the window; null if nothing has been loaded. */
+  private horizon: DueNode | null = null;
   complete: boolean;
   /** Caches the start of the last key, because consecutive rows often have the same due time. */
   private lastDue = -1;
@@ -53,17 +63,38 @@ export class DueIndex {
     this.complete = complete;
   }
 
-  /** The number of rows in the window. */
-  get size(): number {
-    return this.nodes.size;
+  /** Adds a row that does not exist. */
+  add(overlay: Overlay, due: number, blockKey: string): void {
+    const group = this.covers(due, blockKey) ? this.insert(due, blockKey, true) : null;
+    if (group?.isDeferred) overlay.defer(this, 1);
+    else overlay.put(this.keyOf(due, blockKey), noValue);
+    if (group && this.size > 2 * windowRows) this.shrink(overlay);
   }
 
-  add(overlay: Overlay, due: number, blockKey: string): void {
-    const key = this.keyOf(due, blockKey);
-    overlay.put(key, noValue);
-    if (!this.complete && key > this.horizonKey) return;
-    this.insert({ key, due, blockKey, gone: false });
-    if (this.nodes.size > 2 * windowRows) this.shrink();
+  remove(overlay: Overlay, due: number, blockKey: string): void {
+    const group = this.groups.get(due);
+    const isInWindow = group?.blockKeys.delete(blockKey) === true;
+    if (isInWindow && group.isDeferred) overlay.defer(this, -1);
+    else overlay.remove(this.keyOf(due, blockKey));
+    if (!isInWindow) return;
+    this.size--;
+    this.front = null;
+    if (group.blockKeys.size === 0) this.drop(group);
+  }
+
+  putDeferred(overlay: Overlay): void {
+    for (const group of this.deferred) {
+      group.isDeferred = false;
+      for (const key of group.blockKeys) overlay.put(this.keyOf(group.dueMs, key), noValue);
+    }
+    this.deferred.clear();
+  }
+
+  /** Returns whether a row belongs in the window. */
+  private covers(due: number, blockKey: string): boolean {
+    const { horizon } = this;
+    if (this.complete || horizon === null) return this.complete;
+    return due < horizon.due || (due === horizon.due && blockKey <= horizon.blockKey);
   }
 
   private keyOf(due: number, blockKey: string): string {
@@ -74,79 +105,78 @@ export class DueIndex {
     return this.lastStart + blockKey;
   }
 
-  private insert(node: DueNode): void {
-    this.nodes.set(node.key, node);
-    const last = this.front[this.front.length - 1];
-    if (last && isBefore(node, last)) {
-      for (const taken of this.front) if (!taken.gone) heapPush(this.heap, taken);
-      this.front = [];
+  /** @param isDeferred - applies if the row starts a group */
+  private insert(due: number, blockKey: string, isDeferred: boolean): Group {
+    let group = this.groups.get(due);
+    if (!group) {
+      group = { dueMs: due, heapAt: -1, blockKeys: new Set(), isDeferred };
+      this.groups.set(due, group);
+      this.heap.set(group, due);
+      if (isDeferred) this.deferred.add(group);
     }
-    heapPush(this.heap, node);
+    const { size } = group.blockKeys;
+    this.size += group.blockKeys.add(blockKey).size - size;
+    this.front = null;
+    return group;
   }
 
-  remove(overlay: Overlay, due: number, blockKey: string): void {
-    const key = this.keyOf(due, blockKey);
-    overlay.remove(key);
-    const node = this.nodes.get(key);
-    if (!node) return;
-    node.gone = true;
-    this.nodes.delete(key);
-    if (this.heap.length > 2 * this.nodes.size + 1024) this.rebuild([...this.nodes.values()]);
+  private drop(group: Group): void {
+    this.size -= group.blockKeys.size;
+    this.groups.delete(group.dueMs);
+    this.heap.remove(group);
+    if (group.isDeferred) this.deferred.delete(group);
   }
 
-  private rebuild(nodes: DueNode[]): void {
-    this.front = [];
-    this.heap = nodes.sort(compareNodes);
-  }
-
-  /** Evicts the later half of the window. */
-  private shrink(): void {
-    const sorted = [...this.nodes.values()].sort(compareNodes);
-    const kept = sorted.slice(0, windowRows);
-    this.nodes = new Map(kept.map((node) => [node.key, node]));
-    this.horizonKey = (kept[kept.length - 1] as DueNode).key;
+  /** Evicts the latest groups, which hold at least half of the window. */
+  private shrink(overlay: Overlay): void {
+    overlay.putDeferred();
+    for (const due of Float64Array.from(this.groups.keys()).sort().reverse()) {
+      if (this.size <= windowRows) break;
+      this.drop(this.groups.get(due) as Group);
+      this.horizon = { due, blockKey: "" };
+    }
     this.complete = false;
-    this.rebuild(kept);
   }
 
-  /** Returns the i-th earliest row; undefined beyond the window. */
+  /** Returns the i-th earliest row; undefined beyond the window. Sorts the groups up to it. */
   at(i: number): DueNode | undefined {
-    if (i === 0 && this.front.length > 0 && this.front.some((node) => node.gone)) {
-      this.front = this.front.filter((node) => !node.gone);
+    this.front ??= { nodes: [], rest: this.heap.upTo(Number.MAX_VALUE)[Symbol.iterator]() };
+    const { nodes, rest } = this.front;
+    while (nodes.length <= i) {
+      const next = rest.next();
+      if (next.done) return undefined;
+      const { dueMs: due, blockKeys } = next.value;
+      for (const blockKey of [...blockKeys].sort()) nodes.push({ due, blockKey });
     }
-    while (this.front.length <= i) {
-      const node = heapPop(this.heap);
-      if (!node) return undefined;
-      if (!node.gone) this.front.push(node);
-    }
-    return this.front[i];
+    return nodes[i];
   }
 
   /** Returns the window's row keys in order. Slow; for invariant checks. */
   windowKeys(): string[] {
-    return [...this.nodes.keys()].sort();
+    const keysOf = ({ dueMs, blockKeys }: Group) =>
+      [...blockKeys].map((blockKey) => this.keyOf(dueMs, blockKey));
+    return [...this.groups.values()].flatMap(keysOf).sort();
   }
 
   /** Returns whether rows beyond the window may be due at `now`. */
   mayHoldBefore(now: number): boolean {
-    return !this.complete && (this.horizonKey === "" || dueOf(this.horizonKey) <= now);
+    return !this.complete && (this.horizon === null || this.horizon.due <= now);
   }
 
   /** Returns the next due time, or a lower bound on it; Infinity if the index is empty. */
   nextDue(): number {
-    const first = this.at(0);
-    if (first) return first.due;
-    if (this.complete) return Number.POSITIVE_INFINITY;
-    return this.horizonKey === "" ? 0 : dueOf(this.horizonKey);
+    const { first } = this.heap;
+    if (first) return first.dueMs;
+    return this.complete ? Number.POSITIVE_INFINITY : (this.horizon?.due ?? 0);
   }
 
   restRange(): { readonly gte: Buffer; readonly lt: Buffer } {
-    const gte = this.restStart();
-    return { gte: keyBytes(gte), lt: keyBytes(this.lt) };
+    return { gte: keyBytes(this.restStart()), lt: keyBytes(this.lt) };
   }
 
   private restStart(): string {
-    return this.horizonKey === "" ? this.gte : `${this.horizonKey}\0`;
+    const { horizon } = this;
+    return horizon === null ? this.gte : `${this.keyOf(horizon.due, horizon.blockKey)}\0`;
   }
 
   /**
@@ -155,66 +185,19 @@ export class DueIndex {
    * @param end - whether the store has no more rows
    */
   load(overlay: Overlay, keys: readonly string[], end: boolean): void {
-    const from = this.restStart();
     const last = keys[keys.length - 1];
     const bound = end || last === undefined ? this.lt : `${last}\0`;
-    const merged = new Set(keys);
-    overlay.forRange(from, bound, (key, value) => {
-      if (value === null) merged.delete(key);
-      else merged.add(key);
-    });
-    for (const key of merged) {
-      if (this.nodes.has(key)) continue;
-      this.insert({ key, due: dueOf(key), blockKey: key.slice(blockKeyFrom), gone: false });
-    }
+    const changes = new Map<string, Uint8Array | null>();
+    overlay.forRange(this.restStart(), bound, (key, value) => changes.set(key, value));
+    const insert = (key: string) => this.insert(readU48(key, 1), blockKeyOf(key), false);
+    for (const key of keys) if (changes.size === 0 || !changes.has(key)) insert(key);
+    for (const [key, value] of changes) if (value !== null) insert(key);
     if (end) this.complete = true;
-    else if (last !== undefined) this.horizonKey = last;
+    else if (last !== undefined)
+      this.horizon = { due: readU48(last, 1), blockKey: blockKeyOf(last) };
   }
 }
 
-/** The block key follows a one-byte prefix and a six-byte time. */
-const blockKeyFrom = 7;
-
-function dueOf(key: string): number {
-  return readU48(key, 1);
-}
-
-function isBefore(a: DueNode, b: DueNode): boolean {
-  return a.due < b.due || (a.due === b.due && a.blockKey < b.blockKey);
-}
-
-function compareNodes(a: DueNode, b: DueNode): number {
-  return isBefore(a, b) ? -1 : 1;
-}
-
-function heapPush(heap: DueNode[], node: DueNode): void {
-  let at = heap.push(node) - 1;
-  while (at > 0) {
-    const parent = (at - 1) >> 1;
-    const above = heap[parent] as DueNode;
-    if (!isBefore(node, above)) break;
-    heap[at] = above;
-    at = parent;
-  }
-  heap[at] = node;
-}
-
-function heapPop(heap: DueNode[]): DueNode | undefined {
-  const top = heap[0];
-  const last = heap.pop();
-  if (top === undefined || last === undefined || heap.length === 0) return top;
-  let at = 0;
-  for (;;) {
-    let child = 2 * at + 1;
-    if (child >= heap.length) break;
-    const right = child + 1;
-    if (right < heap.length && isBefore(heap[right] as DueNode, heap[child] as DueNode)) {
-      child = right;
-    }
-    if (!isBefore(heap[child] as DueNode, last)) break;
-    heap[at] = heap[child] as DueNode;
-    at = child;
-  }
-  heap[at] = last;
-  return top;
+function blockKeyOf(rowKey: string): string {
+  return rowKey.slice(blockKeyFrom);
 }

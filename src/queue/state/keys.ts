@@ -106,6 +106,27 @@ export function readyPrefix(queueId: number, priority: number): string {
   return prefixes.ready + u32String(queueId) + String.fromCharCode(9 - priority);
 }
 
+/** Returns `readyPrefix` followed by the sequence, as a flat string, which is cheaper to hash. */
+export function readyKey(queueId: number, priority: number, seq: number): string {
+  const high = Math.floor(seq / 0x1_0000_0000);
+  return String.fromCharCode(
+    prefixes.ready.charCodeAt(0),
+    (queueId >>> 24) & 255,
+    (queueId >>> 16) & 255,
+    (queueId >>> 8) & 255,
+    queueId & 255,
+    9 - priority,
+    (high >>> 24) & 255,
+    (high >>> 16) & 255,
+    (high >>> 8) & 255,
+    high & 255,
+    (seq >>> 24) & 255,
+    (seq >>> 16) & 255,
+    (seq >>> 8) & 255,
+    seq & 255,
+  );
+}
+
 /** Converts a key to bytes for the store. */
 export function keyBytes(key: string): Buffer {
   return latin1Bytes(key);

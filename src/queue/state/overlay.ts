@@ -22,11 +22,18 @@ type Change = Uint8Array | Overwrite | null;
 
 const rowOverheadBytes = 64;
 
+/** An index with new rows that it puts only when a range is read or a checkpoint starts. */
+export interface DeferredRows {
+  putDeferred(overlay: Overlay): void;
+}
+
 export class Overlay {
   private active = new Changes<Change>();
   private frozen: Changes<Change> | null = null;
   private changeBytes = 0;
   private held = false;
+  private readonly deferring = new Set<DeferredRows>();
+  private deferredRows = 0;
   /** Whether `frozen` is already durable, and is kept only because of `hold`. */
   private isThawPending = false;
   /** Counts durable checkpoints. Rows that were read from the store before it changed are stale. */
@@ -34,7 +41,7 @@ export class Overlay {
 
   /** The number of changes that are not in a checkpoint yet. */
   get ops(): number {
-    return this.active.size;
+    return this.active.size + this.deferredRows;
   }
 
   /** The number of changes in the checkpoint that is being written. */
@@ -60,6 +67,19 @@ export class Overlay {
     this.active.set(key, before instanceof Uint8Array ? value : new Overwrite(value));
   }
 
+  /** Records a change in the number of an index's deferred rows. `get` does not find them. */
+  defer(index: DeferredRows, change: 1 | -1): void {
+    if (change > 0) this.deferring.add(index);
+    this.deferredRows += change;
+  }
+
+  putDeferred(): void {
+    if (this.deferredRows === 0) return;
+    for (const index of this.deferring) index.putDeferred(this);
+    this.deferring.clear();
+    this.deferredRows = 0;
+  }
+
   remove(key: string): void {
     const change = this.active.get(key);
     if (change instanceof Uint8Array) {
@@ -80,6 +100,7 @@ export class Overlay {
 
   /** Visits the latest change of each row with gte ≤ key < lt, in no particular order. */
   forRange(gte: string, lt: string, visit: (key: string, value: Uint8Array | null) => void): void {
+    this.putDeferred();
     this.frozen?.forRange(gte, lt, (key, change) => {
       if (!this.active.has(key)) visit(key, rowOf(change));
     });
@@ -88,6 +109,7 @@ export class Overlay {
 
   /** Starts a checkpoint, and passes each of its changes to `visit`; null = removed. */
   freeze(visit: (key: string, value: Uint8Array | null) => void): void {
+    this.putDeferred();
     const changes = this.active;
     assert(this.frozen === null || this.isThawPending, "one checkpoint at a time", changes.size);
     if (this.frozen === null) this.frozen = changes;

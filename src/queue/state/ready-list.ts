@@ -8,7 +8,7 @@
 
 import { asBuffer } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { keyBytes, readU48, readU64, readyPrefix, u48String, u64String } from "./keys.ts";
+import { keyBytes, readU48, readU64, readyKey, readyPrefix, u48String, u64String } from "./keys.ts";
 import type { Overlay } from "./overlay.ts";
 
 /** One ready row: tasks of one block that became ready together. */
@@ -79,6 +79,7 @@ export class ReadyWindows {
   /** Evicts a list without packing it. */
   forget(list: ReadyList): void {
     this.lists.delete(list);
+    list.isEvicted = true;
     this.rows -= listRows + list.rows;
     list.queue.forgetList(list);
   }
@@ -104,6 +105,9 @@ export class ReadyList {
   next: ReadyList | null = null;
   /** Whether the list was used since `evict` last examined it. */
   isUsed = true;
+  isEvicted = false;
+  /** The sequence up to which blocks have been read ahead (shard/backlog-reader.ts). */
+  readAheadTo = 0;
   private readonly prefix: string;
   private readonly windows: ReadyWindows;
   private items: Segment[] = noSegments;
@@ -120,6 +124,10 @@ export class ReadyList {
     this.windows = windows;
     this.complete = complete;
     windows.add(this);
+  }
+
+  private keyOf(seq: number): string {
+    return readyKey(this.queue.id, this.priority, seq);
   }
 
   /** The number of rows in the window. */
@@ -156,7 +164,7 @@ export class ReadyList {
 
   /** Appends a row. `seq` must be higher than all earlier ones. */
   append(overlay: Overlay, seq: number, blockKey: string, readyAt: number): void {
-    overlay.put(this.prefix + u64String(seq), encodeReadyRow(blockKey, readyAt));
+    overlay.put(this.keyOf(seq), encodeReadyRow(blockKey, readyAt));
     if (!this.complete) return;
     if (this.rows >= (this.windows.isTight ? listRowsTight : listRowsMax)) {
       this.complete = false;
@@ -167,7 +175,7 @@ export class ReadyList {
 
   /** Adds a row at an earlier position. The list must have no row with this `seq`. */
   insert(overlay: Overlay, seq: number, blockKey: string, readyAt: number): void {
-    overlay.put(this.prefix + u64String(seq), encodeReadyRow(blockKey, readyAt));
+    overlay.put(this.keyOf(seq), encodeReadyRow(blockKey, readyAt));
     if (!this.complete && seq > this.loadedTo) return;
     let at = this.head;
     while (at < this.items.length && (this.items[at] as Segment).seq < seq) at++;
@@ -189,7 +197,7 @@ export class ReadyList {
 
   /** Removes a row after its last task has left it. */
   remove(overlay: Overlay, seq: number): void {
-    overlay.remove(this.prefix + u64String(seq));
+    overlay.remove(this.keyOf(seq));
     const at = this.indexOf(seq);
     if (at < 0) return;
     (this.items[at] as Segment).gone = true;
@@ -231,28 +239,28 @@ export class ReadyList {
   /** Returns the key range of the rows after the window. */
   restRange(): { readonly gte: Buffer; readonly lt: Buffer } {
     return {
-      gte: keyBytes(this.prefix + u64String(this.loadedTo + 1)),
+      gte: keyBytes(this.keyOf(this.loadedTo + 1)),
       lt: keyBytes(`${this.prefix}\xff`),
     };
   }
 
   /**
    * Extends the window with rows from the store.
-   * @param rows - the rows that were read for `restRange`, in order
+   * @param rows - the rows that were read for `restRange`, in order. The window may have grown since.
    * @param end - whether the store has no more rows
    */
   load(overlay: Overlay, rows: readonly ReadyRow[], end: boolean): void {
-    const from = this.prefix + u64String(this.loadedTo + 1);
+    if (this.complete) return;
     const last = rows[rows.length - 1];
     const bound = end || !last ? `${this.prefix}\xff` : `${last.key}\0`;
-    const merged = new Map<string, Uint8Array>();
-    for (const row of rows) merged.set(row.key, row.value);
-    overlay.forRange(from, bound, (key, value) => {
-      if (value === null) merged.delete(key);
-      else merged.set(key, value);
-    });
-    for (const key of [...merged.keys()].sort()) {
-      this.push(decodeReadyRow(readU64(key, this.prefix.length), merged.get(key) as Uint8Array));
+    const changes = new Map<string, Uint8Array | null>();
+    overlay.forRange(this.keyOf(this.loadedTo + 1), bound, (key, value) => changes.set(key, value));
+    const merged = rows.filter(({ key }) => changes.size === 0 || !changes.has(key));
+    for (const [key, value] of changes) if (value !== null) merged.push({ key, value });
+    if (changes.size > 0) merged.sort((a, b) => (a.key < b.key ? -1 : 1));
+    for (const { key, value } of merged) {
+      const seq = readU64(key, this.prefix.length);
+      if (seq > this.loadedTo) this.push(decodeReadyRow(seq, value));
     }
     if (end) this.complete = true;
     else if (last) this.loadedTo = Math.max(this.loadedTo, readU64(last.key, this.prefix.length));
@@ -270,6 +278,7 @@ function encodeReadyRow(blockKey: string, readyAt: number): Uint8Array {
 }
 
 function decodeReadyRow(seq: number, value: Uint8Array): Segment {
-  const text = asBuffer(value).toString("latin1");
-  return { seq, blockKey: text.slice(6), readyAt: readU48(text, 0), from: 0, gone: false };
+  const row = Buffer.isBuffer(value) ? value : asBuffer(value);
+  const blockKey = row.toString("latin1", 6);
+  return { seq, blockKey, readyAt: row.readUIntBE(0, 6), from: 0, gone: false };
 }

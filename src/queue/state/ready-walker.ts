@@ -15,6 +15,7 @@ export const readAheadBlocks = 32;
 
 /** Tasks of one ready row that a claim will take. */
 export interface ClaimPick {
+  readonly list: ReadyList;
   readonly segment: Segment;
   readonly block: TaskBlock;
   readonly offsets: number[];
@@ -82,7 +83,9 @@ export class ReadyListWalker implements QueueWalker {
         if (!this.list.complete) plan.prefetch.push({ kind: "ready", list: this.list });
         return false;
       }
-      const block = segment.gone ? undefined : this.source.block(segment.blockKey);
+      const block = segment.gone
+        ? undefined
+        : (this.pick?.block ?? this.source.block(segment.blockKey));
       if (!segment.gone && !block) {
         this.prefetchBlocks(plan, readAheadBlocks);
         return false;
@@ -118,11 +121,11 @@ export class ReadyListWalker implements QueueWalker {
     plan.bytes += size;
     plan.left--;
     plan.last = block.queue;
-    if (!this.pick) {
-      this.pick = { segment, block, offsets: [] };
+    if (this.pick) this.pick.offsets.push(offset);
+    else {
+      this.pick = { list: this.list, segment, block, offsets: [offset] };
       plan.picks.push(this.pick);
     }
-    this.pick.offsets.push(offset);
     this.offset = offset + 1;
     return true;
   }

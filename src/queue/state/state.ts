@@ -62,6 +62,8 @@ export interface WallPositions {
 export interface ApplyEvents {
   /** Tasks of this queue became ready. */
   readyAdded(queue: Queue): void;
+  /** A claim took tasks of one row of this list. */
+  claimedFrom(list: ReadyList): void;
   /** Tasks of this block finished. */
   finished(block: TaskBlock): void;
   /** A leased task was canceled. */
@@ -72,6 +74,7 @@ export interface ApplyEvents {
 
 export const silentEvents: ApplyEvents = {
   readyAdded: () => undefined,
+  claimedFrom: () => undefined,
   finished: () => undefined,
   leaseCanceled: () => undefined,
   changed: () => undefined,
