@@ -95,11 +95,11 @@ export class ByteWriter {
     this.length += value.length;
   }
 
-  /** Writes the first `length` bytes of `source`, without creating a view if they are few. */
-  prefix(source: Uint8Array, length: number): void {
-    this.reserve(length);
-    if (length >= shortString) this.bytes(source.subarray(0, length));
-    else for (let i = 0; i < length; i++) this.buffer[this.length++] = source[i] as number;
+  /** Writes source[from..to), without creating a view if that is short. */
+  range(source: Uint8Array, from: number, to: number): void {
+    this.reserve(to - from);
+    if (to - from >= shortString) this.bytes(source.subarray(from, to));
+    else for (let i = from; i < to; i++) this.buffer[this.length++] = source[i] as number;
   }
 
   /** Writes the length as a varint, then the bytes. */
@@ -110,8 +110,13 @@ export class ByteWriter {
 
   /** Writes the length as a varint, then the string in Latin-1. */
   latin1(value: string): void {
+    this.varint(value.length);
+    this.string(value);
+  }
+
+  /** Writes a string in Latin-1, without its length. */
+  string(value: string): void {
     const { length } = value;
-    this.varint(length);
     this.reserve(length);
     if (length < shortString) {
       for (let i = 0; i < length; i++) this.buffer[this.length++] = value.charCodeAt(i);
@@ -125,6 +130,19 @@ export class ByteWriter {
     this.varint(size);
     this.reserve(size);
     this.length += this.buffer.write(value, this.length, "utf8");
+  }
+
+  /** Writes a string in UTF-8, without its length. */
+  text(value: string): void {
+    this.reserve(3 * value.length);
+    const { buffer, length } = this;
+    let i = 0;
+    for (; i < value.length && i < shortString; i++) {
+      const code = value.charCodeAt(i);
+      if (code > 127) break;
+      buffer[length + i] = code;
+    }
+    this.length += i === value.length ? i : buffer.write(value, length, "utf8");
   }
 
   /** Writes a short string with its length. Returns false and writes nothing if it is not ASCII. */
@@ -144,12 +162,16 @@ export class ByteWriter {
 
   /** Returns the written bytes. The writer must not be used afterwards. */
   finish(): Buffer {
-    return this.buffer.subarray(0, this.length);
+    return this.length === this.buffer.length ? this.buffer : this.buffer.subarray(0, this.length);
   }
 
   /** Returns a copy of the written bytes. The writer can be reset and reused. */
   copy(): Buffer {
-    return Buffer.from(this.buffer.subarray(0, this.length));
+    const { buffer, length } = this;
+    const copy = Buffer.allocUnsafe(length);
+    if (length >= shortString) copy.set(buffer.subarray(0, length));
+    else for (let i = 0; i < length; i++) copy[i] = buffer[i] as number;
+    return copy;
   }
 
   reset(): void {
@@ -228,6 +250,12 @@ export class ByteReader {
   bytes(size: number): Buffer {
     const from = this.take(size);
     return this.buffer.subarray(from, from + size);
+  }
+
+  /** Returns the next bytes as a latin1 string. */
+  string(size: number): string {
+    const from = this.take(size);
+    return this.buffer.toString("latin1", from, this.at);
   }
 
   sized(): Buffer {

@@ -8,7 +8,7 @@ import type { LogIndex } from "../base/brand.ts";
 import { constants } from "../base/constants/index.ts";
 import type { ClaimCommand } from "./command.ts";
 import { claim, planClaim } from "./commands/claim.ts";
-import { createForClient, prefetchCreate } from "./commands/create.ts";
+import { createForClient } from "./commands/create.ts";
 import { type ExpirePlan, expire, planExpire } from "./commands/expire.ts";
 import { prefetchSettle, settle } from "./commands/settle.ts";
 import type { CommandType } from "./module.ts";
@@ -31,8 +31,6 @@ export class Applier {
   private readonly state: State;
   private readonly registry: ModuleRegistry;
   private planned: Command | null = null;
-  /** The block key of the planned create. */
-  private createKey = "";
   /** The block of each group of the planned settle, so that keys are looked up only once. */
   private readonly settleBlocks: (TaskBlock | undefined)[] = [];
   private claimPlan: ClaimPlan | null = null;
@@ -57,7 +55,6 @@ export class Applier {
 
   private begin(command: Command): void {
     this.planned = command;
-    if (command.kind === "create") this.createKey = command.key.toString("latin1");
     if (command.kind === "claim") this.unparksLeft = command.count + constants.parkedKeysPerCommand;
   }
 
@@ -65,7 +62,7 @@ export class Applier {
     const { state } = this;
     switch (command.kind) {
       case "create":
-        return prefetchCreate(state, this.createKey);
+        return null;
       case "claim":
         this.claimPlan = this.planClaim(command);
         return nullIfEmpty(this.claimPlan.prefetch);
@@ -149,7 +146,7 @@ export class Applier {
     const { state } = this;
     switch (command.kind) {
       case "create":
-        return createForClient(state, command, this.createKey, { index, position, blockCount: 0 });
+        return createForClient(state, command, command.key.toString("latin1"), this.at);
       case "claim":
         return claim(state, this.claimPlan as ClaimPlan, state.tokenAt(index, position));
       case "settle":

@@ -14,7 +14,6 @@ import type { Command, ModuleRegistry } from "./registry.ts";
 
 export const entryVersion = 1;
 const headerBytes = 10;
-const noHash = Buffer.alloc(0);
 
 /** The bytes of framing per command. */
 export const commandOverheadBytes = 5;
@@ -72,7 +71,7 @@ function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command)
       out.u8(command.priority);
       out.sized(command.key);
       out.u16(command.count);
-      out.sized(command.requestHash ?? noHash);
+      out.latin1(command.requestHash ?? "");
       if (command.rules) out.sized(command.rules);
       out.bytes(command.records);
       return command.rules ? directKinds.createRuled : directKinds.create;
@@ -164,10 +163,9 @@ function decodeBody(registry: ModuleRegistry, kind: number, input: ByteReader): 
       const priority = input.u8();
       const key = input.sized();
       const count = input.u16();
-      const hash = input.sized();
+      const requestHash = input.string(input.varint()) || null;
       const rules = kind === directKinds.createRuled ? input.sized() : null;
       const records = input.bytes(input.left);
-      const requestHash = hash.length === 0 ? null : hash;
       return { kind: "create", tenant, queue, priority, key, count, requestHash, records, rules };
     }
     case directKinds.claim:

@@ -21,8 +21,8 @@ export interface CreateCommand {
   /** The block key: 14 bytes, or 16 for a task with an idempotency key. */
   readonly key: Buffer;
   readonly count: number;
-  /** A 16-byte hash that a repeated request must match; null if the server chose the id. */
-  readonly requestHash: Buffer | null;
+  /** The 16 bytes that a repeated request must match, as latin1; null if the server chose the id. */
+  readonly requestHash: string | null;
   /** The concatenated task records (state/task-record.ts). */
   readonly records: Buffer;
   /**

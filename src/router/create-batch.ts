@@ -6,7 +6,7 @@
 
 import { assert } from "../base/assert.ts";
 import { ByteWriter } from "../base/bytes.ts";
-import { constants, KiB } from "../base/constants/index.ts";
+import { constants } from "../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../base/errors.ts";
 import type { WorkStep } from "../base/fair-scheduler.ts";
 import { homeShardOfKey } from "../base/task/home-shard.ts";
@@ -38,6 +38,7 @@ import { placeholderCreate, type ShardTarget } from "./remote/remote-shard.ts";
 import {
   type Hashing,
   hashRequest,
+  hashStepBytes,
   keyedTaskId,
   requestHash,
   withQueueAttempts,
@@ -67,7 +68,7 @@ const groupBytes = 128;
  * of bytes (hashing a payload takes 2 to 7 µs per KiB).
  */
 const stepGroups = 32;
-const stepBytes = 64 * KiB;
+const stepBytes = hashStepBytes;
 
 class Group {
   readonly queue: string;
@@ -81,7 +82,7 @@ class Group {
   /**
    * The request hash, precomputed in steps if the records are large and the request is repeatable.
    */
-  hash: Buffer | null = null;
+  hash: string | null = null;
   /** The encoded task fields that the state machine interprets, or null. */
   readonly rules: Buffer | null;
 
@@ -249,7 +250,7 @@ export class CreateBatchBuilder implements CreateBatch {
   ): WorkStep {
     const { groups } = this;
     let sent = 0;
-    let hashing: Hashing<Buffer> | null = null;
+    let hashing: Hashing<string> | null = null;
     return () => {
       let bytes = 0;
       for (const to = Math.min(groups.length, sent + stepGroups); sent < to; sent++) {
@@ -430,8 +431,8 @@ function isSameRun(a: Group, b: Group): boolean {
   );
 }
 
-function hashOf({ queue, priority, writer, idempotent }: Group): Hashing<Buffer> {
-  return hashRequest(queue, priority, writer.finish(), idempotent !== null, stepBytes);
+function hashOf({ queue, priority, writer, idempotent }: Group): Hashing<string> {
+  return hashRequest(queue, priority, writer.finish(), idempotent !== null);
 }
 
 function hasCapacity({ items, writer }: Group, bytes: number): boolean {
@@ -531,7 +532,7 @@ class GroupCallback implements CommandCallback {
     const records = maxAttempts && withQueueAttempts(this.group.writer.finish(), maxAttempts);
     if (!records) return false;
     const asJson = this.group.idempotent !== null;
-    const hashing = hashRequest(queue, priority, records, asJson, stepBytes);
+    const hashing = hashRequest(queue, priority, records, asJson);
     const step = (): void => {
       const { done, value } = hashing.next();
       if (done) shard.submit({ ...command, requestHash: value }, records.length, this);

@@ -32,68 +32,86 @@ class NotJson extends Error {}
 
 const notJson = new NotJson("not JSON");
 
+/** The 64 bits of a hash, as two signed integers. */
+export interface JsonHash {
+  readonly a: number;
+  readonly b: number;
+}
+
 /**
- * Hashes about `stepBytes` at a time, or one longer string, and yields in between.
- * @returns 8 bytes, or null if the input is not JSON or is nested too deeply
+ * Hashes bytes[from..to) at once.
+ * @returns a hash that is valid until the next call, or null if the input is not JSON or is nested
+ *   too deeply
  */
-export function* hashJson(
+export function hashJson(bytes: Uint8Array, from: number, to: number): JsonHash | null {
+  shared.start(bytes, from, to);
+  return shared.step(to - from + 1) ?? null;
+}
+
+/** Like `hashJson`, but hashes about `stepBytes` at a time, or one longer string. */
+export function* hashJsonInSteps(
   bytes: Uint8Array,
   stepBytes: number,
-): Generator<undefined, Buffer | null, undefined> {
-  if (!isUtf8(bytes)) return null;
-  const open = pool.pop() ?? new OpenValues();
-  const hasher = new JsonHasher(bytes, open);
-  try {
-    while (!hasher.advance(stepBytes)) yield;
-  } catch (error) {
-    if (error === notJson) return null;
-    throw error;
-  } finally {
-    pool.push(open);
+): Generator<undefined, JsonHash | null, undefined> {
+  const hasher = new JsonHasher();
+  hasher.start(bytes, 0, bytes.length);
+  for (;;) {
+    const hash = hasher.step(stepBytes);
+    if (hash !== undefined) return hash;
+    yield;
   }
-  const out = Buffer.allocUnsafe(8);
-  out.writeInt32BE(hasher.a, 0);
-  out.writeInt32BE(hasher.b, 4);
-  return out;
 }
 
-/** For each open array or object: its hash so far, and the hash of the current key. */
-class OpenValues {
-  readonly sumA = new Int32Array(depthMax);
-  readonly sumB = new Int32Array(depthMax);
-  readonly keyA = new Int32Array(depthMax);
-  readonly keyB = new Int32Array(depthMax);
-  readonly isObject = new Uint8Array(depthMax);
-}
-
-/** A pool, because allocating these arrays dominated the cost of small payloads. */
-const pool: OpenValues[] = [];
+const noBytes = Buffer.alloc(0);
 
 class JsonHasher {
   /** The hash of the last value or key, in two halves. */
   a = 0;
   b = 0;
-  private readonly bytes: Uint8Array;
+  private bytes: Uint8Array = noBytes;
+  private from = 0;
+  private to = 0;
   private at = 0;
+  /** The OR of all bytes in strings. Elsewhere, JSON has only ASCII. */
+  private bits = 0;
   /** The number of open arrays and objects. */
   private depth = 0;
-  private readonly sumA: Int32Array;
-  private readonly sumB: Int32Array;
-  private readonly keyA: Int32Array;
-  private readonly keyB: Int32Array;
-  private readonly isObject: Uint8Array;
+  /** For each open array or object: its hash so far, and the hash of the current key. */
+  private readonly sumA = new Int32Array(depthMax);
+  private readonly sumB = new Int32Array(depthMax);
+  private readonly keyA = new Int32Array(depthMax);
+  private readonly keyB = new Int32Array(depthMax);
+  private readonly isObject = new Uint8Array(depthMax);
 
-  constructor(bytes: Uint8Array, { sumA, sumB, keyA, keyB, isObject }: OpenValues) {
+  start(bytes: Uint8Array, from: number, to: number): void {
     this.bytes = bytes;
-    this.sumA = sumA;
-    this.sumB = sumB;
-    this.keyA = keyA;
-    this.keyB = keyB;
-    this.isObject = isObject;
+    this.from = from;
+    this.to = to;
+    this.at = from;
+    this.bits = 0;
+    this.depth = 0;
+  }
+
+  /** Returns undefined until the end, and then the hash, or null if the input is not JSON. */
+  step(stepBytes: number): JsonHash | null | undefined {
+    let isJson = false;
+    try {
+      if (!this.advance(stepBytes)) return undefined;
+      isJson = this.bits < 128 || isUtf8(this.bytes.subarray(this.from, this.to));
+    } catch (error) {
+      if (error !== notJson) throw error;
+    }
+    this.bytes = noBytes;
+    return isJson ? this : null;
+  }
+
+  /** Returns the byte at an index, or -1 beyond the end. */
+  private byteAt(at: number): number {
+    return at < this.to ? (this.bytes[at] as number) : -1;
   }
 
   /** Consumes about `stepBytes` more bytes, and returns whether the value is complete. */
-  advance(stepBytes: number): boolean {
+  private advance(stepBytes: number): boolean {
     const until = this.at + stepBytes;
     let { depth } = this;
     do {
@@ -169,7 +187,7 @@ class JsonHasher {
 
   private end(depth: number): void {
     const close = this.isObject[depth] === 1 ? closeBrace : closeBracket;
-    if (this.bytes[this.at] !== close) throw notJson;
+    if (this.byteAt(this.at) !== close) throw notJson;
     this.at++;
     this.a = mixed((this.sumA[depth] as number) ^ 0x51);
     this.b = mixed((this.sumB[depth] as number) ^ (this.isObject[depth] === 1 ? 0x71 : 0x91));
@@ -186,7 +204,7 @@ class JsonHasher {
 
   private word(word: string, tag: number): void {
     for (let i = 0; i < word.length; i++) {
-      if (this.bytes[this.at + i] !== word.charCodeAt(i)) throw notJson;
+      if (this.byteAt(this.at + i) !== word.charCodeAt(i)) throw notJson;
     }
     this.at += word.length;
     this.a = mixed(tag);
@@ -194,12 +212,13 @@ class JsonHasher {
   }
 
   private string(): void {
-    const { bytes } = this;
+    const { bytes, to } = this;
+    let { bits } = this;
     let at = this.at + 1;
     let a: number = tags.text;
     let b = 0;
     for (;;) {
-      const byte = at < bytes.length ? (bytes[at] as number) : -1;
+      const byte = at < to ? (bytes[at] as number) : -1;
       if (byte === quote) break;
       if (byte < 32) throw notJson;
       if (byte === backslash) {
@@ -210,27 +229,29 @@ class JsonHasher {
         b = this.b;
         continue;
       }
+      bits |= byte;
       a = Math.imul(a ^ byte, 0x01000193);
       b = Math.imul(b + byte, 0x5bd1e995) ^ (b >>> 15);
       at++;
     }
     this.at = at + 1;
+    this.bits = bits;
     this.a = mixed(a);
     this.b = mixed(b ^ tags.text);
   }
 
   /** Hashes the character that an escape sequence denotes, and returns the index after it. */
   private escape(at: number): number {
-    const byte = this.bytes[at + 1];
+    const byte = this.byteAt(at + 1);
     if (byte !== 117) {
-      const char = byte === undefined ? -1 : '"\\/bfnrt'.indexOf(String.fromCharCode(byte));
+      const char = byte < 0 ? -1 : '"\\/bfnrt'.indexOf(String.fromCharCode(byte));
       if (char < 0) throw notJson;
       this.add('"\\/\b\f\n\r\t'.charCodeAt(char));
       return at + 2;
     }
     const code = this.hex4(at + 2);
-    const isPair = code >> 10 === 0x36 && this.bytes[at + 6] === backslash;
-    if (isPair && this.bytes[at + 7] === 117) {
+    const isPair = code >> 10 === 0x36 && this.byteAt(at + 6) === backslash;
+    if (isPair && this.byteAt(at + 7) === 117) {
       const low = this.hex4(at + 8);
       if (low >> 10 === 0x37) {
         this.addCode(0x10000 + ((code & 0x3ff) << 10) + (low & 0x3ff));
@@ -244,7 +265,7 @@ class JsonHasher {
   private hex4(at: number): number {
     let value = 0;
     for (let i = at; i < at + 4; i++) {
-      const byte = this.bytes[i] ?? -1;
+      const byte = this.byteAt(i);
       const lower = byte | 32;
       if (byte >= zero && byte <= nine) value = value * 16 + byte - zero;
       else if (lower >= 97 && lower <= 102) value = value * 16 + lower - 87;
@@ -281,7 +302,7 @@ class JsonHasher {
   /** Hashes a number as its significant digits, its power of ten and its sign. */
   private number(start: number): void {
     const { bytes } = this;
-    const follower = bytes[this.at + 1];
+    const follower = this.byteAt(this.at + 1);
     // Fast path for a single digit in an array: a body can hold half a million of them.
     if (start > zero && (follower === comma || follower === closeBracket)) {
       this.at++;
@@ -292,15 +313,15 @@ class JsonHasher {
     const isNegative = start === minus;
     if (isNegative) this.at++;
     const from = this.at;
-    let to = bytes[from] === zero ? ++this.at : this.digits();
+    let to = this.byteAt(from) === zero ? ++this.at : this.digits();
     let power = 0;
-    if (bytes[this.at] === point) {
+    if (this.byteAt(this.at) === point) {
       this.at++;
       const fractionStart = this.at;
       to = this.digits();
       power = fractionStart - to;
     }
-    if (((bytes[this.at] ?? 0) | 32) === 101) power += this.exponent();
+    if ((this.byteAt(this.at) | 32) === 101) power += this.exponent();
     let first = from;
     while (first < to && (bytes[first] === zero || bytes[first] === point)) first++;
     for (; to > first && (bytes[to - 1] === zero || bytes[to - 1] === point); to--) {
@@ -316,7 +337,7 @@ class JsonHasher {
 
   private exponent(): number {
     this.at++;
-    const sign = this.bytes[this.at];
+    const sign = this.byteAt(this.at);
     if (sign === minus || sign === 43) this.at++;
     const from = this.at;
     const to = this.digits();
@@ -331,11 +352,10 @@ class JsonHasher {
 
   /** Consumes one or more digits, and returns the index after them. */
   private digits(): number {
-    const { bytes } = this;
+    const { bytes, to } = this;
     const from = this.at;
     let at = from;
-    while (at < bytes.length && (bytes[at] as number) >= zero && (bytes[at] as number) <= nine)
-      at++;
+    while (at < to && (bytes[at] as number) >= zero && (bytes[at] as number) <= nine) at++;
     if (at === from) throw notJson;
     this.at = at;
     return at;
@@ -343,18 +363,20 @@ class JsonHasher {
 
   /** Skips whitespace and returns the next byte, or -1 at the end. */
   private next(): number {
-    const { bytes } = this;
-    for (let { at } = this; at < bytes.length; at++) {
+    const { bytes, to } = this;
+    for (let { at } = this; at < to; at++) {
       const byte = bytes[at] as number;
       if (byte > 32 || (byte !== 32 && byte !== 10 && byte !== 13 && byte !== 9)) {
         this.at = at;
         return byte;
       }
     }
-    this.at = bytes.length;
+    this.at = to;
     return -1;
   }
 }
+
+const shared = new JsonHasher();
 
 /** Applies the MurmurHash3 finalizer. */
 function mixed(value: number): number {

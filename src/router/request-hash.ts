@@ -7,74 +7,107 @@
  */
 
 import { createHash, hash } from "node:crypto";
-import { ByteWriter, latin1Bytes, putLatin1 } from "../base/bytes.ts";
+import { ByteWriter } from "../base/bytes.ts";
+import { KiB } from "../base/constants/index.ts";
+import { taskIdBytes } from "../base/task/id.ts";
 import { comparedMetadata } from "../base/task/metadata.ts";
 import { inheritsAttempts } from "../base/task/queue-settings.ts";
 import { encodeTaskRecord, RecordCursor } from "../queue/state/task-record.ts";
-import { hashJson } from "./json-hash.ts";
+import { hashJson, hashJsonInSteps, type JsonHash } from "./json-hash.ts";
 
 const hashBytes = 16;
+
+/** The size up to which a request is hashed at once, and of a step of a larger one. */
+export const hashStepBytes = 64 * KiB;
+
+/** Collects the input of one synchronous digest. */
+const scratch = new ByteWriter(2 * hashStepBytes);
+const viewed = scratch.buffer;
+/** Views of `scratch` by length, because creating one costs a third of a short digest. */
+const views = Array.from({ length: 256 }, (_, length) => viewed.subarray(0, length));
+
+/** Returns the SHA-256 of `scratch` as latin1, because a Buffer would need off-heap memory. */
+function digestScratch(): string {
+  const { buffer, length } = scratch;
+  const view = buffer === viewed ? views[length] : undefined;
+  return hash("sha256", view ?? buffer.subarray(0, length), "binary");
+}
 
 /**
  * Returns the version 8 task id: the SHA-256 of "quorumq/1", tenant and key, each prefixed with its
  * length (u32), truncated to 16 bytes.
  */
 export function keyedTaskId(tenant: string, key: string): Buffer {
-  const digest = createHash("sha256");
-  const length = Buffer.alloc(4);
-  for (const part of ["quorumq/1", tenant, key]) {
-    const bytes = Buffer.from(part);
-    length.writeUInt32BE(bytes.length);
-    digest.update(length).update(bytes);
-  }
-  const id = digest.digest().subarray(0, 16);
+  scratch.reset();
+  putPart("quorumq/1");
+  putPart(tenant);
+  putPart(key);
+  const digest = digestScratch();
+  const id = Buffer.allocUnsafe(taskIdBytes);
+  for (let i = 0; i < taskIdBytes; i++) id[i] = digest.charCodeAt(i);
   id[6] = 0x80 | ((id[6] as number) & 15);
   id[8] = 0x80 | ((id[8] as number) & 63);
   return id;
 }
 
+function putPart(text: string): void {
+  const at = scratch.length;
+  scratch.u32(0);
+  scratch.text(text);
+  scratch.buffer.writeUInt32BE(scratch.length - at - 4, at);
+}
+
 /** A computation whose caller may return to the event loop at each yield. */
 export type Hashing<T> = Generator<undefined, T, undefined>;
 
-/** Runs `hashRequest` synchronously, for small requests. */
+/**
+ * Returns the 16-byte request hash as a latin1 string.
+ * @param records - the task records of the request, at most `hashStepBytes`
+ * @param asJson - compares payloads as JSON values (idempotency keys) instead of as bytes (run ids,
+ *   where the same client resends the same frame)
+ */
 export function requestHash(
   queue: string,
   priority: number,
   records: Buffer,
   asJson: boolean,
-): Buffer {
-  const plain = asJson ? null : plainRecords(records);
-  if (plain) return digestOf(queue, priority, plain);
-  const hashing = hashRequest(queue, priority, records, asJson, Number.POSITIVE_INFINITY);
-  for (;;) {
-    const { done, value } = hashing.next();
-    if (done) return value;
+): string {
+  scratch.reset();
+  putHead(scratch, queue, priority);
+  if (asJson || !putPlainRecords(scratch, records)) {
+    for (const cursor = new RecordCursor(records); cursor.at < cursor.end; ) {
+      cursor.next();
+      putCompared(
+        scratch,
+        cursor,
+        asJson ? hashJson(records, cursor.payloadFrom, cursor.payloadTo) : null,
+      );
+    }
   }
+  return digestScratch().slice(0, hashBytes);
 }
 
-/**
- * Computes the 16-byte request hash in steps.
- * @param records - the task records of the request
- * @param asJson - compares payloads as JSON values (idempotency keys) instead of as bytes (run ids,
- *   where the same client resends the same frame)
- * @param stepBytes - roughly how many bytes one step reads
- */
+/** Computes `requestHash` for records of any size, in steps of roughly `stepBytes`. */
 export function* hashRequest(
   queue: string,
   priority: number,
   records: Buffer,
   asJson: boolean,
-  stepBytes: number,
-): Hashing<Buffer> {
-  const plain = asJson ? null : plainRecords(records);
-  const compared = plain ?? (yield* comparable(records, asJson, stepBytes));
-  if (compared.length <= stepBytes) return digestOf(queue, priority, compared);
-  const digest = createHash("sha256").update(headOf(queue, priority), "latin1");
-  for (let from = 0; from < compared.length; from += stepBytes) {
-    digest.update(compared.subarray(from, from + stepBytes));
+  stepBytes = hashStepBytes,
+): Hashing<string> {
+  const digest = createHash("sha256");
+  const out = new ByteWriter(asJson ? KiB : records.length + KiB);
+  putHead(out, queue, priority);
+  for (const cursor = new RecordCursor(records); cursor.at < cursor.end; ) {
+    cursor.next();
+    const payload = records.subarray(cursor.payloadFrom, cursor.payloadTo);
+    putCompared(out, cursor, asJson ? yield* hashJsonInSteps(payload, stepBytes) : null);
+  }
+  for (let from = 0; from < out.length; from += stepBytes) {
+    digest.update(out.buffer.subarray(from, Math.min(out.length, from + stepBytes)));
     yield;
   }
-  return digest.digest().subarray(0, hashBytes);
+  return digest.digest("binary").slice(0, hashBytes);
 }
 
 /**
@@ -94,56 +127,48 @@ export function withQueueAttempts(records: Buffer, maxAttempts: number): Buffer 
   return resolved;
 }
 
-/** Returns the ASCII prefix of the hashed bytes. */
-function headOf(queue: string, priority: number): string {
-  return `${queue}\0${priority}\0`;
+function putHead(out: ByteWriter, queue: string, priority: number): void {
+  out.text(queue);
+  out.u8(0);
+  out.text(String(priority));
+  out.u8(0);
 }
 
-function digestOf(queue: string, priority: number, compared: Buffer): Buffer {
-  const head = headOf(queue, priority);
-  const bytes = Buffer.allocUnsafe(head.length + compared.length);
-  putLatin1(head, bytes);
-  bytes.set(compared, head.length);
-  // Get the digest as a string, because Node would allocate off-heap memory for each Buffer.
-  return latin1Bytes(hash("sha256", bytes, "binary").slice(0, hashBytes));
-}
-
-/** Returns the bytes to hash if the records have neither times nor fields, and otherwise null. */
-function plainRecords(records: Buffer): Buffer | null {
-  const cursor = new RecordCursor(records);
-  let plain = records;
-  while (cursor.at < records.length) {
+/** A shortcut for `putCompared`. Returns false and appends nothing if a record has times or fields. */
+function putPlainRecords(out: ByteWriter, records: Buffer): boolean {
+  const from = out.length;
+  out.bytes(records);
+  for (const cursor = new RecordCursor(out.buffer, from, out.length); cursor.at < cursor.end; ) {
     cursor.next();
-    if (cursor.metadataTo > 0 || cursor.delayMs > 0 || cursor.runAtMs > 0) return null;
-    if (cursor.maxAttempts < inheritsAttempts) continue;
-    if (plain === records) plain = Buffer.from(records);
-    cursor.writeMaxAttempts(plain, cursor.maxAttempts - inheritsAttempts);
+    if (cursor.metadataTo > 0 || cursor.delayMs > 0 || cursor.runAtMs > 0) {
+      out.length = from;
+      return false;
+    }
+    cursor.writeMaxAttempts(out.buffer, cursor.maxAttempts & ~inheritsAttempts);
   }
-  return plain;
+  return true;
 }
 
-/** Re-encodes the records without the parts that the hash excludes. */
-function* comparable(records: Buffer, asJson: boolean, stepBytes: number): Hashing<Buffer> {
-  const out = new ByteWriter(records.length + 64);
-  const cursor = new RecordCursor(records);
-  while (cursor.at < records.length) {
-    cursor.next();
-    const metadata = cursor.metadata();
-    const payload = records.subarray(cursor.payloadFrom, cursor.payloadTo);
-    const compared = asJson ? yield* comparablePayload(payload, stepBytes) : payload;
-    const task = {
-      maxAttempts: cursor.maxAttempts & ~inheritsAttempts,
-      delayMs: 0,
-      runAtMs: 0,
-      metadata: metadata && comparedMetadata(metadata),
-    };
-    encodeTaskRecord(out, task, compared, 0, compared.length);
-  }
-  return out.finish();
-}
+/** A zero byte, which cannot start JSON, and the hash of a JSON value. */
+const jsonPayload = Buffer.alloc(9);
 
-/** Replaces a JSON payload with a zero byte, which cannot start JSON, and the hash of its value. */
-function* comparablePayload(payload: Buffer, stepBytes: number): Hashing<Buffer> {
-  const hashed = yield* hashJson(payload, stepBytes);
-  return hashed ? Buffer.concat([Buffer.alloc(1), hashed]) : payload;
+/**
+ * Appends the current record without the parts that the hash excludes.
+ * @param json - replaces the payload, unless it is null
+ */
+function putCompared(out: ByteWriter, cursor: RecordCursor, json: JsonHash | null): void {
+  const metadata = cursor.metadata();
+  const task = {
+    maxAttempts: cursor.maxAttempts & ~inheritsAttempts,
+    delayMs: 0,
+    runAtMs: 0,
+    metadata: metadata && comparedMetadata(metadata),
+  };
+  if (json === null) {
+    encodeTaskRecord(out, task, cursor.records, cursor.payloadFrom, cursor.payloadTo);
+    return;
+  }
+  jsonPayload.writeInt32BE(json.a, 1);
+  jsonPayload.writeInt32BE(json.b, 5);
+  encodeTaskRecord(out, task, jsonPayload, 0, jsonPayload.length);
 }

@@ -128,7 +128,7 @@ class FilteredBatch implements KvBatch {
 
   #putting(key: Uint8Array): KvBatch {
     this.#keys.varint(key.length);
-    this.#keys.prefix(key, key.length);
+    this.#keys.range(key, 0, key.length);
     return this.#batch;
   }
 

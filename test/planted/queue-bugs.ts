@@ -50,7 +50,7 @@ export const queueBugs: readonly Planted[] = [
     id: "B56",
     what: "a repeated key with another body gets the first request's response",
     file: "src/queue/commands/create.ts",
-    find: "    block.requestHash?.equals(command.requestHash) === true &&\n",
+    find: "    block.requestHash === command.requestHash &&\n",
     put: "    block.requestHash !== null &&\n",
     world: "node",
   },

@@ -80,7 +80,7 @@ function runScenario(seed: number): void {
     const kinds = [[], ["card"], ["new", "card"], ["cards"]];
     const tags = Array.from({ length: pick([1, 2, 5]) }, () => pick(kinds));
     const key = Buffer.from(blockKeyOf(1000 + i, false), "latin1");
-    const request = pick([{}, { key, requestHash: Buffer.alloc(16) }]);
+    const request = pick([{}, { key, requestHash: "h".repeat(16) }]);
     create(tags, request);
     if ("key" in request) create(tags, request);
     expected.orders += tags.length;

@@ -357,7 +357,7 @@ export function toCommand(op: Op): Command {
   switch (op.kind) {
     case "create": {
       const { kind, tenant, queue, priority, tasks } = op;
-      const requestHash = op.hash === null ? null : Buffer.from(op.hash, "latin1");
+      const requestHash = op.hash === null ? null : op.hash;
       const key = Buffer.from(op.key, "latin1");
       const count = tasks.length;
       const rules = op.rules ? encodeMetadata(op.rules) : null;

@@ -15,7 +15,7 @@ import type { TaskFields } from "../../base/task/fields.ts";
 import type { Grant } from "../../base/task/grant.ts";
 import { decodeMetadata, internalItems, itemIn } from "../../base/task/metadata.ts";
 import { taskStates } from "../../base/task/state.ts";
-import { putOnlyTaskFields, readTaskField, taskFieldsByTag } from "./task-fields.ts";
+import { putTaskFields, readTaskField, taskFieldsByTag } from "./task-fields.ts";
 import { writeTaskIdAscii } from "./task-id.ts";
 import {
   closeItem,
@@ -181,7 +181,7 @@ function putTask(writer: ByteWriter, grant: Grant, i: number, shared: Buffer): v
   writer.length = at + shared.length;
   const metadata = grant.metadata?.[i];
   if (!metadata) return;
-  putOnlyTaskFields(writer, "task", decodeMetadata(metadata));
+  putTaskFields(writer, "task", decodeMetadata(metadata));
   const results = itemIn(metadata, internalItems.results);
   if (results) putResults(writer, results);
 }

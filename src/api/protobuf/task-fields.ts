@@ -1,12 +1,12 @@
 /** Encodes and decodes the fields of base/task/fields.ts in the CreateTask and Task messages. */
 import type { ByteWriter } from "../../base/bytes.ts";
 import {
+  setFieldsOf,
   type TaskField,
   type TaskFields,
   type TaskFieldValue,
   taskFieldList,
   taskFieldOf,
-  taskFields,
 } from "../../base/task/fields.ts";
 import { doubleTag, putDoubleField, putTextField, sizedTag, type WireReader } from "./wire.ts";
 
@@ -26,17 +26,7 @@ function byTag(message: Message): ReadonlyMap<number, TaskField> {
 
 /** Writes the task fields that are set on an object, ignoring its other properties. */
 export function putTaskFields(writer: ByteWriter, message: Message, from: TaskFields): void {
-  for (const field of taskFieldList) putField(writer, field[message], taskFieldOf(from, field));
-}
-
-/**
- * Like `putTaskFields`, for an object that has only task fields. A task with one field costs one
- * lookup instead of twenty.
- */
-export function putOnlyTaskFields(writer: ByteWriter, message: Message, from: TaskFields): void {
-  for (const name of Object.keys(from) as (keyof TaskFields)[]) {
-    putField(writer, taskFields[name][message], from[name]);
-  }
+  for (const field of setFieldsOf(from)) putField(writer, field[message], taskFieldOf(from, field));
 }
 
 function putField(writer: ByteWriter, number: number, value: TaskFieldValue | undefined): void {

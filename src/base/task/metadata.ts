@@ -9,6 +9,7 @@
  */
 import { ByteReader, ByteWriter } from "../bytes.ts";
 import {
+  setFieldsOf,
   type TaskField,
   type TaskFields,
   type TaskFieldValue,
@@ -63,17 +64,31 @@ export function joinMetadata({ head, rest }: MetadataParts): Buffer | null {
   return out.finish();
 }
 
+/** Collects metadata that is copied before the function returns. */
+const scratch = new ByteWriter(1024);
+
 /** Encodes the fields. Returns null if none is set. */
 export function encodeMetadata(fields: TaskFields): Buffer | null {
-  const head = headNames.map((name) => Buffer.from(fields[name] ?? ""));
-  const rest = new ByteWriter(64);
-  for (const field of restFields) {
-    const value = taskFieldOf(fields, field);
-    if (value === undefined || isZeroValue(value)) continue;
-    rest.u8(field.create);
-    rest.sized(encodeValue(value));
+  scratch.reset();
+  putHeadText(fields.webhook);
+  putHeadText(fields.traceParent);
+  putHeadText(fields.traceState);
+  for (const field of setFieldsOf(fields)) {
+    const value = taskFieldOf(fields, field) as TaskFieldValue;
+    if (!restByNumber.has(field.create) || isZeroValue(value)) continue;
+    scratch.u8(field.create);
+    if (typeof value === "string") scratch.utf8(value);
+    else scratch.sized(encodeValue(value));
   }
-  return joinMetadata({ head, rest: rest.finish() });
+  return scratch.length === emptyMetadata.length ? null : scratch.copy();
+}
+
+function putHeadText(text: string | undefined): void {
+  const at = scratch.length;
+  scratch.u16(0);
+  if (!text) return;
+  scratch.text(text);
+  scratch.buffer.writeUInt16BE(scratch.length - at - 2, at);
 }
 
 /** Protocol Buffers cannot distinguish these from an absent field. */
@@ -81,8 +96,7 @@ function isZeroValue(value: TaskFieldValue): boolean {
   return typeof value === "number" ? value === 0 : value.length === 0;
 }
 
-function encodeValue(value: TaskFieldValue): Uint8Array {
-  if (typeof value === "string") return Buffer.from(value);
+function encodeValue(value: number | readonly string[]): Uint8Array {
   const out = new ByteWriter(64);
   if (typeof value === "number") out.f64(value);
   else for (const text of value) out.utf8(text);
@@ -133,10 +147,15 @@ export function traceParentIn(metadata: Buffer): string {
 
 /** Returns the bytes of an internal item, or null if it is absent. @throws DecodeError */
 export function itemIn(metadata: Buffer, number: number): Buffer | null {
+  return findItem(metadata, number)?.sized() ?? null;
+}
+
+/** Returns a reader that is positioned at the item's length, or null. */
+function findItem(metadata: Buffer, number: number): ByteReader | null {
   const input = new ByteReader(metadata);
   for (let i = 0; i < headNames.length; i++) input.skip(input.u16());
   while (input.left > 0) {
-    if (input.u8() === number) return input.sized();
+    if (input.u8() === number) return input;
     input.skip(input.varint());
   }
   return null;
@@ -144,7 +163,8 @@ export function itemIn(metadata: Buffer, number: number): Buffer | null {
 
 /** Returns the task field `key` without decoding the others; "" = none. */
 export function taskKeyIn(metadata: Buffer | null | undefined): string {
-  return (metadata && itemIn(metadata, taskFields.key.create)?.toString("latin1")) ?? "";
+  const input = metadata && findItem(metadata, taskFields.key.create);
+  return input ? input.string(input.varint()) : "";
 }
 
 /** Returns a copy of the metadata with an internal item appended. */
@@ -164,31 +184,46 @@ export function hasTag(metadata: Buffer | null, tag: string): boolean {
   return decodeMetadata(metadata).tags?.includes(tag) === true;
 }
 
-const ruleNumbers = new Set(restFields.filter(({ rule }) => rule).map(({ create }) => create));
+/** Returns the numbers of the fields that satisfy a condition. */
+function numbersOf(isKept: (field: TaskField) => unknown): ReadonlySet<number> {
+  return new Set(taskFieldList.filter(isKept).map(({ create }) => create));
+}
+
+const headNumbers = headNames.map((name) => taskFields[name].create);
+const ruleNumbers = numbersOf(({ name, rule }) => rule || name === "webhook");
+const comparedNumbers = numbersOf(({ isCompared }) => isCompared);
+
+/** Returns only the fields with these numbers: null if there are none, `metadata` if all. */
+function selectFields(metadata: Buffer, numbers: ReadonlySet<number>): Buffer | null {
+  const input = new ByteReader(metadata);
+  scratch.reset();
+  for (const number of headNumbers) {
+    const from = input.at;
+    input.skip(input.u16());
+    if (numbers.has(number)) scratch.range(metadata, from, input.at);
+    else scratch.u16(0);
+  }
+  while (input.left > 0) {
+    const from = input.at;
+    const number = input.u8();
+    input.skip(input.varint());
+    if (numbers.has(number)) scratch.range(metadata, from, input.at);
+  }
+  if (scratch.length === emptyMetadata.length) return null;
+  return scratch.length === metadata.length ? metadata : scratch.copy();
+}
 
 /**
  * Returns only the fields that the queue acts on (those with a `rule`, and the webhook), or null if
  * there are none.
  */
 export function rulesIn(metadata: Buffer): Buffer | null {
-  const { head, rest } = splitMetadata(metadata);
-  let kept: ByteWriter | null = null;
-  const input = new ByteReader(rest);
-  while (input.left > 0) {
-    const number = input.u8();
-    const bytes = input.sized();
-    if (!ruleNumbers.has(number)) continue;
-    kept ??= new ByteWriter(rest.length);
-    kept.u8(number);
-    kept.sized(bytes);
-  }
-  const [webhook = noBytes] = head;
-  return joinMetadata({ head: [webhook, noBytes, noBytes], rest: kept?.finish() ?? noBytes });
+  return selectFields(metadata, ruleNumbers);
 }
 
 /** Returns whether encoded rules contain nothing but a webhook. */
 export function hasOnlyWebhook(rules: Buffer): boolean {
-  return splitMetadata(rules).rest.length === 0;
+  return rules.length === emptyMetadata.length + rules.readUInt16BE(0);
 }
 
 /** Returns whether encoded rules are equal, apart from their webhooks. */
@@ -199,18 +234,5 @@ export function equalsIgnoringWebhook(a: Buffer | null, b: Buffer | null): boole
 
 /** Returns only the fields that must match when a create is repeated, or null if there are none. */
 export function comparedMetadata(metadata: Buffer): Buffer | null {
-  const { head, rest } = splitMetadata(metadata);
-  const kept = new ByteWriter(rest.length);
-  const input = new ByteReader(rest);
-  while (input.left > 0) {
-    const number = input.u8();
-    const bytes = input.sized();
-    if (restByNumber.get(number)?.isCompared !== true) continue;
-    kept.u8(number);
-    kept.sized(bytes);
-  }
-  return joinMetadata({
-    head: headNames.map((name, i) => (taskFields[name].isCompared && head[i]) || noBytes),
-    rest: kept.finish(),
-  });
+  return selectFields(metadata, comparedNumbers);
 }

@@ -35,11 +35,7 @@ const inlineBytesMax = 1024;
 /** The same for a block with a random key, whose row compactions rewrite many times. */
 const randomInlineBytesMax = 128;
 
-/**
- * Checks for an existing block even if the server generated the id: a client that has seen one id
- * can guess the following ones and use them first. This costs about 3 µs per command.
- * @param key - the command's block key as a latin1 string
- */
+/** Requests the block with this key for a module's command that calls `create`. */
 export function prefetchCreate(state: State, key: string): Prefetch[] | null {
   if (state.block(key) || state.isKnownAbsent(key)) return null;
   return [{ kind: "block", key }];
@@ -64,7 +60,9 @@ export function footprintOfCreate(state: State, command: CreateCommand): Footpri
 }
 
 /**
- * Applies a client's create, which a closed queue rejects unless it is a repeated request.
+ * Applies a client's create, which a closed queue rejects unless it is a repeated request. It checks
+ * for an existing block even if the server generated the id: a client that has seen one id can
+ * guess the following ones and use them first.
  * @param key - the command's block key as a latin1 string
  */
 export function createForClient(
@@ -73,6 +71,7 @@ export function createForClient(
   key: string,
   at: CreateOrigin,
 ): CreateResult {
+  state.loadBlock(key);
   const code = checkQueueAccepts(state, command) || checkHomeShard(state, command);
   if (code !== 0 && !state.block(key)) return rejected(state, code);
   return create(state, command, key, at);
@@ -124,7 +123,7 @@ export function create(
   if (!found && at !== null && !state.hasQueueCapacity()) {
     return rejected(state, errorCodes.overloaded.number);
   }
-  const rules = command.rules ? readRules(Buffer.from(command.rules)) : null;
+  const rules = command.rules ? readRules(command.rules) : null;
   const isKeyed = rules?.fields.key !== undefined;
   if (isKeyed && at !== null && keyCountOf(state) >= constants.taskKeys) {
     return rejected(state, errorCodes.overloaded.number);
@@ -140,7 +139,7 @@ export function create(
     queue,
     priority: command.priority,
     createdAt: state.counters.timeMs,
-    requestHash: command.requestHash ? state.kept.copy(command.requestHash) : null,
+    requestHash: command.requestHash,
     rules,
     columns: state.columns.allocate(command.count),
     inlineRecords: inline ? state.kept.copy(command.records) : null,
@@ -276,7 +275,7 @@ function enqueue(
 function repeated(state: State, block: TaskBlock, command: CreateCommand): CreateResult {
   const same =
     command.requestHash !== null &&
-    block.requestHash?.equals(command.requestHash) === true &&
+    block.requestHash === command.requestHash &&
     block.queue.tenant.name === command.tenant &&
     block.count === command.count &&
     block.live === block.count;

@@ -51,11 +51,11 @@ export class SettleGroupWriter {
     const { out, items } = this;
     out.u8(this.op);
     out.u8(this.keyLength);
-    out.prefix(this.key, this.keyLength);
+    out.range(this.key, 0, this.keyLength);
     out.varint(this.token);
     out.varint(this.groupCount);
     out.varint(items.length);
-    out.prefix(items.buffer, items.length);
+    out.range(items.buffer, 0, items.length);
     items.reset();
     this.groupCount = 0;
   }

@@ -47,7 +47,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   out.u8(flags | more | (block.hasTimedPayload ? flagTimedPayload : 0));
   if (columns > firstColumns) out.u8(columns);
   out.varint(block.recordBytes);
-  if (block.requestHash) out.bytes(block.requestHash);
+  if (block.requestHash) out.string(block.requestHash);
   if (block.rules) out.sized(block.rules.bytes);
   out.varint(block.workers.length);
   for (const worker of block.workers) out.utf8(worker);
@@ -113,8 +113,8 @@ export function decodeBlock(
   const stored = flags & flagColumns ? input.u8() : firstColumns;
   if (stored > columnCountMax) throw new UnsupportedFormatError(`block with ${stored} columns`);
   const recordBytes = input.varint();
-  const requestHash = flags & flagHash ? Buffer.from(input.bytes(16)) : null;
-  const rules = flags & flagRules ? readRules(Buffer.from(input.sized())) : null;
+  const requestHash = flags & flagHash ? input.string(16) : null;
+  const rules = flags & flagRules ? readRules(input.sized()) : null;
   const workers: string[] = [];
   const workerCount = input.varint();
   for (let i = 0; i < workerCount; i++) workers.push(input.utf8());

@@ -110,7 +110,7 @@ export class TaskBlock {
   readonly priority: number;
   readonly createdAt: number;
   /** The hash of the create request, if that may be repeated. */
-  readonly requestHash: Buffer | null;
+  readonly requestHash: string | null;
   /** The settings that its tasks override; null = none. */
   readonly rules: TaskRules | null;
   /** Column c of task i is columns[c × count + i]. Replaced when optional columns are added. */
@@ -323,7 +323,7 @@ export interface BlockFields {
   readonly queue: Queue;
   readonly priority: number;
   readonly createdAt: number;
-  readonly requestHash: Buffer | null;
+  readonly requestHash: string | null;
   readonly rules?: TaskRules | null;
   readonly columns: Float64Array;
   readonly inlineRecords: Buffer | null;

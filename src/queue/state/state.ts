@@ -13,7 +13,7 @@
  */
 
 import { assert } from "../../base/assert.ts";
-import { DecodeError } from "../../base/bytes.ts";
+import { asBuffer, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
@@ -253,6 +253,12 @@ export class State {
     return unsaved === undefined ? this.readStored(key) : (unsaved ?? undefined);
   }
 
+  /** Loads a block without a prefetch, if it exists. That is cheaper for one that usually does not. */
+  loadBlock(key: string): void {
+    const row = this.blocks.has(key) ? undefined : this.readRow(prefixes.block + key);
+    if (row) this.provideBlock(key, asBuffer(row));
+  }
+
   /** Adds a block that was read from the store; `row` is undefined if the store has none. */
   provideBlock(key: string, row: Buffer | undefined): void {
     if (this.blocks.has(key)) return;
@@ -261,8 +267,9 @@ export class State {
   }
 
   addBlock(block: TaskBlock): void {
-    assert(!this.blocks.has(block.key), "one block per key", block.count);
+    const { size } = this.blocks;
     this.blocks.set(block.key, block);
+    assert(this.blocks.size > size, "one block per key", block.count);
     this.blockBytes += block.memoryBytes;
   }
 

@@ -1,5 +1,6 @@
 /** The settings that a block's tasks override. rules.ts resolves the effective values. */
 
+import { Slab } from "../../base/slab.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
 import { decodeMetadata, internalItems, itemIn } from "../../base/task/metadata.ts";
 
@@ -13,9 +14,30 @@ export interface TaskRules {
   readonly unique: string | null;
 }
 
-/** Decodes rules. The result keeps `bytes` without copying it. @throws DecodeError */
-export function readRules(bytes: Buffer): TaskRules {
-  const inner = (number: number) => itemIn(bytes, number)?.toString("latin1") ?? null;
-  const [workflow, unique] = [inner(internalItems.workflow), inner(internalItems.unique)];
-  return { bytes, fields: decodeMetadata(bytes), workflow, unique };
+/**
+ * Recently decoded rules, by their bytes. With many keys, each task is a block, and sharing its rules
+ * saves their decoding and a third of its memory. The cache never changes a result.
+ */
+const recent = new Map<string, TaskRules>();
+const kept = new Slab();
+/** The bounds of the cache: about 5 MB. */
+const recentMax = 8192;
+const recentBytesMax = 160;
+
+/** Decodes rules. The result does not refer to `encoded`. @throws DecodeError */
+export function readRules(encoded: Buffer): TaskRules {
+  const name = encoded.length <= recentBytesMax ? encoded.toString("latin1") : "";
+  const known = recent.get(name);
+  if (known) return known;
+  const workflow = itemIn(encoded, internalItems.workflow)?.toString("latin1") ?? null;
+  const unique = itemIn(encoded, internalItems.unique)?.toString("latin1") ?? null;
+  const fields = decodeMetadata(encoded);
+  if (name === "" || unique !== null || workflow !== null) {
+    return { bytes: Buffer.from(encoded), fields, workflow, unique };
+  }
+  // A copy from Node's pool would keep 8 KiB alive.
+  const rules = { bytes: kept.copy(encoded), fields, workflow, unique };
+  if (recent.size === recentMax) recent.clear();
+  recent.set(name, rules);
+  return rules;
 }

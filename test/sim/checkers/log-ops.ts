@@ -62,7 +62,7 @@ function createOp(command: CreateCommand): Op {
     const payload = records.toString("utf8", cursor.payloadFrom, cursor.payloadTo);
     tasks.push({ payload, max, delayMs, runAtMs, size });
   }
-  const hash = requestHash?.toString("latin1") ?? null;
+  const hash = requestHash;
   const key = command.key.toString("latin1");
   const rules = command.rules ? decodeMetadata(command.rules) : {};
   return { kind, tenant, queue, priority, key, hash, tasks, rules };

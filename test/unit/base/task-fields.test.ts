@@ -44,7 +44,7 @@ describe("each row", () => {
       const other = { ...exampleFields, [field.name]: exampleOf(field, 2) };
       assert.notDeepEqual(other, exampleFields);
       for (const isKeyed of [true, false]) {
-        const isSame = hashOf(other, isKeyed).equals(hashOf(exampleFields, isKeyed));
+        const isSame = hashOf(other, isKeyed) === hashOf(exampleFields, isKeyed);
         assert.equal(isSame, !field.isCompared);
       }
     });
@@ -59,7 +59,7 @@ describe("each row", () => {
   }
 });
 
-function hashOf(fields: TaskFields, isKeyed: boolean): Buffer {
+function hashOf(fields: TaskFields, isKeyed: boolean): string {
   const out = new ByteWriter();
   const task = { maxAttempts: 5, delayMs: 0, runAtMs: 0, metadata: encodeMetadata(fields) };
   encodeTaskRecord(out, task, Buffer.from("{}"), 0, 2);

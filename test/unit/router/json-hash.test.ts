@@ -1,19 +1,24 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { hashJson } from "../../../src/router/json-hash.ts";
+import { hashJson, hashJsonInSteps, type JsonHash } from "../../../src/router/json-hash.ts";
 import { iterations, timeLimit } from "../../prerequisites.ts";
 
-function hashBytes(bytes: Buffer, stepBytes: number): Buffer | null {
-  const steps = hashJson(bytes, stepBytes);
-  for (;;) {
-    const { done, value } = steps.next();
-    if (done) return value;
+/** Hashes in steps, and checks that hashing at once ignores the bytes around the value. */
+function hashBytes(bytes: Buffer, stepBytes: number): string | null {
+  const textOf = (hash: JsonHash | null) => hash && `${hash.a} ${hash.b}`;
+  const steps = hashJsonInSteps(bytes, stepBytes);
+  let step = steps.next();
+  while (!step.done) step = steps.next();
+  for (const around of bytes.length < 1000 ? ['"', "0", "e", ".", "]", "}", ","] : []) {
+    const padded = Buffer.concat([Buffer.from(around), bytes, Buffer.from(around.repeat(9))]);
+    assert.equal(textOf(hashJson(padded, 1, 1 + bytes.length)), textOf(step.value));
   }
+  return textOf(step.value);
 }
 
 function hash(text: string, stepBytes = text.length + 1): string | undefined {
-  return hashBytes(Buffer.from(text), stepBytes)?.toString("hex");
+  return hashBytes(Buffer.from(text), stepBytes) ?? undefined;
 }
 
 /** Serializes the same value with different whitespace, key order, escapes and number formats. */
