@@ -5,6 +5,7 @@
  */
 
 import { taskFields } from "../base/task/fields.ts";
+import { pickUniqueFields } from "../base/task/unique.ts";
 import { invalidArgument } from "./errors.ts";
 import type { CallOptions } from "./http/types/common.ts";
 import { warnOnce } from "./logger.ts";
@@ -27,6 +28,11 @@ const taskNames: NamesOf<TaskOptions> = {
   delaySeconds: true,
   runAt: true,
   idempotencyKey: true,
+  uniqueKey: true,
+  uniqueFor: true,
+  uniqueSeconds: true,
+  onRepeat: true,
+  latestSeconds: true,
 };
 const callNames: NamesOf<CallOptions & EnqueueOptions & ItemOf<string, unknown>> = {
   ...taskNames,
@@ -55,7 +61,7 @@ const foreignOptions: Readonly<Record<string, readonly [string, ...(keyof Enqueu
   attempts: ["maxAttempts", "maxAttempts"],
   backoff: ["backoffPolicy and backoffSeconds", "backoffPolicy", "backoffSeconds"],
   countdown: ["delaySeconds", "delaySeconds"],
-  deduplication: ["idempotencyKey, or a unique task", "idempotencyKey"],
+  deduplication: ["idempotencyKey, or uniqueKey", "idempotencyKey", "uniqueKey"],
   delay: ["delaySeconds, in seconds", "delaySeconds", "runAt"],
   eta: ["runAt", "runAt"],
   jobId: ["idempotencyKey", "idempotencyKey"],
@@ -97,6 +103,8 @@ function reportUnknown(name: string, options: object, known: Known): void {
  */
 export function checkTaskOptions(options: object, more?: readonly string[]): void {
   checkNames(options, callNames, more);
+  // Only schedules and workflows have more names, and their tasks cannot be unique.
+  if (more && pickUniqueFields(options)) warnOnce("uniqueKey", "uniqueKey: unknown option");
 }
 
 /** @throws QuorumQError invalid_argument */

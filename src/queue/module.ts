@@ -53,6 +53,8 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
   readonly number: number;
   /** The lowest cluster feature level at which it may be logged (base/feature-level.ts). */
   readonly level: number;
+  /** Returns the level of a command that may have fields which need more than `level`. */
+  levelOf?(command: C): number;
   /**
    * Who may submit the command, and what it needs to be admitted (router/admission.ts):
    * - A function: clients. It returns what the command may add to the leader's state, and the

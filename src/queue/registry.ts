@@ -192,7 +192,8 @@ export class ModuleRegistry {
     if (command.kind === "create" && command.rules) return featureLevels.second;
     if (command.kind === "pause" && command.forMs) return featureLevels.second;
     if (command.kind === "setQueue" && command.settings?.ordered) return featureLevels.rules;
-    return this.byKind.get(command.kind)?.level ?? featureLevels.first;
+    const type = this.byKind.get(command.kind);
+    return type?.levelOf?.(command) ?? type?.level ?? featureLevels.first;
   }
 
   /** Returns the command as the leader logs it; see `CommandType.stamp`. */

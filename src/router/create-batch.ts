@@ -306,13 +306,8 @@ export class CreateBatchBuilder implements CreateBatch {
       return new QueueError("invalid_argument", text, field);
     }
     const { shardCount } = this.deps;
-    const isFirst =
-      taskIdVersion(runId) === 7 && (runId[8] as number) >> 6 === 2 && runId[14] === 0;
-    const isFree = isFirst && !isDerivedBlock(runId);
-    if (runId.length !== 16 || !isFree || shardOfTask(runId, 0, shardCount) < 0) {
-      const text = "run_id: must be the version 7 id of a run's first task";
-      return new QueueError("invalid_argument", text, field);
-    }
+    const malformed = checkRunIdFormat(runId, shardCount);
+    if (malformed) return malformed;
     const home = group ? this.homeOf(group) : null;
     if (
       group &&
@@ -422,6 +417,15 @@ export class CreateBatchBuilder implements CreateBatch {
 function rulesFor(shard: ShardTarget, { rules }: Group): Buffer | null {
   if (rules === null || !hasOnlyWebhook(rules)) return rules;
   return shard.upgradeError({ ...placeholderCreate, rules }) === null ? rules : null;
+}
+
+/** Returns why no frame can have this run id, or null. */
+export function checkRunIdFormat(runId: Uint8Array, shardCount: number): QueueError | null {
+  const isFirst = taskIdVersion(runId) === 7 && (runId[8] as number) >> 6 === 2 && runId[14] === 0;
+  const isFree = isFirst && !isDerivedBlock(runId);
+  if (runId.length === 16 && isFree && shardOfTask(runId, 0, shardCount) >= 0) return null;
+  const text = "run_id: must be the version 7 id of a run's first task";
+  return new QueueError("invalid_argument", text, { field: "run_id" });
 }
 
 function isSameRun(a: Group, b: Group): boolean {
@@ -563,7 +567,7 @@ export function errorOfCode(number: number, messages: Partial<Record<string, str
   return new QueueError(code, messages[code] ?? code.replaceAll("_", " "));
 }
 
-class CreateResultColumns implements CreateResults {
+export class CreateResultColumns implements CreateResults {
   readonly count: number;
   readonly codes: Uint8Array;
   readonly ids: Buffer;

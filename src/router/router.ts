@@ -7,6 +7,7 @@
  * scoped to a tenant, to whom the tasks of other tenants do not exist. Each callback runs exactly
  * once, never synchronously, and must not throw.
  */
+
 import type { NodeBudget } from "../base/constants/budget.ts";
 import type { QueueError } from "../base/errors.ts";
 import type { FairScheduler, WorkStep } from "../base/fair-scheduler.ts";
@@ -15,6 +16,7 @@ import type { Grant } from "../base/task/grant.ts";
 import type { ProgressReport } from "../base/task/progress.ts";
 import type { QueueSettings } from "../base/task/queue-settings.ts";
 import type { TaskState } from "../base/task/state.ts";
+import type { UniqueOutcome, UniqueRule } from "../base/task/unique.ts";
 import type { RecordHeader } from "../queue/state/task-record.ts";
 import type { ResultView, TaskRead } from "../shard/queries/task-reads.ts";
 import type { ForwardPolicy } from "./shard-routes.ts";
@@ -28,6 +30,8 @@ export interface TaskToCreate extends RecordHeader {
   readonly priority: number;
   /** From 1 to 256 bytes of UTF-8, or null. */
   readonly idempotencyKey: string | null;
+  /** Makes the task unique. It then has neither an idempotency key nor `runAtMs`. */
+  readonly unique?: UniqueRule | null;
 }
 
 /**
@@ -63,8 +67,12 @@ export interface CreateResults {
   readonly codes: Uint8Array;
   /** 16 bytes per task; zeros where the code is not 0. */
   readonly ids: Buffer;
-  /** For each task, 1 if an identical request had already created it. */
+  /** For each task, 1 if an identical request had already created it, or it held the unique key. */
   readonly duplicates: Uint8Array;
+  /** The outcome of each unique task; absent if there is none. Its `createdAtMs` may be 0. */
+  readonly outcomes?: readonly (UniqueOutcome | undefined)[];
+  /** Whether this node has applied all unique tasks itself, so that reading them needs no barrier. */
+  readonly areAppliedHere?: boolean;
   /** For each task, its creation time and, in `runAtMs`, the end of its delay or 0. */
   readonly createdAtMs: Float64Array;
   readonly runAtMs: Float64Array;

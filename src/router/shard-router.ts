@@ -61,6 +61,7 @@ import { QueueFinder } from "./settle-guard.ts";
 import { ShardClient } from "./shard-client.ts";
 import { type ClusterView, type ForwardPolicy, noLeader, ShardRoutes } from "./shard-routes.ts";
 import { locateTask, type ResultOptions, TaskReads } from "./task-reads.ts";
+import { UniqueBatch } from "./unique-batch.ts";
 import { UsageExchange } from "./usage-exchange.ts";
 import { TopicWatches } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
@@ -204,7 +205,8 @@ export class ShardRouter implements Router, ShardListener {
 
   createBatch(tenant: string, forwardPolicy: ForwardPolicy = "ifLeading"): CreateBatch {
     this.scheduler.recordActivity(tenant);
-    return new CreateBatchBuilder(this, tenant, forwardPolicy);
+    const others = new CreateBatchBuilder(this, tenant, forwardPolicy);
+    return new UniqueBatch(this, tenant, forwardPolicy, others);
   }
 
   settleBatch(

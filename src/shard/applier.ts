@@ -35,7 +35,7 @@ const clockCheckInterval = 8;
 const earlyResponseBlocks = 8;
 
 function isHotPath({ kind }: Command): boolean {
-  return kind === "create" || kind === "claim" || kind === "settle";
+  return kind === "create" || kind === "claim" || kind === "settle" || kind === "createUnique";
 }
 
 /** The checkpointer's state, as far as it affects applying. */
@@ -263,6 +263,8 @@ export class EntryApplier {
       if (following) {
         const pause = this.load(following);
         if (pause) return pause;
+        // One command can have a thousand follow-ups, each with a synchronous read.
+        if (this.deps.clock.monotonicMs() > untilMs) return "yield";
         continue;
       }
       this.deferredResult?.();

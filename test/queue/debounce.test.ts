@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { errorCodes } from "../../src/base/errors.ts";
 import { featureLevels } from "../../src/base/feature-level.ts";
 import { encodeMetadata } from "../../src/base/task/metadata.ts";
-import type { UniqueRule } from "../../src/features/unique/commands.ts";
+import type { UniqueRule } from "../../src/base/task/unique.ts";
 import { Driver, tenant } from "./driver.ts";
 import { recordsOf } from "./ops.ts";
 
@@ -31,6 +31,7 @@ async function create(shard: Driver, request: Request = {}): Promise<string> {
   const task = { tenant, queue, priority, delayMs, record, rules };
   const outcome = await shard.run({
     kind: "createUnique",
+    key: null,
     ...task,
     rule: { ...rule, key: unique },
   });

@@ -7,7 +7,7 @@ import { deepEqual, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { ByteWriter } from "../../src/base/bytes.ts";
 import { newestFeatureLevel } from "../../src/base/feature-level.ts";
-import type { UniqueRule } from "../../src/features/unique/commands.ts";
+import type { UniqueRule } from "../../src/base/task/unique.ts";
 import { col, taskState } from "../../src/queue/state/block.ts";
 import { encodeTaskRecord } from "../../src/queue/state/task-record.ts";
 import { iterations } from "../prerequisites.ts";
@@ -116,6 +116,7 @@ class Scenario {
     const task = { queue, priority: 0, delayMs, record: record.finish(), rules: null };
     const outcome = await this.run({
       kind: "createUnique",
+      key: null,
       tenant,
       ...task,
       rule: { key, ...rule },

@@ -2,9 +2,11 @@
  * Encodes acks on the server, from the request frame and the columns of its results, directly into
  * one buffer. Sequence numbers and ids are echoed byte for byte.
  */
+
 import type { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { QueueError } from "../../base/errors.ts";
+import type { UniqueOutcome } from "../../base/task/unique.ts";
 import { grpcErrorText } from "../wire-errors.ts";
 import { putNotLeader } from "./control-messages.ts";
 import type { CreateFrame } from "./create-coder.ts";
@@ -26,6 +28,7 @@ export interface CreateColumns {
   /** 16 bytes per task. */
   readonly ids: Buffer;
   readonly duplicates: Uint8Array;
+  readonly outcomes?: readonly (UniqueOutcome | undefined)[];
   error(i: number): QueueError | undefined;
 }
 
@@ -50,7 +53,7 @@ export const ackArms = {
   resultBatch: 9,
 } as const;
 
-/** Maximum size of a successful ack, that of a create: seq 1 + 10 bytes, ok 2, task_id 38, duplicate 3. */
+/** Maximum size of a successful ack without an outcome: seq 1 + 10 bytes, ok 2, task_id 38, duplicate 3. */
 const createAckBytes = 54;
 /** Maximum length of an invalid task_id that is echoed. */
 const echoBytesMax = 256;
@@ -178,6 +181,7 @@ function putCreateAck(
   writeTaskIdAscii(columns.ids, at * 16, out, to);
   writer.length = to + 36;
   if (columns.duplicates[at] === 1) putNumberField(writer, 22, 1);
+  if (columns.outcomes) putTextField(writer, 23, columns.outcomes[at] ?? "");
 }
 
 /** Copies the raw varint. An absent seq is 0, which does not need to be echoed. */

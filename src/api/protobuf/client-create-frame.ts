@@ -3,11 +3,14 @@
  * so each task costs its seq, two copies and no allocation. Measured on Node 20 with 128 tasks of
  * 200 bytes, this takes a quarter of the time of encoding each task separately.
  */
+
 import { ByteWriter } from "../../base/bytes.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
+import type { UniqueFields } from "../../base/task/unique.ts";
 import { createArms } from "./create-coder.ts";
 import { putTaskFields } from "./task-fields.ts";
 import {
+  putDoubleField,
   putNumberField,
   putTextField,
   putTimestampField,
@@ -51,6 +54,24 @@ export function encodeTaskFields(task: Omit<CreateInput, "seq" | "payload">): Ui
   if (task.runAtMs !== undefined) putTimestampField(writer, 8, task.runAtMs);
   putNumberField(writer, 9, task.delaySeconds ?? 0);
   putTaskFields(writer, "create", task);
+  return writer.finish();
+}
+
+/** Appends the unique options and the exact delay to what `encodeTaskFields` has returned. */
+export function withUniqueFields(
+  fields: Uint8Array,
+  unique: UniqueFields,
+  delayMs: number,
+): Uint8Array {
+  const { uniqueKey = "" } = unique;
+  const writer = new ByteWriter(fields.length + uniqueKey.length + 64);
+  writer.bytes(fields);
+  putNumberField(writer, 23, delayMs);
+  putTextField(writer, 70, uniqueKey);
+  putTextField(writer, 71, unique.uniqueFor ?? "");
+  putDoubleField(writer, 72, unique.uniqueSeconds ?? 0);
+  putTextField(writer, 73, unique.onRepeat ?? "");
+  putDoubleField(writer, 74, unique.latestSeconds ?? 0);
   return writer.finish();
 }
 

@@ -76,6 +76,7 @@ const producerHelloAck = event<Events.ProducerHelloAck>("hello_ack", controlArms
   tenant: [1, "string"],
   subject: [2, "string"],
   ...clusterInfo,
+  uniqueTasks: [25, "bool", "optional"],
 });
 
 const workerHelloAck = event<Events.WorkerHelloAck>("hello_ack", controlArms.hello, {

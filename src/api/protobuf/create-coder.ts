@@ -6,11 +6,14 @@
  * next task and sets the fields below, so nothing is allocated per task. Only the offset of each
  * seq is kept, for the acks.
  */
+
 import type { TaskFields } from "../../base/task/fields.ts";
+import type { UniqueFields } from "../../base/task/unique.ts";
 import { createFieldsByTag, readTaskField } from "./task-fields.ts";
 import {
   type Arm,
   countItems,
+  doubleTag,
   readTimestamp,
   sizedTag,
   varintTag,
@@ -31,6 +34,15 @@ const idempotencyKeyTag = sizedTag(7);
 const runAtTag = sizedTag(8);
 const delaySecondsTag = varintTag(9);
 const runIdTag = sizedTag(20);
+const delayMsTag = varintTag(23);
+/** The unique options by tag. */
+const uniqueTags = new Map<number, keyof UniqueFields>([
+  [sizedTag(70), "uniqueKey"],
+  [sizedTag(71), "uniqueFor"],
+  [doubleTag(72), "uniqueSeconds"],
+  [sizedTag(73), "onRepeat"],
+  [doubleTag(74), "latestSeconds"],
+]);
 /** Tag of CreateTaskBatch.tasks. */
 const tasksTag = sizedTag(1);
 
@@ -49,11 +61,14 @@ export class CreateFrame {
   priority = 0;
   maxAttempts = 0;
   delaySeconds = 0;
+  delayMs = 0;
   /** Unix time in ms, or -1 if absent. */
   runAtMs = -1;
   idempotencyKey = "";
   /** The optional task fields, or null if none is set. */
   fields: TaskFields | null = null;
+  /** The unique options, not yet validated, or null if none is set. */
+  unique: UniqueFields | null = null;
   payloadFrom = 0;
   payloadTo = 0;
   /** Encoded size of the whole task. */
@@ -129,9 +144,11 @@ export class CreateFrame {
     this.priority = 0;
     this.maxAttempts = 0;
     this.delaySeconds = 0;
+    this.delayMs = 0;
     this.runAtMs = -1;
     this.idempotencyKey = "";
     this.fields = null;
+    this.unique = null;
     this.payloadFrom = 0;
     this.payloadTo = 0;
   }
@@ -172,16 +189,31 @@ export class CreateFrame {
       case delaySecondsTag:
         this.delaySeconds = reader.int32();
         return;
+      case delayMsTag:
+        this.delayMs = reader.varint();
+        return;
       case runIdTag:
         if (this.kind === "create") this.runId = readRunId(reader);
         else reader.skip(tag);
         return;
       default: {
         const field = createFieldsByTag.get(tag);
-        if (field === undefined) reader.skip(tag);
+        if (field === undefined) this.readUniqueField(reader, tag);
         else this.fields = readTaskField(reader, field, this.fields);
       }
     }
+  }
+
+  private readUniqueField(reader: WireReader, tag: number): void {
+    const name = uniqueTags.get(tag);
+    if (name === undefined) {
+      reader.skip(tag);
+      return;
+    }
+    const value = name.endsWith("Seconds") ? reader.double() : reader.text();
+    if (value === "" || value === 0) return;
+    this.unique ??= {};
+    (this.unique as Record<string, unknown>)[name] = value;
   }
 
   private readQueue(reader: WireReader): string {

@@ -76,6 +76,8 @@ export interface ProducerHelloAck extends WireCluster {
   readonly kind: "hello_ack";
   readonly tenant: string;
   readonly subject: string;
+  /** Whether the node knows unique tasks. Older servers would create ordinary ones. */
+  readonly uniqueTasks?: boolean;
 }
 
 export interface WorkerHelloAck extends WireCluster {

@@ -1,5 +1,7 @@
 /** Decodes acks on the client into columns. An object is allocated only for each failure. */
+
 import type { LeaderHint } from "../../base/errors.ts";
+import type { UniqueOutcome } from "../../base/task/unique.ts";
 import { ackArms } from "./ack-coder.ts";
 import { readNotLeader } from "./control-messages.ts";
 import type * as Events from "./events.ts";
@@ -12,6 +14,7 @@ const notLeaderTag = sizedTag(21);
 /** Tags of CreateAck. */
 const seqTag = varintTag(1);
 const duplicateTag = varintTag(22);
+const outcomeTag = sizedTag(23);
 /** Tags of NackAck; the last one is also that of HeartbeatAck.lease_until_ms. */
 const delaySecondsTag = varintTag(4);
 const deadTag = varintTag(5);
@@ -46,6 +49,8 @@ export interface CreateAcks {
   readonly taskIds: readonly string[];
   /** Per task, 1 if it already existed. */
   readonly duplicates: Uint8Array;
+  /** The outcome of each unique task. It is empty if there is none. */
+  readonly outcomes: readonly (UniqueOutcome | undefined)[];
   /** Per task, the failure, or undefined if the ack is ok. */
   readonly failures: readonly (AckFailure | undefined)[];
 }
@@ -74,19 +79,21 @@ export function decodeCreateAcks(buffer: Buffer, arm: Arm): CreateAcks {
   const seqs = new Float64Array(count);
   const duplicates = new Uint8Array(count);
   const taskIds: string[] = [];
+  const outcomes: UniqueOutcome[] = [];
   const failures: (AckFailure | undefined)[] = [];
   forEachItem(buffer, arm, { isBatch, idField: 3 }, (item) => {
     const i = taskIds.length;
     readAck(item, (tag) => {
       if (tag === seqTag) seqs[i] = item.reader.varint();
       else if (tag === duplicateTag) duplicates[i] = item.reader.bool() ? 1 : 0;
+      else if (tag === outcomeTag) outcomes[i] = item.reader.text() as UniqueOutcome;
       else item.reader.skip(tag);
     });
     taskIds.push(item.id);
     failures.push(failureOf(item));
   });
   const kind = isBatch ? "create_ack_batch" : "create_ack";
-  return { kind, count, seqs, taskIds, duplicates, failures };
+  return { kind, count, seqs, taskIds, duplicates, outcomes, failures };
 }
 
 /** @throws DecodeError if the event is malformed */

@@ -10,6 +10,7 @@ import {
   namedObject,
   naming,
   nextCursorField,
+  plain,
   strictObject,
 } from "./common.ts";
 
@@ -55,6 +56,31 @@ export const newTaskFields = {
   delaySeconds: Optional(apiField.delay("Seconds until the task can be claimed; default 0")),
 };
 
+export const uniqueKeyField = plain(
+  apiField.nonEmpty(constants.idempotencyKeyBytes, "Deduplication key within the queue"),
+);
+
+/** The options that accompany a `uniqueKey`. */
+export const uniqueOptionFields = {
+  uniqueFor: Optional(
+    apiField.oneOf(
+      ["waiting", "unended"],
+      "Hold the key until the task is claimed (waiting) or has finished (unended, the default)",
+    ),
+  ),
+  uniqueSeconds: Optional(apiField.duration("Minimum number of seconds to hold the key")),
+  onRepeat: Optional(
+    apiField.oneOf(
+      ["first", "replace", "postpone", "refuse"],
+      "What to do if the key is held: keep the first task (default), replace it, postpone it, " +
+        "or reject the request",
+    ),
+  ),
+  latestSeconds: Optional(
+    apiField.duration("Maximum seconds that repeats may delay the first task"),
+  ),
+};
+
 export const createTaskBody = strictObject(
   {
     ...newTaskFields,
@@ -68,6 +94,8 @@ export const createTaskBody = strictObject(
         ),
       ),
     ),
+    uniqueKey: Optional(uniqueKeyField),
+    ...uniqueOptionFields,
     ...taskFieldSchemas,
   },
   "CreateTask",
@@ -177,7 +205,9 @@ export const taskSchema = namedObject(
         "Labels for finding tasks; a dead letter's copy also has its ID",
       ),
     ),
-    duplicate: Optional(apiField.boolean("True if the idempotency key matched an existing task")),
+    duplicate: Optional(
+      apiField.boolean("True if the idempotency or unique key matched an existing task"),
+    ),
     outcome: Optional(apiField.string("For a unique task: created, first, replaced or postponed")),
     results: Optional(
       Type.Unsafe<unknown>({

@@ -31,6 +31,13 @@ export const constants = {
   grpcMessageBytes: 8 * MiB,
   /** Items in one HTTP batch. */
   batchItems: 1000,
+  /**
+   * The minimum retention of a unique task with a client-generated id, in ms. Its record is what
+   * keeps a retry from creating a second task. The SDK retries for half of this time.
+   */
+  uniqueRetainedMs: 60_000,
+  /** The payload bytes of existing unique tasks after which a batch response includes no more. */
+  uniqueResponseBytes: 4 * MiB,
   /** Items in a list within a batch item. The longest is a workflow task's `after`. */
   itemListItems: workflowConstants.workflowTasks - 1,
   /** Artifacts per result. */

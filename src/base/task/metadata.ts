@@ -21,7 +21,6 @@ import {
 /** The fields of the head. Their order must never change. */
 const headNames = ["webhook", "traceParent", "traceState"] as const;
 const noBytes = Buffer.alloc(0);
-const noHead = headNames.map(() => noBytes);
 const restFields = taskFieldList.filter(({ name }) => !headNames.some((head) => head === name));
 const restByNumber = new Map(restFields.map((field) => [field.create, field]));
 
@@ -30,11 +29,17 @@ export const emptyMetadata = Buffer.alloc(2 * headNames.length);
 
 /**
  * Numbers of items that clients cannot set or read as fields.
+ * - replacement: in a block's rules, marks a unique task that replaced another one.
  * - unique: in a block's rules, the task's unique key (features/unique).
  * - workflow: in a block's rules, the key of its workflow.
  * - results: on a claimed task, the results of its dependencies (dependency-results.ts).
  */
-export const internalItems = { unique: 249, workflow: 250, results: 251 } as const;
+export const internalItems = {
+  replacement: 248,
+  unique: 249,
+  workflow: 250,
+  results: 251,
+} as const;
 
 export interface MetadataParts {
   /** The strings of the head, in UTF-8. */
@@ -169,12 +174,12 @@ export function taskKeyIn(metadata: Buffer | null | undefined): string {
 
 /** Returns a copy of the metadata with an internal item appended. */
 export function withItem(metadata: Buffer | null, number: number, bytes: Uint8Array): Buffer {
-  const { head, rest } = metadata ? splitMetadata(metadata) : { head: noHead, rest: noBytes };
-  const out = new ByteWriter(rest.length + bytes.length + 8);
-  out.bytes(rest);
+  const before = metadata ?? emptyMetadata;
+  const out = new ByteWriter(before.length + bytes.length + 8);
+  out.bytes(before);
   out.u8(number);
   out.sized(bytes);
-  return joinMetadata({ head, rest: out.finish() }) as Buffer;
+  return out.finish();
 }
 
 /** Returns whether the metadata contains the tag. @throws DecodeError */

@@ -5,6 +5,7 @@ import { pickLimitRule } from "../../base/limit-rules.ts";
 import { pickTaskFields } from "../../base/task/fields.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import { pickQueueSettings } from "../../base/task/queue-settings.ts";
+import { pickUniqueFields } from "../../base/task/unique.ts";
 import { checkTaskOptions, withoutNulls } from "../check-options.ts";
 import { describeThrown } from "../error-text.ts";
 import { invalidArgument, QuorumQError, TaskWaits } from "../errors.ts";
@@ -88,14 +89,6 @@ function pick<T extends object, K extends keyof T>(from: T, ...names: K[]): Pick
 
 // Tasks
 
-const uniqueNames = [
-  "uniqueKey",
-  "uniqueFor",
-  "uniqueSeconds",
-  "onRepeat",
-  "latestSeconds",
-] as const;
-
 function taskCalls(http: HttpRequester): HttpTasks & HttpUniques {
   const listTasks: HttpTasks["listTasks"] = async (options = {}) => {
     const { state, queue: command, tag, text, limit, cursor } = options;
@@ -132,9 +125,10 @@ function taskCalls(http: HttpRequester): HttpTasks & HttpUniques {
     },
     async createUnique(queue, payload, options) {
       checkPayload(payload);
-      checkTaskOptions(options, uniqueNames);
-      const own = pick(options, ...uniqueNames, "priority", "maxAttempts", "delaySeconds");
-      const fields = { command: queue, ...own, ...pickTaskFields(options) };
+      checkTaskOptions(options);
+      const { priority, maxAttempts, delaySeconds } = options;
+      const own = { command: queue, priority, maxAttempts, delaySeconds };
+      const fields = { ...own, ...pickUniqueFields(options), ...pickTaskFields(options) };
       const body = withValue(fields, "payload", payload);
       // A retry finds the task of the first attempt only if that is sure to hold the key still. With
       // `refuse` it would conflict with that task.
@@ -188,7 +182,11 @@ function createBody(command: string, payload: unknown, options: TaskOptions): st
   const runAt = formatOptionalTime("runAt", options.runAt);
   const delaySeconds = runAt === undefined ? options.delaySeconds : undefined;
   const fields = { command, priority, maxAttempts, delaySeconds, runAt, idempotencyKey };
-  return withValue({ ...fields, ...pickTaskFields(options) }, "payload", payload);
+  return withValue(
+    { ...fields, ...pickUniqueFields(options), ...pickTaskFields(options) },
+    "payload",
+    payload,
+  );
 }
 
 // Workers

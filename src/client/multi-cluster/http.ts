@@ -11,7 +11,7 @@ import type { ClaimOptions, ResultBatchItem, SettleOutcome } from "../http/types
 import { abortableSleep, backoffMs, defaultCallTimeoutMs, isAmbiguous } from "../retry.ts";
 import { type ClientEffects, createClientEffects } from "../system.ts";
 import { connectionsOf } from "./clusters.ts";
-import { onlyCreated, placeTasks } from "./placement.ts";
+import { homeKeyOf, onlyCreated, placeTasks } from "./placement.ts";
 import type { NamedCluster } from "./selection.ts";
 
 export class MultiClusterHttpClient implements Http.HttpClustersClient {
@@ -54,7 +54,7 @@ export class MultiClusterHttpClient implements Http.HttpClustersClient {
       clock: this.effects.clock,
       endMs,
       items,
-      keyOf: (item) => item?.idempotencyKey ?? undefined,
+      keyOf: (item) => homeKeyOf(item),
       choose: async (among) => (await this.available(among, endMs, signal))[0],
       send: async (member, some, timeoutMs, isKeyed) => {
         const http = isKeyed ? member.http : member.failFast;

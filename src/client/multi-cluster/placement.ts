@@ -3,8 +3,10 @@
  * cluster certainly did not create fail over to the next. Tasks that it may have created stay with
  * it, so that no task is created twice.
  */
+
 import type { Clock } from "../../base/effects.ts";
 import { type ClientErrorCode, QuorumQError } from "../errors.ts";
+import type { TaskOptions } from "../producer/create-input.ts";
 import { homesOf, type NamedCluster } from "./selection.ts";
 
 type Rejected = { readonly kind: "refused"; readonly error: QuorumQError };
@@ -15,15 +17,25 @@ export interface TaskPlacement<Member extends NamedCluster, Item, Result extends
   readonly clock: Pick<Clock, "monotonicMs">;
   readonly endMs: number;
   readonly items: readonly Item[];
-  /** Returns a task's idempotency key, which determines its home cluster. */
+  /** Returns the key that determines a task's home cluster; see `homeKeyOf`. */
   keyOf(item: Item): string | undefined;
   /** Picks a cluster for tasks without a key, or returns undefined if none is left. */
   choose(among: readonly Member[]): Member | undefined | Promise<Member | undefined>;
   /**
-   * @param isKeyed - whether the tasks have idempotency keys, so that they cannot fail over
+   * @param isKeyed - whether the tasks have a home cluster, so that they cannot fail over
    * @throws QuorumQError timeout if nothing was created, so another cluster may be tried
    */
   send(to: Member, items: Item[], timeoutMs: number, isKeyed: boolean): Promise<readonly Result[]>;
+}
+
+/** Returns a task's idempotency key, or its queue and unique key, or undefined if it has neither. */
+export function homeKeyOf(
+  item: (TaskOptions & { readonly queue: string }) | null,
+): string | undefined {
+  const uniqueKey = item?.uniqueKey ?? undefined;
+  return uniqueKey === undefined
+    ? (item?.idempotencyKey ?? undefined)
+    : `${item?.queue}\0${uniqueKey}`;
 }
 
 interface TaskGroup<Member> {

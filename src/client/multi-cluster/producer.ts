@@ -15,7 +15,7 @@ import { StreamProducer } from "../producer/stream-producer.ts";
 import { defaultCallTimeoutMs } from "../retry.ts";
 import { type ClientEffects, createClientEffects } from "../system.ts";
 import { type ClustersOptions, connectionsOf } from "./clusters.ts";
-import { onlyCreated, placeTasks } from "./placement.ts";
+import { homeKeyOf, onlyCreated, placeTasks } from "./placement.ts";
 import { ClusterAvailability, chooseCluster } from "./selection.ts";
 
 interface Member {
@@ -72,8 +72,8 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements P
     const { timeoutMs, ...own } = options;
     const item = { ...own, queue, payload };
     const callOptions = timeoutMs === undefined ? {} : { timeoutMs };
-    const { id, duplicate, cluster } = onlyCreated(await this.enqueueBatch([item], callOptions));
-    return { id, duplicate, ...(cluster !== undefined && { cluster }) };
+    const { kind: _, ...task } = onlyCreated(await this.enqueueBatch([item], callOptions));
+    return task;
   }
 
   async enqueueMany(
@@ -83,7 +83,7 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements P
   ): Promise<readonly EnqueueOutcome[]> {
     checkList("payloads", payloads);
     return this.create(payloads, options.timeoutMs, {
-      keyOf: () => undefined,
+      keyOf: () => homeKeyOf({ ...options, queue }),
       send: (to, some, timeoutMs) => to.enqueueMany(queue, some, { ...options, timeoutMs }),
     });
   }
@@ -94,7 +94,7 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements P
   ): Promise<readonly EnqueueOutcome[]> {
     checkList("items", items);
     return this.create(items, options.timeoutMs, {
-      keyOf: (item) => item?.idempotencyKey ?? undefined,
+      keyOf: (item) => homeKeyOf(item),
       send: (to, some, timeoutMs) => to.enqueueBatch(some, { timeoutMs }),
     });
   }

@@ -1,5 +1,7 @@
 /** A producer's calls in progress, and the queue of tasks that wait for a frame. */
+
 import { constants } from "../../base/constants/index.ts";
+import type { UniqueOutcome } from "../../base/task/unique.ts";
 import type { QuorumQError } from "../errors.ts";
 import type { SentFrame, StreamPart } from "./create-frame.ts";
 import { type EncodedOptions, keyedGroup } from "./create-input.ts";
@@ -9,8 +11,10 @@ export interface Enqueued {
   readonly id: string;
   /** The name of the cluster that holds the task, if the producer uses several. */
   readonly cluster?: string | undefined;
-  /** True if the same request had already created a task with this idempotency key. */
+  /** True if the task already existed: under this idempotency key, or as the unique key's holder. */
   readonly duplicate: boolean;
+  /** What the create did, if it had a `uniqueKey`. */
+  readonly outcome?: UniqueOutcome | undefined;
 }
 
 /** The outcome for one task of a batch. */
@@ -18,8 +22,10 @@ export type EnqueueOutcome =
   | {
       readonly kind: "created";
       readonly id: string;
-      /** True if the same request had already created a task with this idempotency key. */
+      /** True if the task already existed: under this idempotency key, or as the unique key's holder. */
       readonly duplicate: boolean;
+      /** What the create did, if it had a `uniqueKey`. */
+      readonly outcome?: UniqueOutcome;
       /** The name of the cluster that holds the task, if the producer uses several. */
       readonly cluster?: string;
     }
@@ -37,7 +43,7 @@ export abstract class CreateCall {
   waitingTasks = 0;
   waitingBytes = 0;
   isFinished = false;
-  /** Whether any of its tasks has an idempotency key. */
+  /** Whether any of its tasks has an idempotency key or a unique key. */
   isKeyed = false;
   /** Its neighbors in `PendingCalls`. */
   older: CreateCall | null = null;
@@ -55,7 +61,7 @@ export abstract class CreateCall {
    * Records that the task at `index` was created.
    * @returns whether this was the last outcome, which finishes the call
    */
-  abstract created(index: number, id: string, duplicate: boolean): boolean;
+  abstract created(index: number, id: string, duplicate: boolean, outcome?: UniqueOutcome): boolean;
 
   /** Records that the task at `index` was rejected. Returns the same as `created`. */
   abstract rejected(index: number, error: QuorumQError): boolean;
@@ -77,9 +83,9 @@ export class CreateOne extends CreateCall {
     this.resolve = resolve;
   }
 
-  created(_index: number, id: string, duplicate: boolean): boolean {
+  created(_index: number, id: string, duplicate: boolean, outcome?: UniqueOutcome): boolean {
     this.isFinished = true;
-    this.resolve({ id, duplicate });
+    this.resolve(outcome ? { id, duplicate, outcome } : { id, duplicate });
     return true;
   }
 
@@ -111,8 +117,9 @@ export class CreateMany extends CreateCall {
     return this.left < this.outcomes.length;
   }
 
-  created(index: number, id: string, duplicate: boolean): boolean {
-    return this.record(index, { kind: "created", id, duplicate });
+  created(index: number, id: string, duplicate: boolean, outcome?: UniqueOutcome): boolean {
+    const kind = "created";
+    return this.record(index, outcome ? { kind, id, duplicate, outcome } : { kind, id, duplicate });
   }
 
   rejected(index: number, error: QuorumQError): boolean {

@@ -4,9 +4,9 @@ import type { CreateAckFrame } from "../../api/protobuf/client-ack-frame.ts";
 import { type CreatePart, encodeCreateParts } from "../../api/protobuf/client-create-frame.ts";
 import type { CreateAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
-import { errorOfAck, invalidArgument, type QuorumQError } from "../errors.ts";
-import { decideRetry, isAmbiguous } from "../retry.ts";
-import { type EncodedOptions, keyedGroup } from "./create-input.ts";
+import { errorOfAck, invalidArgument, QuorumQError } from "../errors.ts";
+import { asAmbiguous, decideRetry, isAmbiguous } from "../retry.ts";
+import { type EncodedOptions, keyedGroup, uniqueGroup } from "./create-input.ts";
 
 export type FrameOutcome =
   | {
@@ -51,6 +51,9 @@ export class OutboundFrame implements SentFrame {
   readonly done: (outcome: FrameOutcome) => void;
   /** The random part of the run id. Null for keyed tasks, whose keys make them safe to resend. */
   readonly blockKey: Uint8Array | null;
+  readonly isUnique: boolean;
+  /** When it was last sent while it certainly had had no effect, in monotonic ms. */
+  certainUntilMs = 0;
   private readonly forgotten: (frame: OutboundFrame) => void;
   private parts: readonly StreamPart[];
   /** Encoded on the first send, because the number of shards arrives with HelloAck. */
@@ -76,6 +79,7 @@ export class OutboundFrame implements SentFrame {
     this.seq = seq;
     this.blockKey = blockKey;
     this.done = done;
+    this.isUnique = parts[0]?.options.group === uniqueGroup;
     this.count = countOf(parts);
     this.payloadBytes = payloadBytesOf(parts);
   }
@@ -106,7 +110,7 @@ export class OutboundFrame implements SentFrame {
 
 /**
  * Checks that the parts may share a frame.
- * @returns true if the tasks form a block with one run id, false if each has an idempotency key
+ * @returns true if the tasks have one run id, false if each has an idempotency key
  * @throws QuorumQError invalid_argument if they may not
  */
 export function checkFrameParts(parts: readonly StreamPart[]): boolean {
@@ -116,9 +120,35 @@ export function checkFrameParts(parts: readonly StreamPart[]): boolean {
   }
   const [first] = parts;
   if (first === undefined || parts.some(({ options }) => options.group !== first.options.group)) {
-    throw invalidArgument("tasks: all must have idempotency keys, or share one queue and priority");
+    throw invalidArgument(
+      "tasks: all must have idempotency keys, be unique, or share one queue and priority",
+    );
   }
   return first.options.group !== keyedGroup;
+}
+
+/**
+ * Returns why a frame of unique tasks must not be sent now, or null.
+ * @param isSupported - whether the connected node knows unique tasks
+ */
+export function uniqueFrameError(
+  frame: OutboundFrame,
+  isSupported: boolean,
+  nowMs: number,
+): QuorumQError | null {
+  if (!isSupported) {
+    const text =
+      "uniqueKey: this server supports unique tasks only over HTTP: upgrade it, or use createUnique";
+    const error = new QuorumQError("upgrading", text);
+    return frame.isUncertain ? asAmbiguous(error) : error;
+  }
+  // The server recognizes a retry by its task, whose retention may be about to end.
+  if (!frame.isUncertain || nowMs - frame.certainUntilMs < constants.uniqueRetainedMs / 2)
+    return null;
+  return new QuorumQError(
+    "unknown_outcome",
+    "no response in time, the request may have taken effect",
+  );
 }
 
 function countOf(parts: readonly StreamPart[]): number {

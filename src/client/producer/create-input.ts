@@ -1,7 +1,11 @@
 /** Validates and encodes task options and payloads. Rejects values that the server would clamp. */
 
 import { types } from "node:util";
-import { type CreateInput, encodeTaskFields } from "../../api/protobuf/client-create-frame.ts";
+import {
+  type CreateInput,
+  encodeTaskFields,
+  withUniqueFields,
+} from "../../api/protobuf/client-create-frame.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
 import {
@@ -13,12 +17,13 @@ import {
   taskFieldList,
   taskFieldOf,
 } from "../../base/task/fields.ts";
+import { findUniqueFault, pickUniqueFields, type UniqueFields } from "../../base/task/unique.ts";
 import { invalidArgument } from "../errors.ts";
 import { rejectDataLoss, toJson } from "../json-loss.ts";
 import type { AnyTasks, QueueOf } from "../task-map.ts";
 
 /** The options of a task. Omitted options take the queue's or the server's default. */
-export interface TaskOptions extends TaskFieldsInput {
+export interface TaskOptions extends TaskFieldsInput, UniqueFields {
   /** The priority, 0..9. Higher priorities are claimed first. Defaults to 0. */
   readonly priority?: number | undefined;
   /** The number of attempts before the task becomes a dead letter, 1..1000. */
@@ -66,7 +71,7 @@ export interface EncodedOptions {
   readonly fields: Uint8Array;
   /**
    * Tasks of the same group may share a frame: they have the same queue, priority and settings, or
-   * all have idempotency keys.
+   * all have idempotency keys, or all are unique.
    */
   readonly group: string;
   /** The tasks' `key` field, or "" if they have none. */
@@ -77,6 +82,8 @@ export interface EncodedOptions {
 
 /** The group of all tasks that have an idempotency key. */
 export const keyedGroup = "";
+/** The group of all unique tasks. Their frames have a run id. */
+export const uniqueGroup = "unique";
 
 /**
  * Validates and encodes the options that tasks share.
@@ -84,6 +91,8 @@ export const keyedGroup = "";
  * @throws QuorumQError invalid_argument
  */
 export function encodeOptions(queue: string, options: TaskOptions, clock: Clock): EncodedOptions {
+  const unique = pickUniqueFields(options);
+  if (unique !== null) return encodeUnique(queue, options, unique, clock);
   const fields = pickTaskFields(options);
   const shared = sharedInput(queue, options, fields, clock);
   const isKeyed = shared.idempotencyKey !== undefined;
@@ -92,6 +101,24 @@ export function encodeOptions(queue: string, options: TaskOptions, clock: Clock)
     : `${shared.priority}${queue} ${fields ? serializeRules(fields) : ""}`;
   const key = fields?.key ?? "";
   return { fields: encodeTaskFields(shared), group, key, orderKey: key && `${queue} ${key}` };
+}
+
+function encodeUnique(
+  queue: string,
+  options: TaskOptions,
+  unique: UniqueFields,
+  clock: Clock,
+): EncodedOptions {
+  const { idempotencyKey, runAt, delaySeconds = 0 } = options;
+  const fault = findUniqueFault(unique, idempotencyKey !== undefined, runAt !== undefined);
+  if (fault !== null) throw invalidArgument(fault.join(": "));
+  // The server times the delay, also a fractional one.
+  const whole = delaySeconds > 0 ? { ...options, delaySeconds: Math.ceil(delaySeconds) } : options;
+  const shared = encodeTaskFields(sharedInput(queue, whole, pickTaskFields(options), clock));
+  const fields = withUniqueFields(shared, unique, Math.ceil(delaySeconds * 1000));
+  // A replacement that is sent again must not replace a later one.
+  const orderKey = unique.onRepeat === "replace" ? `${queue}\0${unique.uniqueKey}` : "";
+  return { fields, group: uniqueGroup, key: "", orderKey };
 }
 
 /** The fields that the tasks of a block share; see `rulesIn`. */

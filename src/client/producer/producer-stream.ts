@@ -11,7 +11,7 @@
 
 import { readProducerEvent } from "../../api/protobuf/client-events.ts";
 import { encodeProducerHello } from "../../api/protobuf/control-messages.ts";
-import type { WireCluster, WireNode } from "../../api/protobuf/events.ts";
+import type { ProducerHelloAck, WireCluster, WireNode } from "../../api/protobuf/events.ts";
 import { producerService } from "../../api/protobuf/services.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
@@ -42,6 +42,7 @@ import {
   retryableError,
   type SentFrame,
   type StreamPart,
+  uniqueFrameError,
 } from "./create-frame.ts";
 import { type EncodedOptions, encodeOptions, type TaskOptions } from "./create-input.ts";
 
@@ -83,7 +84,7 @@ export interface ProducerStream {
   encodeOptions(queue: string, options: TaskOptions): EncodedOptions;
   /**
    * Sends up to 256 tasks as one frame. Either all have the same queue and priority and no
-   * idempotency key, or each has a key. The payloads must not be modified until the ack.
+   * idempotency key, or each has such a key, or each is unique. The payloads must not be modified until the ack.
    * @param done - called once, asynchronously; not called after `forget` or `close`
    * @throws QuorumQError invalid_argument if the tasks cannot share a frame, payload_too_large,
    *   overloaded if the window is full, or closed
@@ -123,7 +124,11 @@ class RawProducerStream implements ProducerStream {
   private bytesInFlight = 0;
   private nextSeq = 1;
   private limits = assumedSizeLimits;
-  private cluster: WireCluster = { nodeId: "", shards: 1, nodes: [] };
+  private cluster: WireCluster & Pick<ProducerHelloAck, "uniqueTasks"> = {
+    nodeId: "",
+    shards: 1,
+    nodes: [],
+  };
   private shardsLed: readonly number[] = [];
   private rotation = 0;
   private retryTimer: TimerHandle | null = null;
@@ -244,15 +249,20 @@ class RawProducerStream implements ProducerStream {
 
   private transmit(frame: OutboundFrame): void {
     const buffer = frame.encode((blockKey, key) => this.runId(blockKey, key));
-    if (buffer.length > this.limits.messageBytes) {
-      const error = sizeError("payload", frame.payloadBytes, this.limits.payloadBytes);
+    const nowMs = this.connection.effects.clock.monotonicMs();
+    const error =
+      buffer.length > this.limits.messageBytes
+        ? sizeError("payload", frame.payloadBytes, this.limits.payloadBytes)
+        : frame.isUnique && uniqueFrameError(frame, this.cluster.uniqueTasks === true, nowMs);
+    if (error) {
       this.drop(frame);
       this.connection.effects.timers.soon(() => frame.done({ kind: "failed", error }));
       return;
     }
     frame.sends++;
     frame.refusal = null;
-    frame.unansweredSinceMs = this.connection.effects.clock.monotonicMs();
+    frame.unansweredSinceMs = nowMs;
+    if (!frame.isUncertain) frame.certainUntilMs = nowMs;
     this.session.write(buffer);
   }
 

@@ -9,6 +9,7 @@ import type { CreateAckFrame } from "../../api/protobuf/client-ack-frame.ts";
 import type { CreateAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
+import { keepsExisting } from "../../base/task/unique.ts";
 import { checkList } from "../check-options.ts";
 import { Emitter } from "../emitter.ts";
 import { describeThrown } from "../error-text.ts";
@@ -36,6 +37,7 @@ import {
   encodePayload,
   keyedGroup,
   type TaskOptions,
+  uniqueGroup,
 } from "./create-input.ts";
 import { enqueueStream } from "./enqueue-stream.ts";
 import type { EnqueueOptions, Producer, ProducerOptions } from "./options.ts";
@@ -156,7 +158,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
 
   /**
    * Fails with `timeout` the calls that certainly had no effect, so that they can be retried on
-   * another cluster. Calls with idempotency keys stay, because an earlier call may have created
+   * another cluster. Calls with idempotency or unique keys stay, because an earlier call may have created
    * their tasks here.
    */
   withdrawCalls(): void {
@@ -232,7 +234,8 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
   }
 
   private queuePart(part: CallPart): void {
-    if (part.options.group === keyedGroup) part.call.isKeyed = true;
+    const { group } = part.options;
+    if (group === keyedGroup || group === uniqueGroup) part.call.isKeyed = true;
     this.waiting.add(part);
   }
 
@@ -307,7 +310,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
       this.rejectFrame(frame, new QuorumQError("unknown_outcome", text, { cause }));
       return;
     }
-    const { taskIds, duplicates, failures } = acks;
+    const { taskIds, duplicates, outcomes, failures } = acks;
     let at = 0;
     for (const part of frame.parts) {
       const { call, count, index } = part;
@@ -315,11 +318,12 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
         if (call.isFinished) continue;
         const failure = failures[at];
         // Without the user's key, a duplicate can only be the SDK's own earlier attempt.
-        const duplicate = frame.isKeyed && duplicates[at] === 1;
+        const outcome = outcomes[at];
+        const duplicate = frame.isKeyed ? duplicates[at] === 1 : keepsExisting(outcome);
         const taskId = taskIds[at] ?? "";
         const isLast = failure
           ? this.rejectTask(call, index + i, errorOfTask(frame, errorOfAck(failure)))
-          : call.created(index + i, taskId, duplicate);
+          : call.created(index + i, taskId, duplicate, outcome);
         if (isLast) this.forgetCall(call, taskId);
       }
       detachFrame(call, frame);

@@ -29,6 +29,9 @@ const createTask: Declarations<CreateFrame> = {
   idempotency_key: ["idempotencyKey", ({ idempotencyKey }) => idempotencyKey || undefined],
   payload: "nothing",
   run_id: "newId",
+  unique_key: "nothing",
+  unique_for: "nothing",
+  on_repeat: "nothing",
   ...Object.fromEntries(
     taskFieldList.flatMap((field) => {
       if (field.form === "number") return [];

@@ -1,4 +1,5 @@
 /** Validates the fields that clients send. Over gRPC, out-of-range numbers are clamped. */
+
 import type { CreateFrame } from "../../api/protobuf/create-coder.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
@@ -10,6 +11,12 @@ import {
   taskFieldList,
 } from "../../base/task/fields.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
+import {
+  findUniqueFault,
+  type UniqueFault,
+  uniqueFaults,
+  uniqueRuleOf,
+} from "../../base/task/unique.ts";
 import { type WebhookUrlCheck, webhookUrlErrors } from "../../base/webhooks.ts";
 import type { TaskToCreate } from "../../router/router.ts";
 
@@ -18,6 +25,7 @@ const fieldErrors = {
   queue: fieldError("command", "a name of 1..128 of A-Za-z0-9._:-"),
   runAt: fieldError("run_at", "at most ten years from now"),
   delay: fieldError("delay_seconds", `0 to ${constants.delaySecondsMax}`),
+  delayMs: fieldError("delay_ms", `0 to ${constants.delaySecondsMax * 1000}`),
   key: fieldError("idempotency_key", `at most ${constants.idempotencyKeyBytes} bytes`),
 } as const;
 
@@ -53,6 +61,7 @@ export function createDraft(): TaskDraft {
     runAtMs: 0,
     metadata: null,
     idempotencyKey: null,
+    unique: null,
   };
 }
 
@@ -80,7 +89,18 @@ export function fillDraft(
   const { maxAttempts } = frame;
   draft.maxAttempts =
     maxAttempts <= 0 ? rules.maxAttempts : Math.min(maxAttempts, constants.maxAttemptsMax);
-  return fillTimes(draft, frame, nowMs) ?? fillMetadata(draft, frame, rules);
+  return (
+    fillTimes(draft, frame, nowMs) ?? fillUnique(draft, frame) ?? fillMetadata(draft, frame, rules)
+  );
+}
+
+function fillUnique(draft: TaskDraft, frame: CreateFrame): QueueError | null {
+  draft.unique = null;
+  if (frame.unique === null) return null;
+  const fault = findUniqueFault(frame.unique, frame.idempotencyKey !== "", frame.runAtMs >= 0);
+  if (fault !== null) return uniqueErrors.get(fault) as QueueError;
+  draft.unique = uniqueRuleOf(frame.unique);
+  return null;
 }
 
 function fillTimes(draft: TaskDraft, frame: CreateFrame, nowMs: number): QueueError | null {
@@ -91,6 +111,9 @@ function fillTimes(draft: TaskDraft, frame: CreateFrame, nowMs: number): QueueEr
     if (isFar) return fieldErrors.runAt;
     // The router treats 0 as unset. 1 ms after the epoch is equally in the past.
     draft.runAtMs = Math.max(1, frame.runAtMs);
+  } else if (frame.delayMs !== 0) {
+    if (frame.delayMs > constants.delaySecondsMax * 1000) return fieldErrors.delayMs;
+    draft.delayMs = frame.delayMs;
   } else if (frame.delaySeconds !== 0) {
     const isOutOfRange = frame.delaySeconds < 0 || frame.delaySeconds > constants.delaySecondsMax;
     if (isOutOfRange) return fieldErrors.delay;
@@ -121,6 +144,13 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules):
 /** Preallocated validation errors by task field. */
 const taskFieldErrors: ReadonlyMap<TaskField, QueueError> = new Map(
   taskFieldList.map((field) => [field, fieldError(protoNameOf(field), describeFieldRule(field))]),
+);
+
+const uniqueErrors: ReadonlyMap<UniqueFault, QueueError> = new Map(
+  Object.values(uniqueFaults).map((fault) => {
+    const snakeCase = (text: string) => text.replace(/[A-Z]/gu, (one) => `_${one.toLowerCase()}`);
+    return [fault, fieldError(snakeCase(fault[0]), snakeCase(fault[1]))];
+  }),
 );
 
 const webhookErrors: ReadonlyMap<string, QueueError> = new Map(

@@ -1,6 +1,8 @@
 /** Collects the results of a create batch that is submitted in parts, for one acknowledgement. */
+
 import { type CreateColumns, errorMessagesMax } from "../../api/protobuf/ack-coder.ts";
 import type { QueueError } from "../../base/errors.ts";
+import type { UniqueOutcome } from "../../base/task/unique.ts";
 import { ItemErrors } from "../../router/item-errors.ts";
 import type { CreateResults } from "../../router/router.ts";
 
@@ -8,6 +10,7 @@ export class MergedResults implements CreateColumns {
   readonly codes: Uint8Array;
   readonly ids: Buffer;
   readonly duplicates: Uint8Array;
+  readonly outcomes: (UniqueOutcome | undefined)[] = [];
   /** The number of results so far. */
   count = 0;
   private readonly errors: ItemErrors;
@@ -29,6 +32,7 @@ export class MergedResults implements CreateColumns {
     this.duplicates.set(part.duplicates.subarray(from, to), this.count);
     part.ids.copy(this.ids, 16 * this.count, 16 * from, 16 * to);
     for (let i = from; i < to; i++, this.count++) {
+      if (part.outcomes?.[i]) this.outcomes[this.count] = part.outcomes[i];
       const error = part.error(i);
       if (error) this.errors.set(this.count, this.count + 1, this.retained(error));
     }

@@ -93,6 +93,7 @@ export class ProducerHandler {
         nodes: node.nodes(),
         clusterId: node.clusterId(),
         maxPayloadBytes: this.deps.rules.payloadBytes,
+        uniqueTasks: true,
       }),
     );
   }

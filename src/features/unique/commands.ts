@@ -5,14 +5,22 @@
  */
 
 import { asBuffer, ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { taskFields } from "../../base/task/fields.ts";
-import { decodeMetadata, internalItems, withItem } from "../../base/task/metadata.ts";
+import { decodeMetadata, internalItems, itemIn, withItem } from "../../base/task/metadata.ts";
+import {
+  repeatRules,
+  type UniqueOutcome,
+  type UniqueRule,
+  uniqueOutcomes,
+  uniqueScopes,
+} from "../../base/task/unique.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
-import { createBlock } from "../../queue/commands/create.ts";
+import { create, createBlock } from "../../queue/commands/create.ts";
 import { prefetchBlock } from "../../queue/commands/task-refs.ts";
-import { encodeRow, enumOf, field, recordOf, structCodec } from "../../queue/field-codec.ts";
+import { encodeRow, enumOf, field, recordOf } from "../../queue/field-codec.ts";
 import { type Footprint, noFootprint } from "../../queue/footprint.ts";
 import type { RedriveGuard } from "../../queue/guard.ts";
 import {
@@ -28,35 +36,6 @@ import { followUpPrefixes, prefixes } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 import { enqueueTasks, moveTask, operations } from "../../queue/transition.ts";
 
-/** How long a task holds its key: until it is first claimed, or until it finishes. */
-export const uniqueScopes = ["waiting", "unended"] as const;
-/**
- * What a create does if the key is held:
- * - `first`: returns the existing task.
- * - `replace`: cancels the existing task and creates a new one.
- * - `postpone`: delays the existing task by the new task's delay.
- * - `refuse`: fails.
- */
-export const repeatRules = ["first", "replace", "postpone", "refuse"] as const;
-/** The outcomes of a create. */
-export const uniqueOutcomes = ["created", "first", "replaced", "postponed"] as const;
-
-export interface UniqueRule {
-  /** The key's UTF-8 bytes as a Latin-1 string. */
-  readonly key: string;
-  readonly scope: (typeof uniqueScopes)[number];
-  /**
-   * The minimum time for which the key is held after the task's creation, unless the task finishes
-   * unsuccessfully; 0 if only the scope applies.
-   */
-  readonly windowMs: number;
-  readonly onRepeat: (typeof repeatRules)[number];
-  /**
-   * How long after the first create `replace` and `postpone` may delay the task; 0 for no limit.
-   */
-  readonly latestMs: number;
-}
-
 export interface CreateUniqueCommand {
   readonly kind: "createUnique";
   readonly tenant: string;
@@ -69,14 +48,23 @@ export interface CreateUniqueCommand {
   readonly record: Buffer;
   /** The encoded task fields that the queue acts on, or null. */
   readonly rules: Buffer | null;
+  /**
+   * The block key that the client chose for a new task, by which a retry is recognized; null to
+   * derive one. Requires `featureLevels.layout`.
+   */
+  readonly key: Buffer | null;
 }
 
 export interface UniqueResult {
   readonly kind: "unique";
   /** 0, or an error code number. */
   readonly code: number;
-  readonly outcome: (typeof uniqueOutcomes)[number];
+  readonly outcome: UniqueOutcome;
   readonly blockKey: string;
+  /** The wall time at which this command created the task; 0 if it did not, or from older nodes. */
+  readonly createdAtMs: number;
+  /** The wall time at which the new task's delay ends, or 0. */
+  readonly runAtMs: number;
 }
 
 /** The latest task of a key. */
@@ -103,7 +91,7 @@ function findHolder(state: State, id: string): Holder | null {
 /** Prefetches the holder's row, and then the block that it refers to. */
 function prefetchHolder(state: State, id: string): Prefetch[] | null {
   const key = holderPrefix + id;
-  if (!state.isRowLoaded(key)) return [{ kind: "row", key }];
+  if (!state.isRowLoaded(key)) return [{ kind: "row", key, isSmall: true }];
   const holder = findHolder(state, id);
   return holder && prefetchBlock(state, holder.blockKey, null);
 }
@@ -117,15 +105,27 @@ const holderRow = recordOf<Holder>({
 /** @throws DecodeError */
 const decodeHolder = (row: Uint8Array) => holderRow.read(new ByteReader(asBuffer(row)));
 
-const resultOf = (code: number, blockKey = "", outcome: UniqueResult["outcome"] = "first") =>
-  ({ kind: "unique", code, outcome, blockKey }) as const;
+const resultOf = (code: number, blockKey = "", outcome: UniqueOutcome = "first") =>
+  ({ kind: "unique", code, outcome, blockKey, createdAtMs: 0, runAtMs: 0 }) as const;
+
+const outcomeField = enumOf(uniqueOutcomes, "first");
+const noBytes = Buffer.alloc(0);
+
+/** The names under which `state.tally` counts the outcomes. */
+const tallies = {
+  created: "unique created",
+  first: "unique first",
+  replaced: "unique replaced",
+  postponed: "unique postponed",
+} as const;
 
 const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
   kind: "createUnique",
   number: 64,
   level: featureLevels.second,
+  levelOf: ({ key }) => (key ? featureLevels.layout : featureLevels.second),
   admission: footprintOfUnique,
-  encode(out, { tenant, queue, priority, rule, delayMs, record, rules }) {
+  encode(out, { tenant, queue, priority, rule, delayMs, record, rules, key }) {
     out.latin1(tenant);
     out.latin1(queue);
     out.u8(priority);
@@ -136,42 +136,73 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
     out.varint(rule.latestMs);
     out.varint(delayMs);
     out.sized(record);
-    out.sized(rules ?? Buffer.alloc(0));
+    out.sized(rules ?? noBytes);
+    if (key) out.sized(key);
   },
   decode(input) {
     const [tenant, queue, priority] = [input.latin1(), input.latin1(), input.u8()];
-    const [key, scope, windowMs] = [input.latin1(), uniqueScopes[input.u8()], input.varint()];
+    const [uniqueKey, scope, windowMs] = [input.latin1(), uniqueScopes[input.u8()], input.varint()];
     const [onRepeat, latestMs] = [repeatRules[input.u8()], input.varint()];
     if (!scope || !onRepeat) throw new DecodeError("unknown scope or repeat rule of a unique task");
-    const rule = { key, scope, windowMs, onRepeat, latestMs };
-    const [delayMs, record, rules] = [input.varint(), input.sized(), input.sized()];
-    const own = rules.length === 0 ? null : Buffer.from(rules);
-    const task = { delayMs, record: Buffer.from(record), rules: own };
-    return { kind: "createUnique", tenant, queue, priority, rule, ...task };
+    const rule = { key: uniqueKey, scope, windowMs, onRepeat, latestMs };
+    const [delayMs, record, own] = [input.varint(), input.sized(), input.sized()];
+    const rules = own.length === 0 ? null : own;
+    const key = input.left > 0 ? input.sized() : null;
+    return { kind: "createUnique", tenant, queue, priority, rule, delayMs, record, rules, key };
   },
-  prefetch: (state, command) => prefetchHolder(state, holderId(command)),
+  prefetch(state, command) {
+    const missing = prefetchHolder(state, holderId(command));
+    return command.key ? prefetchBlock(state, blockKeyOf(command.key), missing) : missing;
+  },
   apply(state, command, at) {
+    const earlier = command.key && state.block(blockKeyOf(command.key));
+    if (earlier) return retried(command, earlier);
     const result = createOne(state, command, at);
-    if (result.code === 0) state.tally(`unique ${result.outcome}`);
+    if (result.code === 0) state.tally(tallies[result.outcome]);
     return result;
   },
   result: {
-    ...structCodec<UniqueResult>("unique", {
-      code: field.u8,
-      outcome: enumOf(uniqueOutcomes, "first"),
-      blockKey: field.latin1,
-    }),
+    kind: "unique",
     number: 61,
+    encode(out, { code, outcome, blockKey, createdAtMs, runAtMs }) {
+      out.u8(code);
+      outcomeField.write(out, outcome);
+      out.latin1(blockKey);
+      // Appended last, so that earlier releases ignore them.
+      out.u48(createdAtMs);
+      out.u48(runAtMs);
+    },
+    decode(input) {
+      const [code, outcome, blockKey] = [input.u8(), outcomeField.read(input), input.latin1()];
+      const [createdAtMs, runAtMs] = input.left > 0 ? [input.u48(), input.u48()] : [0, 0];
+      return { kind: "unique", code, outcome, blockKey, createdAtMs, runAtMs };
+    },
   },
 };
+
+const blockKeyOf = (key: Buffer) => key.toString("latin1");
+
+/** Returns the result of the attempt that created the block, whatever has become of its task. */
+function retried({ tenant, queue, rule }: CreateUniqueCommand, block: TaskBlock): UniqueResult {
+  const { rules } = block;
+  const isSameQueue = block.queue.tenant.name === tenant && block.queue.name === queue;
+  if (!isSameQueue || rules?.unique !== rule.key)
+    return resultOf(errorCodes.idempotency_conflict.number);
+  const isReplacement = itemIn(rules.bytes, internalItems.replacement) !== null;
+  return resultOf(0, block.key, isReplacement ? "replaced" : "created");
+}
 
 /** A create whose key is held adds no task: it returns, postpones or replaces the holder. */
 function footprintOfUnique(state: State, command: CreateUniqueCommand): Footprint {
   const { queue, rule, record } = command;
-  const footprint = { tasks: 1, queues: [queue], bytes: record.length };
+  const [queues, bytes] = [[queue], record.length];
   return {
-    ...footprint,
+    tasks: 1,
+    queues,
+    bytes,
     refine(store) {
+      if (command.key && store.block(blockKeyOf(command.key))) return noFootprint;
+      const footprint = { tasks: 1, queues, bytes };
       const row = store.row(holderPrefix + holderId(command));
       const holder = row && decodeHolder(row);
       const block = holder && store.block(holder.blockKey);
@@ -266,42 +297,58 @@ function createHolder(
   command: CreateUniqueCommand,
   at: LogPosition,
   firstMs: number,
-  outcome: UniqueResult["outcome"],
+  outcome: UniqueOutcome,
 ): UniqueResult {
-  const { tenant, queue, priority, rule, record } = command;
+  const { rule } = command;
   const { timeMs } = state.counters;
-  const retained = withRetention(state, command);
-  const rules = withItem(retained, internalItems.unique, Buffer.from(rule.key, "latin1"));
-  const created = createBlock(state, at, 0, {
-    tenant,
-    queue,
-    priority,
-    count: 1,
-    records: record,
-    rules,
-  });
-  if (created.code !== 0) return resultOf(created.code);
-  const { blockKey } = created;
+  const { code, blockKey } = createTask(state, command, at, outcome);
+  if (code !== 0) return resultOf(code);
   const block = state.block(blockKey) as TaskBlock;
   const due = dueOf(state, command, firstMs);
   if (due > timeMs) enqueueTasks(state, operations.reschedule, block, [0], due);
   const holder = { blockKey, firstMs, untilMs: rule.windowMs === 0 ? 0 : timeMs + rule.windowMs };
   state.overlay.replace(holderPrefix + holderId(command), encodeRow(holderRow, holder));
-  return resultOf(0, blockKey, outcome);
+  const runAtMs = due > timeMs ? state.wall.ofDue(due) : 0;
+  return { kind: "unique", code, outcome, blockKey, createdAtMs: state.wallMs, runAtMs };
 }
 
-/** Returns the task's rules, with its retention extended to cover the uniqueness window. */
+function createTask(
+  state: State,
+  command: CreateUniqueCommand,
+  at: LogPosition,
+  outcome: UniqueOutcome,
+): Pick<UniqueResult, "code" | "blockKey"> {
+  const { tenant, queue, priority, rule, record: records, key } = command;
+  const retained = withRetention(state, command);
+  let rules = withItem(retained, internalItems.unique, Buffer.from(rule.key, "latin1"));
+  if (!key) return createBlock(state, at, 0, { tenant, queue, priority, count: 1, records, rules });
+  if (outcome === "replaced") rules = withItem(rules, internalItems.replacement, noBytes);
+  const blockKey = blockKeyOf(key);
+  const { code } = create(
+    state,
+    { kind: "create", tenant, queue, priority, key, count: 1, requestHash: null, records, rules },
+    blockKey,
+    { index: at.index, position: at.position, blockCount: 0 },
+  );
+  return { code, blockKey };
+}
+
+/**
+ * Returns the task's rules, with its retention extended to cover the uniqueness window, and the
+ * time in which the client may retry.
+ */
 function withRetention(
   state: State,
-  { tenant, queue, rule, rules }: CreateUniqueCommand,
+  { tenant, queue, rule, rules, key }: CreateUniqueCommand,
 ): Buffer | null {
+  const seconds = Math.ceil(Math.max(rule.windowMs, key ? constants.uniqueRetainedMs : 0) / 1000);
   const own = { ...state.findQueue(tenant, queue)?.settings, ...(rules && decodeMetadata(rules)) };
   const { doneRetentionMs, deadRetentionMs } = state.settings;
   const { doneRetentionSeconds = doneRetentionMs / 1000 } = own;
   const { deadRetentionSeconds = deadRetentionMs / 1000 } = own;
-  const seconds = Math.ceil(rule.windowMs / 1000);
+  if (Math.min(doneRetentionSeconds, deadRetentionSeconds) >= seconds) return rules;
   let extended = rules;
-  for (const [retention, { create }] of [
+  for (const [retention, taskField] of [
     [doneRetentionSeconds, taskFields.doneRetentionSeconds],
     [deadRetentionSeconds, taskFields.deadRetentionSeconds],
   ] as const) {
@@ -309,7 +356,7 @@ function withRetention(
     const value = new ByteWriter(8);
     value.f64(seconds);
     // If a field appears twice, the last value wins.
-    extended = withItem(extended, create, value.finish());
+    extended = withItem(extended, taskField.create, value.finish());
   }
   return extended;
 }

@@ -2,12 +2,11 @@ import type { Feature } from "../feature.ts";
 import { uniqueModule } from "./commands.ts";
 import { registerUniqueMetrics } from "./metrics.ts";
 import { uniqueRoutes } from "./routes.ts";
-import { UniqueService } from "./service.ts";
 
-export const uniqueFeature: Feature<UniqueService> = {
+/** Every way of creating a task can make it unique, so router/unique-batch.ts submits the command. */
+export const uniqueFeature: Feature = {
   name: "unique",
   modules: [uniqueModule],
-  createService: ({ shards }) => new UniqueService(shards),
   routes: uniqueRoutes,
   registerMetrics: registerUniqueMetrics,
 };

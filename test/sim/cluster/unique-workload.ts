@@ -2,15 +2,16 @@
  * Unique-task workload: a key is held exactly as long as its rule specifies. Each round uses its
  * own key. The checks compare ids, because the response to a first attempt may be lost.
  */
+import { featureLevels } from "../../../src/base/feature-level.ts";
 import { shardOfTask } from "../../../src/base/task/id.ts";
-import { type UniqueRule, UniqueService } from "../../../src/features/unique/service.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
+import type { UniqueRule } from "../../../src/base/task/unique.ts";
+import type { CreateResults } from "../../../src/router/router.ts";
 import { maskOf } from "../../../src/shard/queries/task-reads.ts";
 import { must } from "../violation.ts";
 import type { ScriptClient } from "./script-client.ts";
 
 const queue = "q";
-const payload = { bytes: Buffer.from("1"), from: 0, to: 1 };
+const payload = Buffer.from("1");
 /** Longer than all jumps of wall clocks in a run. */
 const longMs = 100 * 86_400_000;
 
@@ -86,9 +87,16 @@ async function create(
     latestMs: 0,
     ...overrides,
   } as const;
-  const task = { queue, priority: 0, maxAttempts: 1, delayMs, metadata: null, payload };
-  const { taskId } = await client.call((router) => {
-    return new UniqueService(new ShardClient(router)).create(client.tenant, task, rule);
+  const task = { queue, priority: 0, maxAttempts: 1, delayMs, runAtMs: 0, metadata: null };
+  // Half of the creates are those of a producer stream, whose retries share a run id.
+  const runId = client.random.pick([client.newBlockId(0), null]);
+  return client.call(async (router) => {
+    const batch = router.createBatch(client.tenant);
+    batch.add({ ...task, idempotencyKey: null, unique: rule }, payload, 0, payload.length);
+    const id = router.featureLevel >= featureLevels.layout ? runId : null;
+    const results = await new Promise<CreateResults>((done) => batch.send(id, done));
+    const error = results.error(0);
+    if (error) throw error;
+    return results.ids;
   });
-  return taskId;
 }

@@ -161,6 +161,7 @@ test("HelloAck contains tenant, subject, node, shards and nodes", async () => {
     subject: "producer-subject",
     nodeId: "n1",
     maxPayloadBytes: 1024 * 1024,
+    uniqueTasks: true,
     shards: 1,
     nodes: [{ id: "n1", grpcAddr: "127.0.0.1:1", httpAddr: "http://127.0.0.1:2", shardsLed: [0] }],
   });
@@ -240,7 +241,7 @@ test("fields reach the router unchanged; values out of range are clamped", async
     ),
   );
   await stream.next();
-  const plain = { delayMs: 0, runAtMs: 0, metadata: null, idempotencyKey: null };
+  const plain = { delayMs: 0, runAtMs: 0, metadata: null, idempotencyKey: null, unique: null };
   assert.deepEqual(
     on.router.created.map((one) => one.task),
     [
@@ -258,6 +259,7 @@ test("fields reach the router unchanged; values out of range are clamped", async
           traceState: "a=b",
         }),
         idempotencyKey: "k",
+        unique: null,
       },
     ],
   );

@@ -62,6 +62,7 @@ test("all fields reach the router, in the router's units", async () => {
       traceState: "k=v",
     }),
     idempotencyKey: "ключ",
+    unique: null,
   });
 });
 
@@ -135,6 +136,7 @@ test("under /v1/codeq unknown fields are ignored and values are clamped", async 
     runAtMs: 0,
     metadata: null,
     idempotencyKey: null,
+    unique: null,
   });
   await http.post("/v1/codeq/tasks", { command: "q", payload: 1, priority: -1, maxAttempts: 0 });
   assert.equal(lastCreated()?.task.priority, 0);

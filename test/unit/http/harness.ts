@@ -90,12 +90,6 @@ export class Harness {
     const services = {
       schedules: this.schedules,
       workflows: this.workflows,
-      unique: {
-        create: () => {
-          const taskId = Buffer.from("01890a5dac96774bbcceb30209900000", "hex");
-          return Promise.resolve({ outcome: "created", taskId } as const);
-        },
-      },
       ordering: {
         blockedKeys: () => Promise.resolve({ items: [], next: null }),
         skip: () => Promise.resolve("01890a5d-ac96-774b-bcce-b30209900000"),

@@ -250,7 +250,6 @@ for (const { endpoint } of routes.filter(({ endpoint }) => !readOnly.test(endpoi
 }
 
 for (const route of [
-  "POST /tasks/unique",
   "POST /tasks/:id/cancel",
   "POST /workflows",
   "PUT /schedules/:name",
@@ -261,6 +260,15 @@ for (const route of [
     assert.ok(hasFailed && status < 300, text);
   });
 }
+
+test("POST /tasks/unique needs no read barrier on the node that has applied it", async () => {
+  const node = await new Node().start();
+  node.failAfter(0, true);
+  for (const expected of ["created", "postponed"]) {
+    const { outcome } = await node.prepare("POST /tasks/unique");
+    assert.equal(outcome, expected);
+  }
+});
 
 test("a command that changes nothing keeps its definite error", async () => {
   const node = await new Node().start();

@@ -9,9 +9,9 @@ import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import type { TaskFields } from "../../../src/base/task/fields.ts";
 import { formatTaskId, writeTaskId } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
+import type { UniqueRule } from "../../../src/base/task/unique.ts";
 import { ScheduleService } from "../../../src/features/schedules/service.ts";
 import type { Overlap } from "../../../src/features/schedules/state.ts";
-import { type UniqueRule, UniqueService } from "../../../src/features/unique/service.ts";
 import { WorkflowService } from "../../../src/features/workflows/service.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { createClock } from "../../../src/platform/system.ts";
@@ -65,9 +65,14 @@ class Node extends Shards {
     return Array.from(codes, (code) => code === 0);
   }
 
-  unique(queue: string, onRepeat: UniqueRule["onRepeat"] = "first") {
+  async unique(queue: string, onRepeat: UniqueRule["onRepeat"] = "first") {
     const rule = { key: "k", scope: "unended", windowMs: 0, onRepeat, latestMs: 0 } as const;
-    return new UniqueService(this.client).create("t", { ...plain, queue, payload }, rule);
+    const batch = this.router.createBatch("t");
+    batch.add({ ...plain, queue, unique: rule }, payload.bytes, payload.from, payload.to);
+    const results = await new Promise<CreateResults>((resolve) => batch.send(null, resolve));
+    const error = results.error(0);
+    if (error) throw error;
+    return { outcome: results.outcomes?.[0], taskId: results.ids };
   }
 
   /** Creates or extends a chain of tasks, one per entry of `queues`. */

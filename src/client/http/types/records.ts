@@ -1,6 +1,8 @@
 /** Tasks and results as the HTTP client returns them. */
+
 import type { TaskFields } from "../../../base/task/fields.ts";
 import type { TaskState } from "../../../base/task/state.ts";
+import type { UniqueOutcome } from "../../../base/task/unique.ts";
 import type { TaskOutcomes } from "../../worker/worker-task.ts";
 
 export type { TaskState };
@@ -66,9 +68,12 @@ export interface TaskLog {
 /** The response to a create. */
 export interface CreatedRecord extends TaskRecord {
   /**
-   * True if the same request, possibly a retry of this call, had already used the idempotency key.
+   * True if the same request, possibly a retry of this call, had already used the idempotency key,
+   * or if the task already held the unique key.
    */
   readonly duplicate: boolean;
+  /** What the create did, if it had a `uniqueKey`. */
+  readonly outcome?: UniqueOutcome;
 }
 
 /** A claimed task. */

@@ -1,32 +1,16 @@
 /** Types of the HTTP client's call for unique tasks. */
 
 import type { TaskFields } from "../../../base/task/fields.ts";
+import type { UniqueFields, UniqueOutcome } from "../../../base/task/unique.ts";
 import type { CallOptions } from "./common.ts";
 import type { TaskRecord } from "./records.ts";
 
 export interface UniqueOptions
   extends Omit<TaskFields, "schedule" | "scheduledAt" | "workflow" | "step">,
+    UniqueFields,
     CallOptions {
   /** A key of 1..256 bytes. At most one task of a queue holds a given key at a time. */
   readonly uniqueKey: string;
-  /**
-   * How long a task holds the key: until a worker claims it (`waiting`) or until it finishes
-   * (`unended`). Defaults to `unended`.
-   */
-  readonly uniqueFor?: "waiting" | "unended" | undefined;
-  /**
-   * The minimum time in seconds for which the key is held, counted from the task's creation. This
-   * allows one task per period.
-   */
-  readonly uniqueSeconds?: number | undefined;
-  /**
-   * What a create does while the key is held. `first` returns the existing task, `replace` replaces
-   * it, `postpone` delays it by `delaySeconds`, and `refuse` fails the call. `replace` and
-   * `postpone` require `uniqueFor: "waiting"`. Defaults to `first`.
-   */
-  readonly onRepeat?: "first" | "replace" | "postpone" | "refuse" | undefined;
-  /** For `replace` and `postpone`, the maximum total delay in seconds after the first create. */
-  readonly latestSeconds?: number | undefined;
   /** The priority, 0..9. Higher priorities are claimed first. Defaults to 0. */
   readonly priority?: number | undefined;
   /** The number of attempts before the task is dead, 1..1000. Defaults to the queue's setting. */
@@ -39,7 +23,7 @@ export interface UniqueRecord extends TaskRecord {
   /**
    * `first` means that the task already existed, and `postponed` that it existed and was delayed.
    */
-  readonly outcome: "created" | "first" | "replaced" | "postponed";
+  readonly outcome: UniqueOutcome;
 }
 
 export interface HttpUniques {

@@ -1,4 +1,5 @@
 /** Routes that create tasks. They are hot, so they use callbacks instead of promises. */
+
 import type Type from "typebox";
 import type { RawJson } from "../../../api/json/reader.ts";
 import { apiField, naming } from "../../../api/schemas/common.ts";
@@ -15,6 +16,13 @@ import type { Steps, WorkStep } from "../../../base/fair-scheduler.ts";
 import { pickTaskFields } from "../../../base/task/fields.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
 import { encodeMetadata } from "../../../base/task/metadata.ts";
+import {
+  findUniqueFault,
+  keepsExisting,
+  pickUniqueFields,
+  type UniqueRule,
+  uniqueRuleOf,
+} from "../../../base/task/unique.ts";
 import { isTraceState, parseTraceParent } from "../../../base/trace-context.ts";
 import type { CreateResults, TaskToCreate, TaskView } from "../../../router/router.ts";
 import { errorAfterWrite } from "../../../router/write-tracker.ts";
@@ -24,11 +32,13 @@ import {
   effectiveAttempts,
   maxAttemptsOf,
   priorityOf,
+  rejectOrderedKey,
   timeFieldMs,
   validateNewTask,
   wholeBatchError,
 } from "../fields.ts";
-import { inSteps } from "../handler-tools.ts";
+import { holdResponse, inSteps } from "../handler-tools.ts";
+import { offHeap } from "../response-batch.ts";
 import { type HttpCall, routeFactory, routeTags } from "../route.ts";
 import { fieldError, fieldPath, parseItem } from "../validation.ts";
 
@@ -58,7 +68,7 @@ export const createRoutes = [
     example,
     bodyBytes: "payload",
     response: [202, taskSchema, "The new task, or the existing task with the idempotency key"],
-    respond: createTask,
+    respond: (call) => respondToCreate(call, headerKey(call)),
   }),
   route({
     id: "createTasks",
@@ -75,9 +85,13 @@ export const createRoutes = [
   }),
 ];
 
-function createTask(call: HttpCall<unknown, CreateBody>): void {
-  const { context, deps, json, tenant, body } = call;
-  const task = toNewTask(call, body, headerKey(call), "");
+/** Creates one task. @param idempotencyKey - from the header */
+export function respondToCreate(
+  call: HttpCall<unknown, CreateBody>,
+  idempotencyKey: string | undefined,
+): void {
+  const { context, deps, tenant, body } = call;
+  const task = toNewTask(call, body, idempotencyKey, "");
   const { payload } = body;
   const batch = deps.router.createBatch(tenant, "ifConcerned");
   batch.add(task, payload.bytes, payload.from, payload.to);
@@ -85,12 +99,11 @@ function createTask(call: HttpCall<unknown, CreateBody>): void {
     const error = results.error(0);
     if (error !== undefined) {
       sendError(context, call, error);
-    } else if (results.duplicates[0] === 0) {
-      const text = json.created(createdTask(call, task, payload, results, 0));
-      context.responses.sendJson(call.reply, 202, text);
+    } else if (isNew(results, 0)) {
+      context.responses.sendJson(call.reply, 202, createdJson(call, task, payload, results, 0));
     } else {
-      readDuplicate(call, results, 0).then(
-        (view) => sendJson(call.reply, 202, json.task(view, true)),
+      storedJson(call, results, 0, { bytes: 0 }).then(
+        (text) => sendJson(call.reply, 202, offHeap(text)),
         (thrown) => sendError(context, call, toQueueError(thrown)),
       );
     }
@@ -149,26 +162,23 @@ async function serializeResults(
   items: readonly Item[],
   results: CreateResults,
 ): Promise<Buffer> {
-  const { json } = call;
-  const duplicateReads: Promise<void>[] = [];
-  const add = (item: Item, i: number, parts: string[]) => {
+  /** By chunk, the steps that read its stored tasks. */
+  const reads: (() => Promise<void>)[][] = [];
+  const stored = { bytes: 0 };
+  const add = (item: Item, i: number, parts: string[], own: (() => Promise<void>)[]) => {
     const error = results.error(i);
     if (error !== undefined || item instanceof QueueError) {
       parts.push(itemErrorJson(error ?? (item as QueueError), {}));
-    } else if (results.duplicates[i] === 0) {
-      const view = createdTask(call, item.task, item.payload, results, i);
-      parts.push(`{"task":${json.created(view)}}`);
+    } else if (isNew(results, i)) {
+      parts.push(`{"task":${createdJson(call, item.task, item.payload, results, i)}}`);
     } else {
       const index = parts.push("") - 1;
-      const read = readDuplicate(call, results, i).then(
-        (view) => {
-          parts[index] = `{"task":${json.task(view, true)}}`;
-        },
-        (thrown) => {
-          parts[index] = itemErrorJson(toQueueError(thrown), {});
-        },
-      );
-      duplicateReads.push(read);
+      own.push(async () => {
+        parts[index] = await storedJson(call, results, i, stored).then(
+          (text) => `{"task":${text}}`,
+          (thrown) => itemErrorJson(toQueueError(thrown), {}),
+        );
+      });
     }
   };
   // Each step encodes its own chunk. Strings would all have to be joined and encoded in the last.
@@ -176,16 +186,19 @@ async function serializeResults(
   function* encodeChunks(): Steps<void> {
     for (let from = 0; from < items.length; from += stepItems) {
       const parts: string[] = [];
-      const before = duplicateReads.length;
+      const own: (() => Promise<void>)[] = [];
       for (const [i, item] of items.slice(from, from + stepItems).entries()) {
-        add(item, from + i, parts);
+        add(item, from + i, parts, own);
       }
-      chunks.push(duplicateReads.length === before ? Buffer.from(parts.join()) : parts);
+      if (own.length > 0) reads.push(own);
+      chunks.push(own.length === 0 ? Buffer.from(parts.join()) : parts);
       yield;
     }
   }
   await inSteps(call, encodeChunks());
-  await Promise.all(duplicateReads);
+  // The size of a duplicate is that of its request, but a unique key's task can have any size.
+  const rounds = results.outcomes ? reads : [reads.flat()];
+  for (const round of rounds) await Promise.all(round.map((read) => read()));
   const response: Buffer[] = [Buffer.from('{"results":[')];
   for (const [i, chunk] of chunks.entries()) {
     if (i > 0) response.push(Buffer.from(","));
@@ -194,26 +207,61 @@ async function serializeResults(
   return Buffer.concat([...response, Buffer.from("]}")]);
 }
 
-/** Reads the existing task whose idempotency key item `i` repeated. */
-function readDuplicate({ deps, tenant }: HttpCall, results: CreateResults, i: number) {
-  const id = results.ids.subarray(i * 16, i * 16 + 16);
-  return deps.router.task(tenant, id, "linearizable").catch((thrown: unknown) => {
-    // The task exists, which a definite error would deny.
-    throw thrown instanceof QueueError ? errorAfterWrite(thrown) : thrown;
-  });
+/** Returns whether the request and the results contain everything about task `i`. */
+function isNew(results: CreateResults, i: number): boolean {
+  return results.duplicates[i] === 0 && results.createdAtMs[i] !== 0;
 }
 
-/** Builds the view of a new task from the request, which saves a read. */
-function createdTask(
+const tooManyStored = new QueueError(
+  "overloaded",
+  `the existing tasks of a batch exceed ${constants.uniqueResponseBytes} bytes: send this one again`,
+  { retryAfterSeconds: 1 },
+);
+
+/**
+ * Reads and serializes the task that item `i` found under its idempotency key or its unique key.
+ * @param stored - counts the payload bytes of the unique tasks that the request has read
+ */
+async function storedJson(
+  call: HttpCall,
+  results: CreateResults,
+  i: number,
+  stored: { bytes: number },
+): Promise<string> {
+  const id = results.ids.subarray(i * 16, i * 16 + 16);
+  const outcome = results.outcomes?.[i];
+  try {
+    if (stored.bytes > constants.uniqueResponseBytes && keepsExisting(outcome)) throw tooManyStored;
+    const consistency = outcome && results.areAppliedHere ? "stale" : "linearizable";
+    const view = await call.deps.router.task(call.tenant, id, consistency);
+    if (outcome !== undefined) {
+      holdResponse(call, stored.bytes + view.payload.length);
+      stored.bytes += view.payload.length;
+    }
+    return withOutcome(call.json.task(view, results.duplicates[i] === 1), results, i);
+  } catch (thrown) {
+    if (!(thrown instanceof QueueError)) throw thrown;
+    if (outcome === "first" && thrown.code === "overloaded") throw thrown;
+    // The task exists, which a definite error would deny.
+    throw errorAfterWrite(thrown);
+  }
+}
+
+function withOutcome(task: string, { outcomes }: CreateResults, i: number): string {
+  return outcomes?.[i] ? `${task.slice(0, -1)},"outcome":"${outcomes[i]}"}` : task;
+}
+
+/** Serializes a new task from the request, which saves a read. */
+function createdJson(
   call: HttpCall,
   task: TaskToCreate,
   payload: RawJson,
   results: CreateResults,
   i: number,
-): TaskView {
+): string {
   const createdAtMs = results.createdAtMs[i] ?? 0;
   const runAtMs = results.runAtMs[i] ?? 0;
-  return {
+  const view: TaskView = {
     id: formatTaskId(results.ids, i * 16),
     tenant: call.tenant,
     queue: task.queue,
@@ -231,6 +279,7 @@ function createdTask(
     error: "",
     metadata: task.metadata,
   };
+  return withOutcome(call.json.created(view), results, i);
 }
 
 /** @param path - the item's path in its batch, or "" */
@@ -242,6 +291,7 @@ function toNewTask(
 ): TaskToCreate {
   const fields = pickTaskFields(body.traceParent === undefined ? withTrace(call, body) : body);
   validateNewTask(call, body, path);
+  const idempotencyKey = idempotencyKeyOf(body.idempotencyKey, keyFromHeader, path);
   return {
     queue: body.command,
     priority: priorityOf(body),
@@ -249,8 +299,23 @@ function toNewTask(
     delayMs: delayMsOf(body.delaySeconds ?? 0),
     runAtMs: body.runAt === undefined ? 0 : runAtMsOf(call, body.runAt, fieldPath(path, "runAt")),
     metadata: fields && encodeMetadata(fields),
-    idempotencyKey: idempotencyKeyOf(body.idempotencyKey, keyFromHeader, path),
+    idempotencyKey,
+    unique: uniqueOf(call, body, idempotencyKey !== null, path),
   };
+}
+
+function uniqueOf(
+  call: HttpCall,
+  body: CreateBody,
+  hasIdempotencyKey: boolean,
+  path: string,
+): UniqueRule | null {
+  const fields = pickUniqueFields(body);
+  if (fields === null) return null;
+  const fault = findUniqueFault(fields, hasIdempotencyKey, body.runAt !== undefined);
+  if (fault !== null) throw fieldError(fieldPath(path, fault[0]), fault[1]);
+  rejectOrderedKey(call, body, "unique tasks", path);
+  return uniqueRuleOf(fields);
 }
 
 /** Adds the request's W3C Trace Context headers to a task. */
