@@ -1,13 +1,17 @@
 /**
- * Reads the ready rows and blocks that the next claims will need, while the shard keeps
- * applying. It only fills caches: a claim that overtakes it loads its rows itself (prefetch.ts).
+ * Reads the index rows, blocks and records that the next claims and expiries will need, while the
+ * shard keeps applying.
+ *
+ * It only fills caches: a command that overtakes it loads its rows itself (prefetch.ts).
  *
  * Rows are discarded if a checkpoint became durable during their read. Otherwise, whatever has
  * changed since the read began is still in memory, and takes precedence.
  */
+import { constants } from "../base/constants/index.ts";
+import type { TaskBlock } from "../queue/state/block.ts";
 import { Queue } from "../queue/state/queue.ts";
 import type { ReadyList } from "../queue/state/ready-list.ts";
-import { blockRowKey, type ReadAhead, readReadyRows } from "./prefetch.ts";
+import { blockRowKey, type ReadAhead, readDueKeys, readReadyRows } from "./prefetch.ts";
 import type { ShardData } from "./queries/query.ts";
 
 /**
@@ -19,10 +23,14 @@ const keyFactor = 2;
 /** The maximum rows ahead in one list, and in all lists of one read. Decoding them takes 2 ms. */
 const listRowsMax = 512;
 const readRowsMax = 1024;
-/** The maximum number of reads in flight. Node's thread pool has four threads. */
+/** The maximum number of reads in flight for claims. Node's thread pool has four threads. */
 const readsMax = 3;
+/** The retention rows whose blocks are kept in memory ahead of their removal. */
+const expiredRows = 2 * constants.stepTasks;
 
-export interface BacklogHost extends Pick<ShardData, "state" | "kv"> {
+export interface BacklogHost extends Pick<ShardData, "state" | "kv" | "records"> {
+  /** Only a leader delivers tasks, and so needs their records. */
+  readonly leads: boolean;
   fail(error: unknown): void;
 }
 
@@ -32,6 +40,9 @@ export class BacklogReader {
   /** The lists whose next rows are being read. */
   private readonly extending = new Set<ReadyList>();
   private reads = 0;
+  private isReadingExpired = false;
+  /** `DueIndex.removals` when expired blocks were last read. */
+  private expiredAt = 0;
   private isStopped = false;
 
   constructor(host: BacklogHost, limits: ReadAhead) {
@@ -53,8 +64,17 @@ export class BacklogReader {
       if (isShort && !this.extending.has(list)) this.run(this.extend(list));
     }
     claimedRows.clear();
-    const missing = blockKeys.filter((key) => !this.host.state.block(key));
-    if (missing.length > 0) this.run(this.load(missing));
+    if (blockKeys.length > 0) this.run(this.loadClaimable(blockKeys));
+  }
+
+  /** Reads ahead while more retention has ended than one `expire` removes. */
+  readExpiring(): void {
+    const { retention, counters } = this.host.state;
+    if (this.isReadingExpired || retention.nextDue() > counters.timeMs) return;
+    if (this.expiredAt === retention.removals) return;
+    this.expiredAt = retention.removals;
+    this.isReadingExpired = true;
+    this.run(this.loadExpired());
   }
 
   stop(): void {
@@ -84,14 +104,52 @@ export class BacklogReader {
     return !this.isStopped && thaws === this.host.state.overlay.thaws;
   }
 
-  private async load(blockKeys: readonly string[]): Promise<void> {
+  private async loadClaimable(blockKeys: readonly string[]): Promise<void> {
+    const blocks = await this.loadBlocks(blockKeys);
+    if (this.host.leads && !this.isStopped) await this.host.records.readAhead(blocks);
+  }
+
+  /** The next `expire` may be on its way already, so this covers the one after it too. */
+  private async loadExpired(): Promise<void> {
     const { kv, state } = this.host;
-    const { thaws } = state.overlay;
-    const rows = await kv.getMany(blockKeys.map(blockRowKey));
-    if (!this.isCurrent(thaws)) return;
-    for (const [i, key] of blockKeys.entries()) {
-      if (rows[i] !== undefined && !state.isKnownAbsent(key)) state.provideBlock(key, rows[i]);
+    const { retention, overlay } = state;
+    const nowMs = state.counters.timeMs;
+    if (retention.size < expiredRows && retention.mayHoldBefore(nowMs)) {
+      const { thaws } = overlay;
+      const { evictions } = retention;
+      const keys = await readDueKeys(kv, retention, this.limits.dueRows);
+      if (!this.isCurrent(thaws) || evictions !== retention.evictions) this.expiredAt = -1;
+      else retention.load(overlay, keys, keys.length < this.limits.dueRows);
     }
+    const blockKeys: string[] = [];
+    for (let i = 0; i < expiredRows && !this.isStopped; i++) {
+      const node = retention.at(i);
+      if (!node || node.due > nowMs) break;
+      blockKeys.push(node.blockKey);
+    }
+    await this.loadBlocks(blockKeys);
+    this.isReadingExpired = false;
+  }
+
+  /** Returns those of the blocks that are in memory afterwards. */
+  private async loadBlocks(blockKeys: readonly string[]): Promise<TaskBlock[]> {
+    const { kv, state } = this.host;
+    const blocks: TaskBlock[] = [];
+    const missing: string[] = [];
+    for (const key of blockKeys) {
+      const block = state.block(key);
+      if (block) blocks.push(block);
+      else if (missing.length < readRowsMax) missing.push(key);
+    }
+    if (missing.length === 0) return blocks;
+    const { thaws } = state.overlay;
+    const rows = await kv.getMany(missing.map(blockRowKey));
+    for (const [i, key] of this.isCurrent(thaws) ? missing.entries() : []) {
+      if (rows[i] === undefined || state.isKnownAbsent(key)) continue;
+      state.provideBlock(key, rows[i]);
+      blocks.push(state.block(key) as TaskBlock);
+    }
+    return blocks;
   }
 }
 

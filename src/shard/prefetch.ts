@@ -96,10 +96,12 @@ export async function readReadyRows(kv: Kv, list: ReadyList, limit: number): Pro
 }
 
 export async function loadDue(state: State, kv: Kv, index: DueIndex, limit: number): Promise<void> {
+  const keys = await readDueKeys(kv, index, limit);
+  index.load(state.overlay, keys, keys.length < limit);
+}
+
+/** Reads the keys after an index's window. */
+export async function readDueKeys(kv: Kv, index: DueIndex, limit: number): Promise<string[]> {
   const rows = await kv.range({ ...index.restRange(), limit });
-  index.load(
-    state.overlay,
-    rows.map((row) => row.key.toString("latin1")),
-    rows.length < limit,
-  );
+  return rows.map((row) => row.key.toString("latin1"));
 }

@@ -10,6 +10,8 @@ import type { Kv } from "../storage/kv.ts";
 const smallReadBytes = 64 * KiB;
 /** The most synchronous reads in one run of JavaScript, at about 5 µs each. */
 const syncReadsMax = 256;
+/** The overhead of records that were read ahead, which keep their block in memory. */
+const aheadEntryBytes = 800;
 
 /**
  * Returns whether a payload row is read synchronously and never cached. That applies to the small
@@ -28,6 +30,9 @@ export class RecordReader {
   private readingBytes = 0;
   private readonly waiting: { readonly bytes: number; start(): void }[] = [];
   private syncReads = 0;
+  /** Records that were read ahead and not used yet, oldest first. */
+  private readonly ahead = new Map<TaskBlock, Buffer>();
+  private aheadBytes = 0;
 
   constructor(state: State, kv: Kv, cacheBytes: number) {
     this.cache = new PayloadCache(cacheBytes);
@@ -39,6 +44,8 @@ export class RecordReader {
   /** Returns undefined if the caller must wait for `read`. */
   tryRead(block: TaskBlock): Buffer | undefined {
     if (block.inlineRecords) return block.inlineRecords;
+    const early = this.takeAhead(block);
+    if (early) return early;
     const key = block.payloadKey;
     const unsaved = this.state.overlay.get(key);
     if (unsaved) return Buffer.isBuffer(unsaved) ? unsaved : asBuffer(unsaved);
@@ -46,6 +53,51 @@ export class RecordReader {
     if (this.syncReads === syncReadsMax) return undefined;
     if (this.syncReads++ === 0) queueMicrotask(this.resetSyncReads);
     return this.kv.getSync(keyBytes(key));
+  }
+
+  private takeAhead(block: TaskBlock): Buffer | undefined {
+    const records = this.ahead.get(block);
+    if (!records) return undefined;
+    this.dropAhead(block, records);
+    // Later claims need the block's other tasks.
+    if (block.count > 1) this.cache.put(block.payloadKey, records);
+    return records;
+  }
+
+  private dropAhead(block: TaskBlock, records: Buffer): void {
+    this.ahead.delete(block);
+    this.aheadBytes -= records.length + aheadEntryBytes;
+  }
+
+  /**
+   * Reads the small records of blocks that are about to be claimed, in one request. They take at
+   * most a quarter of the cache's size, in addition to it.
+   */
+  async readAhead(blocks: readonly TaskBlock[]): Promise<void> {
+    const bytesMax = this.readingBytesMax / 4;
+    const wanted: TaskBlock[] = [];
+    const keys: Buffer[] = [];
+    let bytes = 0;
+    for (const block of blocks) {
+      if (block.inlineRecords || block.recordBytes > smallReadBytes) continue;
+      const key = block.payloadKey;
+      if (this.state.overlay.get(key) !== undefined || this.cache.get(key)) continue;
+      bytes += block.recordBytes + aheadEntryBytes;
+      if (bytes > bytesMax / 2) break;
+      wanted.push(block);
+      keys.push(keyBytes(key));
+    }
+    if (keys.length === 0) return;
+    for (const [i, records] of (await this.kv.getMany(keys)).entries()) {
+      const block = wanted[i] as TaskBlock;
+      if (!records || block.live === 0 || this.ahead.has(block)) continue;
+      this.ahead.set(block, records);
+      this.aheadBytes += records.length + aheadEntryBytes;
+    }
+    for (const [block, records] of this.ahead) {
+      if (this.aheadBytes <= bytesMax) return;
+      this.dropAhead(block, records);
+    }
   }
 
   private readonly resetSyncReads = (): void => {

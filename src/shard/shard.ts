@@ -654,7 +654,10 @@ export class LiveShard implements Shard, ShardData {
     this.consensus.reads.applied();
     this.consensus.membership.confirm();
     this.events.flush(this.listener);
-    if (this.applier.isBetweenEntries) this.backlog.readAhead(this.events.claimedRows);
+    if (this.applier.isBetweenEntries) {
+      this.backlog.readAhead(this.events.claimedRows);
+      this.backlog.readExpiring();
+    }
     this.jobs.poll();
     // Flush first, so that waiting commands share the checkpoint's write instead of queuing after
     // it.

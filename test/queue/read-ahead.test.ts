@@ -6,9 +6,13 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { it } from "node:test";
+import { setImmediate as nextIteration } from "node:timers/promises";
 import fc from "fast-check";
 import { moduleRegistry } from "../../src/node/features.ts";
 import { EntryWriter } from "../../src/queue/command-codec.ts";
+import { BacklogReader } from "../../src/shard/backlog-reader.ts";
+import { RecordReader } from "../../src/shard/record-reader.ts";
+import type { Kv } from "../../src/storage/kv.ts";
 import { isNightly } from "../prerequisites.ts";
 import { Engine, type EngineOptions } from "./engine.ts";
 import { Model } from "./model/model.ts";
@@ -66,6 +70,36 @@ interface Replica {
   between(engine: Engine, i: number): void | Promise<void>;
 }
 
+/** Reads ahead before every entry. The rows arrive up to `delay` entries after they were read. */
+function readingAhead(delay: number, saveEvery: number): Replica["between"] {
+  const held: (() => void)[] = [];
+  const late = async <T>(read: Promise<T>): Promise<T> => {
+    const rows = await read;
+    await new Promise<void>((resolve) => held.push(resolve));
+    return rows;
+  };
+  let reader: BacklogReader | undefined;
+  return async (engine, i) => {
+    const { state } = engine;
+    const kv = {
+      getMany: (keys) => late(engine.kv.getMany(keys)),
+      range: (range) => late(engine.kv.range(range)),
+    } as Kv;
+    const records = new RecordReader(state, kv, 0);
+    const host = { state, kv, records, leads: false, fail: assert.ifError };
+    reader ??= new BacklogReader(host, { readyRows: 3, dueRows: 3 });
+    if (i % saveEvery === 0) engine.checkpoint();
+    if (i % delay === 0) for (const arrive of held.splice(0)) arrive();
+    await nextIteration();
+    const lists = [...state.queues.values()].flatMap((queue) =>
+      queue.ready.flatMap((count, priority) => (count > 0 ? [state.list(queue, priority)] : [])),
+    );
+    reader.readAhead(new Map(lists.map((list) => [list, 1])));
+    reader.readExpiring();
+    await nextIteration();
+  };
+}
+
 const replicas: readonly Replica[] = [
   {
     name: "everything in memory, never saved",
@@ -89,6 +123,20 @@ const replicas: readonly Replica[] = [
       engine.landDuringRead = i % 3 === 0;
       if (i % 4 === 0) engine.beginCheckpoint();
       if (i % 6 === 0) engine.landCheckpoint();
+    },
+  },
+  {
+    name: "reads in the background, overtaken by commands",
+    options: { readAhead: { readyRows: 1, dueRows: 1 }, evictBytes: 30 },
+    get between() {
+      return readingAhead(3, 7);
+    },
+  },
+  {
+    name: "reads in the background, overtaken by checkpoints",
+    options: { readAhead: { readyRows: 2, dueRows: 2 }, evictBytes: 30 },
+    get between() {
+      return readingAhead(9, 2);
     },
   },
   {

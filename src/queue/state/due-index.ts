@@ -42,6 +42,9 @@ export class DueIndex implements DeferredRows {
   private readonly deferred = new Set<Group>();
   /** The number of rows in the window. */
   size = 0;
+  /** Counts the removed rows, and the evictions, after which earlier reads would leave a gap. */
+  removals = 0;
+  evictions = 0;
   /** The earliest rows in order, and the groups after them; null after any change. */
   private front: { readonly nodes: DueNode[]; readonly rest: Iterator<Group> } | null = null;
   /** The last possible row of the window; null if nothing has been loaded. */
@@ -72,6 +75,7 @@ export class DueIndex implements DeferredRows {
   }
 
   remove(overlay: Overlay, due: number, blockKey: string): void {
+    this.removals++;
     const group = this.groups.get(due);
     const isInWindow = group?.blockKeys.delete(blockKey) === true;
     if (isInWindow && group.isDeferred) overlay.defer(this, -1);
@@ -130,6 +134,7 @@ export class DueIndex implements DeferredRows {
   /** Evicts the latest groups, which hold at least half of the window. */
   private shrink(overlay: Overlay): void {
     overlay.putDeferred();
+    this.evictions++;
     for (const due of Float64Array.from(this.groups.keys()).sort().reverse()) {
       if (this.size <= windowRows) break;
       this.drop(this.groups.get(due) as Group);
@@ -181,16 +186,19 @@ export class DueIndex implements DeferredRows {
 
   /**
    * Extends the window with rows from the store.
-   * @param keys - the latin1 keys that were read for `restRange`, in order
+   * @param keys - the latin1 keys that were read for `restRange`, in order. The window may have grown since.
    * @param end - whether the store has no more rows
    */
   load(overlay: Overlay, keys: readonly string[], end: boolean): void {
+    const from = this.restStart();
     const last = keys[keys.length - 1];
+    if (this.complete || (!end && last !== undefined && last < from)) return;
     const bound = end || last === undefined ? this.lt : `${last}\0`;
     const changes = new Map<string, Uint8Array | null>();
-    overlay.forRange(this.restStart(), bound, (key, value) => changes.set(key, value));
+    overlay.forRange(from, bound, (key, value) => changes.set(key, value));
     const insert = (key: string) => this.insert(readU48(key, 1), blockKeyOf(key), false);
-    for (const key of keys) if (changes.size === 0 || !changes.has(key)) insert(key);
+    for (const key of keys)
+      if (key >= from && (changes.size === 0 || !changes.has(key))) insert(key);
     for (const [key, value] of changes) if (value !== null) insert(key);
     if (end) this.complete = true;
     else if (last !== undefined)

@@ -230,6 +230,23 @@ describe("due index", () => {
     );
   });
 
+  it("writes no row that is removed before a checkpoint, but shows it to range reads", () => {
+    const store = new Map<string, Uint8Array>();
+    const overlay = new Overlay();
+    const index = new DueIndex(prefixes.due, true);
+    for (const block of "abc") index.add(overlay, 5, block);
+    index.remove(overlay, 5, "a");
+    assert.equal(overlay.ops, 2);
+    const seen: string[] = [];
+    overlay.forRange(index.gte, index.lt, (key) => seen.push(key.slice(7)));
+    assert.deepEqual(seen.sort(), ["b", "c"]);
+    index.remove(overlay, 5, "b");
+    index.add(overlay, 6, "d");
+    save(overlay, store);
+    assert.deepEqual([...store.keys()].sort(), index.windowKeys());
+    assert.equal(store.size, 2);
+  });
+
   it("drops its later half when it holds too much, and finds the rows again", () => {
     const store = new Map<string, Uint8Array>();
     const overlay = new Overlay();

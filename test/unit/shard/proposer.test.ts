@@ -196,3 +196,27 @@ test("with several tenants, an entry has fewer commands of a kind that applies s
   all.recordApplyTime(claim, constants.sharedEntryMs / 4);
   assert.equal(commands(all.take(1000)).length, 4);
 });
+
+test("a claim from a backlog overtakes only the settles that have just arrived", () => {
+  const sink = { done: () => undefined, failed: () => undefined };
+  const request = { tenant: "a", queues: null, count: 1, bytesMax: 1, leaseMs: 1, workerId: "w" };
+  const settle = { tenant: "a", workerId: "w", count: 0, groups: Buffer.alloc(0) };
+  const order = (...kinds: string[]) => {
+    const all = proposer();
+    for (const kind of kinds) {
+      if (kind === "create") all.addCreate(draft("a"));
+      else if (kind === "settle") all.add({ kind, ...settle }, 0, sink);
+      else all.addBeforeSettles({ kind: "claim", isLeaseOpen: false, ...request }, 0, sink);
+    }
+    return commands(all.take(1000)).map(({ kind }) => kind as string);
+  };
+  assert.deepEqual(order("settle", "claim"), ["claim", "settle"]);
+  assert.deepEqual(order("create", "settle", "claim"), ["create", "claim", "settle"]);
+  assert.deepEqual(order("settle", "create", "claim"), ["settle", "create", "claim"]);
+  assert.deepEqual(order("settle", "claim", "settle", "claim"), [
+    "claim",
+    "claim",
+    "settle",
+    "settle",
+  ]);
+});

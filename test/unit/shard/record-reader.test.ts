@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { setImmediate as nextIteration } from "node:timers/promises";
 import { MiB } from "../../../src/base/constants/index.ts";
 import type { TaskBlock } from "../../../src/queue/state/block.ts";
+import { Overlay } from "../../../src/queue/state/overlay.ts";
 import type { State } from "../../../src/queue/state/state.ts";
 import { RecordReader } from "../../../src/shard/record-reader.ts";
 import type { Kv } from "../../../src/storage/kv.ts";
@@ -20,4 +21,18 @@ test("large reads take turns, whatever their size, and small ones do not wait fo
     for (const finish of started.splice(0)) finish();
   }
   await Promise.all(reads);
+});
+
+test("records that were read ahead belong to their block, and are bounded", async () => {
+  const getMany = async (keys: Buffer[]) => keys.map((key) => Buffer.concat([key], 1000));
+  const state = { overlay: new Overlay() } as State;
+  const reader = new RecordReader(state, { getMany } as unknown as Kv, MiB);
+  const blockOf = (i: number) =>
+    ({ payloadKey: `P${i}`, recordBytes: 1000, count: 1, live: 1 }) as TaskBlock;
+  const blocks = Array.from({ length: 1000 }, (_, i) => blockOf(i));
+  for (let i = 0; i < blocks.length; i += 50) await reader.readAhead(blocks.slice(i, i + 50));
+  assert.equal(reader.tryRead(blockOf(999)), undefined, "a new block with the same id");
+  assert.equal(reader.tryRead(blocks[998] as TaskBlock)?.toString("latin1", 0, 4), "P998");
+  const kept = blocks.filter((block) => reader.tryRead(block)).length;
+  assert.ok(kept >= 50 && kept * 1000 <= MiB / 4, `${kept} blocks`);
 });
