@@ -3,12 +3,14 @@
  * index. After a crash the log is replayed from that index.
  */
 import { assert } from "../base/assert.ts";
-import { ByteReader, ByteWriter } from "../base/bytes.ts";
+import { ByteReader, ByteWriter, putLatin1 } from "../base/bytes.ts";
 import { featureLevels, newestFeatureLevel } from "../base/feature-level.ts";
+import { ScratchBuffer } from "../base/scratch-buffer.ts";
 import { decodeQueueSettings, encodeQueueSettings } from "../base/task/queue-settings.ts";
 import { UnsupportedFormatError } from "../base/unsupported-format.ts";
 import { decodeSettings, encodeSettings } from "../queue/commands/settings.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
+import type { TaskBlock } from "../queue/state/block.ts";
 import { encodeBlock } from "../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes, u32String } from "../queue/state/keys.ts";
 import { Queue } from "../queue/state/queue.ts";
@@ -17,6 +19,24 @@ import type { Kv, KvBatch } from "../storage/kv.ts";
 
 export const stateKey = keyBytes(`${prefixes.meta}state`);
 const readRows = 4096;
+const blockPrefix = prefixes.block.charCodeAt(0);
+/** A batch and a synchronous read are done with a key when they return, so all share one buffer. */
+const keyScratch = new ScratchBuffer(512);
+
+/** Like `keyBytes`, but valid only until the next call. */
+function scratchKey(key: string): Buffer {
+  const bytes = keyScratch.take(key.length);
+  putLatin1(key, bytes);
+  return bytes;
+}
+
+/** Returns the key of a block's row, which is valid only until the next call. */
+export function scratchBlockKey(key: string): Buffer {
+  const bytes = keyScratch.take(1 + key.length);
+  bytes[0] = blockPrefix;
+  for (let i = 0; i < key.length; i++) bytes[1 + i] = key.charCodeAt(i);
+  return bytes;
+}
 
 /** The position of the last log entry that the rows reflect. */
 export interface AppliedPoint {
@@ -37,8 +57,8 @@ export function putCheckpoint(
   state.savingBlocks = frozen.length > 0 ? [...frozen, ...state.dirtyBlocks] : state.dirtyBlocks;
   state.limiters.save();
   state.overlay.freeze((key, value) => {
-    if (value === null) batch.del(keyBytes(key));
-    else batch.put(keyBytes(key), value);
+    if (value === null) batch.del(scratchKey(key));
+    else batch.put(scratchKey(key), value);
   });
   for (const block of state.dirtyBlocks) {
     block.dirty = false;
@@ -47,7 +67,7 @@ export function putCheckpoint(
     block.generation = generation;
     scratch.reset();
     encodeBlock(scratch, block);
-    batch.put(keyBytes(prefixes.block + block.key), scratch.buffer.subarray(0, scratch.length));
+    batch.put(scratchBlockKey(block.key), scratch.buffer.subarray(0, scratch.length));
   }
   state.dirtyBlocks = [];
   state.dirtyBytes = 0;
@@ -139,7 +159,7 @@ export async function readState(
   const meta = await kv.get(stateKey);
   const state = registry.createState(meta === undefined);
   state.home = home;
-  state.readStored = (key) => kv.getSync(keyBytes(key));
+  state.readStored = (key) => kv.getSync(scratchKey(key));
   if (!meta) return { state, applied: { index: first.compactedIndex, term: first.compactedTerm } };
   const applied = decodeStateRow(state, meta);
   await forEachRow(kv, prefixes.queue, (key, value) => {
@@ -215,13 +235,37 @@ export async function forEachRow(
 /** Blocks scanned per call, about 100 µs. The next call continues with the rest. */
 const evictScanMax = 1024;
 
-/** Evicts clean blocks, oldest first, until they use at most `bytesMax`. */
+/**
+ * Evicts those of a durable checkpoint's blocks whose tasks have all finished. They are rarely read
+ * again, and are cheapest to collect while they are young.
+ *
+ * Small blocks share slabs, so the few that remain can keep the memory of all their neighbors alive.
+ * They therefore age by the evicted bytes, and leave about when they would have without this.
+ */
+export function evictFinished(
+  state: State,
+  saved: readonly TaskBlock[],
+  bytesMax: number,
+  durableGeneration: number,
+): void {
+  for (const block of saved) {
+    if (block.dirty || block.generation > durableGeneration || !block.isFinished) continue;
+    if (state.blocks.get(block.key) !== block) continue;
+    state.blocks.delete(block.key);
+    state.blockBytes -= block.memoryBytes;
+    state.blockEpoch += (2 * block.memoryBytes) / bytesMax;
+  }
+  evictBlocks(state, bytesMax, durableGeneration);
+}
+
+/** Evicts clean blocks, oldest first, until they use at most `bytesMax` and none is too old. */
 export function evictBlocks(state: State, bytesMax: number, durableGeneration: number): void {
   // Each block is visited once: dirty and unsaved ones move to the end of the map. A single
   // iterator is used, because each new one would skip over the holes left by deleted entries.
   let budget = Math.min(state.blocks.size, evictScanMax);
   for (const [key, block] of state.blocks) {
-    if (state.blockBytes <= bytesMax || budget-- === 0) return;
+    const isOld = state.blockEpoch - block.epoch >= 3;
+    if ((state.blockBytes <= bytesMax && !isOld) || budget-- === 0) return;
     state.blocks.delete(key);
     if (block.dirty || block.generation > durableGeneration) {
       state.blocks.set(key, block);

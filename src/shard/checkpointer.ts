@@ -5,14 +5,15 @@
  */
 
 import type { LogIndex } from "../base/brand.ts";
-import { ByteWriter } from "../base/bytes.ts";
+import { asBuffer, ByteWriter } from "../base/bytes.ts";
 import type { ShardBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects, GarbageCollector, TimerHandle } from "../base/effects.ts";
+import type { TaskBlock } from "../queue/state/block.ts";
 import { prefixes } from "../queue/state/keys.ts";
 import type { State } from "../queue/state/state.ts";
 import type { KvBatch } from "../storage/kv.ts";
-import { type AppliedPoint, evictBlocks, putCheckpoint } from "./checkpoint.ts";
+import { type AppliedPoint, evictBlocks, evictFinished, putCheckpoint } from "./checkpoint.ts";
 import type { PayloadCache } from "./record-reader.ts";
 import type { ShardHooks } from "./shard-port.ts";
 
@@ -50,6 +51,8 @@ export class Checkpointer {
   private msPerOp = 0;
   private generation = 1;
   private durableGeneration = 0;
+  /** The blocks of the last durable checkpoint, until the finished ones have been evicted. */
+  private savedBlocks: readonly TaskBlock[] | null = null;
   private inFlight = false;
   private firstChangeMs = -1;
   /** Whether a checkpoint was requested although no row may have changed. */
@@ -96,6 +99,10 @@ export class Checkpointer {
     const { state, clock, timers, budget } = this.deps;
     // Never evict while a command is still loading its blocks, or it might never get all of them.
     if (this.deps.boundary()) {
+      if (this.savedBlocks) {
+        evictFinished(state, this.savedBlocks, budget.windowBytes, this.durableGeneration);
+        this.savedBlocks = null;
+      }
       if (state.blockBytes > budget.windowBytes) {
         evictBlocks(state, budget.windowBytes * 0.9, this.durableGeneration);
       }
@@ -207,9 +214,10 @@ export class Checkpointer {
     this.inFlight = false;
     this.durableGeneration = generation;
     state.overlay.forFrozenPuts(prefixes.payload, (key, records) => {
-      payloads.put(key, asBuffer(records));
+      payloads.put(key, Buffer.isBuffer(records) ? records : asBuffer(records));
     });
     state.overlay.thaw();
+    this.savedBlocks = state.savingBlocks;
     if (!state.overlay.isFrozen) state.savingBlocks = [];
     this.deps.saved();
     this.deps.resume();
@@ -220,8 +228,4 @@ export class Checkpointer {
     this.timer?.cancel();
     this.timer = null;
   }
-}
-
-function asBuffer(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 }

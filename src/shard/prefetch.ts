@@ -10,6 +10,7 @@ import { keyBytes, prefixes } from "../queue/state/keys.ts";
 import type { ReadyList, ReadyRow } from "../queue/state/ready-list.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv } from "../storage/kv.ts";
+import { scratchBlockKey } from "./checkpoint.ts";
 
 /** How much one read of the store loads. */
 export interface ReadAhead {
@@ -31,7 +32,8 @@ export function prefetchRows(
 ): Promise<void> | null {
   if (needs.length <= syncBlocksMax && needs.every(isSmall)) {
     for (const need of needs) {
-      if (need.kind === "block") state.provideBlock(need.key, kv.getSync(blockRowKey(need.key)));
+      if (need.kind === "block")
+        state.provideBlock(need.key, kv.getSync(scratchBlockKey(need.key)));
       else if (need.kind === "row") state.loadedRows.set(need.key, kv.getSync(keyBytes(need.key)));
     }
     return null;

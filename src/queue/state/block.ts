@@ -133,6 +133,8 @@ export class TaskBlock {
   saved = false;
   /** The last checkpoint that included it. It is not evicted until that one is durable. */
   generation = 0;
+  /** `State.blockEpoch` when it entered memory, rounded down. */
+  epoch = 0;
   /** A cache: a task's offset and the start of its record, from which the next claim continues. */
   recordOffset = 0;
   recordAt = 0;
@@ -270,6 +272,15 @@ export class TaskBlock {
       if (columns[dueAt + i] === due && (columns[i] as number) >= taskState.completed) found++;
     }
     return found;
+  }
+
+  /** Whether no task is delayed, ready or leased. */
+  get isFinished(): boolean {
+    for (let i = this.count - 1; i >= 0; i--) {
+      const state = this.columns[i] as number;
+      if (state !== taskState.removed && !isFinished(state)) return false;
+    }
+    return true;
   }
 
   countState(state: number): number {

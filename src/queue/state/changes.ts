@@ -1,16 +1,16 @@
 /**
- * A map of row changes by key. Each ready list has a map of its own, because loading a list merges
- * its changes with the store, and there may be 100,000 lists.
+ * A map of row changes by key. Each prefix has a map of its own, so that a range visits no other
+ * rows. So has each ready list, because loading a list merges its changes with the store, and there
+ * may be 100,000 lists.
  */
 import { prefixes, readyPrefixChars } from "./keys.ts";
 
 const readyCode = prefixes.ready.charCodeAt(0);
-/** Sorts after all keys of ready rows. */
-const afterReady = String.fromCharCode(readyCode + 1);
 
 export class Changes<Change> {
   size = 0;
-  private readonly plain = new Map<string, Change>();
+  /** By the first character of the key. */
+  private readonly plain: (Map<string, Change> | undefined)[] = [];
   private readonly lists = new Map<string, Map<string, Change>>();
   /** Caches the last list, because consecutive changes often belong to the same one. */
   private lastPrefix = "-";
@@ -25,12 +25,7 @@ export class Changes<Change> {
   }
 
   set(key: string, change: Change): void {
-    let map = this.mapOf(key);
-    if (!map) {
-      map = new Map();
-      this.lists.set(key.slice(0, readyPrefixChars), map);
-      this.lastMap = map;
-    }
+    const map = this.mapOf(key) ?? this.addMap(key);
     const { size } = map;
     map.set(key, change);
     this.size += map.size - size;
@@ -40,7 +35,7 @@ export class Changes<Change> {
     const map = this.mapOf(key);
     if (!map?.delete(key)) return;
     this.size--;
-    if (map.size > 0 || map === this.plain) return;
+    if (map.size > 0 || key.charCodeAt(0) !== readyCode) return;
     this.lists.delete(key.slice(0, readyPrefixChars));
     this.lastMap = undefined;
   }
@@ -52,25 +47,42 @@ export class Changes<Change> {
     }
   }
 
+  /** Visits the rows of a prefix other than that of ready rows. */
+  forPrefix(prefix: string, visit: (change: Change, key: string) => void): void {
+    this.plain[prefix.charCodeAt(0)]?.forEach(visit);
+  }
+
   /** Takes a callback because an iterator would allocate two objects per change. */
   forEach(visit: (change: Change, key: string) => void): void {
-    this.plain.forEach(visit);
+    for (const map of this.plain) map?.forEach(visit);
     for (const list of this.lists.values()) list.forEach(visit);
   }
 
   /** Returns the maps that may hold keys of the range. */
-  private mapsOf(gte: string, lt: string): Iterable<Map<string, Change>> {
-    if (lt <= prefixes.ready || gte >= afterReady) return [this.plain];
+  private mapsOf(gte: string, lt: string): Map<string, Change>[] {
+    const [first, last] = [gte.charCodeAt(0), lt.charCodeAt(0)];
     const list = gte.slice(0, readyPrefixChars);
-    if (list.length < readyPrefixChars || !lt.startsWith(list)) {
-      return [this.plain, ...this.lists.values()];
+    if (first === readyCode && list.length === readyPrefixChars && lt.startsWith(list)) {
+      const map = this.lists.get(list);
+      return map ? [map] : [];
     }
-    const map = this.lists.get(list);
-    return map ? [map] : [];
+    const maps = this.plain.slice(first, last + 1).filter((map) => map !== undefined);
+    return lt <= prefixes.ready || first > readyCode ? maps : [...maps, ...this.lists.values()];
+  }
+
+  private addMap(key: string): Map<string, Change> {
+    const map = new Map<string, Change>();
+    const code = key.charCodeAt(0);
+    if (code === readyCode) {
+      this.lists.set(key.slice(0, readyPrefixChars), map);
+      this.lastMap = map;
+    } else this.plain[code] = map;
+    return map;
   }
 
   private mapOf(key: string): Map<string, Change> | undefined {
-    if (key.charCodeAt(0) !== readyCode) return this.plain;
+    const code = key.charCodeAt(0);
+    if (code !== readyCode) return this.plain[code];
     if (!key.startsWith(this.lastPrefix)) {
       this.lastPrefix = key.slice(0, readyPrefixChars);
       this.lastMap = this.lists.get(this.lastPrefix);

@@ -149,11 +149,11 @@ export class Overlay {
     return this.frozen !== null;
   }
 
-  /** Visits each row under a prefix that the running checkpoint puts. */
+  /** Visits each row under a one-character prefix that the running checkpoint puts. */
   forFrozenPuts(prefix: string, visit: (key: string, value: Uint8Array) => void): void {
-    this.frozen?.forEach((change, key) => {
+    this.frozen?.forPrefix(prefix, (change, key) => {
       const value = rowOf(change);
-      if (value !== null && key.startsWith(prefix)) visit(key, value);
+      if (value !== null) visit(key, value);
     });
   }
 }

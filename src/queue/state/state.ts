@@ -173,6 +173,8 @@ export class State {
   /** Event counts since this replica started, for metrics. Not replicated. */
   readonly tallies = new Map<string, number>();
   blockBytes = 0;
+  /** Rises by one for each half of the cache that is evicted early (shard/checkpoint.ts). */
+  blockEpoch = 0;
   /**
    * The approximate bytes of the dirty blocks' rows. Large blocks count for more than their short
    * rows, because their columns stay in memory until they are saved.
@@ -270,6 +272,7 @@ export class State {
     const { size } = this.blocks;
     this.blocks.set(block.key, block);
     assert(this.blocks.size > size, "one block per key", block.count);
+    block.epoch = this.blockEpoch | 0;
     this.blockBytes += block.memoryBytes;
   }
 

@@ -46,6 +46,9 @@ const keysAsBuffers = { keyEncoding: "buffer" } as const;
 const otherFiles = 10;
 /** Scratch space for one record; larger ones get a buffer of their own. */
 const scratchBytes = 256 * KiB;
+/** One batch is written while the next is filled. A checkpoint is rarely larger than this. */
+const pooledBatches = 2;
+const pooledBatchBytes = 2 * constants.checkpointBytes;
 
 /**
  * Opens the LevelDB store at `path`.
@@ -88,6 +91,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
   readonly #level: Level;
   readonly #path: string;
   readonly #onBadRecord: LevelKvOptions["onBadRecord"];
+  readonly #batches: BatchPool;
   readonly #scratch = new ScratchBuffer(scratchBytes);
   #failure: StorageError | undefined;
   #closed = false;
@@ -105,6 +109,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
 
   constructor(level: Level, path: string, onBadRecord: LevelKvOptions["onBadRecord"]) {
     this.#level = level;
+    this.#batches = new BatchPool(level);
     this.#path = path;
     this.#onBadRecord = onBadRecord;
   }
@@ -221,7 +226,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
 
   batch(): KvBatch {
     this.assertUsable();
-    return new LevelBatch(this, this.#level.batch(), this.#scratch);
+    return new LevelBatch(this, this.#batches, this.#scratch);
   }
 
   /** Attaches a compactor, which is stopped when the store is closed. */
@@ -269,7 +274,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
   #capTable(native: NativeBatch): void {
     const key = Buffer.alloc(7, 0xff);
     key.writeUIntBE(--this.#cap, 1, 6);
-    native.del(key);
+    native._del(key);
   }
 
   async close(): Promise<void> {
@@ -297,7 +302,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
     this.#writing = true;
     try {
       if (this.#isCompacting) this.#capTable(native);
-      await native.write(synced);
+      await native._write(synced);
     } catch (error) {
       throw this.#fail(error);
     } finally {
@@ -313,13 +318,44 @@ export class LevelKv implements ScannableKv, CompactableStore {
   }
 }
 
-type NativeBatch = ReturnType<Level["batch"]> & {
-  write(options: { readonly sync: boolean }): Promise<void>;
-};
+/**
+ * The methods that classic-level implements for abstract-level, which call the binding directly. The
+ * public ones add an options object and several encoding lookups to each row.
+ */
+interface NativeBatch {
+  _put(key: Uint8Array, value: Uint8Array): void;
+  _del(key: Uint8Array): void;
+  _clear(): void;
+  _write(options: { readonly sync: boolean }): Promise<void>;
+  close(): Promise<void>;
+}
 
-/** The methods that classic-level implements for abstract-level, which call the binding directly. */
 interface NativeIterator {
   _nextv(size: number): Promise<[Buffer, string][]>;
+}
+
+/**
+ * Reuses native batches. Only the garbage collector frees one, and it does not know that each holds
+ * megabytes. A new one also copies its contents each time that it grows.
+ */
+class BatchPool {
+  readonly #level: Level;
+  readonly #free: NativeBatch[] = [];
+
+  constructor(level: Level) {
+    this.#level = level;
+  }
+
+  take(): NativeBatch {
+    return this.#free.pop() ?? (this.#level.batch() as unknown as NativeBatch);
+  }
+
+  /** @param bytes - the size of its contents, for which it keeps the memory */
+  async release(native: NativeBatch, bytes: number): Promise<void> {
+    if (bytes > pooledBatchBytes || this.#free.length === pooledBatches) return native.close();
+    native._clear();
+    this.#free.push(native);
+  }
 }
 
 /**
@@ -327,17 +363,25 @@ interface NativeIterator {
  */
 class LevelBatch implements KvBatch {
   readonly #kv: LevelKv;
-  readonly #native: NativeBatch;
+  readonly #pool: BatchPool;
+  /** Null once it is written or discarded, because another batch may then use it. */
+  #open: NativeBatch | null;
   readonly #scratch: ScratchBuffer;
   ops = 0;
   bytes = 0;
   /** The number of deletes. */
   removed = 0;
 
-  constructor(kv: LevelKv, native: NativeBatch, scratch: ScratchBuffer) {
+  constructor(kv: LevelKv, pool: BatchPool, scratch: ScratchBuffer) {
     this.#kv = kv;
-    this.#native = native;
+    this.#pool = pool;
+    this.#open = pool.take();
     this.#scratch = scratch;
+  }
+
+  get #native(): NativeBatch {
+    assert(this.#open !== null, "a batch is written once", this.ops);
+    return this.#open;
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
@@ -355,24 +399,29 @@ class LevelBatch implements KvBatch {
   #putAs(version: number, key: Uint8Array, value: Uint8Array): void {
     const out = this.#scratch.take(value.length + recordOverhead);
     const length = writeRecord(key, value, out, version);
-    this.#native.put(key, out);
+    this.#native._put(key, out);
     this.ops++;
     this.bytes += key.length + length;
   }
 
   del(key: Uint8Array): void {
-    this.#native.del(key);
+    this.#native._del(key);
     this.ops++;
     this.removed++;
     this.bytes += key.length;
   }
 
   async write(): Promise<void> {
-    await this.#kv.write(this.#native, this);
+    const native = this.#native;
+    this.#open = null;
+    await this.#kv.write(native, this);
+    await this.#pool.release(native, this.bytes);
   }
 
   async discard(): Promise<void> {
-    await this.#native.close();
+    const native = this.#open;
+    this.#open = null;
+    if (native) await this.#pool.release(native, this.bytes);
   }
 }
 

@@ -4,9 +4,10 @@ import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import { constants } from "../../../src/base/constants/index.ts";
 import { schedulesOf } from "../../../src/features/schedules/state.ts";
 import { moduleRegistry, shardHooks } from "../../../src/node/features.ts";
-import type { TaskBlock } from "../../../src/queue/state/block.ts";
+import { TaskBlock, taskState } from "../../../src/queue/state/block.ts";
 import { Tenant } from "../../../src/queue/state/queue.ts";
 import type { State } from "../../../src/queue/state/state.ts";
+import { evictFinished } from "../../../src/shard/checkpoint.ts";
 import { Checkpointer } from "../../../src/shard/checkpointer.ts";
 import { PayloadCache } from "../../../src/shard/record-reader.ts";
 import type { KvBatch } from "../../../src/storage/kv.ts";
@@ -116,4 +117,60 @@ test("saved blocks are evicted when they exceed the memory limit", () => {
   state.blockBytes = run.memoryBytes;
   checkpointer.poll();
   assert.deepEqual([state.blocks.size, state.blockBytes], [0, 0]);
+});
+
+function addBlock(key: string, taskStates: readonly number[]): TaskBlock {
+  const count = taskStates.length;
+  const block = new TaskBlock({
+    key,
+    count,
+    queue: state.findQueue("a", "q") ?? state.addQueue("a", "q"),
+    priority: 0,
+    createdAt: 0,
+    requestHash: null,
+    columns: state.columns.allocate(count),
+    inlineRecords: null,
+    recordBytes: 0,
+  });
+  block.columns.set(taskStates);
+  state.addBlock(block);
+  state.touch(block);
+  return block;
+}
+
+function saveAll(): void {
+  state.lastingRows = constants.checkpointLongLivedRows;
+  change(1);
+}
+
+test("a block whose tasks have all finished is evicted as soon as it is saved", () => {
+  addBlock("finished", [taskState.completed, taskState.removed, taskState.dead]);
+  const { memoryBytes } = addBlock("leased", [taskState.leased, taskState.completed]);
+  checkpointer.poll();
+  assert.equal(state.blocks.size, 2);
+  saveAll();
+  assert.deepEqual([[...state.blocks.keys()], state.blockBytes], [["leased"], memoryBytes]);
+});
+
+test("a finished block stays if it has changed or been replaced since its checkpoint", () => {
+  const saved = ["changed", "saving", "replaced"].map((key) => addBlock(key, [taskState.failed]));
+  const [, saving, replaced] = saved as [TaskBlock, TaskBlock, TaskBlock];
+  Object.assign(saving, { dirty: false, generation: 2 });
+  replaced.dirty = false;
+  state.dropBlock(replaced);
+  addBlock("replaced", [taskState.ready]);
+  evictFinished(state, saved, constants.windowBytes, 1);
+  assert.equal(state.blocks.size, 3);
+});
+
+test("a waiting block does not keep its slab alive long after its neighbors were evicted", () => {
+  addBlock("waiting", [taskState.delayed]);
+  const finished = new Array<number>(256).fill(taskState.completed);
+  let evictedBytes = 0;
+  for (let i = 0; state.blocks.has("waiting"); i++) {
+    assert.ok(evictedBytes < 2 * constants.windowBytes);
+    evictedBytes += addBlock(`${i}`, finished).memoryBytes;
+    saveAll();
+  }
+  assert.ok(evictedBytes > constants.windowBytes);
 });
