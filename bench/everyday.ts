@@ -1,9 +1,16 @@
 import { once } from "node:events";
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
 import { ClusterProcess } from "./cluster-process.ts";
+import {
+  type EverydayResults,
+  everydayFolder,
+  figuresOf,
+  type MeasuredSystem,
+  type Period,
+} from "./everyday-results.ts";
 import {
   type EverydayEvent,
   type EverydayTarget,
@@ -16,7 +23,7 @@ import { describeMachine } from "./measure/machine.ts";
 import { cpuMs, parseCpuTicks, UsageSampler } from "./measure/process-usage.ts";
 import { median } from "./measurement.ts";
 import { NodeProcess } from "./node-process.ts";
-import { distFolder, resultsFolder } from "./paths.ts";
+import { distFolder } from "./paths.ts";
 import { RabbitmqServer, rabbitmqVersion } from "./peers/rabbitmq-server.ts";
 import { RedisServer, redisVersion } from "./peers/redis-server.ts";
 
@@ -38,21 +45,6 @@ const { values, positionals } = parseArgs({
 });
 const nodeCount = Number(values.nodes);
 
-/** One measured period: a phase, or ten seconds of a sustained run. */
-export interface Period {
-  readonly phase: "add" | "work" | "cycle";
-  /** Tasks per second. */
-  readonly rate: number;
-  readonly createP99Ms: number;
-  /** CPU time per task: the servers' main threads, their other threads, and the client. */
-  readonly mainUs: number;
-  readonly othersUs: number;
-  readonly clientUs: number;
-  /** Of the first server: peak anonymous memory, and the size of its directory (QuorumQ only). */
-  readonly memoryMb: number;
-  readonly diskMb: number;
-}
-
 interface Server {
   readonly target: EverydayTarget;
   readonly pids: readonly number[];
@@ -60,8 +52,7 @@ interface Server {
   stop(): Promise<void>;
 }
 
-interface Candidate {
-  readonly name: string;
+interface Candidate extends MeasuredSystem {
   readonly dist?: URL;
   readonly execArgv?: readonly string[];
   start(): Promise<Server>;
@@ -86,12 +77,14 @@ function quorumq(name: string, dist: URL, execArgv: readonly string[]): Candidat
       stop: () => (cluster ?? leader).stop(),
     };
   }
-  return { name, dist, execArgv, start };
+  return { name, durability: "fsync before every ack", dist, execArgv, start };
 }
 
 const peers: Readonly<Record<string, () => Candidate>> = {
   bullmq: () => ({
-    name: `BullMQ (${redisVersion()}, synced each second)`,
+    name: "BullMQ",
+    durability: "fsync every second",
+    version: redisVersion(),
     async start() {
       const server = await RedisServer.start(values.data, "everysec");
       const target = { system: "bullmq", port: server.port } as const;
@@ -99,7 +92,9 @@ const peers: Readonly<Record<string, () => Candidate>> = {
     },
   }),
   rabbitmq: () => ({
-    name: `RabbitMQ (${rabbitmqVersion()}, quorum queue)`,
+    name: "RabbitMQ, quorum queue",
+    durability: "fsync before every confirm; keeps no keys or results",
+    version: rabbitmqVersion(),
     async start() {
       const server = await RabbitmqServer.start(values.data, nodeCount);
       const target = { system: "rabbitmq", port: server.ports[0] ?? 0 } as const;
@@ -154,16 +149,6 @@ async function measure(candidate: Candidate, shape: Shape): Promise<Period[]> {
   return periods;
 }
 
-/** Returns the rates by which runs are compared. */
-function figuresOf(periods: readonly Period[]): Record<string, number> {
-  if (periods[0]?.phase !== "cycle") {
-    return Object.fromEntries(periods.map(({ phase, rate }) => [phase, rate]));
-  }
-  const mean = (some: readonly Period[]) =>
-    some.reduce((sum, { rate }) => sum + rate, 0) / some.length;
-  return { "first minute": mean(periods.slice(0, 6)), "last minute": mean(periods.slice(-6)) };
-}
-
 /** Prints each system's medians, and the median ratio of this build to it within a round. */
 function printSummary(title: string, runs: Readonly<Record<string, Period[][]>>): void {
   const [own = []] = Object.values(runs).map((rounds) => rounds.map(figuresOf));
@@ -206,8 +191,19 @@ for (const [name, shape] of names.map((name) => [name, pick<Shape>(shapes, name)
   results[name] = runs;
 }
 if (values.save) {
-  const date = new Date().toISOString().slice(0, 10);
-  const { nodes, shards, retention } = values;
-  const saved = { date, machine: describeMachine(values.data), nodes, shards, retention, results };
-  writeFileSync(join(resultsFolder, `${date}-${values.save}.json`), `${JSON.stringify(saved)}\n`);
+  const saved: EverydayResults = {
+    date: new Date().toISOString(),
+    machine: describeMachine(values.data),
+    nodes: nodeCount,
+    shards: Number(values.shards),
+    retentionSeconds: Number(values.retention),
+    systems: candidates.map(({ name, durability, version }) => ({
+      name,
+      durability,
+      ...(version && { version }),
+    })),
+    results,
+  };
+  mkdirSync(everydayFolder, { recursive: true });
+  writeFileSync(join(everydayFolder, `${values.save}.json`), `${JSON.stringify(saved)}\n`);
 }

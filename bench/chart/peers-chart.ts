@@ -11,6 +11,9 @@ export interface PeerResults extends Summary {
   /** ISO 8601 */
   readonly date: string;
   readonly machine: Machine;
+  /** The panel's titles. By default they describe the cluster size and the load of `bench:peers`. */
+  readonly heading?: string;
+  readonly subtitle?: string;
 }
 
 interface Row {
@@ -32,8 +35,13 @@ const font = { size: { value: 12 }, color: { value: "#24292f" }, weak: { value: 
 const colors = { ours: "#0b6e4f", synced: "#57606a", later: "#b8c0c8" } as const;
 
 /** Renders the panels from top to bottom and returns the SVG. */
-export async function drawPeers(panels: readonly PeerResults[]): Promise<string> {
-  const view = new View(parse(specOf(panels)), { renderer: "none" });
+export function drawPeers(panels: readonly PeerResults[]): Promise<string> {
+  return render(specOf(panels));
+}
+
+/** Returns the SVG of a Vega specification. */
+export async function render(spec: Spec): Promise<string> {
+  const view = new View(parse(spec), { renderer: "none" });
   try {
     return `${await view.toSVG()}\n`;
   } finally {
@@ -82,7 +90,8 @@ function panelOf(
     signals: [{ name: "height", init: String(area.height) }],
     title: {
       text: headingOf(panel),
-      subtitle: "tasks created, claimed and completed per second; 14 B, batches of 128",
+      subtitle:
+        panel.subtitle ?? "tasks created, claimed and completed per second; 14 B, batches of 128",
       anchor: "start",
       subtitleColor: font.weak.value,
     },
@@ -173,7 +182,8 @@ function rowsOf({ standings }: PeerResults): (Row & { readonly color: string })[
   });
 }
 
-function headingOf({ nodes, isQuick }: PeerResults): string {
+function headingOf({ nodes, isQuick, heading }: PeerResults): string {
+  if (heading) return heading;
   const size = nodes === 1 ? "One node" : `A cluster of ${nodes} on one machine`;
   return isQuick ? `${size} (short runs)` : size;
 }
