@@ -27,6 +27,8 @@ export interface CheckpointerDeps extends Pick<Effects, "clock" | "timers"> {
   readonly boundary: () => AppliedPoint | null;
   /** Adds the log compaction that the checkpoint allows to its batch. */
   readonly compactLog: (batch: KvBatch, applied: LogIndex) => void;
+  /** Returns whether the log retains many entries, which a later checkpoint may be able to delete. */
+  readonly isLogLarge: () => boolean;
   /** Called when a checkpoint is durable. */
   readonly saved: () => void;
   /** Resumes applying if it was waiting for a checkpoint. */
@@ -58,6 +60,8 @@ export class Checkpointer {
   /** Whether a checkpoint was requested although no row may have changed. */
   private isRequested = false;
   private timer: TimerHandle | null = null;
+  private trimTimer: TimerHandle | null = null;
+  private isStopped = false;
 
   constructor(deps: CheckpointerDeps) {
     this.deps = deps;
@@ -108,6 +112,7 @@ export class Checkpointer {
       }
       if (state.windows.isTight) this.evictLists();
     }
+    this.scheduleLogTrim();
     if (this.unsavedOps === 0 && !this.isRequested) return;
     if (this.firstChangeMs < 0) this.firstChangeMs = clock.monotonicMs();
     if (this.isReady) {
@@ -224,7 +229,19 @@ export class Checkpointer {
     this.poll();
   }
 
+  /** Without further changes, the entries that were kept for followers would stay on disk. */
+  private scheduleLogTrim(): void {
+    if (this.trimTimer !== null || this.isStopped || !this.deps.isLogLarge()) return;
+    this.trimTimer = this.deps.timers.after(constants.logTrimMs, () => {
+      this.trimTimer = null;
+      this.request();
+      this.poll();
+    });
+  }
+
   stop(): void {
+    this.isStopped = true;
+    this.trimTimer?.cancel();
     this.timer?.cancel();
     this.timer = null;
   }

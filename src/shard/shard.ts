@@ -312,6 +312,7 @@ export class LiveShard implements Shard, ShardData {
           this.consensus.retainedBytes(keep),
         );
       },
+      isLogLarge: () => this.log.isLarge,
       saved: () => this.log.checkpointSaved(),
       resume: () => this.applier.resume(),
       writeNow: () => {

@@ -39,6 +39,10 @@ class FilteredKv implements Kv {
     this.#metrics = options.metrics;
   }
 
+  get compaction(): Kv["compaction"] {
+    return this.#store.compaction;
+  }
+
   getSync(key: Uint8Array): Buffer | undefined {
     return this.#excludes(key) ? undefined : this.#observe(key, this.#store.getSync(key));
   }

@@ -42,6 +42,10 @@ class JournaledKv implements Kv {
     };
   }
 
+  get compaction(): Kv["compaction"] {
+    return this.#store.compaction;
+  }
+
   #journaledValue(key: Uint8Array): Buffer | undefined {
     return mayBeTransient(this.#transientPrefixes, key)
       ? this.#rows.get(keyString(key))?.value

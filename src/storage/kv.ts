@@ -76,7 +76,19 @@ export interface KvBatch {
   discard(): Promise<void>;
 }
 
+/** An operator's control over the compaction of a store. */
+export interface CompactionControl {
+  /** Starts to rewrite the whole store without its deleted rows, in the background. */
+  start(): void;
+  /** Whether a compaction that `start` requested is unfinished. */
+  readonly isRunning: boolean;
+  /** Returns the size of the store's files. */
+  diskBytes(): Promise<number>;
+}
+
 export interface Kv {
+  /** Absent if the store was opened without background compaction. */
+  readonly compaction?: CompactionControl | undefined;
   /** Reads a value synchronously. Meant for rows that are likely cached (3 µs). */
   getSync(key: Uint8Array): Buffer | undefined;
   get(key: Uint8Array): Promise<Buffer | undefined>;

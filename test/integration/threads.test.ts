@@ -204,6 +204,8 @@ test("a directory can alternate between one process and several, and a backup ha
   const file = `${directory.path}/backup.tar.gz`;
   const saved = await runQuorumq(["backup", file], { QUORUMQ_HTTP: node.url });
   assert.equal(saved.code, 0, saved.stderr);
+  const compacted = await runQuorumq(["compact"], { QUORUMQ_HTTP: node.url });
+  assert.equal(compacted.code, 0, compacted.stderr);
   for (const threads of ["one", "shards"]) {
     node.signal("SIGTERM");
     assert.equal((await node.ended).code, 0);

@@ -42,6 +42,11 @@ export const membershipSchema = namedObject(
   { voters: ["n1", "n2", "n3"], learners: [] },
 );
 
+export const compactionSchema = namedObject("Compaction", {
+  isRunning: boolean("True until the requested compaction has finished in every store"),
+  diskBytes: count("Current size of the stores on disk"),
+});
+
 export const raftGroupSchema = Type.Object({
   shardIdx: shard,
   isLeader: boolean("True if this node leads the shard"),

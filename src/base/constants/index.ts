@@ -184,6 +184,9 @@ export const constants = {
    * … if it responded within this time. A follower that was down for longer receives a snapshot.
    */
   logKeepMs: 60_000,
+  /** While that log is larger than this, a quiet shard tries to compact it at this interval. */
+  logTrimBytes: 1 * MiB,
+  logTrimMs: 5_000,
   /**
    * Size of a store's write buffer; two may be in memory at once. 32 MiB keeps level 0 below the 8
    * files at which LevelDB throttles writes. Nodes with many shards use less.
@@ -200,17 +203,9 @@ export const constants = {
   journalBytesMin: 128 * KiB,
   /** Table files that a store keeps open and memory-mapped. LevelDB's minimum is 64. */
   openTables: 64,
-  /**
-   * Interval between checks of a store's size, and the bytes that must have been written in
-   * between.
-   */
+  /** Interval at which a store's compactor polls, and the minimum between its regular surveys. */
   compactCheckMs: 1_000,
-  compactWrittenBytes: 128 * MiB,
-  /**
-   * A store is compacted when it has doubled since the last compaction and grown by at least this
-   * much.
-   */
-  compactSlackBytes: 128 * MiB,
+  compactRoundMs: 5_000,
   /**
    * Bytes compacted in one range: about a second's work, excluding the new tables that each range
    * includes.

@@ -1,5 +1,6 @@
 /** Commands about nodes and the cluster. */
 import { type BackupFlags, runBackup } from "../commands/backup.ts";
+import { runCompact } from "../commands/compact.ts";
 import {
   type MemberFlags,
   runClockRepair,
@@ -38,6 +39,10 @@ export function registerCluster({ program, act }: Registry): void {
     .option("--every <seconds>", "write a backup to the folder at this interval until stopped")
     .addHelpText("after", backupExamples)
     .action(act<BackupFlags>((session, args, flags) => runBackup(session, args, flags)));
+  program
+    .command("compact")
+    .description("free the disk space of deleted data on every node, one by one (operator)")
+    .action(act((session) => runCompact(session)));
   const member = program.command("member").description("manage cluster members (admin)");
   member
     .command("list")

@@ -560,6 +560,9 @@ function clusterCalls(http: HttpRequester): HttpCluster {
       const request = { body: pick(options, "shard", "to"), isRepeatable: false };
       return http.post("membership", "/v1/admin/leader/transfer", options, request);
     },
+    startCompaction: async (options) =>
+      http.post("compaction", "/v1/admin/compaction", options, {}),
+    compaction: (options) => http.get("compaction", "/v1/admin/compaction", options),
     repairClock: async (options) => http.post("clockRepair", "/v1/admin/clock/repair", options, {}),
   };
 }

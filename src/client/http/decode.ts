@@ -7,7 +7,13 @@
  */
 import { QuorumQError } from "../errors.ts";
 import table from "./response-fields.json" with { type: "json" };
-import type { ClusterNodes, Membership, NodeHealth, RaftStatus } from "./types/cluster.ts";
+import type {
+  ClusterNodes,
+  Compaction,
+  Membership,
+  NodeHealth,
+  RaftStatus,
+} from "./types/cluster.ts";
 import type { ElectionPage, ElectionRecord, NoticeRecord } from "./types/elections.ts";
 import type { LimitKeyRecord, LimitPage, LimitRecord } from "./types/limits.ts";
 import type { GroupPage, GroupRecord } from "./types/ownership.ts";
@@ -47,6 +53,7 @@ export interface Responses {
   editedResources: { changed: number };
   election: ElectionRecord;
   electionPage: ElectionPage;
+  compaction: Compaction;
   clockRepair: { rescheduled: number };
   group: GroupRecord;
   groupPage: GroupPage;

@@ -20,9 +20,11 @@ import { taskStates } from "../../base/task/state.ts";
 import { refusedFlag } from "../../queue/command.ts";
 import type { Command, CommandResult } from "../../queue/registry.ts";
 import {
+  compactionQuery,
   queueCountsQuery,
   queueNamesQuery,
   retainedQuery,
+  type StoreCompaction,
   scanQuery,
   tasksQuery,
 } from "../../shard/queries/core-queries.ts";
@@ -433,6 +435,16 @@ export class AdminRouter implements Admin {
         field: "deadLetterQueue",
       });
     });
+  }
+
+  async compaction(start: boolean): Promise<StoreCompaction> {
+    const stores = await Promise.all(
+      this.readers().map((source) => source.query(compactionQuery, { start })),
+    );
+    return {
+      isRunning: stores.some(({ isRunning }) => isRunning),
+      diskBytes: stores.reduce((sum, { diskBytes }) => sum + diskBytes, 0),
+    };
   }
 
   async cleanup(tenant: string, selection: CleanupSelection): Promise<number> {

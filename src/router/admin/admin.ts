@@ -2,8 +2,10 @@
  * The interface for listing and administering tasks, queues and the cluster. Every call spans all
  * shards, and all but the two cluster calls are scoped to a tenant.
  */
+
 import type { Precondition } from "../../base/settings-etag.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
+import type { StoreCompaction } from "../../shard/queries/core-queries.ts";
 import type { SearchFilter } from "../../shard/queries/listing.ts";
 import type { QueueSuspension } from "../../shard/queries/queue-counts.ts";
 import type { ReadConsistency, TaskState, TaskView } from "../router.ts";
@@ -218,6 +220,11 @@ export interface Admin {
   missingLimits(tenant: string, queue: string): Promise<readonly string[]>;
   /** Removes finished tasks whose retention ends before a given time, and returns their number. */
   cleanup(tenant: string, selection: CleanupSelection): Promise<number>;
+  /**
+   * Reports on the compaction of one store per shard: this node's replica, if it has one.
+   * @param start - whether to start a compaction first
+   */
+  compaction(start: boolean): Promise<StoreCompaction>;
   raftStatus(): RaftStatusView;
   clusterNodes(): ClusterNodesView;
 }

@@ -304,6 +304,23 @@ export const settingsChangesQuery: Query<
     }),
 };
 
+/** The compaction of one replica's store. */
+export interface StoreCompaction {
+  readonly isRunning: boolean;
+  readonly diskBytes: number;
+}
+
+/** Reports on the compaction that an operator requested, after starting one if `start` is set. */
+export const compactionQuery: Query<{ readonly start: boolean }, StoreCompaction> = {
+  number: subtypedQueryNumber,
+  subtype: "compaction",
+  async run({ kv: { compaction } }, { start }) {
+    if (start) compaction?.start();
+    const isRunning = compaction?.isRunning ?? false;
+    return { isRunning, diskBytes: (await compaction?.diskBytes()) ?? 0 };
+  },
+};
+
 export const coreQueries: readonly Query[] = [
   settingsVersionQuery,
   settingsChangesQuery,
@@ -317,4 +334,5 @@ export const coreQueries: readonly Query[] = [
   taskHistoryQuery,
   versionTagQuery,
   existingBlocksQuery,
+  compactionQuery,
 ];

@@ -165,6 +165,12 @@ export class LogStore implements LogReader {
     return this.saved;
   }
 
+  /** Whether the retained entries are worth a checkpoint that only compacts them. */
+  get isLarge(): boolean {
+    const isEvicted = this.memoryFirst > this.compactedIndex + 1;
+    return isEvicted || this.bytesInMemory > constants.logTrimBytes;
+  }
+
   /** Records that the checkpoint of the last compaction is durable. */
   checkpointSaved(): void {
     this.saved = this.saving;

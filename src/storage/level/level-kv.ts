@@ -28,6 +28,7 @@ import {
 } from "../kv.ts";
 import { directoryBytes } from "../node-files.ts";
 import { readRecord, recordOverhead, recordVersions, writeRecord } from "../record.ts";
+import { DeletedKeys, type LiveRow } from "./garbage-survey.ts";
 import type { CompactableStore, StoreCompactor } from "./store-compactor.ts";
 
 export interface LevelKvOptions extends Omit<OpenOptions, "compaction" | "filter" | "journal"> {
@@ -41,6 +42,10 @@ export interface LevelKvOptions extends Omit<OpenOptions, "compaction" | "filter
 type Level = ClassicLevel<Uint8Array, Buffer>;
 
 const synced = { sync: true } as const;
+const belowAllRows = Buffer.alloc(1);
+const aboveAllRows = Buffer.alloc(1, 0xff);
+/** The bytes that a table adds to a row: three lengths, the sequence number and the type. */
+const entryOverhead = 11;
 const keysAsBuffers = { keyEncoding: "buffer" } as const;
 /** LevelDB reserves ten of `maxOpenFiles` for files other than tables. */
 const otherFiles = 10;
@@ -97,7 +102,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
   #closed = false;
   #compactor: StoreCompactor | null = null;
   #writtenBytes = 0;
-  #removedRows = 0;
+  readonly deleted = new DeletedKeys();
   #isCompacting = false;
   #cap = 2 ** 48;
   /** The calls of `keys` in progress. */
@@ -106,6 +111,9 @@ export class LevelKv implements ScannableKv, CompactableStore {
    * Invariant: at most one write is in flight, because a write after a failed one would be lost.
    */
   #writing = false;
+  /** The last write of a batch, and the write of `flush` that the next batch must wait for. */
+  #lastWrite: Promise<void> | undefined;
+  #flushWrite: Promise<void> | undefined;
 
   constructor(level: Level, path: string, onBadRecord: LevelKvOptions["onBadRecord"]) {
     this.#level = level;
@@ -127,8 +135,8 @@ export class LevelKv implements ScannableKv, CompactableStore {
     }
   }
 
-  get removedRows(): number {
-    return this.#removedRows;
+  get compaction(): StoreCompactor | undefined {
+    return this.#compactor ?? undefined;
   }
 
   get writtenBytes(): number {
@@ -248,6 +256,43 @@ export class LevelKv implements ScannableKv, CompactableStore {
     }
   }
 
+  async liveRows(gte: Buffer, limit: number, highWaterMarkBytes: number): Promise<LiveRow[]> {
+    this.assertUsable();
+    const options = { gte, limit, highWaterMarkBytes, ...keysAsBuffers };
+    const iterator = this.#level.iterator<Buffer, Buffer>(options);
+    try {
+      const rows = await iterator.nextv(limit);
+      return rows.map(([key, { length }]) => ({ key, bytes: key.length + length + entryOverhead }));
+    } catch (error) {
+      throw this.#fail(error);
+    } finally {
+      await iterator.close();
+    }
+  }
+
+  /**
+   * A new table that overlaps no other goes straight to a deep level, and a range compaction never
+   * rewrites the deepest level by itself. So this also deletes two unused keys, below and above all
+   * rows. Their table lies over the flushed one, and the next compaction merges them.
+   */
+  async flush(): Promise<void> {
+    await this.compact(belowAllRows, belowAllRows);
+    const write = async (): Promise<void> => {
+      await this.#lastWrite;
+      this.assertUsable();
+      const del = (key: Buffer) => ({ type: "del", key }) as const;
+      await this.#level.batch([del(belowAllRows), del(aboveAllRows)], synced);
+    };
+    try {
+      this.#flushWrite = write();
+      await this.#flushWrite;
+    } catch (error) {
+      throw this.#fail(error);
+    } finally {
+      this.#flushWrite = undefined;
+    }
+  }
+
   async compact(gte: Buffer, lt: Buffer): Promise<void> {
     this.assertUsable();
     this.#isCompacting = true;
@@ -294,15 +339,16 @@ export class LevelKv implements ScannableKv, CompactableStore {
     }
   }
 
-  async write(native: NativeBatch, { bytes, removed }: LevelBatch): Promise<void> {
+  async write(native: NativeBatch, { bytes }: LevelBatch): Promise<void> {
     this.assertUsable();
     this.#writtenBytes += bytes;
-    this.#removedRows += removed;
     assert(!this.#writing, "one write in flight per store", this.#path);
     this.#writing = true;
     try {
       if (this.#isCompacting) this.#capTable(native);
-      await native._write(synced);
+      if (this.#flushWrite) await this.#flushWrite;
+      this.#lastWrite = native._write(synced);
+      await this.#lastWrite;
     } catch (error) {
       throw this.#fail(error);
     } finally {
@@ -369,8 +415,6 @@ class LevelBatch implements KvBatch {
   readonly #scratch: ScratchBuffer;
   ops = 0;
   bytes = 0;
-  /** The number of deletes. */
-  removed = 0;
 
   constructor(kv: LevelKv, pool: BatchPool, scratch: ScratchBuffer) {
     this.#kv = kv;
@@ -407,7 +451,7 @@ class LevelBatch implements KvBatch {
   del(key: Uint8Array): void {
     this.#native._del(key);
     this.ops++;
-    this.removed++;
+    this.#kv.deleted.add(key);
     this.bytes += key.length;
   }
 

@@ -1,28 +1,39 @@
 /**
- * Limits a store's disk usage. A queue writes rows, reads them once and deletes them, and under
- * that workload LevelDB keeps several times the live size. So the store is compacted whenever it
- * has doubled since the last compaction. This runs range by range with pauses, because LevelDB's
- * own compactions wait during a manual one, and 12 waiting flushed buffers would stall all writes.
- * When free space is low, deleted rows alone trigger a compaction, so that a purge lets the node
- * accept work again.
+ * Returns the disk space of deleted rows. LevelDB compacts only in response to writes, so a quiet
+ * store would keep them forever, and a busy queue several times its live size.
  *
- *   idle → compacting (range by range) → idle
+ * Each round surveys the key ranges in which rows were deleted (garbage-survey.ts), and compacts
+ * the pieces that hold enough garbage. A store that only grows is never rewritten. Pieces are
+ * compacted one by one with pauses, because LevelDB's own compactions wait during a manual one, and
+ * 12 waiting flushed buffers would stall all writes.
+ *
+ *   idle → surveying → compacting (piece by piece) → idle
  */
 
-import { constants } from "../../base/constants/index.ts";
+import { constants, KiB, MiB } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
 import type { CompactionOptions } from "../engine.ts";
+import type { CompactionControl } from "../kv.ts";
+import {
+  type DeletedKeys,
+  GarbageSurvey,
+  keyAt,
+  keyPosition,
+  type Piece,
+  type Span,
+  type SurveyedStore,
+} from "./garbage-survey.ts";
 
 /** The store interface that the compactor uses. */
-export interface CompactableStore {
+export interface CompactableStore extends SurveyedStore {
   /** Bytes written since it was opened. */
   readonly writtenBytes: number;
-  /** Rows removed since it was opened. */
-  readonly removedRows: number;
+  /** The keys that durable or pending batches delete. */
+  readonly deleted: DeletedKeys;
   /** Bytes on disk in the store's directory. */
   diskBytes(): Promise<number>;
-  /** Returns the approximate size on disk of the keys from `gte` up to `lt`. */
-  sizeOf(gte: Buffer, lt: Buffer): Promise<number>;
+  /** Moves the write buffer into a table, where `sizeOf` counts it and `compact` reaches it. */
+  flush(): Promise<void>;
   /** Rewrites a key range without its deleted and overwritten rows. */
   compact(gte: Buffer, lt: Buffer): Promise<void>;
 }
@@ -31,96 +42,175 @@ export interface StoreCompactorDeps extends CompactionOptions {
   readonly kv: CompactableStore;
 }
 
-/** The range of first key bytes: every key that a shard writes starts with a letter. */
-const firstByte = 0x41;
-const lastByte = 0x7a;
-/** The number of leading key bytes used to split ranges. */
-const splitBytes = 6;
-/** Fewer deleted rows never trigger a compaction, however low the free space. */
-const removedRowsMin = 100;
+/** When garbage is worth a compaction. */
+interface Threshold {
+  /** The part of a piece that must be garbage, which limits the live bytes rewritten per byte freed. */
+  readonly share: number;
+  /** The garbage that one kind of row must have. */
+  readonly bytes: number;
+  /** The write buffer is flushed, so that its garbage can be found, only from this size on. */
+  readonly bufferedBytes: number;
+}
+
+const whenQuiet: Threshold = { share: 0.1, bytes: 256 * KiB, bufferedBytes: 2 * MiB };
+const whenLowOnSpace: Threshold = { share: 0.02, bytes: 64 * KiB, bufferedBytes: 256 * KiB };
+const busyShare = 0.5;
+/** A store is busy if it writes more than this between two rounds. */
+const busyBytes = 4 * MiB;
+/**
+ * Each compaction also rewrites the newest tables, so it must free this many times the bytes that
+ * were written since the last round.
+ */
+const garbagePerWrittenByte = 2;
+/** The write buffer is flushed once it may hold this many times those bytes. */
+const bufferedPerWrittenByte = 16;
+/** The wait after a survey, as a multiple of its duration, and at most `cooldownMsMax`. */
+const cooldownFactor = 30;
+const cooldownMsMax = 20_000;
 const pauseMsMin = 10;
 const pauseMsMax = 5_000;
 
-interface KeyRange {
-  readonly gte: Buffer;
-  readonly lt: Buffer;
-}
+/** The range of first key bytes: every key that a shard writes starts with a printable character. */
+const firstByte = 0x21;
+const lastByte = 0x7e;
 
-export class StoreCompactor {
+export class StoreCompactor implements CompactionControl {
   private readonly deps: StoreCompactorDeps;
+  /** The spans that may hold garbage, by first byte. */
+  private readonly suspects = new Map<number, Span>();
+  private isFirstCheck = true;
   private timer: TimerHandle | null = null;
-  private checkedAtBytes = 0;
-  /** The last compaction: `kv.removedRows` at its start, its duration, and its end time. */
-  private removedRows = 0;
-  private tookMs = 0;
-  private endedMs = 0;
-  /** The size on disk after the last compaction. */
-  private baseBytes: number | null = null;
+  private nextRoundMs: number;
+  /** `kv.writtenBytes` at the end of the last round, and at the last flush. */
+  private writtenAtRound = 0;
+  private writtenAtFlush = 0;
+  private requested: "no" | "waiting" | "running" = "no";
   private work: Promise<void> = Promise.resolve();
   private wake: (() => void) | null = null;
   private stopped = false;
 
   constructor(deps: StoreCompactorDeps) {
     this.deps = deps;
-    this.sleep(constants.compactCheckMs, () => this.check());
+    this.nextRoundMs = deps.clock.monotonicMs() + constants.compactRoundMs;
+    this.schedule();
   }
 
-  private sleep(ms: number, then: () => Promise<void>): void {
+  get isRunning(): boolean {
+    return this.requested !== "no";
+  }
+
+  start(): void {
+    this.requested = "waiting";
+  }
+
+  diskBytes(): Promise<number> {
+    return this.deps.kv.diskBytes();
+  }
+
+  private schedule(): void {
     if (this.stopped) return;
-    this.timer = this.deps.timers.after(ms, () => {
-      this.timer = null;
-      this.work = then().catch((error: unknown) => {
-        // The store may be closed by now.
-        if (!this.stopped) this.deps.onFatal(error);
-      });
+    this.timer = this.deps.timers.after(constants.compactCheckMs, () => {
+      this.work = this.check().then(
+        () => this.schedule(),
+        (error: unknown) => {
+          // The store may be closed by now.
+          if (!this.stopped) this.deps.onFatal(error);
+        },
+      );
     });
   }
 
   private async check(): Promise<void> {
-    const { kv } = this.deps;
-    if (this.mustReclaimSpace()) {
-      await this.compact(await kv.diskBytes());
-      return;
-    }
-    const written = kv.writtenBytes - this.checkedAtBytes;
-    if (written < constants.compactWrittenBytes) {
-      this.sleep(constants.compactCheckMs, () => this.check());
-      return;
-    }
-    this.checkedAtBytes = kv.writtenBytes;
-    const disk = await kv.diskBytes();
-    this.baseBytes ??= Math.min(disk, constants.compactWrittenBytes);
-    if (disk < 2 * this.baseBytes + constants.compactSlackBytes) {
-      this.sleep(constants.compactCheckMs, () => this.check());
-      return;
-    }
-    await this.compact(disk);
-  }
-
-  /** Returns whether low free space calls for a compaction. Those take at most 10% of the time. */
-  private mustReclaimSpace(): boolean {
     const { kv, clock, isLowOnSpace } = this.deps;
-    const hasCooledDown = clock.monotonicMs() - this.endedMs >= 10 * this.tookMs;
-    return kv.removedRows - this.removedRows >= removedRowsMin && hasCooledDown && isLowOnSpace();
+    if (this.isFirstCheck) await this.suspectAll();
+    if (this.requested === "waiting") return this.compactAll();
+    for (const [byte, span] of kv.deleted.take()) {
+      this.suspects.set(byte, spanOfBoth(span, this.suspects.get(byte) ?? span));
+    }
+    const startedMs = clock.monotonicMs();
+    if (startedMs < this.nextRoundMs) return;
+    const isUrgent = this.suspects.size > 0 && isLowOnSpace();
+    const pieces = await this.survey(isUrgent);
+    const surveyMs = clock.monotonicMs() - startedMs;
+    if (pieces.length > 0) await this.compact(pieces);
+    const cooldownMs = isUrgent ? surveyMs : Math.min(cooldownFactor * surveyMs, cooldownMsMax);
+    const waitMs = Math.max(cooldownMs, isUrgent ? 0 : constants.compactRoundMs);
+    this.nextRoundMs = clock.monotonicMs() + waitMs;
+    this.writtenAtRound = kv.writtenBytes;
   }
 
-  private async compact(before: number): Promise<void> {
+  /** Earlier processes may have left garbage anywhere. */
+  private async suspectAll(): Promise<void> {
+    this.isFirstCheck = false;
+    for (let byte = firstByte; byte <= lastByte && !this.stopped; byte++) {
+      const span = spanOfBytes(byte, byte);
+      const bytes = await this.deps.kv.sizeOf(keyAt(span.from), keyAt(span.to));
+      if (bytes > 0) this.suspects.set(byte, span);
+    }
+  }
+
+  /** Returns the pieces to compact now. A span remains suspect if its garbage may have to wait. */
+  private async survey(isUrgent: boolean): Promise<Piece[]> {
+    const { kv } = this.deps;
+    const written = isUrgent ? 0 : kv.writtenBytes - this.writtenAtRound;
+    const lowest = isUrgent ? whenLowOnSpace : whenQuiet;
+    const share = written > busyBytes ? busyShare : lowest.share;
+    const bytesMin = Math.max(lowest.bytes, garbagePerWrittenByte * written);
+    if (this.bufferedBytes >= Math.max(lowest.bufferedBytes, bufferedPerWrittenByte * written)) {
+      await this.flush();
+    }
+    const unseenBytes = this.bufferedBytes < lowest.bufferedBytes ? 0 : this.bufferedBytes;
+    const survey = new GarbageSurvey(kv, () => this.stopped);
+    const due: Piece[] = [];
+    for (const [byte, span] of [...this.suspects].sort(([a], [b]) => a - b)) {
+      if (this.stopped) break;
+      const whole = await survey.measure(span);
+      if (whole.bytes < bytesMin) continue;
+      const found = await survey.find(whole, lowest.share);
+      const worthwhile = found.filter((piece) => piece.share >= share);
+      const garbage = worthwhile.reduce((sum, piece) => sum + piece.share * piece.bytes, 0);
+      if (garbage >= bytesMin) due.push(...worthwhile);
+      const isPostponed = found.length > (garbage >= bytesMin ? worthwhile.length : 0);
+      // Garbage in the write buffer is invisible to the survey.
+      if (!isPostponed && unseenBytes <= lowest.share * whole.bytes) this.suspects.delete(byte);
+    }
+    return due;
+  }
+
+  /** An upper bound on the size of the write buffer. */
+  private get bufferedBytes(): number {
+    return Math.min(this.deps.kv.writtenBytes - this.writtenAtFlush, constants.writeBufferBytes);
+  }
+
+  private flush(): Promise<void> {
+    this.writtenAtFlush = this.deps.kv.writtenBytes;
+    return this.deps.kv.flush();
+  }
+
+  private async compactAll(): Promise<void> {
+    this.requested = "running";
+    await this.flush();
+    const survey = new GarbageSurvey(this.deps.kv, () => this.stopped);
+    const whole = await survey.measure(spanOfBytes(firstByte, lastByte));
+    await this.compact(await survey.split(whole, constants.compactRangeBytes));
+    if (this.requested === "running") this.requested = "no";
+  }
+
+  private async compact(pieces: readonly Piece[]): Promise<void> {
     const { clock, logger, kv } = this.deps;
     const startedMs = clock.monotonicMs();
-    this.removedRows = kv.removedRows;
-    const pieces = await this.split();
-    for (const range of pieces) {
+    const before = await kv.diskBytes();
+    const ranges = joinNeighbors(pieces);
+    for (const { from, to } of ranges) {
       if (this.stopped) return;
-      const fromMs = clock.monotonicMs();
-      await kv.compact(range.gte, range.lt);
-      await this.pause(2 * (clock.monotonicMs() - fromMs));
+      const [fromMs, written] = [clock.monotonicMs(), kv.writtenBytes];
+      this.writtenAtFlush = written;
+      await kv.compact(keyAt(from), keyAt(to));
+      if (kv.writtenBytes > written) await this.pause(clock.monotonicMs() - fromMs);
     }
-    this.baseBytes = await kv.diskBytes();
-    this.endedMs = clock.monotonicMs();
-    this.tookMs = this.endedMs - startedMs;
-    const ms = Math.round(this.tookMs);
-    logger.info("store compacted", { before, after: this.baseBytes, pieces: pieces.length, ms });
-    this.sleep(constants.compactCheckMs, () => this.check());
+    const ms = Math.round(clock.monotonicMs() - startedMs);
+    const after = await kv.diskBytes();
+    logger.info("store compacted", { before, after, pieces: ranges.length, ms });
   }
 
   private pause(ms: number): Promise<void> {
@@ -129,33 +219,6 @@ export class StoreCompactor {
       this.wake = resolve;
       this.timer = this.deps.timers.after(Math.min(Math.max(ms, pauseMsMin), pauseMsMax), resolve);
     });
-  }
-
-  /**
-   * Splits the store into ranges of at most `compactRangeBytes`. The log and each kind of row get
-   * separate ranges.
-   */
-  private async split(): Promise<KeyRange[]> {
-    const pieces: KeyRange[] = [];
-    for (let byte = firstByte; byte <= lastByte; byte++) {
-      const prefix = byte * 2 ** (8 * splitBytes - 8);
-      await this.splitInto(pieces, prefix, prefix + 2 ** (8 * splitBytes - 8));
-    }
-    return pieces;
-  }
-
-  /** Bisects a range, given as the numeric values of the leading key bytes. */
-  private async splitInto(pieces: KeyRange[], from: number, to: number): Promise<void> {
-    const range = { gte: keyOf(from), lt: keyOf(to) };
-    const bytes = await this.deps.kv.sizeOf(range.gte, range.lt);
-    if (bytes === 0) return;
-    if (bytes <= constants.compactRangeBytes || to - from < 2) {
-      pieces.push(range);
-      return;
-    }
-    const middle = from + Math.floor((to - from) / 2);
-    await this.splitInto(pieces, from, middle);
-    await this.splitInto(pieces, middle, to);
   }
 
   /** Resolves when the compactor no longer uses the store. */
@@ -167,9 +230,23 @@ export class StoreCompactor {
   }
 }
 
-/** Encodes a number as a six-byte key. */
-function keyOf(value: number): Buffer {
-  const key = Buffer.alloc(splitBytes);
-  key.writeUIntBE(value, 0, splitBytes);
-  return key;
+/** Returns the span of all keys whose first byte is `first` to `last`. */
+function spanOfBytes(first: number, last: number): Span {
+  return { from: keyPosition(Uint8Array.of(first)), to: keyPosition(Uint8Array.of(last + 1)) };
+}
+
+function spanOfBoth(a: Span, b: Span): Span {
+  return { from: (a.from < b.from ? a : b).from, to: (a.to > b.to ? a : b).to };
+}
+
+/** Joins adjacent pieces, up to `compactRangeBytes`. */
+function joinNeighbors(pieces: readonly Piece[]): Piece[] {
+  const joined: Piece[] = [];
+  for (const piece of pieces) {
+    const last = joined.at(-1);
+    const bytes = (last?.bytes ?? 0) + piece.bytes;
+    if (last?.to !== piece.from || bytes > constants.compactRangeBytes) joined.push(piece);
+    else joined[joined.length - 1] = { from: last.from, to: piece.to, bytes };
+  }
+  return joined;
 }

@@ -164,6 +164,22 @@ const table: readonly {
     limited: 403,
     admin: 403,
   },
+  {
+    method: "POST",
+    path: "/admin/compaction",
+    producer: 403,
+    worker: 403,
+    limited: 403,
+    admin: 403,
+  },
+  {
+    method: "GET",
+    path: "/admin/compaction",
+    producer: 403,
+    worker: 403,
+    limited: 403,
+    admin: 403,
+  },
   { method: "POST", path: "/tasks/claim", producer: 403, worker: 204, limited: 403, admin: 403 },
   {
     method: "POST",

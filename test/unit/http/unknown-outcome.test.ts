@@ -16,7 +16,7 @@ import { type ApiRequest, type ApiResponse, timeText } from "../../spec/protocol
 const routes = [coreRoutes, ...features].flatMap(({ routes = [] }): readonly HttpRoute[] => routes);
 
 /** Routes that submit no command. Membership changes are tested with their service. */
-const readOnly = /^GET |\/(link|count|watch|preview)$|\/admin\/(members|leader)/u;
+const readOnly = /^GET |\/(link|count|watch|preview)$|\/admin\/(members|leader|compaction)/u;
 
 const names = { command: "mail", name: "n", key: "video-7", election: "reports", group: "outbox" };
 const task = { command: "mail", payload: 1 };

@@ -16,6 +16,8 @@ let nowMs: number;
 /** The time to write one row, ms. */
 let rowMs: number;
 let turns: (() => void)[];
+let timers: (() => void)[];
+let isLogLarge: boolean;
 let written: number;
 let suggested: number;
 let state: State;
@@ -25,6 +27,8 @@ beforeEach(() => {
   nowMs = 0;
   rowMs = 0;
   turns = [];
+  timers = [];
+  isLogLarge = false;
   written = 0;
   suggested = 0;
   state = moduleRegistry.createState(true);
@@ -38,7 +42,10 @@ beforeEach(() => {
     clock: { monotonicMs: () => nowMs, wallMs: () => 0 },
     timers: {
       soon: (callback) => turns.push(callback),
-      after: () => ({ cancel: () => undefined }),
+      after: (_ms, callback) => {
+        timers.push(callback);
+        return { cancel: () => undefined };
+      },
     },
     collector: { suggest: () => suggested++ },
     hooks: shardHooks,
@@ -46,6 +53,7 @@ beforeEach(() => {
     payloads: new PayloadCache(1),
     boundary: () => ({ index: 1, term: 1 }),
     compactLog: () => undefined,
+    isLogLarge: () => isLogLarge,
     saved: () => undefined,
     resume: () => undefined,
     isWriting: () => false,
@@ -173,4 +181,21 @@ test("a waiting block does not keep its slab alive long after its neighbors were
     saveAll();
   }
   assert.ok(evictedBytes > constants.windowBytes);
+});
+
+test("a quiet shard writes checkpoints for as long as its log is large", () => {
+  const waitAndCount = () => {
+    const before = written;
+    for (let i = 0; i < 4; i++) {
+      nowMs += constants.logTrimMs;
+      for (const callback of timers.splice(0)) callback();
+    }
+    return written - before;
+  };
+  isLogLarge = true;
+  checkpointer.poll();
+  assert.ok(waitAndCount() >= 2);
+  isLogLarge = false;
+  waitAndCount();
+  assert.equal(waitAndCount(), 0);
 });

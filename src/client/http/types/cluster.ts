@@ -122,6 +122,14 @@ export interface NodeOptions extends CallOptions {
   readonly endpoint?: string | undefined;
 }
 
+/** The state of a compaction that an operator requested. */
+export interface Compaction {
+  /** True until the compaction has finished in every store. */
+  readonly isRunning: boolean;
+  /** The current size of the stores on disk, in bytes. */
+  readonly diskBytes: number;
+}
+
 export interface HttpCluster {
   /** Returns the Raft groups as seen by the responding node. */
   raftStatus(options?: CallOptions): Promise<RaftStatus>;
@@ -182,4 +190,12 @@ export interface HttpCluster {
    * @returns in `rescheduled`, the number of tasks of earlier releases whose `runAt` was corrected
    */
   repairClock(options?: CallOptions): Promise<{ readonly rescheduled: number }>;
+  /**
+   * Starts to rewrite the stores without their deleted data, and returns without waiting. Nodes
+   * reclaim most space by themselves. In a Raft cluster the call affects only the responding node's
+   * replicas, so use one client per node. Requires the role operator.
+   */
+  startCompaction(options?: CallOptions): Promise<Compaction>;
+  /** Returns the progress of `startCompaction`. Requires the role operator. */
+  compaction(options?: CallOptions): Promise<Compaction>;
 }

@@ -1,4 +1,4 @@
-/** Routes for the cluster's status, membership, leadership and backups, and the caller's identity. */
+/** Routes for the cluster's status, membership, leadership and stores, and the caller's identity. */
 
 import type { OutgoingHttpHeaders } from "node:http";
 import type { Readable } from "node:stream";
@@ -6,6 +6,7 @@ import {
   addMemberBody,
   type clusterNodeSchema,
   clusterNodesSchema,
+  compactionSchema,
   identityRoles,
   identitySchema,
   membershipSchema,
@@ -111,6 +112,22 @@ export const clusterRoutes = [
         (thrown) => sendError(call.context, call, toQueueError(thrown)),
       );
     },
+  }),
+  operatorRoute({
+    id: "startCompaction",
+    endpoint: "POST /admin/compaction",
+    summary: "Start to rewrite this node's stores without their deleted data",
+    role: "operator",
+    response: [202, compactionSchema, "The compaction continues in the background"],
+    handle: (call) => audited(call, "compact", {}, () => call.deps.admin.compaction(true)),
+  }),
+  operatorRoute({
+    id: "getCompaction",
+    endpoint: "GET /admin/compaction",
+    summary: "Get the size of this node's stores, and whether a requested compaction is running",
+    role: "operator",
+    response: [200, compactionSchema, "The state of the compaction"],
+    handle: ({ deps }) => deps.admin.compaction(false),
   }),
   route({
     id: "getRaftStatus",

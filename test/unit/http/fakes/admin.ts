@@ -87,6 +87,10 @@ export class FakeAdmin implements Admin {
     return this.stubAction(choice.signal);
   }
 
+  async compaction(start: boolean) {
+    return { isRunning: start, diskBytes: 0 };
+  }
+
   raftStatus(): RaftStatusView {
     return this.stubRaft;
   }

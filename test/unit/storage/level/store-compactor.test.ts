@@ -1,145 +1,228 @@
 import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { test } from "node:test";
-import { constants, MiB } from "../../../../src/base/constants/index.ts";
-import { createLevelKv } from "../../../../src/storage/level/level-kv.ts";
+import { type TestContext, test } from "node:test";
+import { constants, KiB, MiB } from "../../../../src/base/constants/index.ts";
+import { createLevelKv, type LevelKv } from "../../../../src/storage/level/level-kv.ts";
 import { StoreCompactor } from "../../../../src/storage/level/store-compactor.ts";
 
-/** A store reduced to its sizes: `live` bytes under P, spread evenly over its keys, and garbage. */
-class SizedKv {
-  writtenBytes = 0;
-  removedRows = 0;
-  /** Bytes per part of the key space. */
-  readonly cells = new Array<number>(64).fill(0);
-  live = 0;
-  readonly compacted: string[] = [];
+type KeyOf = (number: number) => Buffer;
 
-  get garbage(): number {
-    return this.cells.reduce((sum, bytes) => sum + bytes, 0);
+const ordered: KeyOf = (number) => Buffer.from(`P${String(number).padStart(14, "0")}`);
+const results: KeyOf = (number) => Buffer.from(`X${String(number).padStart(8, "0")}`);
+const hashed: KeyOf = (number) =>
+  Buffer.concat([Buffer.from("R"), createHash("md5").update(String(number)).digest()]);
+
+const numbers = (from: number, to: number) => Array.from({ length: to - from }, (_, i) => from + i);
+
+/** A real store, whose compactor runs on a driven clock. */
+class Store {
+  kv!: LevelKv;
+  compactor!: StoreCompactor;
+  isLowOnSpace = false;
+  /** The size on disk of all ranges that were compacted. */
+  compactedBytes = 0;
+  /** Runs before each range is compacted. */
+  onCompact = (): void => undefined;
+  private readonly path = mkdtempSync(join(tmpdir(), "quorumq-compact-"));
+  private nowMs = 0;
+  private timer = new Signal<() => void>();
+
+  static async create(t: TestContext, writeBufferBytes?: number): Promise<Store> {
+    const store = new Store();
+    await store.open(writeBufferBytes);
+    t.after(() => store.kv.close().finally(() => rmSync(store.path, { recursive: true })));
+    return store;
   }
 
-  async diskBytes(): Promise<number> {
-    return this.live + this.garbage;
+  async open(writeBufferBytes: number = constants.writeBufferBytesMin): Promise<void> {
+    const kv = await createLevelKv(this.path, { createIfMissing: true, writeBufferBytes });
+    const compact = kv.compact.bind(kv);
+    kv.compact = async (gte, lt) => {
+      this.compactedBytes += await kv.sizeOf(gte, lt);
+      this.onCompact();
+      return compact(gte, lt);
+    };
+    const ignore = () => undefined;
+    const logger = {
+      debug: ignore,
+      info: ignore,
+      warn: ignore,
+      error: ignore,
+      child: () => logger,
+    };
+    this.kv = kv;
+    this.timer = new Signal();
+    this.compactor = new StoreCompactor({
+      kv,
+      logger,
+      isLowOnSpace: () => this.isLowOnSpace,
+      clock: { monotonicMs: () => this.nowMs, wallMs: () => 0 },
+      timers: {
+        after: (_ms, callback) => {
+          this.timer.resolve(callback);
+          return { cancel: ignore };
+        },
+        soon: (callback) => callback(),
+      },
+      onFatal: (error) => assert.fail(String(error)),
+    });
+    kv.setCompactor(this.compactor);
   }
 
-  async sizeOf(gte: Buffer, lt: Buffer): Promise<number> {
-    const [from, to] = [position(gte), position(lt)];
-    return Math.round((await this.diskBytes()) * Math.max(0, to - from));
+  /** Fires the compactor's timer once per second, and waits until it has set the next one. */
+  async run(seconds: number): Promise<void> {
+    for (let i = 0; i < seconds; i++) {
+      const fire = await this.timer.promise;
+      this.timer = new Signal();
+      this.nowMs += 1000;
+      fire();
+      await this.timer.promise;
+    }
   }
 
-  async compact(gte: Buffer, lt: Buffer): Promise<void> {
-    this.compacted.push(`${gte.toString("hex")}-${lt.toString("hex")}`);
-    this.cells.fill(0, Math.floor(position(gte) * 64), Math.ceil(position(lt) * 64));
+  async put(keyOf: KeyOf, all: readonly number[], bytes: number): Promise<void> {
+    const value = Buffer.alloc(bytes, 1);
+    const step = Math.ceil(MiB / bytes);
+    for (let from = 0; from < all.length; from += step) {
+      const batch = this.kv.batch();
+      for (const number of all.slice(from, from + step)) batch.put(keyOf(number), value);
+      await batch.write();
+    }
   }
 
-  write(bytes: number): void {
-    this.writtenBytes += bytes;
-    for (const i of this.cells.keys()) this.cells[i] = (this.cells[i] ?? 0) + bytes / 64;
+  remove(keyOf: KeyOf, all: readonly number[]): Promise<void> {
+    const batch = this.kv.batch();
+    for (const number of all) batch.del(keyOf(number));
+    return batch.write();
+  }
+
+  /** The size of the tables, which excludes files that LevelDB is about to delete. */
+  tableBytes(): Promise<number> {
+    return this.kv.sizeOf(Buffer.from("!"), Buffer.from("~"));
+  }
+
+  async assertBelow(bytes: number): Promise<void> {
+    const found = await this.tableBytes();
+    assert.ok(found < bytes, `${found} bytes`);
   }
 }
 
-/** Position of a key among those that begin with P, 0..1. */
-function position(key: Buffer): number {
-  const first = key[0] as number;
-  if (first !== 0x50) return first < 0x50 ? 0 : 1;
-  return key.readUIntBE(1, 5) / 2 ** 40;
-}
-
-function start(kv: SizedKv, isLowOnSpace = () => false) {
-  const timers: (() => void)[] = [];
-  const rounds: unknown[] = [];
-  const compactor = new StoreCompactor({
-    kv,
-    isLowOnSpace,
-    clock: { monotonicMs: () => 0, wallMs: () => 0 },
-    timers: {
-      after: (_ms, callback) => {
-        timers.push(callback);
-        return { cancel: () => timers.splice(timers.indexOf(callback), 1) };
-      },
-      soon: (callback) => callback(),
-    },
-    logger: {
-      debug: () => undefined,
-      info: (_text, fields) => rounds.push(fields),
-      warn: () => undefined,
-      error: () => undefined,
-      child() {
-        return this;
-      },
-    },
-    onFatal: (error) => {
-      throw error;
-    },
+class Signal<T> {
+  resolve!: (value: T) => void;
+  readonly promise = new Promise<T>((resolve) => {
+    this.resolve = resolve;
   });
-  /** Fires every timer once. */
-  const fireTimers = async () => {
-    for (const callback of timers.splice(0)) callback();
-    await new Promise(setImmediate);
-  };
-  return { compactor, fireTimers, rounds };
 }
 
-test("a store with growing garbage stays within a limit, compacted range by range", async () => {
-  const kv = new SizedKv();
-  kv.live = 100 * MiB;
-  const { fireTimers } = start(kv);
-  let most = 0;
-  for (let i = 0; i < 2_000; i++) {
-    kv.write(10 * MiB);
-    most = Math.max(most, kv.live + kv.garbage);
-    await fireTimers();
+for (const [name, keyOf, count, bytes] of [
+  ["large rows", ordered, 16, 500 * KiB],
+  ["small rows under random keys", hashed, 8000, 500],
+] as const) {
+  test(`a quiet store frees the space of ${name}`, async (t) => {
+    const store = await Store.create(t);
+    await store.put(keyOf, numbers(0, count), bytes);
+    await store.run(30);
+    await store.remove(keyOf, numbers(0, count));
+    await store.run(15);
+    await store.assertBelow((count * bytes) / 10);
+  });
+}
+
+test("rows that were written and deleted within one write buffer are freed", async (t) => {
+  const store = await Store.create(t, constants.writeBufferBytes);
+  await store.put(ordered, numbers(0, 64), 64 * KiB);
+  await store.remove(ordered, numbers(0, 64));
+  await store.run(15);
+  assert.ok((await store.kv.diskBytes()) < 400 * KiB);
+});
+
+test("rows that were deleted before a restart are freed, and others are kept", async (t) => {
+  const store = await Store.create(t);
+  await store.put(results, numbers(0, 64), 64 * KiB);
+  await store.put(ordered, numbers(0, 100), 100);
+  await store.remove(results, numbers(0, 64));
+  await store.kv.close();
+  await store.open();
+  await store.run(15);
+  await store.assertBelow(400 * KiB);
+  assert.ok((await store.kv.getMany(numbers(0, 100).map(ordered))).every(Boolean));
+});
+
+test("a few large rows among many small ones are freed", async (t) => {
+  const store = await Store.create(t);
+  const isLarge = (number: number) => number % 500 === 0;
+  const all = numbers(0, 5000);
+  await store.put(ordered, all, 20);
+  await store.put(ordered, all.filter(isLarge), 500 * KiB);
+  await store.run(30);
+  await store.remove(ordered, all.filter(isLarge));
+  await store.run(15);
+  await store.assertBelow(500 * KiB);
+});
+
+test("a store that only grows is never compacted, even after a restart", async (t) => {
+  const store = await Store.create(t);
+  for (let round = 0; round < 4; round++) {
+    await store.put(ordered, numbers(32 * round, 32 * round + 32), 64 * KiB);
+    await store.run(5);
   }
-  assert.ok(kv.compacted.length > 10);
-  assert.ok(most < 6 * 128 * MiB, `${most / MiB} MiB`);
+  await store.kv.close();
+  await store.open();
+  await store.run(30);
+  assert.equal(store.compactedBytes, 0);
 });
 
-test("a store that only grows is compacted less and less often", async () => {
-  const kv = new SizedKv();
-  const { fireTimers, rounds } = start(kv);
-  for (let i = 0; i < 2_000; i++) {
-    kv.writtenBytes += 10 * MiB;
-    kv.live += 10 * MiB;
-    await fireTimers();
+test("only the range of the deleted rows is compacted, and only once", async (t) => {
+  const store = await Store.create(t);
+  await store.put(ordered, numbers(0, 128), 64 * KiB);
+  await store.run(30);
+  await store.remove(ordered, numbers(40, 72));
+  await store.run(60);
+  assert.ok(store.compactedBytes < 3 * MiB, `${store.compactedBytes} bytes`);
+  await store.assertBelow(6.5 * MiB);
+});
+
+test("a busy store whose rows expire levels off", async (t) => {
+  const store = await Store.create(t, 8 * MiB);
+  for (let round = 0; round < 10; round++) {
+    await store.put(ordered, numbers(9 * round, 9 * round + 9), 512 * KiB);
+    if (round > 0) await store.remove(ordered, numbers(9 * round - 9, 9 * round));
+    await store.run(5);
+    await store.assertBelow(24 * MiB);
   }
-  assert.ok(rounds.length >= 2 && rounds.length <= 7, `${rounds.length} rounds`);
 });
 
-test("the compactor does nothing while little is written", async () => {
-  const kv = new SizedKv();
-  kv.live = 1000 * MiB;
-  const { fireTimers } = start(kv);
-  for (let i = 0; i < 50; i++) await fireTimers();
-  assert.deepEqual(kv.compacted, []);
-});
+for (const trigger of ["low free space", "an operator"]) {
+  test(`${trigger} frees garbage that is otherwise too sparse`, async (t) => {
+    const store = await Store.create(t);
+    const all = numbers(0, 4000);
+    await store.put(ordered, all, KiB);
+    await store.run(30);
+    await store.remove(
+      ordered,
+      all.filter((number) => number % 16 === 8),
+    );
+    if (trigger === "an operator") store.compactor.start();
+    else store.isLowOnSpace = true;
+    await store.run(6);
+    assert.equal(store.compactor.isRunning, false);
+    await store.assertBelow(3950 * KiB);
+  });
+}
 
-test("the compactor can stop in the middle of its work", async () => {
-  const kv = new SizedKv();
-  const { compactor, fireTimers } = start(kv);
-  kv.write(2_000 * MiB);
-  await fireTimers();
-  const begun = kv.compacted.length;
-  assert.ok(begun >= 1);
-  await compactor.stop();
-  assert.equal(kv.compacted.length, begun);
-});
-
-test("when space is short, removed rows free their bytes within two checks", async () => {
-  const kv = new SizedKv();
-  let isLowOnSpace = false;
-  const { fireTimers } = start(kv, () => isLowOnSpace);
-  kv.write(50 * MiB);
-  kv.removedRows = 1000;
-  for (let i = 0; i < 10; i++) await fireTimers();
-  assert.deepEqual(kv.compacted, []);
-  isLowOnSpace = true;
-  for (let i = 0; i < 2; i++) await fireTimers();
-  assert.equal(kv.garbage, 0);
-  const { length } = kv.compacted;
-  for (let i = 0; i < 10; i++) await fireTimers();
-  assert.equal(kv.compacted.length, length, "nothing more was removed");
+test("a store can be closed in the middle of a compaction", async (t) => {
+  const store = await Store.create(t);
+  await store.put(ordered, numbers(0, 32), 64 * KiB);
+  const closed = new Signal<Promise<void>>();
+  store.onCompact = () => {
+    if (store.compactedBytes > 0) setImmediate(() => closed.resolve(store.kv.close()));
+  };
+  store.compactor.start();
+  void store.run(1);
+  await closed.promise;
 });
 
 test("a range compaction finishes despite continuous writes", async (t) => {

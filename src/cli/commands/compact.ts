@@ -1,0 +1,38 @@
+/** `quorumq compact`: frees the disk space of deleted data. */
+import { createHttpClient } from "../../client/http/client.ts";
+import type { HttpClient } from "../../client/http/types/client.ts";
+import { cliExitCodes } from "../exit-codes.ts";
+import type { CliSession } from "../session.ts";
+
+const pollMs = 500;
+
+export async function runCompact(session: CliSession): Promise<number> {
+  const nodes: { node: string; bytesBefore: number; bytesAfter: number }[] = [];
+  // One at a time, so that the other replicas are at full speed.
+  for (const [node, client] of await clientsByNode(session)) {
+    const started = await client.startCompaction();
+    let state = started;
+    while (state.isRunning) {
+      await session.sleep(pollMs);
+      state = await client.compaction();
+    }
+    nodes.push({ node, bytesBefore: started.diskBytes, bytesAfter: state.diskBytes });
+  }
+  const rows = nodes.map(({ node, bytesBefore, bytesAfter }) => [node, bytesBefore, bytesAfter]);
+  session.output.print({ nodes }, () => [
+    session.output.table(["NODE", "BYTES BEFORE", "BYTES AFTER"], rows),
+  ]);
+  return cliExitCodes.ok;
+}
+
+/** Without replicas, one request reaches every store. */
+async function clientsByNode(session: CliSession): Promise<[string, HttpClient][]> {
+  const endpoint = await session.http();
+  const { nodes } = await endpoint.clusterNodes();
+  const { groups } = await endpoint.raftStatus();
+  const isReplicated = groups.some(({ voters, learners }) => voters.length + learners.length > 1);
+  if (!isReplicated) return [["all", endpoint]];
+  const { timeoutMs, tokenFor, tls } = await session.connection();
+  const options = { token: tokenFor("http"), tls, timeoutMs, effects: session.effects };
+  return nodes.map(({ id, http }) => [id, createHttpClient({ ...options, endpoints: http })]);
+}

@@ -1,0 +1,66 @@
+/** The disk space of removed tasks comes back on every node. */
+import assert from "node:assert/strict";
+import { afterEach, test } from "node:test";
+import { MiB } from "../../../src/base/constants/index.ts";
+import { createHttpClient, createProducer } from "../../../src/client/index.ts";
+import { runCli } from "../cli/run.ts";
+import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
+
+const removedBytes = 48 * MiB;
+/** Generous, because the journal alone takes 2 MiB per node. */
+const remainingBytes = removedBytes / 4;
+
+let cluster: Cluster;
+
+afterEach(() => cluster.stop());
+
+const clientOf = ({ url }: ClusterNode) => createHttpClient({ endpoints: url });
+
+async function fillAndPurge(): Promise<void> {
+  const endpoints = cluster.up.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
+  const producer = createProducer({ endpoints });
+  const payloads = new Array<Buffer>(4).fill(Buffer.alloc(MiB / 2, 1));
+  for (let bytes = 0; bytes < removedBytes; bytes += 2 * MiB) {
+    await producer.enqueueMany("photos", payloads);
+  }
+  await producer.close();
+  const http = createHttpClient({ endpoints: cluster.up.map(({ url }) => url) });
+  await http.purge("photos", { states: ["ready"] });
+}
+
+function untilSmall(node: ClusterNode): Promise<true> {
+  const poll = async () => (await clientOf(node).compaction()).diskBytes < remainingBytes || null;
+  return cluster.until(`the space of ${node.id}`, poll, 120_000);
+}
+
+test("every replica frees the space of a purge, although one lagged and another was killed", async () => {
+  cluster = await Cluster.start();
+  await cluster.newestLevel();
+  const [lagging, killed] = await cluster.followers();
+  assert.ok(lagging && killed);
+  // The others keep the log for it.
+  await lagging.kill();
+  await fillAndPurge();
+  await lagging.start();
+  await killed.kill();
+  await killed.start();
+  for (const node of cluster.nodes) await untilSmall(node);
+});
+
+const modes: Record<string, ClusterSetup> = {
+  "a Raft cluster": { shards: 2 },
+  "a hash-routed cluster": { hashed: true },
+};
+
+for (const [mode, setup] of Object.entries(modes)) {
+  test(`quorumq compact rewrites every store of ${mode}`, async () => {
+    cluster = await Cluster.start(setup);
+    await cluster.newestLevel();
+    const env = { QUORUMQ_HTTP: cluster.node("n1").url };
+    const { stdout, stderr } = await runCli(["compact", "--json"], { env });
+    assert.match(stdout, /"bytesAfter":[1-9]/, stderr);
+    const counts = () => cluster.nodes.map(({ log }) => log.split("store compacted").length - 1);
+    const areLogged = async () => counts().every((count) => count >= (setup.shards ?? 1)) || null;
+    await cluster.until("the log lines", areLogged);
+  });
+}
