@@ -2,7 +2,7 @@
 
 import { TopQueues } from "../../base/top-queues.ts";
 import { QuorumQError } from "../../client/errors.ts";
-import { fetchNode, readText } from "../../client/http/direct-fetch.ts";
+import { fetchText } from "../../client/http/direct-fetch.ts";
 import type { HttpClient } from "../../client/http/types/client.ts";
 import type { ClusterNode } from "../../client/http/types/cluster.ts";
 import type { QueueRecord } from "../../client/http/types/queues.ts";
@@ -144,19 +144,14 @@ export class TopSampler {
     const { timers } = this.session.effects;
     const timer = timers.after(scrapeMs, () => abort.abort());
     try {
-      const response = await fetchNode(new URL("/metrics", url), {
+      const { status, text } = await fetchText(new URL("/metrics", url), {
         signal: abort.signal,
         timers,
         tls: this.tls,
         headers: this.token ? { authorization: `Bearer ${this.token}` } : {},
       });
-      if (!response.ok) {
-        this.isDenied ||= response.status === 401 || response.status === 403;
-        await response.body?.cancel();
-        return null;
-      }
-      const text = await readText(response);
-      if (text === null) return null;
+      this.isDenied ||= status === 401 || status === 403;
+      if (status !== 200 || text === null) return null;
       const metrics = new Exposition(text);
       return { atMs: this.session.effects.clock.monotonicMs(), metrics };
     } catch {

@@ -1,5 +1,6 @@
 /** Implements the HTTP client for one cluster. The calls are documented in types/. */
 
+import { UniqueCalls } from "./unique-calls.ts";
 import { constants } from "../../base/constants/index.ts";
 import { pickLimitRule } from "../../base/limit-rules.ts";
 import { pickTaskFields } from "../../base/task/fields.ts";
@@ -90,6 +91,7 @@ function pick<T extends object, K extends keyof T>(from: T, ...names: K[]): Pick
 // Tasks
 
 function taskCalls(http: HttpRequester): HttpTasks & HttpUniques {
+  const uniqueCalls = new UniqueCalls(http);
   const listTasks: HttpTasks["listTasks"] = async (options = {}) => {
     const { state, queue: command, tag, text, limit, cursor } = options;
     const from = formatOptionalTime("from", options.from);
@@ -129,12 +131,7 @@ function taskCalls(http: HttpRequester): HttpTasks & HttpUniques {
       const { priority, maxAttempts, delaySeconds } = options;
       const own = { command: queue, priority, maxAttempts, delaySeconds };
       const fields = { ...own, ...pickUniqueFields(options), ...pickTaskFields(options) };
-      const body = withValue(fields, "payload", payload);
-      // A retry finds the task of the first attempt only if that is sure to hold the key still. With
-      // `refuse` it would conflict with that task.
-      const heldUntilMs = http.clock.monotonicMs() + (options.uniqueSeconds ?? 0) * 1000;
-      const isRepeatable = options.onRepeat !== "refuse" && heldUntilMs > http.deadlineOf(options);
-      return http.post("uniqueTask", "/v1/tasks/unique", options, { body, isRepeatable });
+      return uniqueCalls.send(withValue(fields, "payload", payload), options);
     },
     getTask: async (id, options) =>
       http.get("task", readPath(encodePath`/v1/tasks/${id}`, options), options),

@@ -1,16 +1,17 @@
 /**
- * A fetch that bypasses the web proxy and supports client certificates.
+ * Sends HTTP requests with node:http, which takes a fraction of the CPU time of fetch, bypasses the
+ * web proxy, and supports client certificates.
  *
  * From Node 24 on, and in other runtimes, fetch can honor HTTP_PROXY. That variable is set for web
- * traffic, and such a proxy rejects or cannot reach local and internal hosts. So when a proxy is
- * set, nodes are contacted directly, and the proxy (subject to NO_PROXY) is used only for nodes
+ * traffic, and such a proxy rejects or cannot reach local and internal hosts. So
+ * nodes are contacted directly, and the proxy (subject to NO_PROXY) is used only for nodes
  * that are unreachable from here.
  *
  * An undici Agent could do the same, but bundling it adds 770 KB to the SDK and doubles its load
  * time (measured with undici 6 on Node 20).
  */
 
-import { Agent as HttpAgent, type IncomingMessage, request as requestHttp } from "node:http";
+import { Agent as HttpAgent, type IncomingHttpHeaders, IncomingMessage, request as requestHttp } from "node:http";
 import { Agent as HttpsAgent, request as requestHttps } from "node:https";
 import { Readable } from "node:stream";
 import { constants } from "../../base/constants/index.ts";
@@ -21,6 +22,7 @@ export interface NodeFetchInit {
   readonly method?: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string | undefined;
+  /** Aborts the request. It keeps a listener, so each request needs its own. */
   readonly signal: AbortSignal;
   readonly timers: ClientEffects["timers"];
   /** TLS settings for https. Defaults to Node's bundled CAs and no client certificate. */
@@ -29,10 +31,13 @@ export interface NodeFetchInit {
 
 const proxyNames = ["http_proxy", "https_proxy", "all_proxy"];
 
+/** The timeout closes only idle connections. */
+const pooling = { keepAlive: true, timeout: constants.clientIdleConnectionMs };
+
 /** Dedicated agents, because the global ones use the proxy. */
 const agents = {
-  http: new HttpAgent({ keepAlive: true }),
-  https: new HttpsAgent({ keepAlive: true }),
+  http: new HttpAgent(pooling),
+  https: new HttpsAgent(pooling),
 };
 
 /** One agent per TLS configuration, so that connections are reused. */
@@ -42,7 +47,7 @@ function agentOf(tls: ClientTls): HttpsAgent {
   let agent = secureAgents.get(tls);
   if (agent === undefined) {
     const { serverName: servername, ...pem } = tls;
-    agent = new HttpsAgent({ keepAlive: true, ...pem, ...(servername && { servername }) });
+    agent = new HttpsAgent({ ...pooling, ...pem, ...(servername && { servername }) });
     secureAgents.set(tls, agent);
   }
   return agent;
@@ -66,16 +71,44 @@ export function hasProxy(env: Readonly<Record<string, string | undefined>>): boo
 
 /** Like fetch, but without following redirects. @throws TypeError with the reason as its cause */
 export async function fetchNode(url: URL, init: NodeFetchInit): Promise<Response> {
-  const { timers: _, tls, body = null, ...plain } = init;
+  const response = await open(url, init);
+  return response instanceof IncomingMessage ? responseOf(response) : response;
+}
+
+/** A response with its whole body. */
+export interface TextResponse {
+  readonly status: number;
+  /** By lowercase name. */
+  readonly headers: IncomingHttpHeaders;
+  /** Null if the body is larger than `constants.clientResponseBytes`; the connection is then dropped. */
+  readonly text: string | null;
+}
+
+/** Like `fetchNode`, but reads the body, and creates no web streams. */
+export async function fetchText(url: URL, init: NodeFetchInit): Promise<TextResponse> {
+  const response = await open(url, init);
+  if (response instanceof IncomingMessage) {
+    const { statusCode: status = 0, headers } = response;
+    return { status, headers, text: await readText(response) };
+  }
+  const { status, headers, body } = response;
+  const text = body === null ? "" : await readText(Readable.fromWeb(body));
+  return { status, headers: Object.fromEntries(headers), text };
+}
+
+async function open(url: URL, init: NodeFetchInit): Promise<IncomingMessage | Response> {
+  const byProxy = () => {
+    const { timers: _timers, tls: _tls, body = null, ...plain } = init;
+    return fetch(url, { ...plain, body, redirect: "manual" });
+  };
   // fetch has no option for certificates.
-  if (tls !== undefined && url.protocol === "https:") return fetchDirectly(url, init);
-  const byProxy = () => fetch(url, { ...plain, body, redirect: "manual" });
-  if (!hasProxy(process.env) || proxied.has(url.origin)) return byProxy();
+  const mayUseProxy = init.tls === undefined || url.protocol !== "https:";
+  if (mayUseProxy && proxied.has(url.origin)) return byProxy();
   try {
-    return await fetchDirectly(url, init);
+    return await openDirectly(url, init);
   } catch (error) {
     const cause = (error as Error).cause as { readonly code?: unknown } | undefined;
-    if (!unreachable.has(cause?.code)) throw error;
+    if (!mayUseProxy || !unreachable.has(cause?.code) || !hasProxy(process.env)) throw error;
     // If the proxy fails too, the direct error is the more useful one.
     const response = await byProxy().catch(() => Promise.reject(error));
     proxied.add(url.origin);
@@ -83,15 +116,19 @@ export async function fetchNode(url: URL, init: NodeFetchInit): Promise<Response
   }
 }
 
-function fetchDirectly(url: URL, init: NodeFetchInit): Promise<Response> {
-  const { body, timers, tls, ...options } = init;
+function openDirectly(url: URL, init: NodeFetchInit): Promise<IncomingMessage> {
+  const { method = "GET", headers = {}, body, signal, timers, tls } = init;
   const isSecure = url.protocol === "https:";
-  const secure = tls === undefined ? agents.https : agentOf(tls);
-  const agent = isSecure ? secure : agents.http;
+  const agent = !isSecure ? agents.http : tls === undefined ? agents.https : agentOf(tls);
   return new Promise((resolve, reject) => {
-    const request = (isSecure ? requestHttps : requestHttp)(url, { ...options, agent });
-    request.once("response", (message) => resolve(responseOf(message)));
-    request.once("error", (cause) => reject(new TypeError("fetch failed", { cause })));
+    signal.throwIfAborted();
+    const request = (isSecure ? requestHttps : requestHttp)(url, { method, headers, agent });
+    // Node omits the length for some methods, such as DELETE.
+    if (body !== undefined) request.setHeader("content-length", Buffer.byteLength(body));
+    // This is cheaper than the option `signal`, which watches the whole life of the stream.
+    signal.addEventListener("abort", () => request.destroy(signal.reason));
+    request.on("response", resolve);
+    request.on("error", (cause) => reject(new TypeError("fetch failed", { cause })));
     request.once("socket", (socket) => {
       if (!socket.connecting) return;
       const timer = timers.after(constants.clientConnectMs, () => {
@@ -119,18 +156,20 @@ function responseOf(message: IncomingMessage): Response {
   return new Response(body, { status, headers });
 }
 
-/**
- * Reads a response body as a string. Returns null, and drops the connection, if it is larger than
- * `constants.clientResponseBytes`.
- */
-export async function readText(response: Response): Promise<string | null> {
-  const chunks: Uint8Array[] = [];
-  let bytes = 0;
-  // Leaving the loop cancels the rest of the body.
-  for await (const chunk of response.body ?? []) {
-    bytes += chunk.length;
-    if (bytes > constants.clientResponseBytes) return null;
-    chunks.push(chunk);
-  }
-  return Buffer.concat(chunks).toString("utf8");
+function readText(body: Readable): Promise<string | null> {
+  return new Promise((resolve, reject) => {
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+    // The connection broke before this function was called.
+    if (body.destroyed) reject(body.errored);
+    body.on("error", reject);
+    body.on("end", () => resolve(Buffer.concat(chunks, bytes).toString("utf8")));
+    body.on("data", (chunk: Buffer) => {
+      chunks.push(chunk);
+      bytes += chunk.length;
+      if (bytes <= constants.clientResponseBytes) return;
+      resolve(null);
+      body.destroy();
+    });
+  });
 }

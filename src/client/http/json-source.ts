@@ -25,6 +25,11 @@ export function compactJson(text: string): string {
   return text.replace(/("(?:[^"\\]|\\.)*")|\s+/gu, "$1");
 }
 
+/** Returns whether a character is neither whitespace nor one of `,]}`, which end a literal. */
+function isInLiteral(code: number): boolean {
+  return code > 32 && code !== 44 && code !== 93 && code !== 125;
+}
+
 /** Scans valid JSON source in step with its parsed value. */
 class SourceScanner {
   private readonly text: string;
@@ -92,11 +97,7 @@ class SourceScanner {
     const first = this.text[this.at];
     if (first === '"') this.skipString();
     else if (first === "{" || first === "[") this.skipNested();
-    else {
-      const end = /[\s,\]}]|$/gu;
-      end.lastIndex = this.at;
-      this.at = end.exec(this.text)?.index ?? this.text.length;
-    }
+    else while (isInLiteral(this.text.charCodeAt(this.at))) this.at++;
   }
 
   private skipNested(): void {

@@ -1,7 +1,7 @@
 /**
  * Performs one attempt of an HTTP request: one endpoint and the redirects that follow from it.
  *
- * Redirects are handled here because fetch drops `Authorization` on a cross-origin redirect (WHATWG
+ * Redirects keep the `Authorization` header, which fetch drops on a cross-origin redirect (WHATWG
  * fetch, "HTTP-redirect fetch"). Requests go only to configured endpoints and to addresses that the
  * cluster lists as members, since a body can be as sensitive as the token.
  */
@@ -16,7 +16,7 @@ import { type ClientTls, TlsLoader, type TlsSource } from "../tls.ts";
 import { TokenCache, type TokenSource } from "../token.ts";
 import { userAgent } from "../worker/worker-name.ts";
 import { jsonField } from "./decode.ts";
-import { fetchNode, readText } from "./direct-fetch.ts";
+import { fetchText } from "./direct-fetch.ts";
 import { parseResponse } from "./json-source.ts";
 import { UnresponsiveNodes } from "./unresponsive-nodes.ts";
 
@@ -238,9 +238,9 @@ export class HttpSender {
     if (body !== undefined) headers["content-type"] = "application/json";
     const init = { method, headers, body, timers, tls, signal: abort.signal };
     try {
-      const response = await fetchNode(url, init);
-      const text = await readText(response);
-      const header = (name: string) => response.headers.get(name);
+      const response = await fetchText(url, init);
+      const { text } = response;
+      const header = (name: string) => response.headers[name]?.toString() ?? null;
       return {
         kind: "responded",
         // Status 500, because a retry would get the same oversized response.

@@ -33,6 +33,9 @@ export interface HttpUniques {
    * An attempt that may have succeeded is retried only if `uniqueSeconds` exceeds the call's time
    * limit. Otherwise its task could have released the key, and the retry would create a second one.
    *
+   * Calls that are made in the same event-loop iteration share a request, and succeed or fail
+   * individually. `Producer.enqueue` with a `uniqueKey` is faster still, and can always retry.
+   *
    * @throws QuorumQError idempotency_conflict if the key is held and `onRepeat` is `refuse`;
    *   unknown_outcome if the task may have been created
    * @example
