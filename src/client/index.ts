@@ -20,6 +20,7 @@ export type { WireCluster } from "../api/protobuf/events.ts";
 export type { CreateAcks } from "../api/protobuf/received-ack-coder.ts";
 export type { HealthWarningKind as FindingKind } from "../base/health-warning.ts";
 export type { TaskFields } from "../base/task/fields.ts";
+export type { UniqueFields, UniqueOutcome } from "../base/task/unique.ts";
 export * from "./coordination/fence.ts";
 export * from "./coordination/leader-elector.ts";
 export type { ElectorLogger, LeaseOptions } from "./coordination/lease-holder.ts";

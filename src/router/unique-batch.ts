@@ -4,7 +4,7 @@
  */
 
 import { assert } from "../base/assert.ts";
-import { asBuffer, ByteWriter } from "../base/bytes.ts";
+import { asBuffer, ByteWriter, latin1Bytes } from "../base/bytes.ts";
 import { constants, KiB } from "../base/constants/index.ts";
 import { errorCodes, QueueError } from "../base/errors.ts";
 import type { WorkStep } from "../base/fair-scheduler.ts";
@@ -167,7 +167,11 @@ export class UniqueBatch implements CreateBatch {
         const create = creates[sent] as UniqueCreate;
         const { command } = create;
         if (runId)
-          command.key = asBuffer(runIdOfBlock(runId, create.item, 1)).subarray(0, blockKeyBytes);
+          command.key = asBuffer(runIdOfBlock(runId, create.item, 1)).toString(
+            "latin1",
+            0,
+            blockKeyBytes,
+          );
         create.results = results;
         results.areAppliedHere &&= deps.routes.leads(create.shard);
         results.wait.add();
@@ -237,7 +241,7 @@ class UniqueCreate implements CommandCallback {
       results.fail(item, item + 1, priorityError);
     else results.codes[item] = code;
     if (code === 0) {
-      const key = Buffer.from(result.blockKey, "latin1");
+      const key = latin1Bytes(result.blockKey);
       writeTaskId(key, 0, this.shard, results.shardCount, results.ids, 16 * item);
       results.outcomes[item] = outcome;
       results.createdAtMs[item] = result.createdAtMs;

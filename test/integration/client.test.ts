@@ -232,3 +232,54 @@ test("a last attempt counts only if its worker could start it", async () => {
   assert.deepEqual([result?.status, result?.result, begun], ["COMPLETED", 1, 1]);
   await (unheard as WorkerStream | null)?.close();
 });
+
+test("the producer creates unique tasks with every outcome, and shares their keys with HTTP", async () => {
+  const options = { uniqueKey: "ключ", uniqueFor: "waiting", delaySeconds: 600.5 } as const;
+  const first = await producer.enqueue("unique", 1, { ...options, priority: 3, tags: ["a"] });
+  assert.deepEqual([first.outcome, first.duplicate], ["created", false]);
+  const stored = await http.getTask(first.id);
+  assert.deepEqual([stored.priority, stored.tags], [3, ["a"]]);
+  assert.equal(Date.parse(stored.runAt ?? "") - Date.parse(stored.createdAt), 600_500);
+  const outcomes = await producer.enqueueBatch([
+    { queue: "unique", payload: 2, ...options },
+    { queue: "unique", payload: 3 },
+    { queue: "unique", payload: 4, ...options, onRepeat: "postpone" },
+    { queue: "unique", payload: 5, ...options, onRepeat: "refuse" },
+    { queue: "unique", payload: 6, ...options, onRepeat: "replace", latestSeconds: 900 },
+  ]);
+  assert.deepEqual(
+    outcomes.map((one) =>
+      one.kind === "created" ? [one.outcome, one.id === first.id] : one.error.code,
+    ),
+    [
+      ["first", true],
+      [undefined, false],
+      ["postponed", true],
+      "idempotency_conflict",
+      ["replaced", false],
+    ],
+  );
+  const held = await http.create("unique", 7, options);
+  assert.deepEqual([held.outcome, held.duplicate, held.payload], ["first", true, 6]);
+});
+
+test("concurrent createUnique calls get the same tasks and errors as single ones", async () => {
+  const create = (uniqueKey: string, more = {}) =>
+    http.createUnique("merged", { uniqueKey }, { uniqueKey, delaySeconds: 600, ...more });
+  const [a, again, b, refused, invalid] = await Promise.all([
+    create("a"),
+    create("a"),
+    create("b"),
+    create("a", { onRepeat: "refuse" }).catch((error: QuorumQError) => error.code),
+    create("c", { onRepeat: "replace" }).catch((error: QuorumQError) => error.field),
+  ]);
+  assert.deepEqual(
+    [a.outcome, b.outcome, refused, invalid],
+    ["created", "created", "idempotency_conflict", "onRepeat"],
+  );
+  assert.deepEqual(
+    [again.outcome, again.id, again.runAt, again.createdAt],
+    ["first", a.id, a.runAt, a.createdAt],
+  );
+  assert.deepEqual(await create("a"), again);
+});

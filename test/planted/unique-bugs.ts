@@ -13,7 +13,7 @@ export const uniqueBugs: readonly Planted[] = [
     id: "K2",
     what: "the removal of an old task frees the key that a new one holds",
     file: "src/features/unique/commands.ts",
-    find: "if (holder && !state.block(holder.blockKey)) state",
+    find: "if (holder && !loadedBlock(state, holder.blockKey)) state",
     put: "if (holder) state",
   },
   {

@@ -1,10 +1,12 @@
 /** Debounced unique tasks: the newest payload runs last, and in time. */
+
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { errorCodes } from "../../src/base/errors.ts";
 import { featureLevels } from "../../src/base/feature-level.ts";
 import { encodeMetadata } from "../../src/base/task/metadata.ts";
 import type { UniqueRule } from "../../src/base/task/unique.ts";
+import { moduleRegistry } from "../../src/node/features.ts";
 import { Driver, tenant } from "./driver.ts";
 import { recordsOf } from "./ops.ts";
 
@@ -161,4 +163,29 @@ test("only a task that is unfinished or completed holds its key for the window",
     else await shard.settle((await shard.claim(queue))[0], end);
     equal((await create(shard, { rule: hourly })) === first, end === "complete", end);
   }
+});
+
+test("a retry finds its task after a restart, although the task's retention is short", async () => {
+  const shard = await Driver.start();
+  const command = {
+    kind: "createUnique",
+    tenant,
+    queue,
+    priority: 0,
+    delayMs: 0,
+    record: recordsOf([{ payload: "1", max: 1, delayMs: 0, runAtMs: 0 }]),
+    rules: encodeMetadata({ doneRetentionSeconds: 1, deadRetentionSeconds: 1 }),
+    rule: { ...debounce, key: "doc" },
+    key: Buffer.from("01890a5dac96774bbcceb3020998", "hex").toString("latin1"),
+  } as const;
+  equal(moduleRegistry.levelOf(command), featureLevels.layout);
+  equal(moduleRegistry.levelOf({ ...command, key: null }), featureLevels.second);
+  await shard.run(command);
+  const newest = await create(shard);
+  await shard.advance(30_000);
+  await shard.restart();
+  const retry = await shard.run(command);
+  ok(retry.kind === "unique");
+  deepEqual([retry.outcome, retry.blockKey], ["created", command.key]);
+  deepEqual(await claimAll(shard), [newest]);
 });

@@ -1,6 +1,5 @@
 /** Implements the HTTP client for one cluster. The calls are documented in types/. */
 
-import { UniqueCalls } from "./unique-calls.ts";
 import { constants } from "../../base/constants/index.ts";
 import { pickLimitRule } from "../../base/limit-rules.ts";
 import { pickTaskFields } from "../../base/task/fields.ts";
@@ -37,6 +36,7 @@ import type { HttpUniques } from "./types/unique.ts";
 import type { HttpWebhooks } from "./types/webhooks.ts";
 import type { ClaimOptions, HolderOptions, HttpWork } from "./types/work.ts";
 import type { HttpWorkflows, WorkflowItem } from "./types/workflows.ts";
+import { UniqueCalls } from "./unique-calls.ts";
 
 /**
  * @param retryMs - how long a call that had no effect is retried; by default until its deadline
@@ -130,7 +130,7 @@ function taskCalls(http: HttpRequester): HttpTasks & HttpUniques {
       checkTaskOptions(options);
       const { priority, maxAttempts, delaySeconds } = options;
       const own = { command: queue, priority, maxAttempts, delaySeconds };
-      const fields = { ...own, ...pickUniqueFields(options), ...pickTaskFields(options) };
+      const fields = Object.assign(own, pickUniqueFields(options), pickTaskFields(options));
       return uniqueCalls.send(withValue(fields, "payload", payload), options);
     },
     getTask: async (id, options) =>

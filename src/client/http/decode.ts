@@ -109,7 +109,7 @@ interface FieldRule {
   /** `string`, `number`, `boolean`, `digits` (a number sent as a string), `any` or a record. */
   readonly type: string;
   /** `array` or `map` if the field holds several values of `type`. */
-  readonly container?: string;
+  readonly container?: string | undefined;
   /**
    * What an absent field becomes: `error`, `undefined`, `omit` (no property) or `default`, which is
    * `value`. An empty string counts as absent unless this is `error`.
@@ -118,7 +118,15 @@ interface FieldRule {
   readonly value?: unknown;
 }
 
-const records: Readonly<Record<string, readonly FieldRule[]>> = table;
+/** The rules by record. All have the same properties, which makes decoding faster. */
+const records = new Map(
+  Object.entries<readonly FieldRule[]>(table).map(([record, rules]) => [
+    record,
+    rules.map(({ name, wire = name, type, container, absent, value }) => {
+      return { name, wire, type, container, absent, value, isRecord: type in table };
+    }),
+  ]),
+);
 
 /** @throws QuorumQError internal if a required field is missing, so the peer is not a node */
 export function decodeResponse<Name extends keyof Responses>(name: Name, body: unknown) {
@@ -126,11 +134,11 @@ export function decodeResponse<Name extends keyof Responses>(name: Name, body: u
 }
 
 function decodeValue(type: string, value: unknown): unknown {
-  const rules = records[type];
+  const rules = records.get(type);
   if (rules === undefined) return type === "digits" ? Number(value) : value;
   const record: Record<string, unknown> = {};
   for (const rule of rules) {
-    const { name, wire = name, absent } = rule;
+    const { name, wire, absent } = rule;
     const field = jsonField(value, wire);
     if (isPresent(rule, field)) record[name] = decodeField(rule, field as object);
     else if (absent === "error") throw missing(wire);
@@ -139,10 +147,14 @@ function decodeValue(type: string, value: unknown): unknown {
   return record;
 }
 
-function isPresent({ type, container, absent }: FieldRule, field: unknown): boolean {
+function isPresent(
+  { type, container, absent, isRecord }: FieldRule & { readonly isRecord: boolean },
+  field: unknown,
+): boolean {
+  if (field === undefined) return false;
   if (container === "array") return Array.isArray(field);
-  if (type === "any") return field !== undefined;
-  if (type in records) return field !== undefined && field !== null;
+  if (type === "any") return true;
+  if (isRecord) return field !== null;
   const expected = type === "digits" ? "string" : type;
   return typeof field === expected && (field !== "" || absent === "error");
 }

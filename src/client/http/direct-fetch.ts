@@ -11,7 +11,12 @@
  * time (measured with undici 6 on Node 20).
  */
 
-import { Agent as HttpAgent, type IncomingHttpHeaders, IncomingMessage, request as requestHttp } from "node:http";
+import {
+  Agent as HttpAgent,
+  type IncomingHttpHeaders,
+  IncomingMessage,
+  request as requestHttp,
+} from "node:http";
 import { Agent as HttpsAgent, request as requestHttps } from "node:https";
 import { Readable } from "node:stream";
 import { constants } from "../../base/constants/index.ts";

@@ -52,7 +52,8 @@ export class UniqueCalls {
       onRepeat === "postpone" ||
       body.length > constants.clientMergedCallChars ||
       nowMs < this.aloneUntilMs;
-    if (isAlone) return http.post("uniqueTask", "/v1/tasks/unique", options, { body, isRepeatable });
+    if (isAlone)
+      return http.post("uniqueTask", "/v1/tasks/unique", options, { body, isRepeatable });
     let group = this.groups.at(-1);
     if (group === undefined) http.effects.timers.soon(() => this.flush());
     if (

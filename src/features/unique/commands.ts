@@ -4,7 +4,7 @@
  * itself, so there is no lock that could outlive the task.
  */
 
-import { asBuffer, ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
+import { asBuffer, ByteReader, ByteWriter, DecodeError, latin1Bytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
@@ -19,7 +19,6 @@ import {
 } from "../../base/task/unique.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { create, createBlock } from "../../queue/commands/create.ts";
-import { prefetchBlock } from "../../queue/commands/task-refs.ts";
 import { encodeRow, enumOf, field, recordOf } from "../../queue/field-codec.ts";
 import { type Footprint, noFootprint } from "../../queue/footprint.ts";
 import type { RedriveGuard } from "../../queue/guard.ts";
@@ -30,7 +29,6 @@ import {
   type QueueModule,
   recoverIfValid,
 } from "../../queue/module.ts";
-import type { Prefetch } from "../../queue/prefetch.ts";
 import { col, isQueued, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { followUpPrefixes, prefixes } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
@@ -52,7 +50,7 @@ export interface CreateUniqueCommand {
    * The block key that the client chose for a new task, by which a retry is recognized; null to
    * derive one. Requires `featureLevels.layout`.
    */
-  readonly key: Buffer | null;
+  readonly key: string | null;
 }
 
 export interface UniqueResult {
@@ -78,22 +76,18 @@ interface Holder {
 
 export const holderPrefix = followUpPrefixes.unique;
 
-/** Returns the key of a holder's row, without the prefix. */
-function holderId({ tenant, queue, rule }: Pick<CreateUniqueCommand, "tenant" | "queue" | "rule">) {
-  return `${tenant}\0${queue}\0${rule.key}`;
+/** Returns the key of a holder's row. */
+function holderKey({
+  tenant,
+  queue,
+  rule,
+}: Pick<CreateUniqueCommand, "tenant" | "queue" | "rule">) {
+  return `${holderPrefix}${tenant}\0${queue}\0${rule.key}`;
 }
 
-function findHolder(state: State, id: string): Holder | null {
-  const row = state.loadedRow(holderPrefix + id);
-  return row ? decodeHolder(row) : null;
-}
-
-/** Prefetches the holder's row, and then the block that it refers to. */
-function prefetchHolder(state: State, id: string): Prefetch[] | null {
-  const key = holderPrefix + id;
-  if (!state.isRowLoaded(key)) return [{ kind: "row", key, isSmall: true }];
-  const holder = findHolder(state, id);
-  return holder && prefetchBlock(state, holder.blockKey, null);
+function loadedBlock(state: State, key: string): TaskBlock | undefined {
+  state.loadBlock(key);
+  return state.block(key);
 }
 
 const holderRow = recordOf<Holder>({
@@ -137,7 +131,7 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
     out.varint(delayMs);
     out.sized(record);
     out.sized(rules ?? noBytes);
-    if (key) out.sized(key);
+    if (key) out.latin1(key);
   },
   decode(input) {
     const [tenant, queue, priority] = [input.latin1(), input.latin1(), input.u8()];
@@ -147,15 +141,12 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
     const rule = { key: uniqueKey, scope, windowMs, onRepeat, latestMs };
     const [delayMs, record, own] = [input.varint(), input.sized(), input.sized()];
     const rules = own.length === 0 ? null : own;
-    const key = input.left > 0 ? input.sized() : null;
+    const key = input.left > 0 ? input.sized().toString("latin1") : null;
     return { kind: "createUnique", tenant, queue, priority, rule, delayMs, record, rules, key };
   },
-  prefetch(state, command) {
-    const missing = prefetchHolder(state, holderId(command));
-    return command.key ? prefetchBlock(state, blockKeyOf(command.key), missing) : missing;
-  },
+  // It needs no prefetch: most keys are new, and reading an absent row is cheap.
   apply(state, command, at) {
-    const earlier = command.key && state.block(blockKeyOf(command.key));
+    const earlier = command.key === null ? undefined : loadedBlock(state, command.key);
     if (earlier) return retried(command, earlier);
     const result = createOne(state, command, at);
     if (result.code === 0) state.tally(tallies[result.outcome]);
@@ -180,8 +171,6 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
   },
 };
 
-const blockKeyOf = (key: Buffer) => key.toString("latin1");
-
 /** Returns the result of the attempt that created the block, whatever has become of its task. */
 function retried({ tenant, queue, rule }: CreateUniqueCommand, block: TaskBlock): UniqueResult {
   const { rules } = block;
@@ -201,9 +190,9 @@ function footprintOfUnique(state: State, command: CreateUniqueCommand): Footprin
     queues,
     bytes,
     refine(store) {
-      if (command.key && store.block(blockKeyOf(command.key))) return noFootprint;
+      if (command.key && store.block(command.key)) return noFootprint;
       const footprint = { tasks: 1, queues, bytes };
-      const row = store.row(holderPrefix + holderId(command));
+      const row = store.row(holderKey(command));
       const holder = row && decodeHolder(row);
       const block = holder && store.block(holder.blockKey);
       if (!holder || !block || !holds(state, rule, holder, block)) return footprint;
@@ -216,12 +205,14 @@ function footprintOfUnique(state: State, command: CreateUniqueCommand): Footprin
 
 function createOne(state: State, command: CreateUniqueCommand, at: LogPosition): UniqueResult {
   const { rule } = command;
-  const holder = findHolder(state, holderId(command));
-  const block = holder ? state.block(holder.blockKey) : undefined;
+  const rowKey = holderKey(command);
+  const row = state.readRow(rowKey);
+  const holder = row && decodeHolder(row);
+  const block = holder && loadedBlock(state, holder.blockKey);
   if (!holder || !block || !holds(state, rule, holder, block)) {
     const code = checkQueueAccepts(state, command);
     if (code !== 0) return resultOf(code);
-    const created = createHolder(state, command, at, state.counters.timeMs, "created");
+    const created = createHolder(state, command, at, state.counters.timeMs, "created", rowKey);
     const isDebounced = rule.onRepeat === "replace" || rule.onRepeat === "postpone";
     if (block && created.code === 0 && isDebounced && hasLevel(state, "rules"))
       supersede(state, block);
@@ -298,16 +289,17 @@ function createHolder(
   at: LogPosition,
   firstMs: number,
   outcome: UniqueOutcome,
+  rowKey = holderKey(command),
 ): UniqueResult {
   const { rule } = command;
   const { timeMs } = state.counters;
   const { code, blockKey } = createTask(state, command, at, outcome);
   if (code !== 0) return resultOf(code);
-  const block = state.block(blockKey) as TaskBlock;
   const due = dueOf(state, command, firstMs);
-  if (due > timeMs) enqueueTasks(state, operations.reschedule, block, [0], due);
+  if (due > timeMs)
+    enqueueTasks(state, operations.reschedule, state.block(blockKey) as TaskBlock, [0], due);
   const holder = { blockKey, firstMs, untilMs: rule.windowMs === 0 ? 0 : timeMs + rule.windowMs };
-  state.overlay.replace(holderPrefix + holderId(command), encodeRow(holderRow, holder));
+  state.overlay.replace(rowKey, encodeRow(holderRow, holder));
   const runAtMs = due > timeMs ? state.wall.ofDue(due) : 0;
   return { kind: "unique", code, outcome, blockKey, createdAtMs: state.wallMs, runAtMs };
 }
@@ -320,17 +312,26 @@ function createTask(
 ): Pick<UniqueResult, "code" | "blockKey"> {
   const { tenant, queue, priority, rule, record: records, key } = command;
   const retained = withRetention(state, command);
-  let rules = withItem(retained, internalItems.unique, Buffer.from(rule.key, "latin1"));
+  let rules = withItem(retained, internalItems.unique, latin1Bytes(rule.key));
   if (!key) return createBlock(state, at, 0, { tenant, queue, priority, count: 1, records, rules });
   if (outcome === "replaced") rules = withItem(rules, internalItems.replacement, noBytes);
-  const blockKey = blockKeyOf(key);
   const { code } = create(
     state,
-    { kind: "create", tenant, queue, priority, key, count: 1, requestHash: null, records, rules },
-    blockKey,
+    {
+      kind: "create",
+      tenant,
+      queue,
+      priority,
+      key: latin1Bytes(key),
+      count: 1,
+      requestHash: null,
+      records,
+      rules,
+    },
+    key,
     { index: at.index, position: at.position, blockCount: 0 },
   );
-  return { code, blockKey };
+  return { code, blockKey: key };
 }
 
 /**
@@ -342,10 +343,13 @@ function withRetention(
   { tenant, queue, rule, rules, key }: CreateUniqueCommand,
 ): Buffer | null {
   const seconds = Math.ceil(Math.max(rule.windowMs, key ? constants.uniqueRetainedMs : 0) / 1000);
-  const own = { ...state.findQueue(tenant, queue)?.settings, ...(rules && decodeMetadata(rules)) };
+  const settings = state.findQueue(tenant, queue)?.settings;
+  const own = rules && decodeMetadata(rules);
   const { doneRetentionMs, deadRetentionMs } = state.settings;
-  const { doneRetentionSeconds = doneRetentionMs / 1000 } = own;
-  const { deadRetentionSeconds = deadRetentionMs / 1000 } = own;
+  const doneRetentionSeconds =
+    own?.doneRetentionSeconds ?? settings?.doneRetentionSeconds ?? doneRetentionMs / 1000;
+  const deadRetentionSeconds =
+    own?.deadRetentionSeconds ?? settings?.deadRetentionSeconds ?? deadRetentionMs / 1000;
   if (Math.min(doneRetentionSeconds, deadRetentionSeconds) >= seconds) return rules;
   let extended = rules;
   for (const [retention, taskField] of [
@@ -364,10 +368,15 @@ function withRetention(
 /** Removes a holder's row when its task is removed. */
 const followUp: FollowUp = {
   prefix: holderPrefix,
-  prefetch: prefetchHolder,
+  // The prefetch lets the applier yield between the reads of a thousand expired tasks.
+  prefetch(state, id) {
+    const key = holderPrefix + id;
+    return state.isRowLoaded(key) ? null : [{ kind: "row", key, isSmall: true }];
+  },
   apply(state, id) {
-    const holder = findHolder(state, id);
-    if (holder && !state.block(holder.blockKey)) state.overlay.remove(holderPrefix + id);
+    const row = state.loadedRow(holderPrefix + id);
+    const holder = row && decodeHolder(row);
+    if (holder && !loadedBlock(state, holder.blockKey)) state.overlay.remove(holderPrefix + id);
   },
 };
 

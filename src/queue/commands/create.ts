@@ -171,11 +171,23 @@ export function createBlock(
   blockCount: number,
   block: NewBlock,
 ): CreateResult & { readonly blockKey: string } {
-  const origin = { ...at, blockCount };
+  const origin = { index: at.index, position: at.position, blockCount };
   const key = newBlockKey(state, origin);
   const blockKey = key.toString("latin1");
-  const command = { kind: "create", ...block, key, requestHash: null } as const;
-  return { ...create(state, command, blockKey, origin), blockKey };
+  const { tenant, queue, priority, count, records, rules = null } = block;
+  const kind = "create";
+  const command = {
+    kind,
+    tenant,
+    queue,
+    priority,
+    key,
+    count,
+    requestHash: null,
+    records,
+    rules,
+  } as const;
+  return Object.assign(create(state, command, blockKey, origin), { blockKey });
 }
 
 /**

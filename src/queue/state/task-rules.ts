@@ -26,13 +26,14 @@ const recentBytesMax = 160;
 
 /** Decodes rules. The result does not refer to `encoded`. @throws DecodeError */
 export function readRules(encoded: Buffer): TaskRules {
-  const name = encoded.length <= recentBytesMax ? encoded.toString("latin1") : "";
+  const unique = itemIn(encoded, internalItems.unique)?.toString("latin1") ?? null;
+  const name =
+    unique === null && encoded.length <= recentBytesMax ? encoded.toString("latin1") : "";
   const known = recent.get(name);
   if (known) return known;
   const workflow = itemIn(encoded, internalItems.workflow)?.toString("latin1") ?? null;
-  const unique = itemIn(encoded, internalItems.unique)?.toString("latin1") ?? null;
   const fields = decodeMetadata(encoded);
-  if (name === "" || unique !== null || workflow !== null) {
+  if (name === "" || workflow !== null) {
     return { bytes: Buffer.from(encoded), fields, workflow, unique };
   }
   // A copy from Node's pool would keep 8 KiB alive.

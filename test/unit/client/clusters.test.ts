@@ -106,6 +106,20 @@ describe("a producer for several clusters", () => {
     await assert.rejects(producer.enqueue("mail", 8), { code: "queue_closed" });
   });
 
+  test("sends all tasks of a unique key to one cluster", async () => {
+    [east.knowsUniqueTasks, west.knowsUniqueTasks] = [true, true];
+    const producer = produce();
+    const homes = new Set<string | undefined>();
+    for (let i = 0; i < 8; i++) {
+      const options = { uniqueKey: `key-${i}` };
+      const { cluster } = await producer.enqueue("mail", 1, options);
+      const [again] = await producer.enqueueMany("mail", [2], options);
+      assert.equal(again?.kind === "created" && again.cluster, cluster);
+      homes.add(cluster);
+    }
+    assert.equal(homes.size, 2);
+  });
+
   test("finds the existing task for an idempotency key", async () => {
     const producer = produce();
     const items = Array.from({ length: 8 }, (_, i) => {

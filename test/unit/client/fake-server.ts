@@ -63,6 +63,8 @@ export class FakeServer {
   shards = 1;
   nodes: Message[] = [];
   clusterId = "";
+  /** Whether HelloAck announces unique tasks. They are stored like any others. */
+  knowsUniqueTasks = false;
   port = 0;
   /** The status with which every hello fails, or null to accept it. */
   rejectHello: { code: grpc.status; details: string } | null = null;
@@ -205,7 +207,13 @@ export class FakeServer {
     }
     calls.add(call);
     const { shards, nodes, clusterId: cluster_id } = this;
-    const cluster = { node_id: "n1", shards, nodes, cluster_id };
+    const cluster = {
+      node_id: "n1",
+      shards,
+      nodes,
+      cluster_id,
+      unique_tasks: this.knowsUniqueTasks,
+    };
     call.write({ hello_ack: { tenant_id: "default", ...cluster } });
   }
 

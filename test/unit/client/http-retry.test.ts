@@ -407,3 +407,57 @@ test("a health query sends the token only to an endpoint or a member", async () 
     [undefined],
   ]);
 });
+
+describe("concurrent createUnique calls", () => {
+  const task = { ...taskBody, outcome: "created" };
+  const alone = { status: 202, body: task };
+  const batchOf = (...codes: (string | null)[]) => {
+    const results = codes.map((code) => (code === null ? { task } : { error: code, code }));
+    return { status: 200, body: { results } };
+  };
+  /** Returns a function that makes `count` calls, and resolves with their outcomes or errors. */
+  const callerOf = (endpoints: string, options = {}) => {
+    const http = createHttpClient({ endpoints });
+    const call = (_: unknown, i: number) =>
+      http.createUnique("q", 1, { uniqueKey: `k${i}`, ...options }).then(
+        ({ outcome }) => outcome,
+        ({ code }: QuorumQError) => code,
+      );
+    return (length: number) => Promise.all(Array.from({ length }, call));
+  };
+
+  test("share a request, and only those that had no effect are sent again", async () => {
+    const codes = ["idempotency_conflict", "unknown_outcome"];
+    const node = await listen(inSequence(batchOf(null, "no_leader", ...codes), alone));
+    assert.deepEqual(await callerOf(node.url)(4), ["created", "created", ...codes]);
+    assert.deepEqual(
+      node.seen.map(({ path }) => path),
+      ["/v1/tasks/batch", "/v1/tasks/unique"],
+    );
+  });
+
+  test("are not sent again after the connection breaks", async () => {
+    const node = await listen((request) => void request.socket.destroy());
+    assert.deepEqual(await callerOf(node.url)(2), ["unknown_outcome", "unknown_outcome"]);
+    assert.equal(node.seen.length, 1);
+  });
+
+  test("stay unknown if their retry is rejected", async () => {
+    const full = errorResponse(507, "insufficient_storage");
+    const node = await listen(inSequence(batchOf(null, "unknown_outcome"), full));
+    const outcomes = await callerOf(node.url, { uniqueSeconds: 3600 })(2);
+    assert.deepEqual([outcomes, node.seen.length], [["created", "unknown_outcome"], 2]);
+  });
+
+  for (const [server, response] of [
+    ["an older server", batchOf("invalid_argument", "invalid_argument")],
+    ["a proxy that forbids batches", errorResponse(403, "permission_denied")],
+  ] as const) {
+    test(`are sent one by one to ${server}`, async () => {
+      const node = await listen(inSequence(response, alone));
+      const call = callerOf(node.url);
+      for (let i = 0; i < 2; i++) assert.deepEqual(await call(2), ["created", "created"]);
+      assert.equal(node.seen.filter(({ path }) => path === "/v1/tasks/batch").length, 1);
+    });
+  }
+});

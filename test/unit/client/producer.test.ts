@@ -403,3 +403,46 @@ test("an unknown option causes one warning, or an error if it belongs to another
     texts.map((text) => `QuorumQWarning ${text}`),
   );
 });
+
+test("a unique task is not sent to a server that would ignore its key", async () => {
+  const producer = connect();
+  await assert.rejects(producer.enqueue("mail", 1, { uniqueKey: "k" }), codeIs("upgrading"));
+  await producer.enqueue("mail", 2);
+  assert.equal(server.frames.length, 1);
+});
+
+test("a unique task is resent with its run id, unless the next server is older", async () => {
+  server.knowsUniqueTasks = true;
+  server.holdAcks = true;
+  const failed = assert.rejects(
+    connect().enqueue("mail", 1, { uniqueKey: "k" }),
+    codeIs("unknown_outcome"),
+  );
+  await server.until(() => server.frames.length === 1);
+  server.reset();
+  await server.until(() => server.frames.length === 2);
+  server.knowsUniqueTasks = false;
+  server.reset();
+  await failed;
+  assert.equal(server.frames[0]?.run_id.length, 16);
+  assert.deepEqual(server.frames.slice(1), [server.frames[0]]);
+});
+
+test("invalid unique options are rejected before anything is sent", async () => {
+  for (const [options, message] of [
+    [{ uniqueKey: "" }, /^uniqueKey: /],
+    [{ uniqueKey: "é".repeat(129) }, /^uniqueKey: /],
+    [{ uniqueFor: "waiting" }, /^uniqueKey: /],
+    [{ uniqueKey: "k", onRepeat: "replace" }, /^onRepeat: /],
+    [{ uniqueKey: "k", latestSeconds: 1 }, /^latestSeconds: /],
+    [{ uniqueKey: "k", uniqueSeconds: 0 }, /^uniqueSeconds: /],
+    [{ uniqueKey: "k", idempotencyKey: "k" }, /^idempotencyKey: /],
+    [{ uniqueKey: "k", runAt: 0 }, /^runAt: /],
+    [{ uniqueKey: "k", delaySeconds: -1 }, /^delaySeconds: /],
+  ] as const) {
+    await assert.rejects(connect().enqueue("mail", 1, options), {
+      code: "invalid_argument",
+      message,
+    });
+  }
+});
