@@ -4,6 +4,7 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import fc from "fast-check";
 import { moduleRegistry } from "../../../src/node/features.ts";
+import { hasBacklog } from "../../../src/queue/commands/claim.ts";
 import { DueIndex } from "../../../src/queue/state/due-index.ts";
 import { prefixes, readU64, u48String } from "../../../src/queue/state/keys.ts";
 import { Overlay } from "../../../src/queue/state/overlay.ts";
@@ -404,3 +405,19 @@ function freeze(overlay: Overlay): [string, Uint8Array | null][] {
   overlay.freeze((key, value) => void changes.push([key, value]));
   return changes;
 }
+
+it("finds a backlog only if no settle can change what the claim may take", () => {
+  const state = moduleRegistry.createState(true);
+  const [a, b] = [state.addQueue("t", "a"), state.addQueue("t", "b")];
+  for (const queue of [a, b]) queue.setReady(0, 30);
+  const request = { tenant: "t", count: 50, bytesMax: 1, leaseMs: 1, workerId: "w" };
+  const has = (...queues: string[]) =>
+    hasBacklog(state, { kind: "claim", isLeaseOpen: false, queues, ...request });
+  assert.deepEqual([has("a"), has("a", "b"), has("unknown")], [false, true, false]);
+  b.paused = true;
+  assert.equal(has("a", "b"), false);
+  a.setReady(0, 100);
+  b.settings = { limits: ["l"] };
+  state.limiters.settingsChanged(b);
+  assert.deepEqual([has("a"), has("a", "b")], [true, false]);
+});

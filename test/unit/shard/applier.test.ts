@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { toLogIndex, toTerm } from "../../../src/base/brand.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { EntryWriter } from "../../../src/queue/command-codec.ts";
+import type { Command } from "../../../src/queue/registry.ts";
 import type { EntryType } from "../../../src/raft/types.ts";
 import { EntryApplier } from "../../../src/shard/applier.ts";
 import type { Kv } from "../../../src/storage/kv.ts";
@@ -100,11 +101,14 @@ test("a checkpoint and a long apply slice never share an event-loop iteration", 
   assert.deepEqual(log, ["applied", "checkpoint"]);
 });
 
-/**
- * Returns an applier that has responded to an entry's client and yielded before its internal
- * commands.
- */
-async function withinEntry() {
+const pauseAndExpire: readonly Command[] = [
+  { kind: "pause", tenant: "t", queue: "q", paused: true },
+  { kind: "expire", limit: 1 },
+  { kind: "expire", limit: 1 },
+];
+
+/** Returns an applier that has run its first slice of an entry. */
+async function withinEntry(commands = pauseAndExpire) {
   const turns: (() => void)[] = [];
   const log: string[] = [];
   const sink = (name: string) => ({
@@ -115,11 +119,11 @@ async function withinEntry() {
     {
       registry: moduleRegistry,
       state: moduleRegistry.createState(true),
-      kv: {} as Kv,
+      kv: { getSync: () => undefined } as unknown as Kv,
       clock: { monotonicMs: () => 0, wallMs: () => 0 },
       timers: { soon: (callback) => turns.push(callback), after: () => assert.fail("no timer") },
       readAhead: { dueRows: 1, readyRows: 1 },
-      takeCallbacks: () => [sink("client"), sink("own"), sink("own")],
+      takeCallbacks: () => commands.map((command) => sink("tenant" in command ? "client" : "own")),
       confChange: () => undefined,
       levelRaised: () => undefined,
       checkpoints: () => ({ isOverfull: false, isReady: false, usedIteration: false }),
@@ -131,8 +135,7 @@ async function withinEntry() {
     { index: 1, term: 1 },
   );
   const writer = new EntryWriter(moduleRegistry, 1000, 100);
-  writer.add({ kind: "pause", tenant: "t", queue: "q", paused: true });
-  for (let i = 0; i < 2; i++) writer.add({ kind: "expire", limit: 1 });
+  for (const command of commands) writer.add(command);
   applier.add([{ ...entry(2, "normal"), data: writer.finish() }], () => undefined);
   await Promise.resolve();
   return { applier, log, turns };
@@ -151,4 +154,28 @@ test("a replica that stops inside an entry completes each of its commands exactl
   applier.failAll("the replica is restarting");
   turns.shift()?.();
   assert.deepEqual(log, ["client", "unknown_outcome", "unknown_outcome"]);
+});
+
+test("a claim of many blocks gets its response before the settle after it is applied", async () => {
+  const createOf = (i: number): Command => {
+    const key = Buffer.from([0, 0, 0, 0, 0, 1, 0x70, i, 0x80, 0, 0, 0, 0, 0]);
+    const tasks = { count: 1, records: Buffer.from([0, 0, 1, 0]), requestHash: null, rules: null };
+    return { kind: "create", tenant: "t", queue: "q", priority: 0, key, ...tasks };
+  };
+  const worker = { tenant: "t", workerId: "w" };
+  const request = { queues: null, count: 50, bytesMax: 1e6, leaseMs: 1000, isLeaseOpen: false };
+  for (const [blocks, waiting] of [
+    [2, 0],
+    [20, 1],
+  ] as const) {
+    const commands: Command[] = [
+      ...Array.from({ length: blocks }, (_, i) => createOf(i)),
+      { kind: "claim", ...worker, ...request },
+      { kind: "settle", ...worker, count: 0, groups: Buffer.alloc(0) },
+    ];
+    const { log, turns } = await withinEntry(commands);
+    assert.equal(log.length, commands.length - waiting);
+    turns.shift()?.();
+    assert.equal(log.length, commands.length);
+  }
 });
