@@ -24,6 +24,11 @@ export function latin1Bytes(text: string): Buffer {
   return bytes;
 }
 
+/** Returns whether a string has more than `max` bytes in UTF-8. A short one is not measured. */
+export function exceedsBytes(text: string, max: number): boolean {
+  return 3 * text.length > max && Buffer.byteLength(text) > max;
+}
+
 /** A growable buffer. `finish` returns the written bytes without copying them. */
 export class ByteWriter {
   buffer: Buffer;
@@ -281,5 +286,6 @@ export class ByteReader {
 
 /** Returns a Buffer that shares the memory of `bytes`. */
 export function asBuffer(bytes: Uint8Array): Buffer {
+  if (bytes instanceof Buffer) return bytes;
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 }

@@ -193,15 +193,14 @@ export class Admission {
     bytes: number,
     isInternal = false,
   ): Reservation | null {
+    if (command.kind === "create") return this.admitCreate(target, command, bytes);
     const { tenant = "" } = command as { tenant?: string };
     const shard = this.leaderOf(target);
     const rule = this.deps.registry.commandType(command.kind)?.admission;
-    if (command.kind !== "create" && typeof rule !== "function") {
+    if (typeof rule !== "function") {
       if (!isInternal) this.admitSettle(target, tenant, bytes);
       return null;
     }
-    if (typeof rule !== "function")
-      return this.admitCreate(target, command as CreateCommand, bytes);
     if (shard)
       return this.admitFootprint(shard, command as CommandOwner, rule(shard.state, command), bytes);
     // Cancels, pauses and deletes declare a footprint too, which is then empty.
@@ -216,6 +215,7 @@ export class Admission {
   admitDraft(target: ShardTarget, tasks: NewTasks): Reservation | null {
     const shard = this.leaderOf(target);
     if (!shard) return this.admitForwardedTasks(target, tasks, footprintOfDraft);
+    if (this.admitUnrestricted(shard, tasks)) return null;
     const footprint = footprintOfDraft(shard.state, tasks);
     return this.admitFootprint(shard, tasks, footprint, tasks.records.length);
   }
@@ -304,6 +304,22 @@ export class Admission {
     if (error) throw error;
   }
 
+  /**
+   * A shortcut for the usual create, which allocates nothing: the node is healthy, there is no task
+   * quota, and the tasks add no queue, copy or permit pool. Returns false in any other case.
+   */
+  private admitUnrestricted(shard: Shard, { tenant, queue, records }: NewTasks): boolean {
+    const isHealthy = (this.drainError ?? this.reserveError ?? this.memoryError) === null;
+    const isSampled = this.unsampledBytes < constants.admissionSampleBytes;
+    if (!isHealthy || !isSampled || this.tasksMax > 0) return false;
+    const settings = shard.state.findQueue(tenant, queue)?.settings;
+    if (settings === undefined || settings?.copyTo) return false;
+    if (settings?.limits && shard.state.home.shards > 1) return false;
+    this.admitSettle(shard, tenant, records.length);
+    this.unsampledBytes += records.length;
+    return true;
+  }
+
   /** Creates in flight with the same id add one block, so they share one reservation. */
   private admitCreate(
     target: ShardTarget,
@@ -312,6 +328,7 @@ export class Admission {
   ): Reservation | null {
     const { tenant, queue, count, key } = create;
     const shard = this.leaderOf(target);
+    if (shard && this.admitUnrestricted(shard, create)) return null;
     const name =
       this.tasksMax > 0
         ? `${target.id} ${tenant}\0${queue} ${count} ${key.toString("latin1")}`

@@ -1,11 +1,11 @@
 /**
  * Builds the creates of one frame. Tasks with the same queue and priority are encoded immediately
- * into drafts of up to 256 tasks. A task with an idempotency key, or a frame with a run id, becomes
+ * into drafts of up to 256 tasks. A task with an idempotency key, or a run with the client's id, becomes
  * a separate command. The tasks of one `key` go to its home shard, in the order of the frame.
  */
 
 import { assert } from "../base/assert.ts";
-import { ByteWriter } from "../base/bytes.ts";
+import { asBuffer, ByteWriter } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../base/errors.ts";
 import type { WorkStep } from "../base/fair-scheduler.ts";
@@ -61,8 +61,8 @@ export interface CreateDeps {
   readonly metrics: RouterMetrics;
 }
 
-/** The initial size of a group's buffer, in bytes. */
-const groupBytes = 128;
+/** What `encodeTaskRecord` reserves for a record besides its payload and metadata, in bytes. */
+const recordHeadBytes = 48;
 /**
  * The work done in one step of sending: a number of groups (about 10 µs each), and roughly a number
  * of bytes (hashing a payload takes 2 to 7 µs per KiB).
@@ -70,15 +70,24 @@ const groupBytes = 128;
 const stepGroups = 32;
 const stepBytes = hashStepBytes;
 
+const mixedRunError = new QueueError(
+  "invalid_argument",
+  "starts_run: the tasks of a run have one queue, priority and settings, and no idempotency key",
+  { field: "starts_run" },
+);
+
 class Group {
   readonly queue: string;
   readonly priority: number;
-  readonly writer = new ByteWriter(groupBytes);
-  readonly items: number[] = [];
+  readonly writer: ByteWriter;
+  /** The positions of its tasks in the batch. */
+  items: number[] = [];
   /** The tasks' key; "" = none. */
   readonly key: string;
   /** Set for a task with an idempotency key. */
   idempotent: IdempotentCreate | null = null;
+  /** The id that the client chose for its first task (`TaskToCreate.runId`), or null. */
+  runId: Uint8Array | null = null;
   /**
    * The request hash, precomputed in steps if the records are large and the request is repeatable.
    */
@@ -86,7 +95,13 @@ class Group {
   /** The encoded task fields that the state machine interprets, or null. */
   readonly rules: Buffer | null;
 
-  constructor(task: Pick<TaskToCreate, "queue" | "priority">, rules: Buffer | null) {
+  /** @param capacity - the initial size of its buffer, in bytes */
+  constructor(
+    task: Pick<TaskToCreate, "queue" | "priority">,
+    rules: Buffer | null,
+    capacity: number,
+  ) {
+    this.writer = new ByteWriter(capacity);
     this.queue = task.queue;
     this.priority = task.priority;
     this.key = taskKeyIn(rules);
@@ -99,7 +114,7 @@ class Group {
     const cursor = new RecordCursor(records);
     for (let i = 0; i < count; i++) cursor.next();
     const part = (bytes: Buffer, items: readonly number[]) => {
-      const group = new Group(this, this.rules);
+      const group = new Group(this, this.rules, bytes.length);
       group.writer.bytes(bytes);
       group.items.push(...items);
       return group;
@@ -126,12 +141,14 @@ export class CreateBatchBuilder implements CreateBatch {
   private last: Group | null = null;
   private open: Map<string, Group> | null = null;
   private rejected: RejectedItems | null = null;
-  /** The tasks that have idempotency keys, by idempotency key; null if there are none. */
+  /** The tasks that have idempotency keys, by idempotency key. Only needed with several shards. */
   private idempotent: Map<string, IdempotentCreate> | null = null;
   /** The error of each queue and key whose tasks were not sent, so that no later one overtakes them. */
   private refused: Map<string, QueueError> | null = null;
   /** Whether any task has a `key`. */
   private hasKeys = false;
+  /** Whether any task has an id from its client, and whether any has none. */
+  private hasIds = false;
   private hasUnkeyed = false;
   private readonly traces: BatchTraces | null;
   count = 0;
@@ -154,17 +171,49 @@ export class CreateBatchBuilder implements CreateBatch {
   }
 
   add(task: TaskToCreate, bytes: Uint8Array, from: number, to: number): void {
+    const rules = task.metadata && rulesIn(task.metadata);
+    const group = task.runId
+      ? this.groupOfRun(task, task.runId, rules, to - from)
+      : this.groupFor(task, rules, to - from);
+    if (group instanceof QueueError) {
+      this.addRejected(group);
+      return;
+    }
     this.traces?.add(task.queue, task.metadata);
-    const group = this.groupFor(task, to - from);
     encodeTaskRecord(group.writer, task, bytes, from, to);
-    group.items.push(this.count++);
+    // Pushing to an empty array would reserve space for 16 more items.
+    if (group.items.length === 0) group.items = [this.count++];
+    else group.items.push(this.count++);
   }
 
-  private groupFor(task: TaskToCreate, bytes: number): Group {
+  /** Returns the block of the task's run, or why the task cannot be part of it. */
+  private groupOfRun(
+    task: TaskToCreate,
+    runId: Uint8Array,
+    rules: Buffer | null,
+    bytes: number,
+  ): Group | QueueError {
+    if (task.idempotencyKey !== null) return mixedRunError;
+    const last = this.groups.at(-1);
+    if (last?.runId === runId) {
+      const hasSameRules = rules ? last.rules?.equals(rules) : last.rules === null;
+      const isSame = last.queue === task.queue && last.priority === task.priority && hasSameRules;
+      return isSame && hasCapacity(last, bytes) ? last : mixedRunError;
+    }
+    // A later task must not join a group that is sent before this one.
+    this.open = null;
+    this.last = null;
+    const group = this.newGroup(task, rules, bytes);
+    group.runId = runId;
+    this.hasIds = true;
+    return group;
+  }
+
+  private groupFor(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
     const { queue, priority, idempotencyKey } = task;
-    const rules = task.metadata && rulesIn(task.metadata);
     if (idempotencyKey !== null) {
-      const group = this.newGroup(task, rules);
+      const group = this.newGroup(task, rules, bytes);
+      this.hasIds = true;
       group.idempotent = this.idempotentCreate(idempotencyKey, group.key);
       // Later tasks of its key must not join a group that is sent before it.
       if (group.key !== "") this.open?.delete(openBlockName(queue, priority, rules));
@@ -178,7 +227,7 @@ export class CreateBatchBuilder implements CreateBatch {
     this.open ??= new Map();
     let group = this.open.get(name);
     if (!group || !hasCapacity(group, bytes) || !canShareBlock(group, priority, rules)) {
-      group = this.newGroup(task, rules);
+      group = this.newGroup(task, rules, bytes);
       this.open.set(name, group);
     }
     this.last = group;
@@ -188,21 +237,16 @@ export class CreateBatchBuilder implements CreateBatch {
   /** Tasks of one batch with the same idempotency key share the id of the first. */
   private idempotentCreate(idempotencyKey: string, key: string): IdempotentCreate {
     const baseId = keyedTaskId(this.tenant, idempotencyKey);
-    this.idempotent ??= new Map();
     const id = this.deps.idempotentIds.newId(baseId, key);
-    const create = this.idempotent.get(idempotencyKey) ?? {
-      baseId,
-      key,
-      id,
-      isFound: false,
-      error: null,
-    };
-    this.idempotent.set(idempotencyKey, create);
-    return create;
+    const create = { baseId, key, id, isFound: false, error: null };
+    if (this.deps.shardCount === 1) return create;
+    this.idempotent ??= new Map();
+    if (!this.idempotent.has(idempotencyKey)) this.idempotent.set(idempotencyKey, create);
+    return this.idempotent.get(idempotencyKey) as IdempotentCreate;
   }
 
-  private newGroup(task: TaskToCreate, rules: Buffer | null): Group {
-    const group = new Group(task, rules);
+  private newGroup(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
+    const group = new Group(task, rules, recordHeadBytes + (task.metadata?.length ?? 0) + bytes);
     if (group.key !== "") this.hasKeys = true;
     this.groups.push(group);
     return group;
@@ -254,11 +298,11 @@ export class CreateBatchBuilder implements CreateBatch {
     return () => {
       let bytes = 0;
       for (const to = Math.min(groups.length, sent + stepGroups); sent < to; sent++) {
-        if (runId === null) this.splitAtQuota(sent);
+        if (runId === null && groups[sent]?.runId === null) this.splitAtQuota(sent);
         const group = groups[sent] as Group;
         bytes += group.writer.length;
         if (bytes > stepBytes && bytes > group.writer.length) return false;
-        const isRepeatable = runId !== null || group.idempotent !== null;
+        const isRepeatable = (runId ?? group.runId ?? group.idempotent) !== null;
         if (isRepeatable && group.writer.length > stepBytes && !invalid) {
           hashing ??= hashOf(group);
           const { done, value } = hashing.next();
@@ -268,11 +312,12 @@ export class CreateBatchBuilder implements CreateBatch {
         }
         wait.add();
         const callback = new GroupCallback(this.deps, group, results, wait);
-        if (invalid) {
-          this.deps.soon(() => callback.failed(invalid));
+        const error = invalid ?? (group.runId && this.checkRunId(group.runId, group));
+        if (error) {
+          callback.failSoon(error);
           continue;
         }
-        const firstId = runId && runIdOfBlock(runId, sent, this.deps.shardCount);
+        const firstId = runId ? runIdOfBlock(runId, sent, this.deps.shardCount) : group.runId;
         this.sendGroup(group, firstId, callback, shouldForward);
       }
       if (sent < groups.length) return false;
@@ -298,13 +343,17 @@ export class CreateBatchBuilder implements CreateBatch {
    * webhooks, because earlier SDKs put such tasks into one frame.
    */
   private validateRunId(runId: Uint8Array): QueueError | null {
-    const field = { field: "run_id" };
     const [group] = this.groups;
     const isUniform = this.groups.every((other) => isSameRun(group as Group, other));
-    if (!isUniform || this.idempotent !== null || this.count > constants.blockTasks) {
+    if (!isUniform || this.hasIds || this.count > constants.blockTasks) {
       const text = "run_id: at most 256 tasks of one queue, priority and settings, without keys";
-      return new QueueError("invalid_argument", text, field);
+      return new QueueError("invalid_argument", text, { field: "run_id" });
     }
+    return this.checkRunId(runId, group);
+  }
+
+  private checkRunId(runId: Uint8Array, group: Group | undefined): QueueError | null {
+    const field = { field: "run_id" };
     const { shardCount } = this.deps;
     const malformed = checkRunIdFormat(runId, shardCount);
     if (malformed) return malformed;
@@ -328,9 +377,14 @@ export class CreateBatchBuilder implements CreateBatch {
       return routes.shouldForward([shardOfTaskId(runId, 0, routes.shardCount)], this.forwardPolicy);
     // A task without an id goes to a shard that this node leads, if there is one.
     if (this.hasUnkeyed && routes.leadsAny) return true;
-    const creates = [...(this.idempotent?.values() ?? [])];
-    const shards = creates.map(({ id }) => shardOfTaskId(id, 0, routes.shardCount));
-    return routes.shouldForward(shards, this.forwardPolicy);
+    return routes.shouldForward(this.shardsOfIds(), this.forwardPolicy);
+  }
+
+  private *shardsOfIds(): Iterable<number> {
+    for (const { runId, idempotent } of this.groups) {
+      const id = runId ?? idempotent?.id;
+      if (id) yield shardOfTaskId(id, 0, this.deps.shardCount);
+    }
   }
 
   /** Returns the home shard of the tasks' key, or null if they have none or there is one shard. */
@@ -370,14 +424,14 @@ export class CreateBatchBuilder implements CreateBatch {
         const shard = this.targetOf(group);
         callback.shard = shard;
         const rules = rulesFor(shard, group);
-        const { drafted: done, failed } = callback;
+        const [done, failed] = [callback.drafted.bind(callback), callback.failed.bind(callback)];
         const draft = { tenant, queue, priority, count, records, rules, done, failed };
         callback.reservation = deps.admission.admitDraft(shard, draft);
         shard.create(draft);
         return;
       }
       const isKeyed = idempotent !== null;
-      const key = Buffer.from(isKeyed ? id : id.subarray(0, blockKeyBytes));
+      const key = idempotent?.id ?? asBuffer(id).subarray(0, blockKeyBytes);
       const shard = deps.routes.target(
         shardOfTaskId(id, 0, deps.shardCount),
         shouldForward || idempotent?.isFound === true,
@@ -406,7 +460,7 @@ export class CreateBatchBuilder implements CreateBatch {
         this.refused ??= new Map();
         this.refused.set(`${queue}\0${group.key}`, error);
       }
-      deps.soon(() => callback.failed(error));
+      callback.failSoon(error);
     }
   }
 }
@@ -492,7 +546,7 @@ class GroupCallback implements CommandCallback {
     this.wait = wait;
   }
 
-  readonly drafted = (result: CreateResult, blockKey: Buffer, firstOffset: number): void => {
+  drafted(result: CreateResult, blockKey: Buffer, firstOffset: number): void {
     this.reservation?.release();
     const { items } = this.group;
     const { shardCount } = this.deps;
@@ -509,13 +563,17 @@ class GroupCallback implements CommandCallback {
       writeTaskId(blockKey, firstOffset + i, shard, shardCount, results.ids, 16 * item);
     }
     this.wait.completeOne();
-  };
+  }
 
-  readonly failed = (error: QueueError): void => {
+  failSoon(error: QueueError): void {
+    this.deps.soon(() => this.failed(error));
+  }
+
+  failed(error: QueueError): void {
     this.reservation?.release();
     for (const item of this.group.items) this.results.fail(item, item + 1, error);
     this.wait.completeOne();
-  };
+  }
 
   done(result: CommandResult): void {
     assert(result.kind === "created" && this.key !== null, "result of a create", result.kind);

@@ -28,6 +28,11 @@ export interface TaskToCreate extends RecordHeader {
   readonly queue: string;
   /** From 0 to 9. */
   readonly priority: number;
+  /**
+   * The id that the client chose for the first task of this task's run, if the frame has several
+   * runs. Consecutive tasks with the same object form one block.
+   */
+  readonly runId?: Uint8Array | null;
   /** From 1 to 256 bytes of UTF-8, or null. */
   readonly idempotencyKey: string | null;
   /** Makes the task unique. It then has neither an idempotency key nor `runAtMs`. */

@@ -48,7 +48,7 @@ export class RecordReader {
     if (early) return early;
     const key = block.payloadKey;
     const unsaved = this.state.overlay.get(key);
-    if (unsaved) return Buffer.isBuffer(unsaved) ? unsaved : asBuffer(unsaved);
+    if (unsaved) return asBuffer(unsaved);
     if (!isReadDirectly(key, block.recordBytes)) return this.cache.get(key);
     if (this.syncReads === syncReadsMax) return undefined;
     if (this.syncReads++ === 0) queueMicrotask(this.resetSyncReads);

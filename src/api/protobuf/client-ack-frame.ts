@@ -38,10 +38,12 @@ export class CreateAckFrame extends AckFrame {
   readonly kind = "create_acks";
   /** Sequence number of the first ack, or 0 if the batch is empty. */
   declare readonly firstSeq: number;
+  private decoded: CreateAcks | null = null;
 
-  /** Decodes every ack. @throws DecodeError if an ack is malformed */
+  /** Decodes every ack, once. @throws DecodeError if an ack is malformed */
   decode(): CreateAcks {
-    return decodeCreateAcks(this.buffer, this.arm);
+    this.decoded ??= decodeCreateAcks(this.buffer, this.arm);
+    return this.decoded;
   }
 }
 

@@ -7,7 +7,7 @@
 import { ByteWriter } from "../../base/bytes.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
 import type { UniqueFields } from "../../base/task/unique.ts";
-import { createArms } from "./create-coder.ts";
+import { createArms, startsRunTag } from "./create-coder.ts";
 import { putTaskFields } from "./task-fields.ts";
 import {
   putDoubleField,
@@ -26,12 +26,12 @@ export interface CreateInput extends TaskFields {
   readonly seq: number;
   readonly queue: string;
   readonly payload: Uint8Array;
-  readonly priority?: number;
-  readonly maxAttempts?: number;
+  readonly priority?: number | undefined;
+  readonly maxAttempts?: number | undefined;
   /** Unix time in ms. Takes precedence over `delaySeconds`. */
-  readonly runAtMs?: number;
-  readonly delaySeconds?: number;
-  readonly idempotencyKey?: string;
+  readonly runAtMs?: number | undefined;
+  readonly delaySeconds?: number | undefined;
+  readonly idempotencyKey?: string | undefined;
 }
 
 /** Tasks of a frame that differ only in their payload. */
@@ -44,16 +44,19 @@ export interface CreatePart {
   readonly count: number;
 }
 
-/** Encodes all fields of a CreateTask except seq and payload. */
-export function encodeTaskFields(task: Omit<CreateInput, "seq" | "payload">): Uint8Array {
-  const writer = new ByteWriter(64 + task.queue.length);
+/** Encodes all fields of a CreateTask except seq and payload. @param fields - its task fields */
+export function encodeTaskFields(
+  task: Omit<CreateInput, "seq" | "payload">,
+  fields: TaskFields | null = task,
+): Uint8Array {
+  const writer = new ByteWriter(96 + task.queue.length);
   putTextField(writer, 2, task.queue);
   putNumberField(writer, 4, task.priority ?? 0);
   putNumberField(writer, 6, task.maxAttempts ?? 0);
   putTextField(writer, 7, task.idempotencyKey ?? "");
   if (task.runAtMs !== undefined) putTimestampField(writer, 8, task.runAtMs);
   putNumberField(writer, 9, task.delaySeconds ?? 0);
-  putTaskFields(writer, "create", task);
+  if (fields) putTaskFields(writer, "create", fields);
   return writer.finish();
 }
 
@@ -85,19 +88,61 @@ export function encodeCreateParts(
   firstSeq: number,
   runId: Uint8Array | null,
 ): Buffer {
-  const runIdBytes = runId === null ? 0 : 3 + runId.length;
-  const body = bodyBytes(parts, firstSeq) + runIdBytes;
+  const body = bodyBytes(parts, firstSeq, 0) + (runId === null ? 0 : 3 + runId.length);
+  const out = openBatch(body);
+  const at = putTasks(out, out.length - body, parts, firstSeq, null);
+  if (runId !== null) putId(out, at, sizedTag(20), runId);
+  return out;
+}
+
+/** Tasks that `encodeCreateParts` could encode as a batch with a run id. */
+export interface CreateRun {
+  readonly parts: readonly CreatePart[];
+  /** The sequence number of the first task. */
+  readonly seq: number;
+  readonly runId: Uint8Array;
+}
+
+/** Encodes several runs as one `create_batch` event, for a server that knows `starts_run`. */
+export function encodeCreateRuns(runs: readonly CreateRun[]): Buffer {
+  let body = 0;
+  for (const { parts, seq } of runs) body += bodyBytes(parts, seq, idFieldBytes);
+  const out = openBatch(body);
+  let at = out.length - body;
+  for (const { parts, seq, runId } of runs) at = putTasks(out, at, parts, seq, runId);
+  return out;
+}
+
+/** The size of a field with an id: tag 2, length 1, id 16. */
+const idFieldBytes = 19;
+
+/** Returns an event whose last `body` bytes are still to be written. */
+function openBatch(body: number): Buffer {
   const out = Buffer.allocUnsafe(1 + varintBytes(body) + body);
   out[0] = sizedTag(createArms.createBatch);
-  let at = putVarint(out, 1, body);
+  putVarint(out, 1, body);
+  return out;
+}
+
+/** Returns the offset after the tasks. @param runId - the first task's `starts_run`, or null */
+function putTasks(
+  out: Buffer,
+  start: number,
+  parts: readonly CreatePart[],
+  firstSeq: number,
+  runId: Uint8Array | null,
+): number {
+  let at = start;
   let seq = firstSeq;
   for (const { fields, payloads, from, count } of parts) {
     for (let i = from; i < from + count; i++) {
       const payload = payloads[i] as Uint8Array;
+      const startsRun = runId !== null && seq === firstSeq;
       out[at++] = sizedTag(1);
-      at = putVarint(out, at, taskBytes(fields, payload, seq));
+      at = putVarint(out, at, taskBytes(fields, payload, seq) + (startsRun ? idFieldBytes : 0));
       out[at++] = varintTag(1);
       at = putVarint(out, at, seq++);
+      if (startsRun) at = putId(out, at, startsRunTag, runId);
       at = copyBytes(fields, out, at);
       if (payload.length > 0) {
         out[at++] = sizedTag(3);
@@ -106,20 +151,21 @@ export function encodeCreateParts(
       }
     }
   }
-  if (runId !== null) {
-    at = putVarint(out, at, sizedTag(20));
-    out[at++] = runId.length;
-    copyBytes(runId, out, at);
-  }
-  return out;
+  return at;
 }
 
-function bodyBytes(parts: readonly CreatePart[], firstSeq: number): number {
+function putId(out: Buffer, at: number, tag: number, id: Uint8Array): number {
+  return copyBytes(id, out, putVarint(out, putVarint(out, at, tag), id.length));
+}
+
+/** @param firstMore - the bytes that the first task has in addition */
+function bodyBytes(parts: readonly CreatePart[], firstSeq: number, firstMore: number): number {
   let bytes = 0;
   let seq = firstSeq;
   for (const { fields, payloads, from, count } of parts) {
     for (let i = from; i < from + count; i++) {
-      const size = taskBytes(fields, payloads[i] as Uint8Array, seq++);
+      const more = seq === firstSeq ? firstMore : 0;
+      const size = taskBytes(fields, payloads[i] as Uint8Array, seq++) + more;
       bytes += 1 + varintBytes(size) + size;
     }
   }

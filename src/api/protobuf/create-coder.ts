@@ -43,6 +43,7 @@ const uniqueTags = new Map<number, keyof UniqueFields>([
   [sizedTag(73), "onRepeat"],
   [doubleTag(74), "latestSeconds"],
 ]);
+export const startsRunTag = sizedTag(24);
 /** Tag of CreateTaskBatch.tasks. */
 const tasksTag = sizedTag(1);
 
@@ -55,6 +56,9 @@ export class CreateFrame {
   readonly seqAt: Uint32Array;
   /** The run id of the batch or of the single task, or null. Set once all tasks have been read. */
   runId: Buffer | null = null;
+
+  /** The last `starts_run` up to the current task, or null. */
+  currentRun: Buffer | null = null;
 
   // The current task. Absent strings are "" and absent numbers 0.
   queue = "";
@@ -123,10 +127,11 @@ export class CreateFrame {
 
   /** Returns a function that moves the cursor back to where it is now. */
   mark(): () => void {
-    const { nextAt, index } = this;
+    const { nextAt, index, currentRun } = this;
     return () => {
       this.nextAt = nextAt;
       this.index = index;
+      this.currentRun = currentRun;
     };
   }
 
@@ -182,6 +187,9 @@ export class CreateFrame {
     switch (tag) {
       case idempotencyKeyTag:
         this.idempotencyKey = reader.text();
+        return;
+      case startsRunTag:
+        this.currentRun = readRunId(reader) ?? this.currentRun;
         return;
       case runAtTag:
         this.runAtMs = readTimestamp(reader);

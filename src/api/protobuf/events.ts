@@ -74,6 +74,8 @@ export interface WireCluster {
 
 export interface ProducerHelloAck extends WireCluster {
   readonly kind: "hello_ack";
+  /** Whether a batch may have several runs (`starts_run`). Older servers do not send it. */
+  readonly multipleRuns?: boolean;
   readonly tenant: string;
   readonly subject: string;
   /** Whether the node knows unique tasks. Older servers would create ordinary ones. */

@@ -5,6 +5,7 @@ import type { UniqueOutcome } from "../../base/task/unique.ts";
 import type { QuorumQError } from "../errors.ts";
 import type { SentFrame, StreamPart } from "./create-frame.ts";
 import { type EncodedOptions, keyedGroup } from "./create-input.ts";
+import { RenewedMap } from "./renewed-map.ts";
 
 /** A created task. */
 export interface Enqueued {
@@ -201,7 +202,7 @@ export class WaitingParts {
   bytes = 0;
   private readonly rounds: Round[] = [];
   /** The frame in flight of each task key. */
-  private readonly inFlight = new Map<string, PendingFrame>();
+  private readonly inFlight = new RenewedMap<string, PendingFrame>();
 
   add(part: CallPart): void {
     const { call, options, payloads } = part;
@@ -273,7 +274,7 @@ export class WaitingParts {
     for (const part of group) {
       const { orderKey } = part.options;
       if (!part.call.isFinished) {
-        if (orderKey !== "" && this.inFlight.has(orderKey)) break;
+        if (orderKey !== "" && this.inFlight.get(orderKey)) break;
         const taken = this.takeFrom(part, capacity);
         if (taken !== null) parts.push(taken);
         if (taken !== part) break;
@@ -281,7 +282,8 @@ export class WaitingParts {
       if (orderKey !== "" && lastOfKey.get(orderKey) === part) lastOfKey.delete(orderKey);
       done++;
     }
-    group.splice(0, done);
+    if (done === group.length) group.length = 0;
+    else group.splice(0, done);
     const [first] = parts;
     if (first === undefined) return null;
     const isKeyed = first.options.group === keyedGroup;

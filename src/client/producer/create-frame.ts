@@ -8,11 +8,16 @@ import { errorOfAck, invalidArgument, QuorumQError } from "../errors.ts";
 import { asAmbiguous, decideRetry, isAmbiguous } from "../retry.ts";
 import { type EncodedOptions, keyedGroup, uniqueGroup } from "./create-input.ts";
 
+/** For each task of a frame, why it was rejected. */
+type Failures = CreateAcks["failures"];
+
 export type FrameOutcome =
   | {
       /** Every task has its final ack. Unless `acks.areAllOk`, some were rejected. */
       readonly kind: "acked";
       readonly acks: CreateAckFrame;
+      /** The index of the frame's first ack. It is 0 unless the frame was sent within `combine`. */
+      readonly first: number;
       /**
        * True if the frame was sent more than once; a duplicate may then be its own first attempt.
        */
@@ -55,8 +60,11 @@ export class OutboundFrame implements SentFrame {
   /** When it was last sent while it certainly had had no effect, in monotonic ms. */
   certainUntilMs = 0;
   private readonly forgotten: (frame: OutboundFrame) => void;
-  private parts: readonly StreamPart[];
-  /** Encoded on the first send, because the number of shards arrives with HelloAck. */
+  parts: readonly StreamPart[];
+  /** Chosen on the first send, because the number of shards arrives with HelloAck. */
+  runId: Uint8Array | null = null;
+  /** Whether it follows another frame in a shared message. */
+  isFollower = false;
   private buffer: Buffer | null = null;
   sends = 0;
   /** Consecutive retryable errors on the current stream. */
@@ -84,15 +92,35 @@ export class OutboundFrame implements SentFrame {
     this.payloadBytes = payloadBytesOf(parts);
   }
 
-  /** @param runId - builds the run id from the block key and the tasks' `key`; called at most once */
-  encode(runId: (blockKey: Uint8Array, key: string) => Uint8Array): Buffer {
+  /** Returns the frame as a message of its own. */
+  encode(): Buffer {
     if (this.buffer === null) {
-      const key = this.parts[0]?.options.key ?? "";
-      const id = this.blockKey === null ? null : runId(this.blockKey, key);
-      this.buffer = encodeCreateParts(this.parts, this.seq, id);
+      this.buffer = encodeCreateParts(this.parts, this.seq, this.runId);
       this.parts = [];
     }
     return this.buffer;
+  }
+
+  markSent(nowMs: number): void {
+    this.sends++;
+    this.refusal = null;
+    this.unansweredSinceMs = nowMs;
+    if (!this.isUncertain) this.certainUntilMs = nowMs;
+  }
+
+  /** Sets `refusal` if the frame must be resent. @param failures - undefined if all acks are ok */
+  markAcked(failures: Failures | undefined): void {
+    this.unansweredSinceMs = Number.POSITIVE_INFINITY;
+    this.failures++;
+    this.refusal = failures ? retryableError(failures, this.sends) : null;
+    if (failures && this.refusal && mayHaveCreated(failures, this.refusal)) this.isUncertain = true;
+  }
+
+  /** Whether it was rejected, and must be resent to another node. */
+  get mustMove(): boolean {
+    const { refusal, failures: attempts } = this;
+    if (refusal === null) return false;
+    return decideRetry({ code: refusal.code, attempts, isRepeatable: true }) === "elsewhere";
   }
 
   get mayHaveHappened(): boolean {
@@ -169,8 +197,8 @@ function payloadBytesOf(parts: readonly StreamPart[]): number {
  * Returns the error for which the frame must be resent, or null if its acks are final. The whole
  * frame is resent; tasks that were already created get the same ack again.
  */
-export function retryableError(acks: CreateAcks, sends: number): QuorumQError | null {
-  for (const failure of acks.failures) {
+function retryableError(failures: Failures, sends: number): QuorumQError | null {
+  for (const failure of failures) {
     if (failure === undefined) continue;
     const error = errorOfAck(failure);
     // The run id or the keys make a frame safe to resend.
@@ -181,6 +209,6 @@ export function retryableError(acks: CreateAcks, sends: number): QuorumQError | 
 }
 
 /** Returns whether any task of a rejected frame may exist nonetheless. */
-export function mayHaveCreated(acks: CreateAcks, error: QuorumQError): boolean {
-  return acks.failures.some((failure) => failure === undefined) || isAmbiguous(error.code);
+function mayHaveCreated(failures: Failures, error: QuorumQError): boolean {
+  return failures.some((failure) => failure === undefined) || isAmbiguous(error.code);
 }

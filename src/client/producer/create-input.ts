@@ -6,15 +6,16 @@ import {
   encodeTaskFields,
   withUniqueFields,
 } from "../../api/protobuf/client-create-frame.ts";
+import { exceedsBytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
 import {
   describeFieldRule,
   findInvalidField,
   pickTaskFields,
+  setFieldsOf,
   type TaskFields,
   type TaskFieldsInput,
-  taskFieldList,
   taskFieldOf,
 } from "../../base/task/fields.ts";
 import { findUniqueFault, pickUniqueFields, type UniqueFields } from "../../base/task/unique.ts";
@@ -100,7 +101,12 @@ export function encodeOptions(queue: string, options: TaskOptions, clock: Clock)
     ? keyedGroup
     : `${shared.priority}${queue} ${fields ? serializeRules(fields) : ""}`;
   const key = fields?.key ?? "";
-  return { fields: encodeTaskFields(shared), group, key, orderKey: key && `${queue} ${key}` };
+  return {
+    fields: encodeTaskFields(shared, fields),
+    group,
+    key,
+    orderKey: key && `${queue} ${key}`,
+  };
 }
 
 function encodeUnique(
@@ -114,22 +120,20 @@ function encodeUnique(
   if (fault !== null) throw invalidArgument(fault.join(": "));
   // The server times the delay, also a fractional one.
   const whole = delaySeconds > 0 ? { ...options, delaySeconds: Math.ceil(delaySeconds) } : options;
-  const shared = encodeTaskFields(sharedInput(queue, whole, pickTaskFields(options), clock));
+  const picked = pickTaskFields(options);
+  const shared = encodeTaskFields(sharedInput(queue, whole, picked, clock), picked);
   const fields = withUniqueFields(shared, unique, Math.ceil(delaySeconds * 1000));
   // A replacement that is sent again must not replace a later one.
   const orderKey = unique.onRepeat === "replace" ? `${queue}\0${unique.uniqueKey}` : "";
   return { fields, group: uniqueGroup, key: "", orderKey };
 }
 
-/** The fields that the tasks of a block share; see `rulesIn`. */
-const ruleFields = taskFieldList.filter(({ name, rule }) => rule || name === "webhook");
-
-/** Serializes the fields that affect how the queue treats a task. */
+/** Serializes the fields that the tasks of a block share; see `rulesIn`. */
 function serializeRules(fields: TaskFields): string {
   let text = "";
-  for (const field of ruleFields) {
-    const value = taskFieldOf(fields, field);
-    if (value !== undefined) text += `${field.name}=${String(value)} `;
+  for (const field of setFieldsOf(fields)) {
+    const { name, rule } = field;
+    if (rule || name === "webhook") text += `${name}=${String(taskFieldOf(fields, field))} `;
   }
   return text;
 }
@@ -150,8 +154,8 @@ function sharedInput(
     throw invalidArgument(`maxAttempts: must be 1..${constants.maxAttemptsMax}`);
   }
   if (idempotencyKey !== undefined) {
-    const bytes = typeof idempotencyKey === "string" ? Buffer.byteLength(idempotencyKey) : 0;
-    if (!isIntegerIn(bytes, 1, constants.idempotencyKeyBytes)) {
+    const isText = typeof idempotencyKey === "string" && idempotencyKey !== "";
+    if (!isText || exceedsBytes(idempotencyKey, constants.idempotencyKeyBytes)) {
       throw invalidArgument(
         `idempotencyKey: must be a string of 1..${constants.idempotencyKeyBytes} bytes`,
       );
@@ -160,14 +164,8 @@ function sharedInput(
   const invalidField = fields && findInvalidField(fields);
   if (invalidField)
     throw invalidArgument(`${invalidField.name}: ${describeFieldRule(invalidField)}`);
-  return {
-    queue,
-    priority,
-    ...(maxAttempts === undefined ? {} : { maxAttempts }),
-    ...(idempotencyKey === undefined ? {} : { idempotencyKey }),
-    ...fields,
-    ...scheduleOf(options, clock),
-  };
+  const { runAtMs, delaySeconds } = scheduleOf(options, clock);
+  return { queue, priority, maxAttempts, idempotencyKey, runAtMs, delaySeconds };
 }
 
 /**
@@ -182,7 +180,10 @@ export function rejectUnixSeconds(name: string, time: unknown): void {
   );
 }
 
-function scheduleOf({ runAt, delaySeconds }: TaskOptions, clock: Clock) {
+function scheduleOf(
+  { runAt, delaySeconds }: TaskOptions,
+  clock: Clock,
+): Pick<CreateInput, "runAtMs" | "delaySeconds"> {
   if (runAt !== undefined) {
     const ms = types.isDate(runAt) ? runAt.getTime() : runAt;
     if (typeof ms !== "number") throw invalidArgument("runAt: must be a Date or ms since 1970");

@@ -7,7 +7,7 @@ import type { Enqueued, EnqueueOutcome } from "./create-call.ts";
 import type { EnqueueItem, TaskOptions } from "./create-input.ts";
 
 export interface ProducerOptions {
-  /** The maximum number of frames in flight, 1..1024. Defaults to 32. */
+  /** The maximum number of messages in flight, each with up to 256 tasks, 1..1024. Defaults to 32. */
   readonly window?: number | undefined;
   /** The time limit for a call in ms, including retries. Defaults to 30,000. */
   readonly timeoutMs?: number | undefined;

@@ -9,6 +9,7 @@
  * client.
  */
 
+import { type CreateRun, encodeCreateRuns } from "../../api/protobuf/client-create-frame.ts";
 import { readProducerEvent } from "../../api/protobuf/client-events.ts";
 import { encodeProducerHello } from "../../api/protobuf/control-messages.ts";
 import type { ProducerHelloAck, WireCluster, WireNode } from "../../api/protobuf/events.ts";
@@ -20,6 +21,7 @@ import {
   type BlockKeySource,
   blockKeyBytes,
   createBlockKeySource,
+  shardOfTaskId,
   taskIdBytes,
   writeTaskId,
 } from "../../base/task/id.ts";
@@ -33,18 +35,18 @@ import {
 import { GrpcSession } from "../grpc/session.ts";
 import { assumedSizeLimits, sizeError, sizeLimitsOf } from "../grpc/size-limits.ts";
 import { createGrpcOpener, type ServerEvent } from "../grpc/stream.ts";
-import { backoffMs, decideRetry } from "../retry.ts";
+import { backoffMs } from "../retry.ts";
 import {
   checkFrameParts,
   type FrameOutcome,
-  mayHaveCreated,
   OutboundFrame,
-  retryableError,
   type SentFrame,
   type StreamPart,
   uniqueFrameError,
 } from "./create-frame.ts";
 import { type EncodedOptions, encodeOptions, type TaskOptions } from "./create-input.ts";
+import { RenewedMap } from "./renewed-map.ts";
+import { SharedMessages } from "./shared-messages.ts";
 
 export type { FrameOutcome, SentFrame, StreamPart };
 
@@ -96,6 +98,11 @@ export interface ProducerStream {
     payloads: readonly Uint8Array[],
     done: (outcome: FrameOutcome) => void,
   ): SentFrame;
+  /**
+   * Calls `sendFrames`, and lets the frames that it sends share messages if the server supports
+   * that. Such a message takes one slot of the window. Each frame still has its own outcome.
+   */
+  combine(sendFrames: () => void): void;
   /** Abandons the current stream and resends all frames on a new one. */
   restart(reason: QuorumQError): void;
   /** Closes the stream immediately and drops the frames in flight. Resolves when it has closed. */
@@ -120,11 +127,13 @@ class RawProducerStream implements ProducerStream {
   private readonly window: number;
   private readonly blockKeys: BlockKeySource;
   /** Frames by their first sequence number, in send order. */
-  private readonly frames = new Map<number, OutboundFrame>();
+  private readonly frames = new RenewedMap<number, OutboundFrame>();
+  private readonly messages = new SharedMessages((frames) => this.transmitShared(frames));
+  private isCombining = false;
   private bytesInFlight = 0;
   private nextSeq = 1;
   private limits = assumedSizeLimits;
-  private cluster: WireCluster & Pick<ProducerHelloAck, "uniqueTasks"> = {
+  private cluster: WireCluster & Pick<ProducerHelloAck, "uniqueTasks" | "multipleRuns"> = {
     nodeId: "",
     shards: 1,
     nodes: [],
@@ -165,7 +174,8 @@ class RawProducerStream implements ProducerStream {
   }
 
   get hasRoom(): boolean {
-    return this.frames.size < this.window && this.bytesInFlight < constants.clientWindowBytes;
+    const slots = this.frames.size - this.messages.followers;
+    return slots < this.window && this.bytesInFlight < constants.clientWindowBytes;
   }
 
   get inFlight(): number {
@@ -195,9 +205,25 @@ class RawProducerStream implements ProducerStream {
     this.nextSeq += frame.count;
     this.frames.set(frame.seq, frame);
     this.bytesInFlight += frame.payloadBytes;
-    if (this.session.isOpen) this.transmit(frame);
-    else this.session.connect();
+    if (!this.session.isOpen) this.session.connect();
+    else if (this.isCombining && blockKey !== null && !frame.isUnique) {
+      frame.runId = this.runId(frame, blockKey);
+      this.messages.add(frame, shardOfTaskId(frame.runId, 0, Math.max(this.cluster.shards, 1)));
+    } else {
+      this.messages.flush();
+      this.transmit(frame);
+    }
     return frame;
+  }
+
+  combine(sendFrames: () => void): void {
+    this.isCombining = this.cluster.multipleRuns === true;
+    try {
+      sendFrames();
+    } finally {
+      this.isCombining = false;
+      this.messages.flush();
+    }
   }
 
   sendBatch(
@@ -226,6 +252,7 @@ class RawProducerStream implements ProducerStream {
   private readonly drop = (frame: OutboundFrame): void => {
     if (this.frames.get(frame.seq) !== frame) return;
     this.frames.delete(frame.seq);
+    this.messages.release(frame);
     this.bytesInFlight -= frame.payloadBytes;
   };
 
@@ -248,7 +275,9 @@ class RawProducerStream implements ProducerStream {
   }
 
   private transmit(frame: OutboundFrame): void {
-    const buffer = frame.encode((blockKey, key) => this.runId(blockKey, key));
+    this.messages.release(frame);
+    if (frame.blockKey !== null) frame.runId ??= this.runId(frame, frame.blockKey);
+    const buffer = frame.encode();
     const nowMs = this.connection.effects.clock.monotonicMs();
     const error =
       buffer.length > this.limits.messageBytes
@@ -259,11 +288,21 @@ class RawProducerStream implements ProducerStream {
       this.connection.effects.timers.soon(() => frame.done({ kind: "failed", error }));
       return;
     }
-    frame.sends++;
-    frame.refusal = null;
-    frame.unansweredSinceMs = nowMs;
-    if (!frame.isUncertain) frame.certainUntilMs = nowMs;
+    frame.markSent(nowMs);
     this.session.write(buffer);
+  }
+
+  /** Sends frames with run ids. Returns false if each is sent as a message of its own. */
+  private transmitShared(frames: readonly OutboundFrame[]): boolean {
+    const buffer = frames.length > 1 ? encodeCreateRuns(frames as readonly CreateRun[]) : null;
+    if (buffer === null || buffer.length > this.limits.messageBytes) {
+      for (const frame of frames) this.transmit(frame);
+      return false;
+    }
+    const nowMs = this.connection.effects.clock.monotonicMs();
+    for (const frame of frames) frame.markSent(nowMs);
+    this.session.write(buffer);
+    return true;
   }
 
   /**
@@ -271,7 +310,8 @@ class RawProducerStream implements ProducerStream {
    * key's home shard, where its limits are cheapest to enforce. Other tasks go to a shard that the
    * connected node leads, if any, which saves a hop.
    */
-  private runId(blockKey: Uint8Array, key: string): Uint8Array {
+  private runId({ parts }: OutboundFrame, blockKey: Uint8Array): Uint8Array {
+    const key = parts[0]?.options.key ?? "";
     const shards = Math.max(this.cluster.shards, 1);
     const { shardsLed } = this;
     const rotation = this.rotation++;
@@ -284,36 +324,35 @@ class RawProducerStream implements ProducerStream {
 
   private receive(event: ServerEvent): void {
     if (event.kind !== "create_acks") return;
-    const frame = this.frames.get(event.firstSeq);
-    if (frame === undefined) return;
-    if (event.count !== frame.count) {
-      const text = `${event.count} acks for a frame of ${frame.count} tasks`;
-      this.finish(frame, { kind: "failed", error: new QuorumQError("internal", text) });
-      return;
+    const alone = this.frames.get(event.firstSeq);
+    const frames = this.messages.take(event.firstSeq) ?? (alone ? [alone] : []);
+    let count = 0;
+    for (const frame of frames) count += frame.count;
+    // If this throws, the frames are still unacknowledged and are resent on the next stream.
+    const failures = event.areAllOk || event.count !== count ? null : event.decode().failures;
+    if (event.areAllOk && event.count === count) this.session.markHealthy();
+    let first = 0;
+    let moveFor: QuorumQError | null = null;
+    for (const frame of frames) {
+      const from = first;
+      first += frame.count;
+      if (this.frames.get(frame.seq) !== frame) continue;
+      if (event.count !== count) {
+        const text = `${event.count} acks for a frame of ${count} tasks`;
+        this.finish(frame, { kind: "failed", error: new QuorumQError("internal", text) });
+        continue;
+      }
+      frame.markAcked(failures?.slice(from, first));
+      if (frame.refusal === null) {
+        this.finish(frame, { kind: "acked", acks: event, first: from, isResent: frame.sends > 1 });
+      } else if (frame.mustMove) moveFor = frame.refusal;
+      else this.retryLater();
     }
-    // If this throws, the frame is still unacknowledged and is resent on the next stream.
-    const acks = event.areAllOk ? null : event.decode();
-    frame.unansweredSinceMs = Number.POSITIVE_INFINITY;
-    if (acks === null) this.session.markHealthy();
-    frame.refusal = acks === null ? null : retryableError(acks, frame.sends);
-    frame.failures++;
-    if (acks === null || frame.refusal === null) {
-      this.finish(frame, { kind: "acked", acks: event, isResent: frame.sends > 1 });
-    } else {
-      if (mayHaveCreated(acks, frame.refusal)) frame.isUncertain = true;
-      this.retry(frame, frame.refusal);
-    }
+    if (moveFor !== null) this.session.move(moveFor);
   }
 
-  /**
-   * Resends a frame after a retryable error: on another node if that helps, else after a backoff.
-   */
-  private retry(frame: OutboundFrame, error: QuorumQError): void {
-    const attempts = frame.failures;
-    if (decideRetry({ code: error.code, attempts, isRepeatable: true }) === "elsewhere") {
-      this.session.move(error);
-      return;
-    }
+  /** Resends the frames that got a retryable error, after a backoff. */
+  private retryLater(): void {
     if (this.retryTimer !== null) return;
     const { timers, random } = this.connection.effects;
     let round = Number.POSITIVE_INFINITY;
@@ -328,6 +367,7 @@ class RawProducerStream implements ProducerStream {
 
   private lost(): void {
     this.stopRetryTimer();
+    this.messages.clear();
     for (const frame of this.frames.values()) {
       frame.failures = 0;
       if (frame.isUnacked) frame.isUncertain = true;

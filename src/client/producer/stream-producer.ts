@@ -256,11 +256,13 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
   }
 
   private pump(): void {
-    while (this.stream.hasRoom) {
-      const frame = this.waiting.take();
-      if (frame === null) break;
-      this.sendFrame(frame);
-    }
+    this.stream.combine(() => {
+      while (this.stream.hasRoom) {
+        const frame = this.waiting.take();
+        if (frame === null) break;
+        this.sendFrame(frame);
+      }
+    });
     if (this.capacityWaiters.length === 0 || !this.hasCapacity()) return;
     // Wake waiters in batches, because their tasks are counted only after they have run.
     for (const { resolve } of this.capacityWaiters.splice(0, constants.blockTasks)) resolve();
@@ -287,7 +289,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
     this.waiting.frameEnded(frame);
     switch (outcome.kind) {
       case "acked":
-        this.acked(frame, outcome.acks);
+        this.acked(frame, outcome.acks, outcome.first);
         break;
       case "failed":
         this.rejectFrame(frame, outcome.error);
@@ -301,7 +303,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
     this.schedulePump();
   }
 
-  private acked(frame: PendingFrame, encoded: CreateAckFrame): void {
+  private acked(frame: PendingFrame, encoded: CreateAckFrame, first: number): void {
     let acks: CreateAcks;
     try {
       acks = encoded.decode();
@@ -311,7 +313,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
       return;
     }
     const { taskIds, duplicates, outcomes, failures } = acks;
-    let at = 0;
+    let at = first;
     for (const part of frame.parts) {
       const { call, count, index } = part;
       for (let i = 0; i < count; i++, at++) {

@@ -32,6 +32,7 @@ const createTask: Declarations<CreateFrame> = {
   unique_key: "nothing",
   unique_for: "nothing",
   on_repeat: "nothing",
+  starts_run: "newId",
   ...Object.fromEntries(
     taskFieldList.flatMap((field) => {
       if (field.form === "number") return [];

@@ -1,6 +1,7 @@
 /** Validates the fields that clients send. Over gRPC, out-of-range numbers are clamped. */
 
 import type { CreateFrame } from "../../api/protobuf/create-coder.ts";
+import { exceedsBytes } from "../../base/bytes.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import {
@@ -10,6 +11,7 @@ import {
   type TaskField,
   taskFieldList,
 } from "../../base/task/fields.ts";
+import { taskIdBytes } from "../../base/task/id.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
 import {
   findUniqueFault,
@@ -22,6 +24,10 @@ import type { TaskToCreate } from "../../router/router.ts";
 
 /** Preallocated, because a frame can hold half a million tasks that fail for the same reason. */
 const fieldErrors = {
+  run: fieldError(
+    "starts_run",
+    `16 bytes, in a batch of at most ${constants.blockTasks} tasks that are not unique`,
+  ),
   queue: fieldError("command", "a name of 1..128 of A-Za-z0-9._:-"),
   runAt: fieldError("run_at", "at most ten years from now"),
   delay: fieldError("delay_seconds", `0 to ${constants.delaySecondsMax}`),
@@ -56,6 +62,7 @@ export function createDraft(): TaskDraft {
   return {
     queue: "",
     priority: 0,
+    runId: null,
     maxAttempts: 1,
     delayMs: 0,
     runAtMs: 0,
@@ -84,6 +91,11 @@ export function fillDraft(
   if (frame.payloadTo - frame.payloadFrom > rules.payloadBytes) {
     const text = `payload: over ${rules.payloadBytes} bytes (limits.payloadBytes)`;
     return new QueueError("payload_too_large", text, { field: "payload" });
+  }
+  draft.runId = frame.currentRun;
+  if (frame.currentRun !== null) {
+    const isValid = frame.currentRun.length === taskIdBytes && frame.count <= constants.blockTasks;
+    if (!isValid || frame.unique !== null) return fieldErrors.run;
   }
   draft.priority = clamp(frame.priority, 0, constants.priorityMax);
   const { maxAttempts } = frame;
@@ -126,7 +138,7 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules):
   const { idempotencyKey, fields } = frame;
   draft.idempotencyKey = idempotencyKey === "" ? null : idempotencyKey;
   draft.metadata = null;
-  if (idempotencyKey !== "" && Buffer.byteLength(idempotencyKey) > constants.idempotencyKeyBytes) {
+  if (exceedsBytes(idempotencyKey, constants.idempotencyKeyBytes)) {
     return fieldErrors.key;
   }
   if (fields === null) return null;

@@ -86,6 +86,7 @@ export class ProducerHandler {
     this.tenant = identity.tenant;
     this.core.becomeOpen(identity, hello.followLeader, () =>
       encodeProducerHelloAck({
+        multipleRuns: true,
         tenant: identity.tenant,
         subject: identity.subject,
         nodeId: node.nodeId,

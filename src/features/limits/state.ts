@@ -73,10 +73,13 @@ export class ShardLimiters implements Limiters {
   readonly timers: KeyTimers;
   readonly parking: Parking;
   readonly evictedPools: EvictedPools;
-  /** Changed since the last `refresh`. */
-  private readonly pools = new Set<PermitPool>();
-  private readonly keyQueues = new Set<KeyQueue>();
-  private readonly limiters = new Set<Limiter>();
+  /**
+   * Changed since the last `refresh`. They are replaced, because `clear` would allocate in the old
+   * generation after every command.
+   */
+  private pools = new Set<PermitPool>();
+  private keyQueues = new Set<KeyQueue>();
+  private limiters = new Set<Limiter>();
   /** Changed since the last checkpoint. */
   private readonly unsaved = new Set<KeyQueue | PermitPool>();
 
@@ -579,14 +582,14 @@ export class ShardLimiters implements Limiters {
       for (const keyQueue of limiter.keyQueuesOf(key)) this.keyQueues.add(keyQueue);
     }
     for (const pool of this.pools) this.refreshPool(pool);
-    this.pools.clear();
+    if (this.pools.size > 0) this.pools = new Set();
     const moved: KeyQueue[] = [];
     for (const keyQueue of this.keyQueues) {
       const hadTurn = keyQueue.hasTurn;
       if (this.refreshKeyQueue(keyQueue) !== hadTurn) moved.push(keyQueue);
       if (keyQueue.isParked && keyQueue.isEvictable) this.parking.evict(keyQueue);
     }
-    this.keyQueues.clear();
+    this.keyQueues = new Set();
     // Set order depends on history, which differs on a replica that has restarted.
     if (moved.length > 1) moved.sort(compareKeyQueues);
     for (const keyQueue of moved) {
@@ -595,7 +598,7 @@ export class ShardLimiters implements Limiters {
     }
     this.parking.parkBlocked();
     for (const limiter of this.limiters) this.refreshLimiter(limiter);
-    this.limiters.clear();
+    this.limiters = new Set();
     return moved;
   }
 

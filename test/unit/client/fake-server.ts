@@ -15,6 +15,7 @@ export interface WireTask {
   max_attempts: number;
   delay_seconds: number;
   idempotency_key: string;
+  starts_run: Buffer;
   run_at: { seconds: number; nanos: number } | null;
 }
 
@@ -70,6 +71,10 @@ export class FakeServer {
   rejectHello: { code: grpc.status; details: string } | null = null;
   /** Error code for every create, or null. */
   rejectCreates: string | null = null;
+  /** If set, `rejectCreates` applies only to this queue. */
+  rejectedQueue: string | null = null;
+  /** Whether it announces and reads `starts_run`. */
+  multipleRuns = false;
   leaderHint: object | null = null;
   /** Error code for every Ready, in CamelCase, or null; the stream stays open. */
   rejectReadys: string | null = null;
@@ -212,6 +217,7 @@ export class FakeServer {
       shards,
       nodes,
       cluster_id,
+      multiple_runs: this.multipleRuns,
       unique_tasks: this.knowsUniqueTasks,
     };
     call.write({ hello_ack: { tenant_id: "default", ...cluster } });
@@ -220,13 +226,19 @@ export class FakeServer {
   private create(call: Call, event: Message): void {
     const frame: WireFrame = event.create_batch;
     this.frames.push(frame);
-    const acks = frame.tasks.map((task, i) => this.createOne(frame, task, i));
+    let [run, first] = [frame, 0];
+    const acks = frame.tasks.map((task, i) => {
+      if (this.multipleRuns && task.starts_run.length > 0) {
+        [run, first] = [{ ...frame, run_id: task.starts_run }, i];
+      }
+      return this.createOne(run, task, i - first);
+    });
     if (!this.holdAcks) call.write({ create_ack_batch: { acks } });
   }
 
   private createOne(frame: WireFrame, task: WireTask, index: number): Ack {
     const { seq } = task;
-    if (this.rejectCreates !== null) {
+    if (this.rejectCreates !== null && (this.rejectedQueue ?? task.command) === task.command) {
       const hint = this.leaderHint === null ? {} : { not_leader: this.leaderHint };
       return { seq, ok: false, code: this.rejectCreates, error_message: "refused", ...hint };
     }

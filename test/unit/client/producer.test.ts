@@ -446,3 +446,71 @@ test("invalid unique options are rejected before anything is sent", async () => 
     });
   }
 });
+
+/** Returns a producer that is connected to a server which knows `starts_run`. */
+async function connectWithRuns(): Promise<Producer> {
+  server.multipleRuns = true;
+  const producer = connect();
+  await producer.enqueue("mail", "first");
+  server.frames.length = 0;
+  server.created.clear();
+  return producer;
+}
+
+test("tasks of different keys share a message, beyond the window of frames", async () => {
+  const producer = await connectWithRuns();
+  const calls = Array.from({ length: 300 }, (_, i) =>
+    producer.enqueue("mail", i, { key: `k${i % 150}` }),
+  );
+  for (const [i, { id }] of (await Promise.all(calls)).entries()) {
+    assert.equal(server.created.get(id), `mail ${i}`);
+  }
+  assert.deepEqual(
+    bodies().map(({ length }) => length),
+    [256, 44],
+  );
+});
+
+test("a shared message has the tasks of one shard", async () => {
+  server.shards = 4;
+  const producer = await connectWithRuns();
+  await Promise.all(
+    Array.from({ length: 40 }, (_, i) => producer.enqueue("q", i, { key: `${i}` })),
+  );
+  const shards = server.frames.map(({ tasks }) => [
+    ...new Set(tasks.map(({ starts_run }) => shardOfTaskId(starts_run, 0, 4))),
+  ]);
+  assert.deepEqual(shards.sort(), [[0], [1], [2], [3]]);
+});
+
+test("a lost shared message is resent as frames with the same ids, also to an older server", async () => {
+  const producer = await connectWithRuns();
+  server.holdAcks = true;
+  const calls = Promise.all(["a", "b", "a"].map((key, i) => producer.enqueue("q", i, { key })));
+  await server.until(() => server.frames.length === 1);
+  server.holdAcks = false;
+  server.multipleRuns = false;
+  server.reset();
+  const ids = (await calls).map(({ id }) => id);
+  assert.deepEqual(bodies(), [["0", "2", "1"], ["0", "2"], ["1"]]);
+  assert.deepEqual([...server.created.keys()].sort(), ids.sort());
+});
+
+test("a rejected frame of a shared message is retried alone, and delays no other", async () => {
+  const producer = await connectWithRuns();
+  server.rejectCreates = "overloaded";
+  server.rejectedQueue = "a";
+  const [a, b] = [producer.enqueue("a", 1), producer.enqueue("b", 2)];
+  assert.equal(server.created.get((await b).id), "b 2");
+  server.rejectCreates = null;
+  assert.equal(server.created.get((await a).id), "a 1");
+  assert.deepEqual(bodies().slice(0, 2), [["1", "2"], ["1"]]);
+});
+
+test("a call that times out does not take the acks of its shared message with it", async () => {
+  const producer = await connectWithRuns();
+  const hasty = producer.enqueue("a", 1, { timeoutMs: 0 }).catch(() => null);
+  const patient = producer.enqueue("b", 2);
+  assert.equal(server.created.get((await patient).id), "b 2");
+  await hasty;
+});

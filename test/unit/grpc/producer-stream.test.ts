@@ -2,6 +2,10 @@
 
 import assert from "node:assert/strict";
 import { afterEach, beforeEach, test } from "node:test";
+import {
+  encodeCreateRuns,
+  encodeTaskFields,
+} from "../../../src/api/protobuf/client-create-frame.ts";
 import { sha256OfToken } from "../../../src/auth/token-entries.ts";
 import { QueueError } from "../../../src/base/errors.ts";
 import { formatTaskId } from "../../../src/base/task/id.ts";
@@ -162,6 +166,7 @@ test("HelloAck contains tenant, subject, node, shards and nodes", async () => {
     nodeId: "n1",
     maxPayloadBytes: 1024 * 1024,
     uniqueTasks: true,
+    multipleRuns: true,
     shards: 1,
     nodes: [{ id: "n1", grpcAddr: "127.0.0.1:1", httpAddr: "http://127.0.0.1:2", shardsLed: [0] }],
   });
@@ -241,7 +246,14 @@ test("fields reach the router unchanged; values out of range are clamped", async
     ),
   );
   await stream.next();
-  const plain = { delayMs: 0, runAtMs: 0, metadata: null, idempotencyKey: null, unique: null };
+  const plain = {
+    delayMs: 0,
+    runAtMs: 0,
+    metadata: null,
+    idempotencyKey: null,
+    unique: null,
+    runId: null,
+  };
   assert.deepEqual(
     on.router.created.map((one) => one.task),
     [
@@ -260,6 +272,7 @@ test("fields reach the router unchanged; values out of range are clamped", async
         }),
         idempotencyKey: "k",
         unique: null,
+        runId: null,
       },
     ],
   );
@@ -443,4 +456,26 @@ test("drain: outstanding creates are answered, then the stream ends with UNAVAIL
   const late = openProducer(on);
   late.send(wire.encodeProducerHello({ token: "producer", followLeader: false }));
   assert.equal((await late.ended).code, 14);
+});
+
+test("each task gets the id of its run, unless the batch is too large for runs", async () => {
+  const stream = await producer(on);
+  const fields = encodeTaskFields({ queue: "mail" });
+  const runOf = (seq: number, count: number) => {
+    const parts = [{ fields, payloads: new Array<Buffer>(count).fill(payload), from: 0, count }];
+    return { parts, seq, runId: Buffer.alloc(16, seq) };
+  };
+  stream.send(encodeCreateRuns([runOf(1, 2), runOf(7, 1)]));
+  const ack = await stream.next();
+  assert.ok(ack.kind === "create_ack_batch");
+  assert.deepEqual([...ack.seqs], [1, 2, 7]);
+  stream.send(encodeCreateRuns([runOf(10, 256), runOf(300, 1)]));
+  const tooMany = await stream.next();
+  assert.ok(tooMany.kind === "create_ack_batch");
+  assert.ok(tooMany.failures.every((failure) => failure?.code === "invalid_argument"));
+  assert.deepEqual(
+    on.router.created.map(({ task }) => task.runId?.[0]),
+    [1, 1, 7],
+  );
+  stream.cancel();
 });

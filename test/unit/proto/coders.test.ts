@@ -157,6 +157,13 @@ test("writes creates that protobufjs reads", () => {
         delay_seconds: one.delaySeconds,
         ...protoFieldsOf(one),
         run_id: Buffer.alloc(0),
+        starts_run: Buffer.alloc(0),
+        delay_ms: 0,
+        unique_key: "",
+        unique_for: "",
+        unique_seconds: 0,
+        on_repeat: "",
+        latest_seconds: 0,
       }));
       assert.deepEqual(plain(batch["tasks"]), plain(expected));
       const first = inputs[0] as (typeof inputs)[0];

@@ -9,7 +9,7 @@ import { keepsKeyOrder, type QueueSettings } from "../../../src/base/task/queue-
 import { keyedTaskId } from "../../../src/router/request-hash.ts";
 import type { CreateResults, TaskToCreate } from "../../../src/router/router.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
-import { openShards, type Shards } from "./shards.ts";
+import { openShards, plain, type Shards } from "./shards.ts";
 
 const tenant = "acme";
 const count = 4;
@@ -140,6 +140,56 @@ test("a run id of another shard is rejected by an ordered queue", async () => {
   batch.add({ ...options, ...task("runs", "a") }, Buffer.from("1"), 0, 1);
   const results = await new Promise<CreateResults>((done) => batch.send(runId, done));
   ok(results.error(0)?.message.includes(`must hash to shard ${home}`));
+});
+
+function runIdIn(shard: number, number: number): Buffer {
+  const id = Buffer.alloc(16);
+  writeTaskId(
+    Buffer.from([0, 0, 0, 0, 0, 2, 0x70, 0, 0x80, 0, 0, 0, 0, number]),
+    0,
+    shard,
+    count,
+    id,
+  );
+  return id;
+}
+
+function sendRuns(tasks: readonly Partial<TaskToCreate>[], runId: Buffer | null = null) {
+  const batch = shards.router.createBatch(tenant);
+  for (const one of tasks) batch.add({ ...plain, ...one }, Buffer.from("1"), 0, 1);
+  return new Promise<CreateResults>((done) => batch.send(runId, done));
+}
+
+test("the runs of a batch are created like separate batches, and can be repeated as such", async () => {
+  const [a, b] = [runIdIn(home, 1), runIdIn(homeShardOfKey(otherKey, count), 2)];
+  const first = task("many", "a");
+  const second = task("many", otherKey, { priority: 3 });
+  const runs = [a, a].map((runId) => ({ ...first, runId }));
+  const { ids, codes } = await sendRuns([...runs, { ...second, runId: b }]);
+  deepEqual([[...codes], ids.subarray(0, 16), ids.subarray(32)], [[0, 0, 0], a, b]);
+  const again = await sendRuns([first, first], a);
+  deepEqual([again.ids, [...again.duplicates]], [ids.subarray(0, 32), [1, 1]]);
+  deepEqual([...(await sendRuns([{ ...second, runId: b }])).duplicates], [1]);
+});
+
+test("a task that does not fit into its run is rejected, and so is only the run with a bad id", async () => {
+  await shards.admin.setQueue(tenant, "strict", { ordered: true });
+  const runId = runIdIn(home, 3);
+  const results = await sendRuns([
+    task("strict", "a", { runId }),
+    task("strict", otherKey, { runId }),
+    task("strict", "a", { runId, priority: 1 }),
+    task("strict", "a", { runId, idempotencyKey: "in a run" }),
+    task("strict", "a", { runId: runIdIn((home + 1) % count, 4) }),
+    task("strict", "a", { runId: Buffer.alloc(16) }),
+    task("strict", "a", { runId: runIdIn(home, 5) }),
+  ]);
+  deepEqual(
+    [...results.codes].map((_, i) => results.error(i)?.message.split(":")[0]),
+    [undefined, "starts_run", "starts_run", "starts_run", "run_id", "run_id", undefined],
+  );
+  const both = await sendRuns([{ runId: runIdIn(home, 6) }], runIdIn(home, 7));
+  equal(both.error(0)?.code, "invalid_argument");
 });
 
 test("a queue must keep the order of keys if its copies or dead letters reach an ordered one", () => {
