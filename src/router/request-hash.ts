@@ -12,13 +12,21 @@ import { KiB } from "../base/constants/index.ts";
 import { taskIdBytes } from "../base/task/id.ts";
 import { comparedMetadata } from "../base/task/metadata.ts";
 import { inheritsAttempts } from "../base/task/queue-settings.ts";
-import { encodeTaskRecord, RecordCursor } from "../queue/state/task-record.ts";
+import {
+  encodeRecordHeader,
+  encodeTaskRecord,
+  RecordCursor,
+  type RecordHeader,
+} from "../queue/state/task-record.ts";
 import { hashJson, hashJsonInSteps, type JsonHash } from "./json-hash.ts";
 
 const hashBytes = 16;
 
 /** The size up to which a request is hashed at once, and of a step of a larger one. */
 export const hashStepBytes = 64 * KiB;
+
+/** Shorter parts of a large request are collected, because each update of a digest has a fixed cost. */
+const uncopiedBytesMin = 8 * KiB;
 
 /** Collects the input of one synchronous digest. */
 const scratch = new ByteWriter(2 * hashStepBytes);
@@ -96,17 +104,29 @@ export function* hashRequest(
   stepBytes = hashStepBytes,
 ): Hashing<string> {
   const digest = createHash("sha256");
-  const out = new ByteWriter(asJson ? KiB : records.length + KiB);
+  const out = new ByteWriter(KiB);
   putHead(out, queue, priority);
+  let unyielded = 0;
   for (const cursor = new RecordCursor(records); cursor.at < cursor.end; ) {
     cursor.next();
     const payload = records.subarray(cursor.payloadFrom, cursor.payloadTo);
-    putCompared(out, cursor, asJson ? yield* hashJsonInSteps(payload, stepBytes) : null);
+    const json = asJson ? yield* hashJsonInSteps(payload, stepBytes) : null;
+    const isCopied = json !== null || payload.length < uncopiedBytesMin;
+    if (isCopied) putCompared(out, cursor, json);
+    else encodeRecordHeader(out, comparedHeader(cursor), payload.length);
+    if (isCopied && out.length < uncopiedBytesMin) continue;
+    for (const part of isCopied ? [out.finish()] : [out.finish(), payload]) {
+      for (let from = 0; from < part.length; from += stepBytes) {
+        digest.update(part.subarray(from, from + stepBytes));
+        unyielded += Math.min(part.length - from, stepBytes);
+        if (unyielded < stepBytes) continue;
+        unyielded = 0;
+        yield;
+      }
+    }
+    out.reset();
   }
-  for (let from = 0; from < out.length; from += stepBytes) {
-    digest.update(out.buffer.subarray(from, Math.min(out.length, from + stepBytes)));
-    yield;
-  }
+  digest.update(out.finish());
   return digest.digest("binary").slice(0, hashBytes);
 }
 
@@ -157,13 +177,7 @@ const jsonPayload = Buffer.alloc(9);
  * @param json - replaces the payload, unless it is null
  */
 function putCompared(out: ByteWriter, cursor: RecordCursor, json: JsonHash | null): void {
-  const metadata = cursor.metadata();
-  const task = {
-    maxAttempts: cursor.maxAttempts & ~inheritsAttempts,
-    delayMs: 0,
-    runAtMs: 0,
-    metadata: metadata && comparedMetadata(metadata),
-  };
+  const task = comparedHeader(cursor);
   if (json === null) {
     encodeTaskRecord(out, task, cursor.records, cursor.payloadFrom, cursor.payloadTo);
     return;
@@ -171,4 +185,14 @@ function putCompared(out: ByteWriter, cursor: RecordCursor, json: JsonHash | nul
   jsonPayload.writeInt32BE(json.a, 1);
   jsonPayload.writeInt32BE(json.b, 5);
   encodeTaskRecord(out, task, jsonPayload, 0, jsonPayload.length);
+}
+
+function comparedHeader(cursor: RecordCursor): RecordHeader {
+  const metadata = cursor.metadata();
+  return {
+    maxAttempts: cursor.maxAttempts & ~inheritsAttempts,
+    delayMs: 0,
+    runAtMs: 0,
+    metadata: metadata && comparedMetadata(metadata),
+  };
 }

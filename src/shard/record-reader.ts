@@ -144,12 +144,16 @@ export class RecordReader {
 
 /** The overhead of an entry: its key, buffer object and map slot. */
 const entryBytes = 320;
+/** From this size on, an entry is not copied out of its log entry. */
+const sharedBytesMin = 32 * KiB;
 /** The fraction of a full cache that remains after eviction. */
 const lowWatermark = 0.98;
 
 export class PayloadCache {
   private readonly entries = new Map<string, Buffer>();
   private readonly kept = new Slab();
+  /** The number of large entries in each underlying buffer. */
+  private readonly slices = new Map<ArrayBufferLike, number>();
   private readonly bytesMax: number;
   private bytes = 0;
 
@@ -166,10 +170,12 @@ export class PayloadCache {
     const earlier = this.entries.get(key);
     if (earlier) this.delete(key, earlier);
     if (records.length > this.bytesMax || isReadDirectly(key, records.length)) return;
-    // A slice would keep its whole underlying buffer alive.
-    const isSlice = records.buffer.byteLength > 2 * records.length;
-    this.entries.set(key, isSlice ? this.kept.copy(records) : records);
-    this.bytes += records.length + entryBytes;
+    // A slice keeps its whole underlying buffer alive. Large ones usually fill it together.
+    const { buffer, length } = records;
+    const isShared = length >= sharedBytesMin && buffer.byteLength <= this.bytesMax / 8;
+    const kept = !isShared && buffer.byteLength > 2 * length ? this.kept.copy(records) : records;
+    this.entries.set(key, kept);
+    this.bytes += this.charge(kept, 1);
     if (this.bytes <= this.bytesMax) return;
     // Evict in bulk, because each new iterator first skips the holes left by deleted entries.
     for (const [oldestKey, oldest] of this.entries) {
@@ -180,6 +186,15 @@ export class PayloadCache {
 
   private delete(key: string, records: Buffer): void {
     this.entries.delete(key);
-    this.bytes -= records.length + entryBytes;
+    this.bytes -= this.charge(records, -1);
+  }
+
+  /** Returns the memory that adding or removing an entry affects. A shared buffer counts once. */
+  private charge({ buffer, length }: Buffer, change: 1 | -1): number {
+    if (length < sharedBytesMin) return length + entryBytes;
+    const before = this.slices.get(buffer) ?? 0;
+    if (before + change === 0) this.slices.delete(buffer);
+    else this.slices.set(buffer, before + change);
+    return (before === 0 || before + change === 0 ? buffer.byteLength : 0) + entryBytes;
   }
 }

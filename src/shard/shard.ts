@@ -495,7 +495,7 @@ export class LiveShard implements Shard, ShardData {
     // Keep the backlog in the proposer, which is fair to tenants, and not in the log, which is
     // FIFO.
     if (this.proposals.weight > this.proposer.weightMax) return;
-    if (this.isReplicating()) {
+    if (this.isReplicating() || this.mustCheckpointFirst()) {
       this.flushAfterPause();
       return;
     }
@@ -507,6 +507,18 @@ export class LiveShard implements Shard, ShardData {
     const proposal = this.proposer.take(now);
     if (proposal) this.propose(proposal);
     else this.flushAfterPause();
+  }
+
+  /**
+   * A checkpoint moves every unapplied entry from the journal into the store, which then holds its
+   * payloads twice. So a large entry follows a checkpoint that is about to be due. A replicated log
+   * is kept in the store anyway, and other tenants must not wait.
+   */
+  private mustCheckpointFirst(): boolean {
+    const { proposer, checkpointer, proposals } = this;
+    if (proposer.bytes < constants.largeEntryBytes || proposer.isShared) return false;
+    if (this.deps.link !== undefined || this.options.durability.kind !== "always") return false;
+    return checkpointer.unsavedBytes + proposals.weight >= constants.checkpointBytes;
   }
 
   /** Returns whether the last entry is likely to commit soon, so that the next one can still grow. */

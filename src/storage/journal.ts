@@ -1,6 +1,5 @@
 /** A store's journal file: appended to while the store is open, and replayed when it is opened. */
 
-import { KiB } from "../base/constants/index.ts";
 import type { Random } from "../base/effects.ts";
 import { ScratchBuffer } from "../base/scratch-buffer.ts";
 import { type Files, replaceFileSync, type SlotFileHandle } from "./files.ts";
@@ -25,9 +24,6 @@ export interface JournalOptions {
   /** null: every write and sync runs in the thread pool. */
   readonly inline: InlineWrites | null;
 }
-
-/** Records up to this size are encoded without allocating. */
-const scratchBytes = 64 * KiB;
 
 /** The whole journal of the store at `path`; empty if the store has none. @throws StorageError io */
 export function journalBytes(files: Files, path: string): Buffer {
@@ -65,7 +61,7 @@ export class Journal {
   readonly #options: JournalOptions;
   readonly #file: SlotFileHandle;
   readonly #salt = Buffer.alloc(saltBytes);
-  readonly #scratch = new ScratchBuffer(scratchBytes);
+  readonly #scratch: ScratchBuffer;
   #tag: Buffer;
   /** The offset of the next record. The journal counts as full until the first lap begins. */
   #offset: number;
@@ -85,6 +81,7 @@ export class Journal {
     }
     options.random.fill(this.#salt);
     this.#options = options;
+    this.#scratch = new ScratchBuffer(options.bytes);
     this.#tag = decodeMark(store.getSync(markKey)).tag;
     this.#offset = options.bytes;
     this.#file = files.openSync(file);

@@ -18,6 +18,37 @@ export function joinMessages(messages: readonly Buffer[]): Buffer {
   return out;
 }
 
+/** A message of this size costs more to copy than to write as a separate chunk. */
+const uncopiedBytesMin = 16 * 1024;
+
+/** The writable side of an HTTP/2 stream. */
+export interface MessageSink {
+  write(bytes: Buffer, done?: (error?: Error | null) => void): unknown;
+  cork(): void;
+  uncork(): void;
+}
+
+/** Frames uncompressed messages and sends them with one write. They must not be modified afterwards. */
+export function writeMessages(
+  sink: MessageSink,
+  messages: readonly Buffer[],
+  done?: (error?: Error | null) => void,
+): void {
+  if (messages.every(({ length }) => length < uncopiedBytesMin)) {
+    sink.write(joinMessages(messages), done);
+    return;
+  }
+  sink.cork();
+  for (const [i, message] of messages.entries()) {
+    const prefix = Buffer.allocUnsafe(messagePrefixBytes);
+    prefix[0] = 0;
+    prefix.writeUInt32BE(message.length, 1);
+    sink.write(prefix);
+    sink.write(message, i === messages.length - 1 ? done : undefined);
+  }
+  sink.uncork();
+}
+
 /**
  * Decodes a received message.
  * @returns null if the message is compressed or `read` throws: grpc-js must handle such a message

@@ -21,6 +21,8 @@ export const clientConstants = {
    * server's limit thus cannot fail a frame that carries other tasks.
    */
   clientFrameBytes: 1 * MiB,
+  /** Payload bytes after which a worker lets results leave before it starts more handlers. */
+  clientStartBytes: 1 * MiB,
   /**
    * Largest message that the SDK receives: one task with the largest configurable payload, its
    * fields and the results of its dependencies.

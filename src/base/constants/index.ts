@@ -137,6 +137,8 @@ export const constants = {
   entryCommands: 4096,
   /** Bytes of one log entry, unless one command is larger. */
   entryBytes: 4 * MiB,
+  /** From this size on, a separate sync costs less than writing an entry to the store too. */
+  largeEntryBytes: 256 * KiB,
   /** Size at which a create or settle command stops accepting items, so that entries stay small. */
   draftBytes: 1 * MiB,
   /** Bytes of entries in one append to a follower, unless one entry is larger. */
@@ -408,6 +410,9 @@ export const constants = {
   grpcWindowBytes: 64 * KiB - 1,
   grpcWindowBytesReduced: 16 * KiB,
   grpcFullWindowStreams: 32,
+  /** The window on a few connections that send large messages and have at most this many streams. */
+  grpcWindowBytesWide: 512 * KiB,
+  grpcWideWindowStreams: 4,
   /** Bytes of queue names held by the waiting Readys of a connection. */
   grpcNameBytesConnection: 4 * MiB,
   /** Memory overhead per inbound and per queued outbound frame. */

@@ -12,7 +12,7 @@
 import type { ClientHttp2Stream } from "node:http2";
 import { isIP, type Socket } from "node:net";
 import type { ChannelCredentials } from "@grpc/grpc-js";
-import { joinMessages, tryReadMessage } from "../../api/protobuf/grpc-framing.ts";
+import { tryReadMessage, writeMessages } from "../../api/protobuf/grpc-framing.ts";
 
 /** The lowest layer of a call. */
 interface SubchannelCall {
@@ -50,7 +50,7 @@ export class DirectCall {
   private readonly flush = (): void => {
     const { http2Stream } = this.lowest;
     // A failed write closes the stream, and grpc-js reports the status.
-    if (http2Stream.writable) http2Stream.write(joinMessages(this.unsent));
+    if (http2Stream.writable) writeMessages(http2Stream, this.unsent);
     this.unsent = [];
   };
 

@@ -69,6 +69,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly slotHolders = new Set<LeasedTask>();
   private running = 0;
   private isReadyPending = false;
+  /** The payload bytes of the tasks started since the last response or yield. */
+  private startedBytes = 0;
+  private isYielding = false;
   /** Number of tasks that the outstanding Ready requested. A server must not send more. */
   private requested = 0;
   /** The free slots that it declared; 0 if the worker does not prefetch. */
@@ -288,6 +291,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     }
     this.requested = 0;
     this.isReadyPending = false;
+    this.startedBytes = 0;
     this.pausePrefetch(tasks);
     this.isDrained = false;
     this.stopDrained();
@@ -360,15 +364,37 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   private runWaiting(): void {
     while (this.running + this.slotHolders.size < this.concurrency && this.waiting.length > 0) {
+      if (this.startedBytes >= constants.clientStartBytes) {
+        this.yieldToSettlements();
+        return;
+      }
       if (this.shared?.take() === false) return;
       const held = this.waiting.shift();
       if (held === undefined) return;
+      this.startedBytes += held.task.payload.length;
       held.state = "running";
       held.startedMs = this.effects.clock.monotonicMs();
       held.hasSlot = true;
       this.running++;
       void this.run(held);
     }
+  }
+
+  /**
+   * Parsing large payloads takes milliseconds, during which the server can already prepare the next
+   * tasks. Settlements are flushed in one iteration and reach the socket in the next.
+   */
+  private yieldToSettlements(): void {
+    if (this.isYielding) return;
+    this.isYielding = true;
+    const { timers } = this.effects;
+    timers.soon(() =>
+      timers.soon(() => {
+        this.isYielding = false;
+        this.startedBytes = 0;
+        this.runWaiting();
+      }),
+    );
   }
 
   /** Never rejects: anything that the handler throws becomes the task's outcome. */

@@ -17,7 +17,11 @@ import {
   type ServerInterceptor,
   status,
 } from "@grpc/grpc-js";
-import { joinMessages, tryReadMessage } from "../../api/protobuf/grpc-framing.ts";
+import {
+  type MessageSink,
+  tryReadMessage,
+  writeMessages,
+} from "../../api/protobuf/grpc-framing.ts";
 import { assert } from "../../base/assert.ts";
 import type { BufferPool } from "../../base/byte-collector.ts";
 import type { RequestBudget } from "../../base/request-budget.ts";
@@ -47,6 +51,8 @@ interface CallResources {
 
 /** The HTTP/2 error ENHANCE_YOUR_CALM, which clients report as RESOURCE_EXHAUSTED. */
 const enhanceYourCalm = 0xb;
+/** The HTTP/2 error REFUSED_STREAM, after which a client may open the stream again. */
+const refusedStream = 0x7;
 
 export class CallAdapter {
   private isReading = true;
@@ -96,7 +102,7 @@ export class CallAdapter {
     this.callbacks = [];
     if (inner.checkCancelled() || !inner.stream.writable) return;
     inner.maybeSendMetadata();
-    inner.stream.write(joinMessages(unsent), (error) => {
+    writeMessages(inner.stream, unsent, (error) => {
       // A failed write closes the stream, which cancels the call.
       if (!error) for (const done of callbacks) done();
     });
@@ -218,11 +224,10 @@ interface CallInternals {
   maybeSendMetadata(): void;
 }
 
-interface Http2Stream {
+interface Http2Stream extends MessageSink {
   readonly session: (SessionSettings & { readonly socket?: Socket }) | undefined;
   close(code: number): void;
   readonly writable: boolean;
-  write(bytes: Buffer, done: (error?: Error | null) => void): void;
   pause(): void;
   resume(): void;
   unshift(chunk: Buffer): void;
@@ -259,7 +264,7 @@ function assembleMessages(
     messageBytes,
   );
   inner.decoder = assembler;
-  connection.streamOpened();
+  if (!connection.streamOpened()) stream.close(refusedStream);
   stream.once("close", () => {
     assembler.drop();
     connection.streamClosed();

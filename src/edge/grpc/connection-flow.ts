@@ -28,10 +28,13 @@ export class NodeFlow {
   readonly outbound = new Usage(null);
   /** The owner of the connections without an authenticated stream. */
   readonly noTenant: TenantFlow;
+  /** How many more connections may get wide windows. */
+  wideWindowsLeft: number;
   private readonly tenants = new Map<string, TenantFlow>();
 
   constructor(bounds: BufferBudget = defaultBudget.buffers) {
     this.bounds = bounds;
+    this.wideWindowsLeft = Math.floor(bounds.grpcInboundBytesNode / constants.grpcInboundBytes / 2);
     this.partial = new ByteBudget(bounds.grpcPartialBytesNode);
     this.noTenant = new TenantFlow("", this);
   }
@@ -51,7 +54,12 @@ export class NodeFlow {
 /** The part of an HTTP/2 session that sets its stream windows. */
 export interface SessionSettings {
   readonly destroyed: boolean;
+  /** The settings that the client has acknowledged. */
+  readonly localSettings: { readonly initialWindowSize?: number | undefined };
   settings(settings: { readonly initialWindowSize: number }): void;
+  /** Sets the window of the whole connection. */
+  setLocalWindowSize(bytes: number): void;
+  once(event: "close", listener: () => void): unknown;
 }
 
 export class ConnectionFlow implements PartialMessageTracker {
@@ -60,7 +68,9 @@ export class ConnectionFlow implements PartialMessageTracker {
   private readonly node: NodeFlow;
   private readonly session: SessionSettings | null;
   private streams = 0;
-  private hasReducedWindow = false;
+  private windowBytes: number = constants.grpcWindowBytes;
+  /** Whether the connection is one of the few that get wide windows while they have few streams. */
+  private mayWiden = false;
   /** Frames that have been read and await a response. */
   readonly inFlight: Usage;
   /** Responses that the client has not read yet, and those reserved for frames in flight. */
@@ -102,10 +112,12 @@ export class ConnectionFlow implements PartialMessageTracker {
     return new CallFlow(this);
   }
 
-  streamOpened(): void {
+  /** Returns false if the stream must be refused, because the client still uses wide windows. */
+  streamOpened(): boolean {
     this.streams++;
-    if (!this.hasReducedWindow && this.streams > constants.grpcFullWindowStreams)
-      this.setReducedWindow(true);
+    this.adjustWindows();
+    if (!this.mayWiden || this.streams <= constants.grpcFullWindowStreams) return true;
+    return this.session?.localSettings.initialWindowSize !== constants.grpcWindowBytesWide;
   }
 
   streamClosed(): void {
@@ -114,19 +126,36 @@ export class ConnectionFlow implements PartialMessageTracker {
       this.node.leave(this.owner);
       this.moveTo(this.node.noTenant);
     }
-    if (this.hasReducedWindow && this.streams <= constants.grpcFullWindowStreams / 2)
-      this.setReducedWindow(false);
+    this.adjustWindows();
   }
 
   /** Shrinks the stream windows while there are many streams, so that their sum stays small. */
-  private setReducedWindow(hasReducedWindow: boolean): void {
-    const { session } = this;
-    this.hasReducedWindow = hasReducedWindow;
+  private adjustWindows(): void {
+    const { session, streams, windowBytes } = this;
+    const { grpcFullWindowStreams, grpcWindowBytesReduced, grpcWindowBytesWide } = constants;
+    const isReduced = windowBytes === grpcWindowBytesReduced;
+    if (streams > grpcFullWindowStreams / (isReduced ? 2 : 1)) {
+      this.windowBytes = grpcWindowBytesReduced;
+    } else {
+      const wideStreams =
+        constants.grpcWideWindowStreams / (windowBytes < grpcWindowBytesWide ? 2 : 1);
+      const isWide = this.mayWiden && streams <= wideStreams;
+      this.windowBytes = isWide ? grpcWindowBytesWide : constants.grpcWindowBytes;
+    }
+    if (this.windowBytes === windowBytes || session === null || session.destroyed) return;
+    session.settings({ initialWindowSize: this.windowBytes });
+  }
+
+  /** With the default window, a client waits for the server twice per 64 KiB that it sends. */
+  private requestWideWindows(): void {
+    const { node, session } = this;
+    if (this.mayWiden || node.wideWindowsLeft === 0 || this.owner === node.noTenant) return;
     if (session === null || session.destroyed) return;
-    const initialWindowSize = hasReducedWindow
-      ? constants.grpcWindowBytesReduced
-      : constants.grpcWindowBytes;
-    session.settings({ initialWindowSize });
+    this.mayWiden = true;
+    node.wideWindowsLeft--;
+    session.once("close", () => node.wideWindowsLeft++);
+    session.setLocalWindowSize(2 * constants.grpcWindowBytesWide);
+    this.adjustWindows();
   }
 
   setHeld(assembler: MessageAssembler, bytes: number): void {
@@ -135,6 +164,7 @@ export class ConnectionFlow implements PartialMessageTracker {
     this.bytes += bytes - before;
     if (bytes > 0) this.held.set(assembler, bytes);
     else this.forget(assembler);
+    if (assembler.messageBytes > constants.grpcWindowBytes / 2) this.requestWideWindows();
     const isLarge = before === 0 && assembler.messageBytes > constants.grpcFirstMessageBytes;
     if (isLarge && this.owner.isBacklogged) this.owner.paused.add(assembler);
     if (this.owner.paused.has(assembler)) assembler.pause();

@@ -25,6 +25,16 @@ export interface RecordHeader {
   readonly metadata: Buffer | null;
 }
 
+/** Appends the part of a record that precedes its payload of `size` bytes. */
+export function encodeRecordHeader(out: ByteWriter, task: RecordHeader, size: number): void {
+  const timed = task.runAtMs > 0 ? flagRunAt : task.delayMs > 0 ? flagDelay : 0;
+  out.u8(timed | (task.metadata ? flagMetadata : 0));
+  out.u16(task.maxAttempts);
+  out.varint(size);
+  if (timed !== 0) out.u48(timed === flagRunAt ? task.runAtMs : task.delayMs);
+  if (task.metadata) out.sized(task.metadata);
+}
+
 /** Appends a record whose payload is bytes[from..to). */
 export function encodeTaskRecord(
   out: ByteWriter,
@@ -34,13 +44,8 @@ export function encodeTaskRecord(
   to: number,
 ): void {
   const size = to - from;
-  const timed = task.runAtMs > 0 ? flagRunAt : task.delayMs > 0 ? flagDelay : 0;
   out.reserve(size + 24);
-  out.u8(timed | (task.metadata ? flagMetadata : 0));
-  out.u16(task.maxAttempts);
-  out.varint(size);
-  if (timed !== 0) out.u48(timed === flagRunAt ? task.runAtMs : task.delayMs);
-  if (task.metadata) out.sized(task.metadata);
+  encodeRecordHeader(out, task, size);
   out.reserve(size);
   if (size > 0) {
     if (size < 96)

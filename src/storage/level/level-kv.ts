@@ -53,7 +53,7 @@ const otherFiles = 10;
 const scratchBytes = 256 * KiB;
 /** One batch is written while the next is filled. A checkpoint is rarely larger than this. */
 const pooledBatches = 2;
-const pooledBatchBytes = 2 * constants.checkpointBytes;
+const pooledBatchBytes = 3 * constants.checkpointBytes;
 
 /**
  * Opens the LevelDB store at `path`.

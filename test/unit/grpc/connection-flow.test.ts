@@ -6,6 +6,7 @@ import { afterEach, beforeEach, test } from "node:test";
 import { encodeReady } from "../../../src/api/protobuf/ready-coder.ts";
 import { encodeResultBatch } from "../../../src/api/protobuf/settle-coder.ts";
 import { constants, KiB, MiB } from "../../../src/base/constants/index.ts";
+import type { MessageAssembler } from "../../../src/edge/grpc/assembler.ts";
 import { ConnectionFlow, NodeFlow } from "../../../src/edge/grpc/connection-flow.ts";
 import { encodeCreate, encodeCreateBatch } from "../proto/encoders.ts";
 import { producer, startServer, type TestServer, TestStream, until, wire } from "./harness.ts";
@@ -190,4 +191,46 @@ test("waiting Readys that name too many different queues end their stream", asyn
   stream.send(ready(room + 1));
   const { code } = await stream.ended;
   assert.equal(code, 8);
+});
+
+/** A connection that has begun to send a large message, and whose client acknowledges no settings. */
+function sendingLarge(node: NodeFlow, tenant: string | null) {
+  const session = {
+    destroyed: false,
+    localSettings: { initialWindowSize: constants.grpcWindowBytes as number },
+    sent: constants.grpcWindowBytes as number,
+    close: (): void => undefined,
+    settings: ({ initialWindowSize }: { initialWindowSize: number }) => {
+      session.sent = initialWindowSize;
+    },
+    setLocalWindowSize: () => undefined,
+    once: (_event: "close", listener: () => void) => {
+      session.close = listener;
+    },
+  };
+  const connection = new ConnectionFlow(node, session);
+  connection.streamOpened();
+  if (tenant !== null) connection.identify(tenant);
+  connection.setHeld({ messageBytes: 60_000 } as MessageAssembler, 16_384);
+  return { session, connection, isWide: session.sent === constants.grpcWindowBytesWide };
+}
+
+test("only a few authenticated connections at a time get wide windows for large messages", () => {
+  const node = new NodeFlow();
+  assert.equal(sendingLarge(node, null).isWide, false);
+  const wide = Array.from({ length: node.wideWindowsLeft }, () => sendingLarge(node, "a"));
+  assert.ok(wide.length > 0 && wide.every(({ isWide }) => isWide));
+  assert.equal(sendingLarge(node, "a").isWide, false);
+  wide[0]?.session.close();
+  assert.equal(sendingLarge(node, "a").isWide, true);
+});
+
+test("a client cannot keep wide windows for many streams by ignoring the settings", () => {
+  const { session, connection } = sendingLarge(new NodeFlow(), "a");
+  session.localSettings.initialWindowSize = session.sent;
+  for (let i = 1; i < constants.grpcFullWindowStreams; i++) assert.ok(connection.streamOpened());
+  assert.equal(session.sent, constants.grpcWindowBytes);
+  assert.equal(connection.streamOpened(), false);
+  session.localSettings.initialWindowSize = session.sent;
+  assert.equal(connection.streamOpened(), true);
 });

@@ -1,5 +1,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { ByteWriter } from "../../../src/base/bytes.ts";
+import { inheritsAttempts } from "../../../src/base/task/queue-settings.ts";
+import { encodeTaskRecord } from "../../../src/queue/state/task-record.ts";
 import { hashRequest, requestHash } from "../../../src/router/request-hash.ts";
 
 /** The record of a task with the payload `1`, without and with a delay. */
@@ -19,5 +22,19 @@ test("hashes are stable, so a create that is retried after an upgrade is recogni
     let step = hashing.next();
     while (!step.done) step = hashing.next();
     assert.equal(hex(step.value), expected);
+  }
+});
+
+test("large and small records hash in steps as they do at once", () => {
+  const records = new ByteWriter();
+  for (const [i, size] of [10, 20_000, 5000, 5000, 0, 9000, 3].entries()) {
+    const task = { maxAttempts: 3 + inheritsAttempts, delayMs: i, runAtMs: 0, metadata: null };
+    encodeTaskRecord(records, task, Buffer.alloc(size, i), 0, size);
+  }
+  for (const asJson of [false, true]) {
+    const hashing = hashRequest("mail", 1, records.finish(), asJson, 4096);
+    let step = hashing.next();
+    while (!step.done) step = hashing.next();
+    assert.equal(step.value, requestHash("mail", 1, records.finish(), asJson));
   }
 });

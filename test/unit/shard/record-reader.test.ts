@@ -5,7 +5,7 @@ import { MiB } from "../../../src/base/constants/index.ts";
 import type { TaskBlock } from "../../../src/queue/state/block.ts";
 import { Overlay } from "../../../src/queue/state/overlay.ts";
 import type { State } from "../../../src/queue/state/state.ts";
-import { RecordReader } from "../../../src/shard/record-reader.ts";
+import { PayloadCache, RecordReader } from "../../../src/shard/record-reader.ts";
 import type { Kv } from "../../../src/storage/kv.ts";
 
 test("large reads take turns, whatever their size, and small ones do not wait for them", async () => {
@@ -35,4 +35,15 @@ test("records that were read ahead belong to their block, and are bounded", asyn
   assert.equal(reader.tryRead(blocks[998] as TaskBlock)?.toString("latin1", 0, 4), "P998");
   const kept = blocks.filter((block) => reader.tryRead(block)).length;
   assert.ok(kept >= 50 && kept * 1000 <= MiB / 4, `${kept} blocks`);
+});
+
+test("large payloads stay in their log entry, whose size counts once against the cache", () => {
+  const cache = new PayloadCache(1_000_000);
+  const logEntries = Array.from({ length: 12 }, () => Buffer.alloc(100_000));
+  for (const [i, entry] of logEntries.entries()) {
+    cache.put(`a${i}`, entry.subarray(0, 33_000));
+    cache.put(`b${i}`, entry.subarray(33_000, 66_000));
+  }
+  const kept = logEntries.filter((entry, i) => cache.get(`b${i}`)?.buffer === entry.buffer);
+  assert.equal(kept.length, 9);
 });
