@@ -35,7 +35,7 @@ class FilteredKv implements Kv {
 
   constructor(store: ScannableKv, options: FilterOptions) {
     this.#store = store;
-    this.#filter = new KeyFilter((range) => store.keys(range), options);
+    this.#filter = new KeyFilter((range) => store.rangeKeys(range), options);
     this.#metrics = options.metrics;
   }
 

@@ -33,8 +33,8 @@ export interface KeyFilterOptions {
 }
 
 /**
- * A scan takes about as long as 2,000 misses in a large store, but is repaid many times over. At
- * 10,000 creates per second, an unused filter is dropped after seven minutes.
+ * A filter covers up to 32,000 keys, and a chunk takes about a millisecond. At 10,000 creates per
+ * second, an unused filter is dropped after seven minutes.
  */
 export const defaultScans = {
   scanMisses: 128,

@@ -109,7 +109,7 @@ export type KvKeyRange = Omit<KvRange, "limitBytes">;
 /** A store that can have a filter (filtered-kv.ts). */
 export interface ScannableKv extends Kv {
   /** Like `range`, but returns only the keys, and does not verify their records. */
-  keys(range: KvKeyRange): Promise<Buffer[]>;
+  rangeKeys(range: KvKeyRange): Promise<Buffer[]>;
   /** @throws StorageError closed, or io if the store has failed */
   assertUsable(): void;
 }

@@ -80,7 +80,7 @@ class MemoryKv implements ScannableKv {
     return this.#later(() => this.#rows(range));
   }
 
-  async keys(range: KvKeyRange): Promise<Buffer[]> {
+  async rangeKeys(range: KvKeyRange): Promise<Buffer[]> {
     this.assertUsable();
     return this.#later(() => this.#keysOf(range).map((key) => Buffer.from(key, "latin1")));
   }

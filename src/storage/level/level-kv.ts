@@ -105,7 +105,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
   readonly deleted = new DeletedKeys();
   #isCompacting = false;
   #cap = 2 ** 48;
-  /** The calls of `keys` in progress. */
+  /** The scans in progress. Closing an iterator during a native read would crash the process. */
   readonly #scans = new Set<Promise<unknown>>();
   /**
    * Invariant: at most one write is in flight, because a write after a failed one would be lost.
@@ -186,29 +186,19 @@ export class LevelKv implements ScannableKv, CompactableStore {
       valueEncoding: "buffer",
       highWaterMarkBytes: Math.min(bytesMax, constants.rangeChunkBytes),
     });
-    try {
-      const rows: KvRow[] = [];
-      let bytes = 0;
-      for (;;) {
-        // A short chunk is possible at any time; only an empty one marks the end.
-        const chunk = await iterator.nextv(constants.rangeChunkRows);
-        if (chunk.length === 0) return rows;
-        for (const [key, record] of chunk) {
-          bytes += key.length + record.length - recordOverhead;
-          if (bytes > bytesMax && rows.length > 0) return rows;
-          const value = this.#read(key, record);
-          if (value !== undefined) rows.push({ key, value });
-          if (rows.length === range.limit) return rows;
-        }
-      }
-    } catch (error) {
-      throw this.#fail(error);
-    } finally {
-      await iterator.close();
-    }
+    const rows: KvRow[] = [];
+    let bytes = 0;
+    await this.#scan(iterator, constants.rangeChunkRows, (key, record) => {
+      bytes += key.length + record.length - recordOverhead;
+      if (bytes > bytesMax && rows.length > 0) return false;
+      const value = this.#read(key, record);
+      if (value !== undefined) rows.push({ key, value });
+      return rows.length < range.limit || this.#onBadRecord === undefined;
+    });
+    return rows;
   }
 
-  async keys(range: KvKeyRange): Promise<Buffer[]> {
+  async rangeKeys(range: KvKeyRange): Promise<Buffer[]> {
     this.assertUsable();
     const iterator = this.#level.iterator({
       ...range,
@@ -218,16 +208,38 @@ export class LevelKv implements ScannableKv, CompactableStore {
       valueEncoding: "utf8",
       highWaterMarkBytes: 2 ** 31,
     });
-    // LevelDB skips a table that it cannot read, and classic-level reports that only on an attempt
-    // to read past the end or the limit. The public `nextv` never makes that attempt at the limit.
-    const scan = (iterator as unknown as NativeIterator)._nextv(range.limit + 1);
-    this.#scans.add(scan);
+    const keys: Buffer[] = [];
+    await this.#scan(iterator, range.limit + 1, (key) => keys.push(key) > 0);
+    return keys;
+  }
+
+  /**
+   * Visits rows until `visit` returns false, and closes the iterator.
+   *
+   * LevelDB skips a table that it cannot open, and classic-level reports that only on an attempt to
+   * read past the end or the limit. The public `nextv` never makes that attempt at the limit.
+   */
+  async #scan(
+    iterator: { close(): Promise<void> },
+    chunkRows: number,
+    visit: (key: Buffer, record: Buffer) => boolean,
+  ): Promise<void> {
+    const read = async (): Promise<void> => {
+      for (;;) {
+        // A short chunk is possible at any time; only an empty one marks the end.
+        const chunk = await (iterator as NativeIterator)._nextv(chunkRows);
+        if (chunk.length === 0) return;
+        for (const [key, record] of chunk) if (!visit(key, record)) return;
+      }
+    };
+    const reading = read();
+    this.#scans.add(reading);
     try {
-      return (await scan).map(([key]) => key);
+      await reading;
     } catch (error) {
       throw this.#fail(error);
     } finally {
-      this.#scans.delete(scan);
+      this.#scans.delete(reading);
       await iterator.close();
     }
   }
@@ -377,7 +389,8 @@ interface NativeBatch {
 }
 
 interface NativeIterator {
-  _nextv(size: number): Promise<[Buffer, string][]>;
+  _nextv(size: number): Promise<[Buffer, Buffer][]>;
+  close(): Promise<void>;
 }
 
 /**

@@ -72,7 +72,7 @@ test("a compaction keeps every row, also during writes", async () => {
   await rm(directory, { recursive: true, force: true });
 });
 
-test("a scan of keys fails if it had to skip a table, and a store closes during one", async () => {
+test("a scan fails if it had to skip a table, and a store closes during one", async () => {
   const directory = await mkdtemp(join(tmpdir(), "quorumq-kv-"));
   const all = { gte: Buffer.from("a"), lt: Buffer.from("z"), limit: 2 };
   for (const keys of ["a", "bcd"]) {
@@ -80,15 +80,17 @@ test("a scan of keys fails if it had to skip a table, and a store closes during 
     const batch = kv.batch();
     for (const key of keys) batch.put(Buffer.from(key), Buffer.alloc(0));
     await batch.write();
-    const scans = Promise.all([kv.keys(all), kv.keys({ ...all, reverse: true })]);
+    const scans = Promise.all([kv.rangeKeys(all), kv.rangeKeys({ ...all, reverse: true })]);
     const [found] = await Promise.all([scans, kv.close()]);
     assert.equal(found.join(" "), keys === "a" ? "a a" : "a,b d,c");
   }
   const tables = (await readdir(directory)).filter((name) => name.endsWith(".ldb"));
   assert.equal(tables.length, 1);
   await writeFile(join(directory, tables[0] as string), Buffer.alloc(4096));
-  const kv = await createLevelKv(directory, { createIfMissing: false });
-  await assert.rejects(kv.keys(all), { code: "corrupt" });
-  await kv.close();
+  for (const method of ["rangeKeys", "range"] as const) {
+    const kv = await createLevelKv(directory, { createIfMissing: false });
+    await assert.rejects(kv[method](all), { code: "corrupt" });
+    await kv.close();
+  }
   await rm(directory, { recursive: true, force: true });
 });
