@@ -133,7 +133,9 @@ async function measure(candidate: Candidate, shape: Shape): Promise<Period[]> {
         phase: event.phase,
         rate: Math.round((1000 * event.tasks) / event.ms),
         createP99Ms: event.p99Ms,
-        ...{ mainUs: us(0), othersUs: us(1) - us(0), clientUs: us(2) },
+        mainUs: us(0),
+        othersUs: us(1) - us(0),
+        clientUs: us(2),
         memoryMb: Math.round(memory.rssMax / 1e6),
         diskMb: Math.round((server.diskBytes?.() ?? 0) / 1e6),
       });

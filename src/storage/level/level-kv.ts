@@ -102,7 +102,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
   #closed = false;
   #compactor: StoreCompactor | null = null;
   #writtenBytes = 0;
-  readonly deleted = new DeletedKeys();
+  readonly #deleted = new DeletedKeys();
   #isCompacting = false;
   #cap = 2 ** 48;
   /** The scans in progress. Closing an iterator during a native read would crash the process. */
@@ -137,6 +137,10 @@ export class LevelKv implements ScannableKv, CompactableStore {
 
   get compaction(): StoreCompactor | undefined {
     return this.#compactor ?? undefined;
+  }
+
+  get deleted(): DeletedKeys {
+    return this.#deleted;
   }
 
   get writtenBytes(): number {
