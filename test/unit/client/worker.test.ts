@@ -221,3 +221,18 @@ test("a handler's context keeps its properties when it is copied or extended", a
   await server.until(() => results().length === 1);
   assert.equal(results()[0].result_json.toString(), "[true,true,true]");
 });
+
+test("a worker lets other work run between large tasks, and starts them all in order", async () => {
+  const started: string[] = [];
+  for (const letter of "abcd") server.addTask("mail", letter.repeat(600_000));
+  let startedAtOnce = 0;
+  const handler = ({ payload }: { payload: Buffer }) => {
+    if (started.push(payload.toString("latin1", 0, 1)) > 1) return;
+    process.nextTick(() => {
+      startedAtOnce = started.length;
+    });
+  };
+  await start(handler, { concurrency: 4 });
+  await server.until(() => results().length === 4);
+  assert.deepEqual([started.join(""), startedAtOnce], ["abcd", 2]);
+});
