@@ -137,9 +137,12 @@ export function keyAt(position: bigint): Buffer {
 
 /** The lowest and the highest deleted key of each first byte, which stands for a kind of row. */
 export class DeletedKeys {
+  /** The number of deletes since the store was opened. */
+  count = 0;
   private readonly bounds = new Map<number, { lowest: Uint8Array; highest: Uint8Array }>();
 
   add(key: Uint8Array): void {
+    this.count++;
     const bounds = this.bounds.get(key[0] as number);
     if (bounds === undefined) {
       const lowest = Buffer.concat([key], positionBytes);

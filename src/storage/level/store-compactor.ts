@@ -54,6 +54,8 @@ interface Threshold {
 
 const whenQuiet: Threshold = { share: 0.1, bytes: 256 * KiB, bufferedBytes: 2 * MiB };
 const whenLowOnSpace: Threshold = { share: 0.02, bytes: 64 * KiB, bufferedBytes: 256 * KiB };
+const urgentDeletesMin = 100;
+const lowSpaceDelayMs = 60_000;
 const busyShare = 0.5;
 /** A store is busy if it writes more than this between two rounds. */
 const busyBytes = 4 * MiB;
@@ -84,6 +86,7 @@ export class StoreCompactor implements CompactionControl {
   /** `kv.writtenBytes` at the end of the last round, and at the last flush. */
   private writtenAtRound = 0;
   private writtenAtFlush = 0;
+  private deletedAtUrgentRound = 0;
   private requested: "no" | "waiting" | "running" = "no";
   private work: Promise<void> = Promise.resolve();
   private wake: (() => void) | null = null;
@@ -128,15 +131,23 @@ export class StoreCompactor implements CompactionControl {
       this.suspects.set(byte, spanOfBoth(span, this.suspects.get(byte) ?? span));
     }
     const startedMs = clock.monotonicMs();
-    if (startedMs < this.nextRoundMs) return;
     const isUrgent = this.suspects.size > 0 && isLowOnSpace();
+    if (!(isUrgent ? this.isUrgentRoundDue(startedMs) : startedMs >= this.nextRoundMs)) return;
+    if (isUrgent) this.deletedAtUrgentRound = kv.deleted.count;
     const pieces = await this.survey(isUrgent);
-    const surveyMs = clock.monotonicMs() - startedMs;
+    const cooldownMs = Math.min(cooldownFactor * (clock.monotonicMs() - startedMs), cooldownMsMax);
     if (pieces.length > 0) await this.compact(pieces);
-    const cooldownMs = isUrgent ? surveyMs : Math.min(cooldownFactor * surveyMs, cooldownMsMax);
-    const waitMs = Math.max(cooldownMs, isUrgent ? 0 : constants.compactRoundMs);
-    this.nextRoundMs = clock.monotonicMs() + waitMs;
+    this.nextRoundMs = clock.monotonicMs() + Math.max(cooldownMs, constants.compactRoundMs);
     this.writtenAtRound = kv.writtenBytes;
+  }
+
+  /**
+   * A compaction needs space before it frees any. So when little is left, only many deletes start
+   * one at once, and a few start one late.
+   */
+  private isUrgentRoundDue(nowMs: number): boolean {
+    const deleted = this.deps.kv.deleted.count - this.deletedAtUrgentRound;
+    return deleted >= urgentDeletesMin || nowMs >= this.nextRoundMs + lowSpaceDelayMs;
   }
 
   /** Earlier processes may have left garbage anywhere. */
