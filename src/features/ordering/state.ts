@@ -82,7 +82,8 @@ export const noStoredCounts = (): StoredCounts => ({ all: 0, blocked: 0, misplac
 const countsRow = recordOf<StoredCounts>({
   all: field.varint,
   blocked: field.varint,
-  misplaced: field.varint,
+  // Appended later. Until then, misplaced keys were always resident.
+  misplaced: { write: field.varint.write, read: (input) => (input.left > 0 ? input.varint() : 0) },
 });
 
 export const encodeStoredCounts = (counts: StoredCounts) => encodeRow(countsRow, counts);
