@@ -63,8 +63,8 @@ export class OutboundFrame implements SentFrame {
   parts: readonly StreamPart[];
   /** Chosen on the first send, because the number of shards arrives with HelloAck. */
   runId: Uint8Array | null = null;
-  /** Whether it follows another frame in a shared message. */
-  isFollower = false;
+  /** Whether it joined the message of another frame, and so takes no window slot. */
+  isPiggybacked = false;
   private buffer: Buffer | null = null;
   sends = 0;
   /** Consecutive retryable errors on the current stream. */

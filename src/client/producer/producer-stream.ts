@@ -86,7 +86,8 @@ export interface ProducerStream {
   encodeOptions(queue: string, options: TaskOptions): EncodedOptions;
   /**
    * Sends up to 256 tasks as one frame. Either all have the same queue and priority and no
-   * idempotency key, or each has such a key, or each is unique. The payloads must not be modified until the ack.
+   * idempotency key, or each has such a key, or each is unique. The payloads must not be modified
+   * until the ack.
    * @param done - called once, asynchronously; not called after `forget` or `close`
    * @throws QuorumQError invalid_argument if the tasks cannot share a frame, payload_too_large,
    *   overloaded if the window is full, or closed
@@ -174,7 +175,7 @@ class RawProducerStream implements ProducerStream {
   }
 
   get hasRoom(): boolean {
-    const slots = this.frames.size - this.messages.followers;
+    const slots = this.frames.size - this.messages.piggybacked;
     return slots < this.window && this.bytesInFlight < constants.clientWindowBytes;
   }
 

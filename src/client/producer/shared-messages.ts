@@ -24,8 +24,8 @@ class Message {
 }
 
 export class SharedMessages {
-  /** The number of frames that follow another one in their message, and so take no window slot. */
-  followers = 0;
+  /** The number of frames that joined the message of another one, and so take no window slot. */
+  piggybacked = 0;
   /** The messages that are being filled, by shard. */
   private open = new Map<number, Message>();
   /** The frames of unacknowledged messages, by their first sequence number. */
@@ -41,8 +41,8 @@ export class SharedMessages {
   add(frame: OutboundFrame, shard: number): void {
     let message = this.open.get(shard);
     if (message?.fits(frame)) {
-      frame.isFollower = true;
-      this.followers++;
+      frame.isPiggybacked = true;
+      this.piggybacked++;
     } else {
       if (message) this.send(message);
       message = new Message();
@@ -73,8 +73,8 @@ export class SharedMessages {
 
   /** Records that a frame has ended, or is sent alone from now on. */
   release(frame: OutboundFrame): void {
-    if (frame.isFollower) this.followers--;
-    frame.isFollower = false;
+    if (frame.isPiggybacked) this.piggybacked--;
+    frame.isPiggybacked = false;
   }
 
   /** Forgets the messages of a lost stream. */

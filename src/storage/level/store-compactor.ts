@@ -79,7 +79,7 @@ const lastByte = 0x7e;
 export class StoreCompactor implements CompactionControl {
   private readonly deps: StoreCompactorDeps;
   /** The spans that may hold garbage, by first byte. */
-  private readonly suspects = new Map<number, Span>();
+  private readonly candidates = new Map<number, Span>();
   private isFirstCheck = true;
   private timer: TimerHandle | null = null;
   private nextRoundMs: number;
@@ -125,13 +125,13 @@ export class StoreCompactor implements CompactionControl {
 
   private async check(): Promise<void> {
     const { kv, clock, isLowOnSpace } = this.deps;
-    if (this.isFirstCheck) await this.suspectAll();
+    if (this.isFirstCheck) await this.addAllCandidates();
     if (this.requested === "waiting") return this.compactAll();
     for (const [byte, span] of kv.deleted.take()) {
-      this.suspects.set(byte, spanOfBoth(span, this.suspects.get(byte) ?? span));
+      this.candidates.set(byte, spanOfBoth(span, this.candidates.get(byte) ?? span));
     }
     const startedMs = clock.monotonicMs();
-    const isUrgent = this.suspects.size > 0 && isLowOnSpace();
+    const isUrgent = this.candidates.size > 0 && isLowOnSpace();
     if (!(isUrgent ? this.isUrgentRoundDue(startedMs) : startedMs >= this.nextRoundMs)) return;
     if (isUrgent) this.deletedAtUrgentRound = kv.deleted.count;
     const pieces = await this.survey(isUrgent);
@@ -151,16 +151,16 @@ export class StoreCompactor implements CompactionControl {
   }
 
   /** Earlier processes may have left garbage anywhere. */
-  private async suspectAll(): Promise<void> {
+  private async addAllCandidates(): Promise<void> {
     this.isFirstCheck = false;
     for (let byte = firstByte; byte <= lastByte && !this.stopped; byte++) {
       const span = spanOfBytes(byte, byte);
       const bytes = await this.deps.kv.sizeOf(keyAt(span.from), keyAt(span.to));
-      if (bytes > 0) this.suspects.set(byte, span);
+      if (bytes > 0) this.candidates.set(byte, span);
     }
   }
 
-  /** Returns the pieces to compact now. A span remains suspect if its garbage may have to wait. */
+  /** Returns the pieces to compact now. A span remains a candidate if its garbage may have to wait. */
   private async survey(isUrgent: boolean): Promise<Piece[]> {
     const { kv } = this.deps;
     const written = isUrgent ? 0 : kv.writtenBytes - this.writtenAtRound;
@@ -173,7 +173,7 @@ export class StoreCompactor implements CompactionControl {
     const unseenBytes = this.bufferedBytes < lowest.bufferedBytes ? 0 : this.bufferedBytes;
     const survey = new GarbageSurvey(kv, () => this.stopped);
     const due: Piece[] = [];
-    for (const [byte, span] of [...this.suspects].sort(([a], [b]) => a - b)) {
+    for (const [byte, span] of [...this.candidates].sort(([a], [b]) => a - b)) {
       if (this.stopped) break;
       const whole = await survey.measure(span);
       if (whole.bytes < bytesMin) continue;
@@ -183,7 +183,7 @@ export class StoreCompactor implements CompactionControl {
       if (garbage >= bytesMin) due.push(...worthwhile);
       const isPostponed = found.length > (garbage >= bytesMin ? worthwhile.length : 0);
       // Garbage in the write buffer is invisible to the survey.
-      if (!isPostponed && unseenBytes <= lowest.share * whole.bytes) this.suspects.delete(byte);
+      if (!isPostponed && unseenBytes <= lowest.share * whole.bytes) this.candidates.delete(byte);
     }
     return due;
   }
