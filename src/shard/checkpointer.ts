@@ -219,7 +219,7 @@ export class Checkpointer {
     this.inFlight = false;
     this.durableGeneration = generation;
     state.overlay.forFrozenPuts(prefixes.payload, (key, records) => {
-      payloads.put(key, Buffer.isBuffer(records) ? records : asBuffer(records));
+      payloads.put(key, asBuffer(records));
     });
     state.overlay.thaw();
     this.savedBlocks = state.savingBlocks;

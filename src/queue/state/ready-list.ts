@@ -278,7 +278,7 @@ function encodeReadyRow(blockKey: string, readyAt: number): Uint8Array {
 }
 
 function decodeReadyRow(seq: number, value: Uint8Array): Segment {
-  const row = Buffer.isBuffer(value) ? value : asBuffer(value);
+  const row = asBuffer(value);
   const blockKey = row.toString("latin1", 6);
   return { seq, blockKey, readyAt: row.readUIntBE(0, 6), from: 0, gone: false };
 }

@@ -38,7 +38,6 @@ import {
   wholeBatchError,
 } from "../fields.ts";
 import { holdResponse, inSteps } from "../handler-tools.ts";
-import { offHeap } from "../response-batch.ts";
 import { type HttpCall, routeFactory, routeTags } from "../route.ts";
 import { fieldError, fieldPath, parseItem } from "../validation.ts";
 
@@ -103,7 +102,7 @@ export function respondToCreate(
       context.responses.sendJson(call.reply, 202, createdJson(call, task, payload, results, 0));
     } else {
       storedJson(call, results, 0, { bytes: 0 }).then(
-        (text) => sendJson(call.reply, 202, offHeap(text)),
+        (text) => sendJson(call.reply, 202, text),
         (thrown) => sendError(context, call, toQueueError(thrown)),
       );
     }
