@@ -132,7 +132,8 @@ export class RecordReader {
 
   private async readNow(key: string): Promise<Buffer | undefined> {
     const records = await this.kv.get(keyBytes(key));
-    if (records) this.cache.put(key, records);
+    // An entry that was added meanwhile may belong to a new block with the same id.
+    if (records && !this.cache.get(key)) this.cache.put(key, records);
     return records;
   }
 }

@@ -47,3 +47,12 @@ test("large payloads stay in their log entry, whose size counts once against the
   const kept = logEntries.filter((entry, i) => cache.get(`b${i}`)?.buffer === entry.buffer);
   assert.equal(kept.length, 9);
 });
+
+test("a slow read does not replace the records of a new block with the same id", async () => {
+  const get = async () => Buffer.from("old");
+  const reader = new RecordReader({} as State, { get } as unknown as Kv, MiB);
+  const read = reader.read({ payloadKey: "P1", recordBytes: 3 } as TaskBlock);
+  reader.cache.put("P1", Buffer.from("new"));
+  await read;
+  assert.equal(reader.cache.get("P1")?.toString(), "new");
+});
