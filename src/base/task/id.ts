@@ -168,6 +168,9 @@ export function keyedIdIn(baseId: Buffer, shard: number, shards: number): Buffer
   return id;
 }
 
+/** An odd step gives each block of a frame its own key, far from those of a client that counts upwards. */
+const runStep = 0x9e3779;
+
 /**
  * Returns the id of a block's first task, for a frame whose tasks form several blocks. It is in the
  * run id's shard, and a repeated frame gets the same one.
@@ -176,10 +179,19 @@ export function keyedIdIn(baseId: Buffer, shard: number, shards: number): Buffer
 export function runIdOfBlock(runId: Uint8Array, index: number, shards: number): Uint8Array {
   if (index === 0) return runId;
   const id = Buffer.from(runId);
-  // An odd factor gives each index its own key, far from those of a client that counts upwards.
-  id.writeUIntBE((id.readUIntBE(11, 3) + index * 0x9e3779) % 2 ** 24, 11, 3);
+  id.writeUIntBE((id.readUIntBE(11, 3) + index * runStep) % 2 ** 24, 11, 3);
   writeTaskId(id.subarray(0, blockKeyBytes), 0, shardOfTaskId(runId, 0, shards), shards, id);
   return id;
+}
+
+/** Returns whether `runIdOfBlock` gives the key `later` to a block after `key` in the same frame. */
+export function isLaterInRun(later: string, key: string): boolean {
+  if (!later.startsWith(key.slice(0, 11))) return false;
+  const endOf = (text: string) => Buffer.from(text, "latin1").readUIntBE(11, 3);
+  const distance = (endOf(later) - endOf(key) + 2 ** 24) % 2 ** 24;
+  for (let index = 1; index < 256; index++)
+    if ((index * runStep) % 2 ** 24 === distance) return true;
+  return false;
 }
 
 function lastByte(id: Uint8Array, at: number, shard: number, shards: number): number {

@@ -9,6 +9,7 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { taskFields } from "../../base/task/fields.ts";
+import { isLaterInRun } from "../../base/task/id.ts";
 import { decodeMetadata, internalItems, itemIn, withItem } from "../../base/task/metadata.ts";
 import {
   repeatRules,
@@ -209,6 +210,10 @@ function createOne(state: State, command: CreateUniqueCommand, at: LogPosition):
   const row = state.readRow(rowKey);
   const holder = row && decodeHolder(row);
   const block = holder && loadedBlock(state, holder.blockKey);
+  // A resent replacement must not undo a later one of its frame, which succeeded the first time.
+  const { key } = command;
+  if (rule.onRepeat === "replace" && key && block && isLaterInRun(block.key, key))
+    return resultOf(0, block.key);
   if (!holder || !block || !holds(state, rule, holder, block)) {
     const code = checkQueueAccepts(state, command);
     if (code !== 0) return resultOf(code);

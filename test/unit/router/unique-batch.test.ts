@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { defaultTenantQuotas } from "../../../src/base/constants/tenancy.ts";
+import { QueueError } from "../../../src/base/errors.ts";
 import { featureLevels } from "../../../src/base/feature-level.ts";
 import { blockKeyBytes, createBlockKeySource, writeTaskId } from "../../../src/base/task/id.ts";
 import { type UniqueFields, uniqueRuleOf } from "../../../src/base/task/unique.ts";
@@ -33,10 +34,16 @@ function newRunId(): Buffer {
 }
 
 /** @param tasks - null for a task that is not unique */
-async function send(node: Shards, runId: Buffer | null, tasks: readonly (UniqueFields | null)[]) {
+async function send(
+  node: Shards,
+  runId: Buffer | null,
+  tasks: readonly (UniqueFields | QueueError | null)[],
+) {
   const batch = node.router.createBatch("t");
-  for (const task of tasks)
-    batch.add({ ...plain, unique: task && uniqueRuleOf(task) }, payload, 0, 1);
+  for (const task of tasks) {
+    if (task instanceof QueueError) batch.addRejected(task);
+    else batch.add({ ...plain, unique: task && uniqueRuleOf(task) }, payload, 0, 1);
+  }
   const results = await new Promise<CreateResults>((done) => batch.send(runId, done));
   return {
     outcomes: tasks.map((_, i) => results.error(i)?.code ?? results.outcomes?.[i]),
@@ -89,4 +96,14 @@ test("a full quota rejects new unique tasks, but not a resent batch or a held ke
 test("a run id cannot cover both unique and other tasks", async (t) => {
   const { outcomes } = await send(await start(t), newRunId(), [{ uniqueKey: "a" }, null]);
   assert.deepEqual(outcomes, ["invalid_argument", "invalid_argument"]);
+});
+
+test("a resent replacement does not undo a later one of its batch", async (t) => {
+  const node = await start(t);
+  const runId = newRunId();
+  const first = await send(node, runId, [new QueueError("overloaded", "busy"), replacing]);
+  assert.deepEqual(first.outcomes, ["overloaded", "created"]);
+  const { outcomes, ids } = await send(node, runId, [replacing, replacing]);
+  assert.deepEqual(outcomes, ["first", "created"]);
+  assert.deepEqual(ids, [first.ids[1], first.ids[1]]);
 });
