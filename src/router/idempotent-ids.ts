@@ -57,7 +57,8 @@ export class IdempotentIds {
     for (const replica of routes.replicas()) {
       if (replica.id === own) continue;
       const id = keyedIdIn(create.baseId, replica.id, routes.shardCount);
-      if (replica.queueOf(tenant, id.toString("latin1")) !== null) useExisting(create, id);
+      if (replica.store.block(id.toString("latin1"))?.queue.tenant.name === tenant)
+        useExisting(create, id);
     }
   }
 

@@ -30,7 +30,7 @@ import {
   type VersionTagArgs,
   versionTagOf,
 } from "./task-history.ts";
-import { queueOfBlock, type ResultView, type TaskRead } from "./task-reads.ts";
+import { findBlock, type ResultView, type TaskRead } from "./task-reads.ts";
 import {
   readTotals,
   readWorkers,
@@ -279,9 +279,10 @@ export const existingBlocksQuery: Query<{ tenant: string; keys: readonly string[
   number: subtypedQueryNumber,
   subtype: "existingBlocks",
   run: (shard, { tenant, keys }) =>
-    keys.map(
-      (key) => queueOfBlock(shard, tenant, Buffer.from(key, "hex").toString("latin1")) !== null,
-    ),
+    keys.map((key) => {
+      const block = findBlock(shard, Buffer.from(key, "hex").toString("latin1"));
+      return block?.queue.tenant.name === tenant;
+    }),
 };
 
 /** Reads the last version of the settings log that the shard has applied. */

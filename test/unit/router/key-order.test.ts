@@ -203,3 +203,20 @@ test("a queue must keep the order of keys if its copies or dead letters reach an
   const found = Object.keys(all).filter((queue) => keepsKeyOrder(queue, (name) => all[name]));
   deepEqual(found, ["ordered", "dies", "copies"]);
 });
+
+test("a task that was purged while it ran does not decide the id of the next one", async () => {
+  const keys = Array.from({ length: 20 }, (_, i) => `purged ${i}`);
+  const idempotencyKey = keys.find(
+    (key) => shardOfTask(keyedTaskId(tenant, key), 0, count) !== home,
+  );
+  ok(idempotencyKey);
+  await shards.create(tenant, [task("purged", "a", { idempotencyKey })]);
+  await shards.claim(tenant, "purged", 1);
+  const { signal } = new AbortController();
+  const choice = { ids: null, states: ["leased"] as const, limit: 1, signal };
+  equal(await shards.admin.purge(tenant, "purged", choice), 1);
+  // A node without a replica of the old task's shard would choose this id too.
+  deepEqual(await shards.create(tenant, [{ queue: "purged", idempotencyKey }]), [
+    keyedTaskId(tenant, idempotencyKey),
+  ]);
+});
