@@ -83,13 +83,13 @@ export class QueuesRestorer {
     if (missing.length === 0) return;
     const body = `{"tasks":[${missing.map(({ task }) => task).join()}]}`;
     const response = (await this.request("/v1/tasks/batch", body)) as {
-      readonly results: readonly { task?: { duplicate?: boolean }; error?: unknown }[];
+      readonly results: readonly { task?: { duplicate?: boolean }; error?: string }[];
     };
-    for (const { task, error } of response.results) {
-      if (error !== undefined) throw rejection(error);
-      if (task?.duplicate === true) this.counts.known++;
-      else this.counts.restored++;
+    for (const { task } of response.results) {
+      if (task) this.counts[task.duplicate === true ? "known" : "restored"]++;
     }
+    const rejected = response.results.find(({ error }) => error !== undefined);
+    if (rejected) throw this.rejection(rejected.error);
   }
 
   private async isKnown(id: string): Promise<boolean> {
@@ -115,7 +115,7 @@ export class QueuesRestorer {
         if (response.status === 404 && body === undefined) return null;
         const value: unknown = await response.json();
         if (response.ok) return value;
-        throw rejection((value as { readonly error?: unknown }).error);
+        throw this.rejection((value as { readonly error?: string }).error);
       }
       if (attempt === attemptsMax) {
         const reason =
@@ -125,11 +125,11 @@ export class QueuesRestorer {
       await new Promise<void>((resolve) => this.timers.after(retryMs, resolve));
     }
   }
-}
 
-function rejection(error: unknown): ConfigError {
-  const { message = "no reason given" } = (error ?? {}) as { readonly message?: string };
-  return new ConfigError([`--to: the server rejected a task: ${message}`]);
+  private rejection(reason = "no reason given"): ConfigError {
+    const progress = `${this.counts.restored} tasks were restored, and the command can be repeated`;
+    return new ConfigError([`--to: the server rejected a task: ${reason}; ${progress}`]);
+  }
 }
 
 /** Returns the create request for a task, or null if it cannot be recreated over HTTP. */
