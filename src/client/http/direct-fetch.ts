@@ -19,6 +19,7 @@ import {
 } from "node:http";
 import { Agent as HttpsAgent, request as requestHttps } from "node:https";
 import { Readable } from "node:stream";
+import type { ReadableStream as WebStream } from "node:stream/web";
 import { constants } from "../../base/constants/index.ts";
 import type { ClientEffects } from "../system.ts";
 import type { ClientTls } from "../tls.ts";
@@ -97,7 +98,7 @@ export async function fetchText(url: URL, init: NodeFetchInit): Promise<TextResp
     return { status, headers, text: await readText(response) };
   }
   const { status, headers, body } = response;
-  const text = body === null ? "" : await readText(Readable.fromWeb(body));
+  const text = body === null ? "" : await readText(Readable.fromWeb(body as WebStream));
   return { status, headers: Object.fromEntries(headers), text };
 }
 

@@ -24,6 +24,8 @@ export interface UniqueRecord extends TaskRecord {
    * `first` means that the task already existed, and `postponed` that it existed and was delayed.
    */
   readonly outcome: UniqueOutcome;
+  /** True for the outcomes `first` and `postponed`. */
+  readonly duplicate: boolean;
 }
 
 export interface HttpUniques {
