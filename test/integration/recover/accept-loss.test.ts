@@ -27,11 +27,13 @@ const total = 600;
 
 before(async () => {
   mkdirSync(whole);
-  // Each start writes the content of the log file into a table. Each fill ends with a checkpoint, so
-  // the last log file has at least two writes of similar size, however fast the machine is.
+  // Each start writes the content of the log file into a table. Each fill ends with a checkpoint.
   for (const counts of [[total / 3], [total / 3], [total / 6, total / 6]]) {
     const server = await startServer(whole);
     for (const count of counts) await tasks.fill(server, count);
+    // Damage in the last write would count as a torn write, so another write must follow.
+    while (counts.length > 1 && logFault(damagedLog(join(whole, "shard-0", "db-1")).bytes)?.isTorn)
+      await tasks.fill(server, 0);
     server.signal("SIGKILL");
     await server.ended;
   }
@@ -67,6 +69,14 @@ function flip(path: string, at: number, bit = 3): void {
   const place = Math.floor(at) % bytes.length;
   bytes[place] = (bytes[place] as number) ^ (1 << bit);
   writeFileSync(path, bytes);
+}
+
+/** Returns the newest log file with a damaged payload. A wrong length could pass for its end. */
+function damagedLog(store: string): { readonly path: string; readonly bytes: Buffer } {
+  const path = filesOf(store, /\.log$/).at(-1) as string;
+  const bytes = readFileSync(path);
+  bytes.write("y", bytes.indexOf(filler));
+  return { path, bytes };
 }
 
 /** Whether a node can start from the store; the node is stopped again. */
@@ -231,13 +241,8 @@ describe("missing or damaged files", () => {
 
   test("a log file with a damaged middle: the log ends at the gap", async () => {
     const path = damagedCopy((_, store) => {
-      const log = filesOf(store, /\.log$/)[0] as string;
-      // Damage in the last write counts as a torn write, and a wrong length as the end of the log.
-      const bytes = readFileSync(log);
-      const firstPayload = bytes.indexOf(filler);
-      assert.ok(firstPayload > 0);
-      flip(log, firstPayload);
-      assert.equal(logFault(readFileSync(log))?.isTorn, false);
+      const log = damagedLog(store);
+      writeFileSync(log.path, log.bytes);
     });
     assert.equal(await starts(path), 74);
     const { found, text } = await recoverAndCheck(path);
