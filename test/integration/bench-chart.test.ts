@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, describe, test } from "node:test";
 import { chartPath } from "../../bench/chart/draw-latest.ts";
+import { drawEveryday } from "../../bench/chart/everyday-charts.ts";
 import { latestPeerResults } from "../../bench/chart/latest.ts";
 import { drawPeers, type PeerResults } from "../../bench/chart/peers-chart.ts";
 import { packageFolder, resultsFolder } from "../../bench/paths.ts";
@@ -83,6 +84,12 @@ describe("the chart of peers", () => {
     const readme = readFileSync(new URL("README.md", packageFolder), "utf8");
     const images = [...readme.matchAll(/!\[[^\]]+\]\((\S+)\)/g)].map((match) => match[1] ?? "");
     assert.ok(images.includes("bench/results/peers.svg"));
+  });
+
+  test("of the everyday load matches the results in the repository", async () => {
+    const charts = await drawEveryday();
+    assert.ok(charts.size > 0);
+    for (const [path, svg] of charts) assert.equal(readFileSync(path, "utf8"), svg, path);
   });
 
   test("has a panel for each size of cluster", async () => {
