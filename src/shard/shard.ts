@@ -496,7 +496,7 @@ export class LiveShard implements Shard, ShardData {
     // FIFO.
     if (this.proposals.weight > this.proposer.weightMax) return;
     if (this.isReplicating() || this.mustCheckpointFirst()) {
-      this.flushAfterPause();
+      this.flushLater();
       return;
     }
     const now = this.leaderClock.now();
@@ -506,7 +506,7 @@ export class LiveShard implements Shard, ShardData {
     );
     const proposal = this.proposer.take(now);
     if (proposal) this.propose(proposal);
-    else this.flushAfterPause();
+    else this.flushLater();
   }
 
   /**
@@ -528,7 +528,7 @@ export class LiveShard implements Shard, ShardData {
     return this.deps.clock.monotonicMs() - this.proposedMs < constants.entryHoldMs;
   }
 
-  private flushAfterPause(): void {
+  private flushLater(): void {
     if (this.isPolling) return;
     this.isPolling = true;
     this.deps.timers.after(constants.pausePollMs, () => {
