@@ -31,6 +31,8 @@ export const shapes = {
     priorities: 3,
     resultBytes: 150,
   },
+  /** What `mixed` would reach if keys, queues and priorities cost nothing. */
+  unkeyed: { title: "1 KB, result", tasks: 40_000, payloadBytes: 1000, resultBytes: 150 },
   fair: { title: "5,000 fairness keys", tasks: 40_000, payloadBytes: 0, keys: 5000 },
   unique: { title: "unique", tasks: 20_000, payloadBytes: 0, identity: "unique" },
   "unique-http": {
@@ -47,6 +49,7 @@ export const shapes = {
     identity: "idempotency",
     resultBytes: 150,
   },
+  "sustained-unkeyed": { title: "1 KB, result", tasks: 0, payloadBytes: 1000, resultBytes: 150 },
   protobuf: { title: "batches of 128 without the SDK", tasks: 0, payloadBytes: 0, batch: 128 },
 } as const satisfies Record<string, Shape>;
 

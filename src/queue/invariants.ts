@@ -8,6 +8,7 @@ import type { ModuleRegistry } from "./registry.ts";
 import { col, doneStates, isPending, type TaskBlock, taskState } from "./state/block.ts";
 import { decodeBlock, encodeBlock } from "./state/block-codec.ts";
 import {
+  payloadPrefixes,
   prefixes,
   readU32,
   readU48,
@@ -28,7 +29,7 @@ export type Rows = ReadonlyMap<string, Uint8Array>;
 
 const ownPrefixes: ReadonlySet<string> = new Set([
   prefixes.block,
-  prefixes.payload,
+  ...payloadPrefixes,
   prefixes.ready,
   prefixes.due,
   prefixes.retention,

@@ -7,7 +7,7 @@ import { it } from "node:test";
 import { InvariantError } from "../../src/base/assert.ts";
 import { constants } from "../../src/base/constants/index.ts";
 import { taskState } from "../../src/queue/state/block.ts";
-import { prefixes } from "../../src/queue/state/keys.ts";
+import { payloadPrefixes, prefixes } from "../../src/queue/state/keys.ts";
 import { Engine } from "./engine.ts";
 import { blockKeyOf, type Op, type Outcome, type TaskName } from "./ops.ts";
 
@@ -154,7 +154,7 @@ it("the checks find a missing row, an additional row and a wrong count", async (
     engine.check();
     return engine;
   };
-  for (const prefix of [prefixes.ready, prefixes.due, prefixes.payload]) {
+  for (const prefix of [prefixes.ready, prefixes.due, prefixes.legacyPayload]) {
     const engine = await make();
     for (let i = engine.kv.rows.size - 1; i >= 0; i--) {
       const key = engine.kv.rows.keyAt(i);
@@ -162,7 +162,7 @@ it("the checks find a missing row, an additional row and a wrong count", async (
     }
     assert.throws(() => engine.check(), /a required row exists/, prefix);
   }
-  for (const prefix of [prefixes.payload, prefixes.result, prefixes.retention, prefixes.dead]) {
+  for (const prefix of [...payloadPrefixes, prefixes.result, prefixes.retention, prefixes.dead]) {
     const engine = await make();
     engine.kv.rows.put(`${prefix}${"z".repeat(20)}`, Buffer.from("z"));
     assert.throws(() => engine.check(), /a row without a task/, prefix);

@@ -62,7 +62,7 @@ class Replica {
 describe("a queue module", () => {
   test("cannot load rows without declaring their memory", () => {
     // @ts-expect-error `memory` is required with `load`
-    const row: RowType = { prefix: "~", load: () => undefined };
+    const row: RowType = { prefix: "}", load: () => undefined };
     const modules = [limitModule, { commands: [], rows: [row] }];
     assert.throws(() => new ModuleRegistry(modules), /declare their memory/);
   });
@@ -71,7 +71,7 @@ describe("a queue module", () => {
     const memory = { name: "notes", remedy: "delete notes" };
     const modules = [
       limitModule,
-      { commands: [], rows: [{ prefix: "~", memory, load: () => undefined }] },
+      { commands: [], rows: [{ prefix: "}", memory, load: () => undefined }] },
     ];
     assert.throws(() => new ModuleRegistry(modules), /declares its growth/);
   });
@@ -137,7 +137,7 @@ describe("a queue module", () => {
     replica.apply(remind("a", 5_000));
     replica.checkpoint();
     const batch = replica.kv.batch();
-    batch.put(Buffer.from("~broken"), Buffer.from([1]));
+    batch.put(Buffer.from("}broken"), Buffer.from([1]));
     batch.put(Buffer.from("Zlater"), Buffer.from("?"));
     batch.put(Buffer.from("Mlater"), Buffer.from("?"));
     batch.land();
@@ -150,8 +150,8 @@ describe("a queue module", () => {
       (_, key) => aside.push(String(key)),
       registry,
     );
-    assert.deepEqual(kept, ["~a"]);
-    assert.deepEqual(aside, ["~broken", "Zlater", "Mlater"]);
+    assert.deepEqual(kept, ["}a"]);
+    assert.deepEqual(aside, ["}broken", "Zlater", "Mlater"]);
     assert.deepEqual(report, { brokenRows: 1, unknownRows: 2 });
   });
 

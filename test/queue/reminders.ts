@@ -29,7 +29,7 @@ interface FireReminders {
 
 type Done = { readonly kind: "done" };
 
-const prefix = "~";
+const prefix = "}";
 const memory = { boundedBy: "the test" };
 const reminderMap = { memory, create: () => new Map<string, Reminder>() };
 export const remindersOf = (state: State) => state.moduleState(reminderMap);

@@ -124,6 +124,8 @@ export class TaskBlock {
    * compactions would rewrite payloads under random keys again and again.
    */
   readonly hasTimedPayload: boolean;
+  /** Whether its payload row has the prefix of `featureLevels.diagnostics`. */
+  readonly hasTrailingPayload: boolean;
   readonly recordBytes: number;
   /** The number of tasks that have not been removed. */
   live: number;
@@ -150,6 +152,7 @@ export class TaskBlock {
     this.columns = fields.columns;
     this.inlineRecords = fields.inlineRecords;
     this.hasTimedPayload = fields.hasTimedPayload ?? false;
+    this.hasTrailingPayload = fields.hasTrailingPayload ?? false;
     this.recordBytes = fields.recordBytes;
     this.live = fields.count;
   }
@@ -164,7 +167,8 @@ export class TaskBlock {
 
   /** The key of the row with its task records, unless they are inline. */
   get payloadKey(): string {
-    return prefixes.payload + (this.hasTimedPayload ? u48String(this.createdAt) : "") + this.key;
+    const prefix = this.hasTrailingPayload ? prefixes.payload : prefixes.legacyPayload;
+    return prefix + (this.hasTimedPayload ? u48String(this.createdAt) : "") + this.key;
   }
 
   get hasOptionalColumns(): boolean {
@@ -339,6 +343,7 @@ export interface BlockFields {
   readonly columns: Float64Array;
   readonly inlineRecords: Buffer | null;
   readonly hasTimedPayload?: boolean;
+  readonly hasTrailingPayload?: boolean;
   readonly recordBytes: number;
 }
 

@@ -9,7 +9,8 @@
  * | Q      | queue id u32                                | tenant, name, paused, counts         |
  * | T      | tenant name                                 | round-robin cursor of its claims     |
  * | R      | block key (14 or 16 bytes)                  | the block (block-codec.ts)           |
- * | P      | [created u48], block key                    | its task records (payloads)          |
+ * | ~      | [created u48], block key                    | its task records (payloads)          |
+ * | P      | the same                                    | the same, if created below level 8   |
  * | I      | queue id u32, 9 − priority u8, sequence u64 | ready since u48, block key           |
  * | D      | due u48 ms, block key                       | empty: leases or delays end          |
  * | E      | due u48 ms, block key                       | empty: retention ends                |
@@ -31,7 +32,9 @@ export const prefixes = {
   queue: "Q",
   tenant: "T",
   block: "R",
-  payload: "P",
+  /** Sorts after all other rows, so LevelDB moves tables of new payloads without rewriting them. */
+  payload: "~",
+  legacyPayload: "P",
   ready: "I",
   due: "D",
   retention: "E",
@@ -39,6 +42,8 @@ export const prefixes = {
   dead: "B",
   history: "j",
 } as const;
+
+export const payloadPrefixes = [prefixes.legacyPayload, prefixes.payload] as const;
 
 /**
  * The prefixes of the keys in `State.pendingFollowUps` (see `FollowUp` in module.ts). Webhooks have

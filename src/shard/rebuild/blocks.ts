@@ -22,6 +22,7 @@ import { decodeBlock, encodeBlock } from "../../queue/state/block-codec.ts";
 import {
   isTimedPayloadKey,
   keyBytes,
+  payloadPrefixes,
   prefixes,
   readU48,
   readyPrefix,
@@ -286,10 +287,12 @@ class BlocksRebuild {
 
   /** Reports payloads without a block. Whether their tasks had finished is unknown. */
   async findOrphans(): Promise<void> {
-    for await (const { key, value } of rowsOf(this.source, prefixes.payload)) {
-      if (await this.hasBlock(key.toString("latin1"))) continue;
-      this.quarantine("payloads of a missing block", key, value);
-      this.report.withoutState += countOfRecords(value);
+    for (const prefix of payloadPrefixes) {
+      for await (const { key, value } of rowsOf(this.source, prefix)) {
+        if (await this.hasBlock(key.toString("latin1"))) continue;
+        this.quarantine("payloads of a missing block", key, value);
+        this.report.withoutState += countOfRecords(value);
+      }
     }
   }
 

@@ -2,7 +2,7 @@
 import { deepEqual, equal } from "node:assert/strict";
 import { test } from "node:test";
 import { featureLevels } from "../../../src/base/feature-level.ts";
-import { isTimedPayloadKey, keyBytes, prefixes } from "../../../src/queue/state/keys.ts";
+import { isTimedPayloadKey, keyBytes, payloadPrefixes } from "../../../src/queue/state/keys.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
 import { PayloadCache } from "../../../src/shard/record-reader.ts";
 import { openShards, type Shards } from "../router/shards.ts";
@@ -16,10 +16,11 @@ function raiseLevel({ router }: Shards, level: number) {
 async function restart(shards: Shards): Promise<string[]> {
   await shards.close();
   const kv = shards.stores.pop();
-  const rows = await kv?.range({ gte: keyBytes(prefixes.payload), lt: keyBytes("Q"), limit: 1000 });
+  const rows = await kv?.range({ gte: keyBytes("!"), lt: keyBytes("\x7f"), limit: 10_000 });
   await kv?.close();
   await shards.open(1);
-  return (rows ?? []).map(({ key }) => key.toString("latin1"));
+  const keys = (rows ?? []).map(({ key }) => key.toString("latin1"));
+  return keys.filter((key) => payloadPrefixes.some((prefix) => key.startsWith(prefix)));
 }
 
 async function claimPayloads(shards: Shards): Promise<string[]> {
@@ -29,10 +30,10 @@ async function claimPayloads(shards: Shards): Promise<string[]> {
   );
 }
 
-test("payloads leave the random key space at the level layout, and earlier ones stay readable", async () => {
+test("payloads move to time order and then to the last prefix, and earlier ones stay readable", async () => {
   const shards = await openShards(1);
   const payloads: string[] = [];
-  for (const level of [featureLevels.admission, featureLevels.layout]) {
+  for (const level of [featureLevels.admission, featureLevels.layout, featureLevels.diagnostics]) {
     await raiseLevel(shards, level);
     for (const bytes of [10, 500, 2000, 70_000]) {
       const payload = `${level}`.repeat(bytes);
@@ -41,7 +42,8 @@ test("payloads leave the random key space at the level layout, and earlier ones 
     }
   }
   const keys = await restart(shards);
-  deepEqual([keys.length, keys.filter(isTimedPayloadKey).length], [5, 3]);
+  deepEqual([keys.length, keys.filter(isTimedPayloadKey).length], [8, 6]);
+  equal(keys.map((key) => key[0]).join(""), "PPPPP~~~");
   deepEqual(await claimPayloads(shards), payloads);
   await shards.close();
 });
@@ -58,7 +60,7 @@ test("a claim reads more payloads from the store than it may read synchronously"
 
 test("a purge removes the payload row, and the key can then have another payload", async () => {
   const shards = await openShards(1);
-  await raiseLevel(shards, featureLevels.layout);
+  await raiseLevel(shards, featureLevels.diagnostics);
   await shards.create("t", [{ idempotencyKey: "k" }], "a".repeat(500));
   await restart(shards);
   const all = { states: null, ids: null, limit: 10, signal: new AbortController().signal };
