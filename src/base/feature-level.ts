@@ -19,7 +19,7 @@
  * - admission: rights that are checked while a command is applied, memory pools instead of totals per
  *   shard, and waiting keys that are stored only on disk.
  * - layout: cheaper commands and rows for tasks that do not share a block.
- * - diagnostics: payload rows at the end of the key space.
+ * - sequential: payload rows at the end of the key space, and copies of blocks in retention rows.
  */
 export const featureLevels = {
   first: 1,
@@ -29,7 +29,7 @@ export const featureLevels = {
   rules: 5,
   admission: 6,
   layout: 7,
-  diagnostics: 8,
+  sequential: 8,
 } as const;
 
 /** The newest level that this build reads and writes. */

@@ -7,6 +7,7 @@ import { asBuffer, ByteWriter } from "../base/bytes.ts";
 import type { ModuleRegistry } from "./registry.ts";
 import { col, doneStates, isPending, type TaskBlock, taskState } from "./state/block.ts";
 import { decodeBlock, encodeBlock } from "./state/block-codec.ts";
+import { blockKeyFrom } from "./state/due-index.ts";
 import {
   payloadPrefixes,
   prefixes,
@@ -55,6 +56,7 @@ export function exportRows(
   for (const [key, value] of stored) {
     if (kept.has(key.charAt(0))) rows.set(key, value);
   }
+  dropBlockCopies(rows);
   state.overlay.forRange("", "\xff", (key, value) => {
     if (value === null) rows.delete(key);
     else rows.set(key, value);
@@ -73,6 +75,20 @@ export function exportRows(
     rows.set(key, row);
   }
   return new Map([...rows].sort(([a], [b]) => (a < b ? -1 : 1)));
+}
+
+/** Checks the copies that checkpoints put into retention rows, and empties those rows. */
+function dropBlockCopies(stored: Map<string, Uint8Array>): void {
+  for (const [key, value] of stored) {
+    if (value.length === 0 || !key.startsWith(prefixes.retention)) continue;
+    const row = stored.get(prefixes.block + key.slice(blockKeyFrom));
+    assert(
+      row !== undefined && asBuffer(row).equals(value),
+      "a copy equals its block",
+      nameOf(key),
+    );
+    stored.set(key, Buffer.alloc(0));
+  }
 }
 
 function encodedBlock(block: TaskBlock): Buffer {

@@ -11,8 +11,9 @@ import { constants } from "../base/constants/index.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
 import { Queue } from "../queue/state/queue.ts";
 import type { ReadyList } from "../queue/state/ready-list.ts";
-import { blockRowKey, type ReadAhead, readDueKeys, readReadyRows } from "./prefetch.ts";
+import { blockRowKey, type ReadAhead, readReadyRows } from "./prefetch.ts";
 import type { ShardData } from "./queries/query.ts";
+import { loadCopies } from "./retention-copies.ts";
 
 /**
  * How far a list is read ahead, as a multiple of the rows that were just claimed from it. A key's
@@ -117,9 +118,10 @@ export class BacklogReader {
     if (retention.size < expiredRows && retention.mayHoldBefore(nowMs)) {
       const { thaws } = overlay;
       const { evictions } = retention;
-      const keys = await readDueKeys(kv, retention, this.limits.dueRows);
+      const limit = this.limits.dueRows;
+      const rows = await kv.range({ ...retention.restRange(), limit });
       if (!this.isCurrent(thaws) || evictions !== retention.evictions) this.expiredAt = -1;
-      else retention.load(overlay, keys, keys.length < this.limits.dueRows);
+      else retention.load(overlay, loadCopies(state, rows), rows.length < limit);
     }
     const blockKeys: string[] = [];
     for (let i = 0; i < expiredRows && !this.isStopped; i++) {

@@ -16,9 +16,11 @@ import { endOfPrefix, keyBytes, prefixes, u32String } from "../queue/state/keys.
 import { Queue } from "../queue/state/queue.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv, KvBatch } from "../storage/kv.ts";
+import { copyBytesMax, copyKeyOf, isCopyKey } from "./retention-copies.ts";
 
 export const stateKey = keyBytes(`${prefixes.meta}state`);
 const readRows = 4096;
+const noValue = Buffer.alloc(0);
 const blockPrefix = prefixes.block.charCodeAt(0);
 /** A batch and a synchronous read are done with a key when they return, so all share one buffer. */
 const keyScratch = new ScratchBuffer(512);
@@ -58,7 +60,7 @@ export function putCheckpoint(
   state.limiters.save();
   state.overlay.freeze((key, value) => {
     if (value === null) batch.del(scratchKey(key));
-    else batch.put(scratchKey(key), value);
+    else if (!isCopyKey(state, key)) batch.put(scratchKey(key), value);
   });
   for (const block of state.dirtyBlocks) {
     block.dirty = false;
@@ -67,7 +69,10 @@ export function putCheckpoint(
     block.generation = generation;
     scratch.reset();
     encodeBlock(scratch, block);
-    batch.put(scratchBlockKey(block.key), scratch.buffer.subarray(0, scratch.length));
+    const row = scratch.buffer.subarray(0, scratch.length);
+    batch.put(scratchBlockKey(block.key), row);
+    const copyKey = copyKeyOf(block);
+    if (copyKey) batch.put(scratchKey(copyKey), row.length > copyBytesMax ? noValue : row);
   }
   state.dirtyBlocks = [];
   state.dirtyBytes = 0;

@@ -11,6 +11,7 @@ import type { ReadyList, ReadyRow } from "../queue/state/ready-list.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv } from "../storage/kv.ts";
 import { scratchBlockKey } from "./checkpoint.ts";
+import { loadCopies } from "./retention-copies.ts";
 
 /** How much one read of the store loads. */
 export interface ReadAhead {
@@ -98,12 +99,6 @@ export async function readReadyRows(kv: Kv, list: ReadyList, limit: number): Pro
 }
 
 export async function loadDue(state: State, kv: Kv, index: DueIndex, limit: number): Promise<void> {
-  const keys = await readDueKeys(kv, index, limit);
+  const keys = loadCopies(state, await kv.range({ ...index.restRange(), limit }));
   index.load(state.overlay, keys, keys.length < limit);
-}
-
-/** Reads the keys after an index's window. */
-export async function readDueKeys(kv: Kv, index: DueIndex, limit: number): Promise<string[]> {
-  const rows = await kv.range({ ...index.restRange(), limit });
-  return rows.map((row) => row.key.toString("latin1"));
 }

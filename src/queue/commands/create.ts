@@ -144,7 +144,7 @@ export function create(
     columns: state.columns.allocate(command.count),
     inlineRecords: inline ? state.kept.copy(command.records) : null,
     hasTimedPayload: isRandom && !inline,
-    hasTrailingPayload: !inline && hasLevel(state, "diagnostics"),
+    hasSequentialLayout: hasLevel(state, "sequential"),
     recordBytes: command.records.length,
   });
   state.addBlock(block);

@@ -4,7 +4,7 @@
  *
  *   queue id u32, priority u8, count u16, created u48
  *   flags u8 (1 hash, 2 inline records, 4 column count, 8 rules, 16 timed payload row,
- *     32 trailing payload row)
+ *     32 sequential layout)
  *   [column count u8, if there are more than the first release's 12]
  *   record bytes varint, [request hash 16], [rules sized: task-rules.ts]
  *   workers: count varint, each UTF-8 sized
@@ -28,7 +28,7 @@ const flagInline = 2;
 const flagColumns = 4;
 const flagRules = 8;
 const flagTimedPayload = 16;
-const flagTrailingPayload = 32;
+const flagSequentialLayout = 32;
 const knownFlags = 63;
 /** The columns of the first release. A row with more stores its column count. */
 const firstColumns = 12;
@@ -47,7 +47,7 @@ export function encodeBlock(out: ByteWriter, block: TaskBlock): void {
   const flags = (block.requestHash ? flagHash : 0) | (block.inlineRecords ? flagInline : 0);
   const more = (columns > firstColumns ? flagColumns : 0) | (block.rules ? flagRules : 0);
   const timed = block.hasTimedPayload ? flagTimedPayload : 0;
-  out.u8(flags | more | timed | (block.hasTrailingPayload ? flagTrailingPayload : 0));
+  out.u8(flags | more | timed | (block.hasSequentialLayout ? flagSequentialLayout : 0));
   if (columns > firstColumns) out.u8(columns);
   out.varint(block.recordBytes);
   if (block.requestHash) out.string(block.requestHash);
@@ -138,7 +138,7 @@ export function decodeBlock(
     columns,
     inlineRecords,
     hasTimedPayload: (flags & flagTimedPayload) !== 0,
-    hasTrailingPayload: (flags & flagTrailingPayload) !== 0,
+    hasSequentialLayout: (flags & flagSequentialLayout) !== 0,
     recordBytes,
   });
   block.workers = workers;

@@ -124,8 +124,11 @@ export class TaskBlock {
    * compactions would rewrite payloads under random keys again and again.
    */
   readonly hasTimedPayload: boolean;
-  /** Whether its payload row has the prefix of `featureLevels.diagnostics`. */
-  readonly hasTrailingPayload: boolean;
+  /**
+   * Whether it was created at feature level 8 or later. Its payload row then has the last prefix, and
+   * its retention row may hold a copy of it (shard/retention-copies.ts).
+   */
+  readonly hasSequentialLayout: boolean;
   readonly recordBytes: number;
   /** The number of tasks that have not been removed. */
   live: number;
@@ -152,7 +155,7 @@ export class TaskBlock {
     this.columns = fields.columns;
     this.inlineRecords = fields.inlineRecords;
     this.hasTimedPayload = fields.hasTimedPayload ?? false;
-    this.hasTrailingPayload = fields.hasTrailingPayload ?? false;
+    this.hasSequentialLayout = fields.hasSequentialLayout ?? false;
     this.recordBytes = fields.recordBytes;
     this.live = fields.count;
   }
@@ -167,7 +170,7 @@ export class TaskBlock {
 
   /** The key of the row with its task records, unless they are inline. */
   get payloadKey(): string {
-    const prefix = this.hasTrailingPayload ? prefixes.payload : prefixes.legacyPayload;
+    const prefix = this.hasSequentialLayout ? prefixes.payload : prefixes.legacyPayload;
     return prefix + (this.hasTimedPayload ? u48String(this.createdAt) : "") + this.key;
   }
 
@@ -343,7 +346,7 @@ export interface BlockFields {
   readonly columns: Float64Array;
   readonly inlineRecords: Buffer | null;
   readonly hasTimedPayload?: boolean;
-  readonly hasTrailingPayload?: boolean;
+  readonly hasSequentialLayout?: boolean;
   readonly recordBytes: number;
 }
 

@@ -30,7 +30,7 @@ const windowRows = 4096;
 const noValue = Buffer.alloc(0);
 
 /** The block key follows a one-byte prefix and a six-byte time. */
-const blockKeyFrom = 7;
+export const blockKeyFrom = 7;
 
 export class DueIndex implements DeferredRows {
   private readonly prefix: string;

@@ -33,7 +33,7 @@ async function claimPayloads(shards: Shards): Promise<string[]> {
 test("payloads move to time order and then to the last prefix, and earlier ones stay readable", async () => {
   const shards = await openShards(1);
   const payloads: string[] = [];
-  for (const level of [featureLevels.admission, featureLevels.layout, featureLevels.diagnostics]) {
+  for (const level of [featureLevels.admission, featureLevels.layout, featureLevels.sequential]) {
     await raiseLevel(shards, level);
     for (const bytes of [10, 500, 2000, 70_000]) {
       const payload = `${level}`.repeat(bytes);
@@ -60,7 +60,7 @@ test("a claim reads more payloads from the store than it may read synchronously"
 
 test("a purge removes the payload row, and the key can then have another payload", async () => {
   const shards = await openShards(1);
-  await raiseLevel(shards, featureLevels.diagnostics);
+  await raiseLevel(shards, featureLevels.sequential);
   await shards.create("t", [{ idempotencyKey: "k" }], "a".repeat(500));
   await restart(shards);
   const all = { states: null, ids: null, limit: 10, signal: new AbortController().signal };

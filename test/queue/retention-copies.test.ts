@@ -1,0 +1,80 @@
+/** Retention rows that hold a copy of their block. `Engine.check` compares each with its original. */
+import { deepEqual, equal, ok } from "node:assert/strict";
+import { it } from "node:test";
+import { featureLevels } from "../../src/base/feature-level.ts";
+import { taskState } from "../../src/queue/state/block.ts";
+import { prefixes } from "../../src/queue/state/keys.ts";
+import { defaultSettings } from "../../src/queue/state/state.ts";
+import { Engine } from "./engine.ts";
+import { blockKeyOf, type Op } from "./ops.ts";
+
+const start = 1_700_000_000_000;
+const afterRetention = start + defaultSettings.deadRetentionMs + 120_000;
+const mail = { tenant: "acme", queue: "mail" } as const;
+const count = 200;
+const taskOf = (n: number) => ({ key: blockKeyOf(n, true), offset: 0 });
+const expire: Op = { kind: "expire", limit: 1000 };
+
+/** Returns an engine whose store has dead tasks with random ids, and whose memory has none. */
+async function withDead(level: number): Promise<Engine> {
+  const engine = new Engine({ readAhead: { readyRows: 64, dueRows: 64 }, evictBytes: 1e9 });
+  const tasks = [{ payload: "{}", max: 1, delayMs: 0, runAtMs: 0 }];
+  const create = (n: number): Op => {
+    return { kind: "create", ...mail, priority: 0, key: taskOf(n).key, hash: null, tasks };
+  };
+  const claim = { queues: ["mail"], count, bytesMax: 1e8, leaseMs: 1000, worker: "w" };
+  await engine.run(start, [
+    { kind: "raiseLevel", level },
+    ...Array.from({ length: count }, (_, n) => create(n)),
+    { kind: "claim", tenant: "acme", ...claim },
+  ]);
+  await engine.run(start + 1000, [expire]);
+  engine.checkpoint();
+  await engine.crash(false);
+  return engine;
+}
+
+function copiesIn({ kv: { rows } }: Engine): number {
+  const keys = Array.from({ length: rows.size }, (_, i) => rows.keyAt(i));
+  return keys.filter((key) => key[0] === prefixes.retention && rows.get(key)?.length).length;
+}
+
+it("expiry reads no block row of a task with a random id", async () => {
+  const engine = await withDead(featureLevels.sequential);
+  const before = engine.kv.reads;
+  deepEqual(await engine.run(afterRetention, [expire]), [{ kind: "expired", count, more: false }]);
+  ok(engine.kv.reads - before < 10, `${engine.kv.reads - before} reads`);
+  engine.checkpoint();
+  engine.check();
+  equal(copiesIn(engine), 0);
+});
+
+it("tasks from before the level get no copy, whenever they are saved", async () => {
+  const engine = await withDead(featureLevels.layout);
+  await engine.run(start + 2000, [
+    { kind: "raiseLevel", level: featureLevels.sequential },
+    { kind: "redrive", ...mail, ids: [taskOf(0)], limit: 1 },
+    { kind: "cancel", tenant: "acme", ...taskOf(0) },
+  ]);
+  engine.checkpoint();
+  equal(copiesIn(engine), 0);
+  deepEqual(await engine.run(afterRetention, [expire]), [{ kind: "expired", count, more: false }]);
+  engine.check();
+});
+
+for (const checkpoint of ["none", "in flight", "completing during the read"] as const) {
+  it(`a copy does not undo a purge or a redrive (checkpoint: ${checkpoint})`, async () => {
+    const engine = await withDead(featureLevels.sequential);
+    await engine.run(start + 2000, [
+      { kind: "purge", ...mail, ids: [taskOf(0)], states: 1 << taskState.dead },
+      { kind: "redrive", ...mail, ids: [taskOf(1)], limit: 1 },
+    ]);
+    if (checkpoint !== "none") engine.beginCheckpoint();
+    engine.landDuringRead = checkpoint === "completing during the read";
+    const outcomes = await engine.run(afterRetention, [expire]);
+    deepEqual(outcomes, [{ kind: "expired", count: count - 2, more: false }]);
+    deepEqual([...engine.state.blocks.keys()], [taskOf(1).key]);
+    engine.checkpoint();
+    engine.check();
+  });
+}
