@@ -31,7 +31,7 @@ export const shapes = {
     priorities: 3,
     resultBytes: 150,
   },
-  /** What `mixed` would reach if keys, queues and priorities cost nothing. */
+  /** `mixed` without keys, in one queue and priority, so that its tasks share blocks. */
   unkeyed: { title: "1 KB, result", tasks: 40_000, payloadBytes: 1000, resultBytes: 150 },
   fair: { title: "5,000 fairness keys", tasks: 40_000, payloadBytes: 0, keys: 5000 },
   unique: { title: "unique", tasks: 20_000, payloadBytes: 0, identity: "unique" },

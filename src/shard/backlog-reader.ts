@@ -13,7 +13,7 @@ import { Queue } from "../queue/state/queue.ts";
 import type { ReadyList } from "../queue/state/ready-list.ts";
 import { blockRowKey, type ReadAhead, readReadyRows } from "./prefetch.ts";
 import type { ShardData } from "./queries/query.ts";
-import { loadCopies } from "./retention-copies.ts";
+import { loadBlockCopies } from "./retention-copies.ts";
 
 /**
  * How far a list is read ahead, as a multiple of the rows that were just claimed from it. A key's
@@ -121,7 +121,7 @@ export class BacklogReader {
       const limit = this.limits.dueRows;
       const rows = await kv.range({ ...retention.restRange(), limit });
       if (!this.isCurrent(thaws) || evictions !== retention.evictions) this.expiredAt = -1;
-      else retention.load(overlay, loadCopies(state, rows), rows.length < limit);
+      else retention.load(overlay, loadBlockCopies(state, rows), rows.length < limit);
     }
     const blockKeys: string[] = [];
     for (let i = 0; i < expiredRows && !this.isStopped; i++) {

@@ -16,11 +16,10 @@ import { endOfPrefix, keyBytes, prefixes, u32String } from "../queue/state/keys.
 import { Queue } from "../queue/state/queue.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv, KvBatch } from "../storage/kv.ts";
-import { copyBytesMax, copyKeyOf, isCopyKey } from "./retention-copies.ts";
+import { isBlockCopyKey, putBlockCopy } from "./retention-copies.ts";
 
 export const stateKey = keyBytes(`${prefixes.meta}state`);
 const readRows = 4096;
-const noValue = Buffer.alloc(0);
 const blockPrefix = prefixes.block.charCodeAt(0);
 /** A batch and a synchronous read are done with a key when they return, so all share one buffer. */
 const keyScratch = new ScratchBuffer(512);
@@ -58,9 +57,10 @@ export function putCheckpoint(
   const frozen = state.overlay.isFrozen ? state.savingBlocks : [];
   state.savingBlocks = frozen.length > 0 ? [...frozen, ...state.dirtyBlocks] : state.dirtyBlocks;
   state.limiters.save();
+  const put = (key: string, value: Uint8Array) => batch.put(scratchKey(key), value);
   state.overlay.freeze((key, value) => {
     if (value === null) batch.del(scratchKey(key));
-    else if (!isCopyKey(state, key)) batch.put(scratchKey(key), value);
+    else if (!isBlockCopyKey(state, key)) put(key, value);
   });
   for (const block of state.dirtyBlocks) {
     block.dirty = false;
@@ -71,8 +71,7 @@ export function putCheckpoint(
     encodeBlock(scratch, block);
     const row = scratch.buffer.subarray(0, scratch.length);
     batch.put(scratchBlockKey(block.key), row);
-    const copyKey = copyKeyOf(block);
-    if (copyKey) batch.put(scratchKey(copyKey), row.length > copyBytesMax ? noValue : row);
+    putBlockCopy(block, row, put);
   }
   state.dirtyBlocks = [];
   state.dirtyBytes = 0;

@@ -11,7 +11,7 @@ import type { ReadyList, ReadyRow } from "../queue/state/ready-list.ts";
 import type { State } from "../queue/state/state.ts";
 import type { Kv } from "../storage/kv.ts";
 import { scratchBlockKey } from "./checkpoint.ts";
-import { loadCopies } from "./retention-copies.ts";
+import { loadBlockCopies } from "./retention-copies.ts";
 
 /** How much one read of the store loads. */
 export interface ReadAhead {
@@ -99,6 +99,6 @@ export async function readReadyRows(kv: Kv, list: ReadyList, limit: number): Pro
 }
 
 export async function loadDue(state: State, kv: Kv, index: DueIndex, limit: number): Promise<void> {
-  const keys = loadCopies(state, await kv.range({ ...index.restRange(), limit }));
+  const keys = loadBlockCopies(state, await kv.range({ ...index.restRange(), limit }));
   index.load(state.overlay, keys, keys.length < limit);
 }

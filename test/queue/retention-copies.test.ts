@@ -1,10 +1,13 @@
 /** Retention rows that hold a copy of their block. `Engine.check` compares each with its original. */
-import { deepEqual, equal, ok } from "node:assert/strict";
+import { deepEqual, equal, ifError, ok } from "node:assert/strict";
 import { it } from "node:test";
+import { setImmediate as nextIteration } from "node:timers/promises";
 import { featureLevels } from "../../src/base/feature-level.ts";
 import { taskState } from "../../src/queue/state/block.ts";
 import { prefixes } from "../../src/queue/state/keys.ts";
 import { defaultSettings } from "../../src/queue/state/state.ts";
+import { BacklogReader } from "../../src/shard/backlog-reader.ts";
+import { RecordReader } from "../../src/shard/record-reader.ts";
 import { Engine } from "./engine.ts";
 import { blockKeyOf, type Op } from "./ops.ts";
 
@@ -75,6 +78,39 @@ for (const checkpoint of ["none", "in flight", "completing during the read"] as 
     deepEqual(outcomes, [{ kind: "expired", count: count - 2, more: false }]);
     deepEqual([...engine.state.blocks.keys()], [taskOf(1).key]);
     engine.checkpoint();
+    engine.check();
+  });
+}
+
+for (const isPurged of [false, true]) {
+  it(`a background read loads copies unless they are stale (purged: ${isPurged})`, async () => {
+    const engine = await withDead(featureLevels.sequential);
+    await engine.run(afterRetention, [{ kind: "expire", limit: 1 }]);
+    const { state, kv } = engine;
+    const host = { state, kv, records: new RecordReader(state, kv, 0), leads: false };
+    const limits = { readyRows: count, dueRows: count };
+    const before = kv.reads;
+    let arrive = (): void => undefined;
+    const range = kv.range.bind(kv);
+    kv.range = async (bounds) => {
+      const rows = await range(bounds);
+      await new Promise<void>((resolve) => {
+        arrive = resolve;
+      });
+      return rows;
+    };
+    new BacklogReader({ ...host, fail: ifError }, limits).readExpiring();
+    const ids = Array.from({ length: isPurged ? count : 0 }, (_, n) => taskOf(n));
+    if (isPurged) {
+      const states = 1 << taskState.dead;
+      await engine.run(afterRetention, [{ kind: "purge", ...mail, ids, states }]);
+      engine.checkpoint();
+    }
+    await nextIteration();
+    arrive();
+    await nextIteration();
+    equal(state.blocks.size, isPurged ? 0 : count - 1);
+    if (!isPurged) equal(kv.reads - before, 1);
     engine.check();
   });
 }

@@ -29,7 +29,8 @@ const flagColumns = 4;
 const flagRules = 8;
 const flagTimedPayload = 16;
 const flagSequentialLayout = 32;
-const knownFlags = 63;
+const knownFlags =
+  flagHash | flagInline | flagColumns | flagRules | flagTimedPayload | flagSequentialLayout;
 /** The columns of the first release. A row with more stores its column count. */
 const firstColumns = 12;
 const modeZero = 0;

@@ -13,7 +13,7 @@
  * | P      | the same                                    | the same, if created below level 8   |
  * | I      | queue id u32, 9 − priority u8, sequence u64 | ready since u48, block key           |
  * | D      | due u48 ms, block key                       | empty: leases or delays end          |
- * | E      | due u48 ms, block key                       | empty, or a copy of the block        |
+ * | E      | due u48 ms, block key                       | retention ends; may copy the block   |
  * | X      | sequence u64                                | results and errors of a settle group |
  * | B      | queue id u32, block key                     | empty: the block has dead tasks      |
  * | j      | block key, offset u8, slot u8               | task history (task-history.ts)       |

@@ -37,6 +37,7 @@ import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
 import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
+import { putBlockCopy } from "../retention-copies.ts";
 
 /** The destination of the rebuilt rows. */
 export interface RebuildWriter extends Pick<KvBatch, "put" | "putUpgraded"> {
@@ -194,7 +195,9 @@ class BlocksRebuild {
     for (const rebuilder of this.rebuilders) rebuilder.add(block);
     this.scratch.reset();
     encodeBlock(this.scratch, block);
-    this.writer.put(key, this.scratch.copy());
+    const rebuilt = this.scratch.copy();
+    this.writer.put(key, rebuilt);
+    putBlockCopy(block, rebuilt, (name, value) => this.writer.put(keyBytes(name), value));
   }
 
   /** Copies a block's results and clears references to missing ones. */

@@ -86,6 +86,11 @@ before(async () => {
       });
     }
   }
+  for (const grant of await shards.claim("u", "a", 15)) {
+    await shards.settle("u", (batch) =>
+      batch.complete(grant.ids, 0, grant.leaseToken, Buffer.from("9")),
+    );
+  }
   await shards.close();
   whole = await rowsOf(kv);
 });
