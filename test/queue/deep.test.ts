@@ -164,8 +164,11 @@ it("the checks find a missing row, an additional row and a wrong count", async (
   }
   for (const prefix of [...payloadPrefixes, prefixes.result, prefixes.retention, prefixes.dead]) {
     const engine = await make();
-    engine.kv.rows.put(`${prefix}${"z".repeat(20)}`, Buffer.from("z"));
+    engine.kv.rows.put(`${prefix}${"z".repeat(20)}`, Buffer.alloc(0));
     assert.throws(() => engine.check(), /a row without a task/, prefix);
+    if (prefix !== prefixes.retention) continue;
+    engine.kv.rows.put(`${prefix}${"z".repeat(20)}`, Buffer.from("z"));
+    assert.throws(() => engine.check(), /a copy equals its block/);
   }
   const engine = await make();
   const queue = engine.state.findQueue("acme", "mail");
