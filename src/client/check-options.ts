@@ -6,9 +6,9 @@
 
 import { taskFields } from "../base/task/fields.ts";
 import { pickUniqueFields } from "../base/task/unique.ts";
+import { isTypo } from "../base/typos.ts";
 import { invalidArgument } from "./errors.ts";
 import type { CallOptions } from "./http/types/common.ts";
-import { warnOnce } from "./logger.ts";
 import type { ItemOf, TaskOptions } from "./producer/create-input.ts";
 import type { EnqueueOptions, ProducerOptions } from "./producer/options.ts";
 import type { WorkerOptions } from "./worker/options.ts";
@@ -56,44 +56,49 @@ const workerNames: NamesOf<WorkerOptions> = {
   onError: true,
 };
 
-/** Options of other queue libraries: a hint for the error message, then our equivalent options. */
-const foreignOptions: Readonly<Record<string, readonly [string, ...(keyof EnqueueOptions)[]]>> = {
-  attempts: ["maxAttempts", "maxAttempts"],
-  backoff: ["backoffPolicy and backoffSeconds", "backoffPolicy", "backoffSeconds"],
-  countdown: ["delaySeconds", "delaySeconds"],
-  deduplication: ["idempotencyKey, or uniqueKey", "idempotencyKey", "uniqueKey"],
-  delay: ["delaySeconds, in seconds", "delaySeconds", "runAt"],
-  eta: ["runAt", "runAt"],
-  jobId: ["idempotencyKey", "idempotencyKey"],
-  removeOnComplete: ["doneRetentionSeconds", "doneRetentionSeconds"],
-  removeOnFail: ["deadRetentionSeconds", "deadRetentionSeconds"],
-  repeat: ["a schedule"],
-  retries: ["maxAttempts", "maxAttempts"],
-  retry: ["maxAttempts", "maxAttempts"],
-  ttl: ["startWithinSeconds", "startWithinSeconds"],
-};
+/** Options of other queue libraries, and our equivalents. One is suggested if the call has it. */
+const foreignOptions: ReadonlyMap<string, readonly string[]> = new Map(
+  Object.entries({
+    attempts: ["maxAttempts"],
+    backoff: ["backoffPolicy", "backoffSeconds"],
+    countdown: ["delaySeconds"],
+    deduplication: ["idempotencyKey", "uniqueKey"],
+    delay: ["delaySeconds"],
+    dependsOn: ["after"],
+    eta: ["runAt"],
+    every: ["everySeconds"],
+    jobId: ["idempotencyKey"],
+    lockDuration: ["leaseSeconds"],
+    pattern: ["cron"],
+    removeOnComplete: ["doneRetentionSeconds"],
+    removeOnFail: ["deadRetentionSeconds"],
+    retries: ["maxAttempts"],
+    retry: ["maxAttempts"],
+    ttl: ["startWithinSeconds"],
+    tz: ["timeZone"],
+  }),
+);
 
 /**
- * Warns once about each unknown option. The call proceeds, because the program may have been
- * written for another release of the SDK.
- * @throws QuorumQError invalid_argument if a task uses another library's option without ours
+ * Rejects unknown options. Those whose value is undefined are not set, and are accepted.
+ * @throws QuorumQError invalid_argument
  */
-export function checkNames(options: object, known: Known, more = noNames): void {
+function checkNames(options: object, known: Known, more = noNames): void {
   for (const name in options) {
     if (Object.hasOwn(known, name) || more.includes(name)) continue;
-    if ((options as Record<string, unknown>)[name] !== undefined)
-      reportUnknown(name, options, known);
+    if ((options as Record<string, unknown>)[name] === undefined) continue;
+    const hint = suggestionFor(name, [...Object.keys(known), ...more]);
+    throw invalidArgument(`${name}: unknown option${hint}`);
   }
 }
 
-function reportUnknown(name: string, options: object, known: Known): void {
-  const text = `${name}: unknown option`;
-  const [hint, ...names] = (Object.hasOwn(foreignOptions, name) && foreignOptions[name]) || [];
-  const isForeign = known === callNames && hint !== undefined;
-  if (isForeign && !names.some((one) => Object.hasOwn(options, one))) {
-    throw invalidArgument(`${text}; use ${hint}`);
-  }
-  warnOnce(name, text);
+function suggestionFor(name: string, known: readonly string[]): string {
+  if (name === "repeat") return "; use a schedule";
+  const equivalents = known.filter((one) => foreignOptions.get(name)?.includes(one));
+  if (equivalents.length > 0) return `; use ${equivalents.join(" or ")}`;
+  const withoutUnit = (one: string) => one.replace(/(Ms|Seconds)$/u, "");
+  const similar = known.find((one) => isTypo(withoutUnit(name), withoutUnit(one)));
+  return similar === undefined ? "" : `; did you mean ${similar}?`;
 }
 
 /**
@@ -103,8 +108,10 @@ function reportUnknown(name: string, options: object, known: Known): void {
  */
 export function checkTaskOptions(options: object, more?: readonly string[]): void {
   checkNames(options, callNames, more);
-  // Only schedules and workflows have more names, and their tasks cannot be unique.
-  if (more && pickUniqueFields(options)) warnOnce("uniqueKey", "uniqueKey: unknown option");
+  // Only schedules and workflows have more names.
+  if (more && pickUniqueFields(options)) {
+    throw invalidArgument("uniqueKey: tasks of schedules and workflows cannot be unique");
+  }
 }
 
 /** @throws QuorumQError invalid_argument */

@@ -30,7 +30,7 @@ import type { HttpElections } from "./types/elections.ts";
 import type { HttpLimits, LimitFields } from "./types/limits.ts";
 import type { HttpOwners } from "./types/ownership.ts";
 import type { HttpQueues, QueueSettingsRecord } from "./types/queues.ts";
-import type { HttpSchedules, RequestedRunRecord, ScheduleRule } from "./types/schedules.ts";
+import type { HttpSchedules, RequestedRunRecord, ScheduleOptions, ScheduleRecord, ScheduleRule } from "./types/schedules.ts";
 import type { HttpTasks, ReadOptions } from "./types/tasks.ts";
 import type { HttpUniques } from "./types/unique.ts";
 import type { HttpWebhooks } from "./types/webhooks.ts";
@@ -347,7 +347,15 @@ const runNames = ["spreadSeconds", "overlap", "missed", "missedWithinSeconds", "
 /** Includes the read-only fields, because programs may edit a record and send it back. */
 const scheduleNames = [
   ...[...ruleNames, ...runNames, "times", "startAt", "endAt"],
-  ...["name", "state", "nextAt", "runsMade", "lastRuns"],
+  ...Object.keys({
+    name: true,
+    state: true,
+    blockedReason: true,
+    nextAt: true,
+    runsMade: true,
+    waitingRuns: true,
+    lastRuns: true,
+  } satisfies Record<Exclude<keyof ScheduleRecord, keyof ScheduleOptions | "queue" | "payload">, true>),
 ];
 
 function scheduleCalls(http: HttpRequester): HttpSchedules {

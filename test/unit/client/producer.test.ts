@@ -362,7 +362,7 @@ test("arguments of the wrong type are rejected by name", async () => {
     assert.rejects(async () => run(), codeIs("invalid_argument"));
   const wrong = { delay: 60_000 } as object;
   await assert.rejects(producer.enqueue("mail", 1, wrong), {
-    message: "delay: unknown option; use delaySeconds, in seconds",
+    message: "delay: unknown option; use delaySeconds",
   });
   await errorResponse(() => producer.enqueueMany("mail", [1], wrong));
   await errorResponse(() => producer.enqueueBatch([{ queue: "mail", payload: 1, ...wrong }]));
@@ -385,23 +385,24 @@ test("arguments of the wrong type are rejected by name", async () => {
   await producer.enqueue("mail", 1, unset);
 });
 
-test("an unknown option causes one warning, or an error if it belongs to another queue library", async () => {
+test("an unknown option is rejected, with a suggestion if there is one", async () => {
   const producer = connect();
-  const warnings: string[] = [];
-  const note = ({ name, message }: Error) => warnings.push(`${name} ${message}`);
-  process.on("warning", note);
-  const unknown = { colour: 1 } as object;
-  for (let i = 0; i < 2; i++) await producer.enqueue("mail", 1, unknown);
-  const handler = () => undefined;
-  createWorker({ endpoints: endpoint }, { handler, timeLimitMs: 5 } as never);
-  await producer.enqueue("mail", 1, { delaySeconds: 1, ...({ delay: 1000 } as object) });
-  await new Promise(setImmediate);
-  process.off("warning", note);
-  const texts = ["colour", "timeLimitMs", "delay"].map((name) => `${name}: unknown option`);
-  assert.deepEqual(
-    warnings,
-    texts.map((text) => `QuorumQWarning ${text}`),
-  );
+  const enqueue = (options: object) => async () => producer.enqueue("mail", 1, options);
+  const work = (options: object) => async () =>
+    createWorker({ endpoints: endpoint }, { handler: () => undefined, ...options });
+  for (const [call, message] of [
+    [enqueue({ colour: 1 }), "colour: unknown option"],
+    [enqueue({ priorty: 1 }), "priorty: unknown option; did you mean priority?"],
+    [enqueue({ max_attempts: 1 }), "max_attempts: unknown option; did you mean maxAttempts?"],
+    [enqueue({ delaySeconds: 1, delay: 1000 }), "delay: unknown option; use delaySeconds"],
+    [enqueue({ tz: "UTC" }), "tz: unknown option"],
+    [work({ queue: "mail" }), "queue: unknown option; did you mean queues?"],
+    [work({ timeLimitMs: 5 }), "timeLimitMs: unknown option; did you mean timeLimitSeconds?"],
+    [work({ lockDuration: 5 }), "lockDuration: unknown option; use leaseSeconds"],
+  ] as const) {
+    await assert.rejects(call, { code: "invalid_argument", message });
+  }
+  assert.equal(server.frames.length, 0);
 });
 
 test("a unique task is not sent to a server that would ignore its key", async () => {
