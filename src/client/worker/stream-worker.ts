@@ -469,6 +469,18 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     held.span?.end(outcome, settlement);
     this.running--;
     this.shared?.release();
+    if (settlement.kind !== "complete") this.logFailure(held, outcome, settlement);
+  }
+
+  /** Logs a failed attempt. An aborted handler's error is only a consequence, and is not logged. */
+  private logFailure({ task, state }: LeasedTask, err: unknown, settlement: TaskSettlement): void {
+    const isRetryable = settlement.kind === "nack" && !settlement.postpone;
+    if (!isRetryable && settlement.kind !== "fail") return;
+    if (state !== "running" || this.isGraceOver) return;
+    const fields = { err, taskId: task.id, queue: task.queue, attempt: task.attempts };
+    const reason = describeThrown(err);
+    if (isRetryable && !isLastAttempt(task)) this.logger.warn(fields, `attempt failed: ${reason}`);
+    else this.logger.error(fields, `task failed: ${reason}`);
   }
 
   /** Frees the slot of a handler that has finished or was given up on, and settles. Idempotent. */

@@ -237,6 +237,30 @@ test("stop works inside a listener too", async () => {
   await assert.rejects(worker.start(), (error) => code(error) === "closed");
 });
 
+test("the logger gets the error of each failed attempt, and of no other", async () => {
+  const lines: unknown[] = [];
+  const at = (level: string) => (fields: object, text: string) => {
+    if ("err" in fields) lines.push([level, text, fields]);
+  };
+  const [debug, info, warn, error] = [at("debug"), at("info"), at("warn"), at("error")];
+  const logger: ClientLogger = { debug, info, warn, error, child: () => logger };
+  const thrown = [new PostponeTask("later", { delaySeconds: 1 }), new TypeError("a"), new Error("b"), new FailTask("c")];
+  let runs = 0;
+  await start(() => Promise.reject(thrown[runs++]), { logger });
+  const fields: object[] = [];
+  for (const [i, err] of thrown.entries()) {
+    const { id } = server.addTask("mail", "1", { max_attempts: i === 2 ? 1 : 5 });
+    fields.push({ err, taskId: id, queue: "mail", attempt: 1 });
+    await until(() => runs > i);
+  }
+  await until(() => lines.length >= 3);
+  assert.deepEqual(lines, [
+    ["warn", "attempt failed: a", fields[1]],
+    ["error", "task failed: b", fields[2]],
+    ["error", "task failed: c", fields[3]],
+  ]);
+});
+
 test("a handler gets its task's logger and trace", async () => {
   const lines: object[] = [];
   const logger = (bound: object): ClientLogger => {
