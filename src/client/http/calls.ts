@@ -30,7 +30,13 @@ import type { HttpElections } from "./types/elections.ts";
 import type { HttpLimits, LimitFields } from "./types/limits.ts";
 import type { HttpOwners } from "./types/ownership.ts";
 import type { HttpQueues, QueueSettingsRecord } from "./types/queues.ts";
-import type { HttpSchedules, RequestedRunRecord, ScheduleOptions, ScheduleRecord, ScheduleRule } from "./types/schedules.ts";
+import type {
+  HttpSchedules,
+  RequestedRunRecord,
+  ScheduleOptions,
+  ScheduleRecord,
+  ScheduleRule,
+} from "./types/schedules.ts";
 import type { HttpTasks, ReadOptions } from "./types/tasks.ts";
 import type { HttpUniques } from "./types/unique.ts";
 import type { HttpWebhooks } from "./types/webhooks.ts";
@@ -355,7 +361,10 @@ const scheduleNames = [
     runsMade: true,
     waitingRuns: true,
     lastRuns: true,
-  } satisfies Record<Exclude<keyof ScheduleRecord, keyof ScheduleOptions | "queue" | "payload">, true>),
+  } satisfies Record<
+    Exclude<keyof ScheduleRecord, keyof ScheduleOptions | "queue" | "payload">,
+    true
+  >),
 ];
 
 function scheduleCalls(http: HttpRequester): HttpSchedules {

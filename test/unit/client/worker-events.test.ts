@@ -244,7 +244,12 @@ test("the logger gets the error of each failed attempt, and of no other", async 
   };
   const [debug, info, warn, error] = [at("debug"), at("info"), at("warn"), at("error")];
   const logger: ClientLogger = { debug, info, warn, error, child: () => logger };
-  const thrown = [new PostponeTask("later", { delaySeconds: 1 }), new TypeError("a"), new Error("b"), new FailTask("c")];
+  const thrown = [
+    new PostponeTask("later", { delaySeconds: 1 }),
+    new TypeError("a"),
+    new Error("b"),
+    new FailTask("c"),
+  ];
   let runs = 0;
   await start(() => Promise.reject(thrown[runs++]), { logger });
   const fields: object[] = [];
