@@ -1,0 +1,37 @@
+/** Durations as users write them in options, requests, flags and settings. */
+
+type DurationUnit = "ms" | "s" | "m" | "h" | "d" | "w";
+
+/**
+ * A number of seconds, or a string of numbers with units, such as `"500ms"`, `"5m"` or `"1h30m"`.
+ * The units are `ms`, `s`, `m`, `h`, `d` (24 hours) and `w` (7 days).
+ */
+export type Duration = number | `${number}${DurationUnit}` | `${number}${string}${DurationUnit}`;
+
+/** Describes the valid values in an error message. */
+export const durationRule = 'a number of seconds, or a duration such as "30s", "5m" or "1h30m"';
+
+/** The units in descending order, with their lengths in ms. */
+const units = { w: 604_800_000, d: 86_400_000, h: 3_600_000, m: 60_000, s: 1000, ms: 1 };
+
+/** Matches a duration string. It is valid in JSON Schema and in `RegExp` with the u flag. */
+export const durationPattern = `^(?=.)${Object.keys(units)
+  .map((unit) => `(?:([0-9]{1,10}(?:\\.[0-9]{1,6})?)${unit})?`)
+  .join("")}$`;
+
+const durationRegExp = new RegExp(durationPattern, "u");
+
+/**
+ * Parses a duration string. Each unit may appear once, and larger units come first.
+ * @returns the number of seconds, or null if the text is not a duration
+ */
+export function parseDuration(text: string): number | null {
+  const match = durationRegExp.exec(text);
+  if (match === null) return null;
+  const totalMs = Object.values(units).reduce(
+    (sum, ms, i) => sum + Number(match[i + 1] ?? 0) * ms,
+    0,
+  );
+  // Rounding to microseconds removes the error of binary fractions, as in 1.1h.
+  return Math.round(totalMs * 1000) / 1_000_000;
+}
