@@ -4,7 +4,7 @@
  *   npm run bench:compare -- <dist folder of another build> [cycle|single|http|protobuf] [slices]
  *
  * `--nodes 3` compares clusters. Both load generators use this build's client; with
- * `--own-clients`, each uses the client of its own build. `--threads 2` runs this build with two
+ * `--own-clients`, each uses the client of its own build. `--processes 2` runs this build with two
  * shards in two processes, and gives each build two generators. `--data` is as for `npm run bench`.
  *
  * Both builds run throughout, and their load generators alternate: one runs while the other is
@@ -160,7 +160,7 @@ function parse() {
     options: {
       nodes: { type: "string", default: "1" },
       "own-clients": { type: "boolean", default: false },
-      threads: { type: "string", default: "1" },
+      processes: { type: "string", default: "1" },
       data: { type: "string", default: "/var/tmp" },
     },
   });
@@ -168,7 +168,7 @@ function parse() {
   const planOf = plans[work];
   if (other === undefined || planOf === undefined) {
     console.error(
-      "usage: npm run bench:compare -- <dist folder> [cycle|single|http|protobuf] [slices] [--nodes 3] [--own-clients] [--threads 2]",
+      "usage: npm run bench:compare -- <dist folder> [cycle|single|http|protobuf] [slices] [--nodes 3] [--own-clients] [--processes 2]",
     );
     process.exit(64);
   }
@@ -176,20 +176,20 @@ function parse() {
   const count = {
     slices: Number(slices),
     nodes: Number(values.nodes),
-    threads: Number(values.threads),
+    processes: Number(values.processes),
   };
   const client = values["own-clients"] ? dist : distFolder;
   return { dist, client, work, planOf, data: values.data, ...count };
 }
 
-const { dist, client, work, planOf, slices, nodes, threads, data } = parse();
-const shardedEnv = { QUORUMQ_STORAGE_NUM_SHARDS: String(threads), QUORUMQ_THREADS: "shards" };
+const { dist, client, work, planOf, slices, nodes, processes, data } = parse();
+const shardedEnv = { QUORUMQ_STORAGE_NUM_SHARDS: String(processes), QUORUMQ_PROCESSES: "shards" };
 buildLoad();
 const sides = [
   new Side(await startSystem(dist, nodes, data), client),
-  new Side(await startSystem(distFolder, nodes, data, threads > 1 ? shardedEnv : {}), distFolder),
+  new Side(await startSystem(distFolder, nodes, data, processes > 1 ? shardedEnv : {}), distFolder),
 ] as const;
-for (const side of sides) await side.warmUp(planOf, threads);
+for (const side of sides) await side.warmUp(planOf, processes);
 for (let i = 0; i < slices; i++) {
   // Alternate which side goes first.
   const order = i % 2 === 0 ? sides : sides.toReversed();

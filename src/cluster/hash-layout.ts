@@ -19,15 +19,15 @@ export interface HashLayout {
 
 /** Returns the layout, or null if the node is not in the hash-routed mode. */
 export function hashLayout(config: Config): HashLayout | null {
-  const { enabled, nodes: listed, selfId } = config.cluster;
+  const { enabled, nodes: listed, selfId } = config.hashRouting;
   if (!enabled) return null;
   const nodes = [...listed].sort((a, b) => Buffer.compare(Buffer.from(a.id), Buffer.from(b.id)));
   return { nodes, own: nodes.findIndex(({ id }) => id === selfId) };
 }
 
 /** Returns this node's id in any mode. */
-export function nodeIdOf({ raft, cluster }: Config): string {
-  return (cluster.enabled ? cluster.selfId : raft.selfId || cluster.selfId) || "node1";
+export function nodeIdOf({ raft, hashRouting }: Config): string {
+  return (hashRouting.enabled ? hashRouting.selfId : raft.selfId || hashRouting.selfId) || "node1";
 }
 
 /** Returns the number of shards that task ids are distributed over. */

@@ -12,12 +12,12 @@ export function describeNode(
   config: Config,
   timeZones: NodeDescription["timeZones"],
 ): NodeDescription {
-  const { raft, cluster, peers } = config;
+  const { raft, hashRouting, peers } = config;
   const id = nodeIdOf(config);
   const http = peers.http.find((peer) => peer.id === id)?.url;
   const grpc = peers.grpc.find((peer) => peer.id === id) ?? config.grpc.addr[0];
-  const isJoined = raft.enabled || cluster.enabled;
-  const nodes = cluster.enabled ? cluster.nodes : raft.peers;
+  const isJoined = raft.enabled || hashRouting.enabled;
+  const nodes = hashRouting.enabled ? hashRouting.nodes : raft.peers;
   const listed = nodes.find((peer) => peer.id === id);
   return {
     id,

@@ -62,8 +62,10 @@ export function parseConfig(sources: ConfigSources): ParsedConfig {
     origins[name] = "default";
   }
   // Later layers win. Within a layer, all values of a key must agree.
-  for (const layer of [fromFile, fromEnv, flags.values])
+  for (const layer of [fromFile, fromEnv, flags.values]) {
     applyLayer(layer, values, origins, problems);
+    notices.push(...layer.flatMap(({ deprecation }) => deprecation ?? []));
+  }
   if (problems.length > 0) throw new ConfigError(problems);
 
   let config = nest(values);

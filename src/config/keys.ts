@@ -18,6 +18,7 @@ import {
   jsonObject,
   listener,
   listeners,
+  milliseconds,
   nodeName,
   optionalListener,
   optionalUrl,
@@ -26,6 +27,7 @@ import {
   peerUrls,
   seconds,
   type ValueType,
+  wholeSeconds,
 } from "./value-types.ts";
 
 export interface KeyDefinition<T> {
@@ -78,9 +80,9 @@ export const configKeys = {
   ),
   "http.dashboard": key(boolean(), true, "serve the dashboard at / of the HTTP listener"),
   "http.slowMs": key(
-    integer(1, 3_600_000),
+    milliseconds(1, 3_600_000),
     constants.httpSlowMs,
-    "log requests and stream frames slower than this many ms, excluding long-poll waits",
+    "log requests and stream frames slower than this, excluding long-poll waits",
   ),
   "grpc.addr": key(
     listeners(),
@@ -113,16 +115,16 @@ export const configKeys = {
     "always: fsync before every acknowledgement; interval: fsync within storage.intervalMs after it",
   ),
   "storage.intervalMs": key(
-    integer(1, 10_000),
+    milliseconds(1, 10_000),
     100,
-    "fsync interval in ms if storage.durability is interval",
+    "fsync interval if storage.durability is interval",
   ),
   "storage.inlineWrites": key(
     boolean(),
     true,
     "write the journal on the main thread while the disk is fast; false: always use the thread pool",
   ),
-  threads: key(
+  processes: key(
     choice("one", "auto", "shards"),
     "one",
     "one: a single process; shards: one process per shard (standalone nodes only); auto: shards if each gets a core",
@@ -153,13 +155,13 @@ export const configKeys = {
     newestFeatureLevel,
     "highest feature level that this node accepts; a lower one allows rolling back to the previous release",
   ),
-  "raft.heartbeatMs": key(integer(10, 10_000), 50, "heartbeat interval in ms", {
+  "raft.heartbeatMs": key(milliseconds(10, 10_000), 50, "heartbeat interval", {
     aliases: ["RAFT_HEARTBEAT_MS"],
   }),
   "raft.electionMs": key(
-    integer(51, 120_000),
+    milliseconds(51, 120_000),
     300,
-    "election timeout in ms, randomized up to twice this; must exceed 5 × raft.heartbeatMs",
+    "election timeout, randomized up to twice this; must exceed 5 × raft.heartbeatMs",
     { aliases: ["RAFT_ELECTION_MS"] },
   ),
   "raft.secret": key(
@@ -174,18 +176,18 @@ export const configKeys = {
     "old secret that is still accepted while raft.secret is rotated",
     { isSecret: true },
   ),
-  "cluster.enabled": key(
+  "hashRouting.enabled": key(
     boolean(),
     false,
-    "hash-routed cluster: one shard per node, unreplicated",
+    "spread tasks over hashRouting.nodes, one shard per node, without replication",
     {
       aliases: ["CLUSTER_ENABLED"],
     },
   ),
-  "cluster.selfId": key(nodeName(), "", "this node's name in cluster.nodes", {
+  "hashRouting.selfId": key(nodeName(), "", "this node's name in hashRouting.nodes", {
     aliases: ["CLUSTER_SELF_ID"],
   }),
-  "cluster.nodes": key(
+  "hashRouting.nodes": key(
     peers(constants.shards),
     [],
     "all nodes of a hash-routed cluster: id=host:port,…",
@@ -282,10 +284,10 @@ export const configKeys = {
     "old webhooks.secret, which also signs calls while receivers switch to the new one",
     { isSecret: true },
   ),
-  "webhooks.intervalSeconds": key(
-    integer(1, day),
+  "webhooks.subscriptionIntervalSeconds": key(
+    wholeSeconds(1, day),
     5,
-    "default minimum interval between calls of a worker subscription, in seconds",
+    "default minimum interval between calls of a worker subscription",
     { aliases: ["SUBSCRIPTION_MIN_INTERVAL_SECONDS"] },
   ),
   "webhooks.allow": key(
@@ -328,7 +330,7 @@ export const configKeys = {
     constants.queuesPerTenant,
     "maximum queues per tenant, not counting those that have been empty for a minute",
   ),
-  "tenants.lists": key(
+  "tenants.concurrentLists": key(
     integer(1, 64),
     constants.listsPerTenant,
     "maximum concurrent task list requests per tenant; further ones are queued",
@@ -359,13 +361,13 @@ export const configKeys = {
     "maximum body bytes per second and address",
   ),
   "retention.doneSeconds": key(
-    integer(1, tenYears),
+    wholeSeconds(1, tenYears),
     day,
     "retention of completed, failed and canceled tasks",
   ),
-  "retention.deadSeconds": key(integer(1, tenYears), 14 * day, "retention of dead tasks"),
+  "retention.deadSeconds": key(wholeSeconds(1, tenYears), 14 * day, "retention of dead tasks"),
   "defaults.leaseSeconds": key(
-    integer(constants.leaseSecondsMin, constants.leaseSecondsMax),
+    wholeSeconds(constants.leaseSecondsMin, constants.leaseSecondsMax),
     300,
     "default lease duration",
   ),
@@ -381,7 +383,7 @@ export const configKeys = {
     "backoff after a nack without a delay, and after a lease expires",
     { aliases: ["BACKOFF_POLICY"] },
   ),
-  "defaults.backoffBaseSeconds": key(seconds(0, day), 5, "initial backoff", {
+  "defaults.backoffSeconds": key(seconds(0, day), 5, "delay before the second attempt", {
     aliases: ["BACKOFF_BASE_SECONDS"],
   }),
   "defaults.backoffMaxSeconds": key(seconds(0, day), 900, "maximum backoff", {
@@ -409,9 +411,9 @@ export const configKeys = {
   ),
   "otel.traces": key(boolean(), true, "create spans for tasks whose traces are sampled"),
   "otel.metricsSeconds": key(
-    integer(0, 3600),
+    wholeSeconds(0, 3600),
     60,
-    "metrics export interval in seconds; 0 disables the export",
+    "metrics export interval; 0 disables the export",
   ),
   "log.level": key(choice("debug", "info", "warn", "error"), "info", "minimum log level"),
   "log.format": key(choice("json", "text"), "json", "log format"),
@@ -440,12 +442,8 @@ export function definitionOf(name: ConfigKey): KeyDefinition<unknown> {
   return configKeys[name] as KeyDefinition<unknown>;
 }
 
-export function isConfigKey(name: string): name is ConfigKey {
-  return Object.hasOwn(configKeys, name);
-}
-
 /** Returns a key's environment variable: QUORUMQ_ and the key in upper snake case. */
-export function envName(name: ConfigKey): string {
+export function envName(name: string): string {
   const snake = name.replace(/[A-Z]/g, (letter) => `_${letter}`).replaceAll(".", "_");
   return `QUORUMQ_${snake.toUpperCase()}`;
 }

@@ -56,19 +56,21 @@ export function isLoopbackOnly(config: Config): boolean {
 }
 
 function modeRules(config: Config): readonly string[] {
-  const { raft, cluster, storage } = config;
+  const { raft, hashRouting, storage } = config;
   const problems: string[] = [];
-  if (raft.enabled && cluster.enabled) {
-    problems.push("raft.enabled, cluster.enabled: only one of them can be true");
+  if (raft.enabled && hashRouting.enabled) {
+    problems.push("raft.enabled, hashRouting.enabled: only one of them can be true");
   }
-  if (cluster.enabled && storage.numShards > 1) {
-    problems.push("storage.numShards: must be 1 with cluster.enabled: each node holds one shard");
+  if (hashRouting.enabled && storage.numShards > 1) {
+    problems.push(
+      "storage.numShards: must be 1 with hashRouting.enabled: each node holds one shard",
+    );
   }
   if (storage.durability === "interval" && raft.enabled && raft.peers.length > 1) {
     problems.push("storage.durability: interval is only for a group of one voter");
   }
-  if (config.threads === "shards" && (raft.enabled || cluster.enabled)) {
-    problems.push("threads: shards is only for a standalone node; set one or auto");
+  if (config.processes === "shards" && (raft.enabled || hashRouting.enabled)) {
+    problems.push("processes: shards is only for a standalone node; set one or auto");
   }
   if (config.rejoin && !raft.enabled) {
     problems.push("rejoin: only for a member of a cluster with raft.enabled");
@@ -80,17 +82,24 @@ function modeRules(config: Config): readonly string[] {
 }
 
 function memberRules(config: Config, files: ConfigFiles): readonly string[] {
-  const { raft, cluster } = config;
+  const { raft, hashRouting } = config;
   const problems: string[] = [];
   if (raft.enabled) {
     problems.push(...selfRules("raft.selfId", raft.selfId, "raft.peers", raft.peers));
     const isFounded = files.exists(join(config.storage.path, "cluster"));
     if (raft.bootstrap && !isFounded) problems.push(...bootstrapRules(config));
   }
-  if (cluster.enabled) {
-    problems.push(...selfRules("cluster.selfId", cluster.selfId, "cluster.nodes", cluster.nodes));
+  if (hashRouting.enabled) {
+    problems.push(
+      ...selfRules(
+        "hashRouting.selfId",
+        hashRouting.selfId,
+        "hashRouting.nodes",
+        hashRouting.nodes,
+      ),
+    );
   }
-  const members = cluster.enabled ? cluster.nodes : raft.peers;
+  const members = hashRouting.enabled ? hashRouting.nodes : raft.peers;
   const ids = new Set(members.map((member) => member.id));
   const isDistributed = members.some((member) => !isLoopback(member.host));
   // With `insecure`, only this machine and its containers are expected to reach the ports.
@@ -132,7 +141,7 @@ function bootstrapRules(config: Config): readonly string[] {
 }
 
 function listenerRules(config: Config): readonly string[] {
-  const { http, grpc, metrics, raft, cluster } = config;
+  const { http, grpc, metrics, raft, hashRouting } = config;
   const named: (readonly [string, Address])[] = [["http.port", http]];
   for (const address of grpc.addr) named.push(["grpc.addr", address]);
   if (metrics.addr !== null) named.push(["metrics.addr", metrics.addr]);
@@ -144,7 +153,8 @@ function listenerRules(config: Config): readonly string[] {
       `${list}: not loopback and no tokens (auth.tokensFile, auth.issuersFile); configure tokens or set insecure`,
     );
   }
-  if (raft.enabled || cluster.enabled) named.push([peerListenerKey(config), peerListener(config)]);
+  if (raft.enabled || hashRouting.enabled)
+    named.push([peerListenerKey(config), peerListener(config)]);
   for (const [i, [key, address]] of named.entries()) {
     const other = named.slice(0, i).find(([, earlier]) => overlaps(earlier, address));
     if (other !== undefined) problems.push(`${key}: port ${address.port} is taken by ${other[0]}`);
@@ -153,8 +163,8 @@ function listenerRules(config: Config): readonly string[] {
 }
 
 function tlsRules(config: Config, files: ConfigFiles): readonly string[] {
-  const { tls, raft, cluster } = config;
-  const isClustered = raft.enabled || cluster.enabled;
+  const { tls, raft, hashRouting } = config;
+  const isClustered = raft.enabled || hashRouting.enabled;
   if (tls.mode === "off") return [];
   if ((tls.cert === "") !== (tls.key === "")) return ["tls.cert, tls.key: set both or none"];
   if (tls.cert !== "") {
@@ -178,16 +188,16 @@ function tlsRules(config: Config, files: ConfigFiles): readonly string[] {
 
 /** Returns whether a non-loopback listener uses plaintext although `tls.mode` is not off. */
 export function isPlainBeyondLoopback(config: Config): boolean {
-  const { tls, raft, cluster } = config;
-  const isClustered = raft.enabled || cluster.enabled;
+  const { tls, raft, hashRouting } = config;
+  const isClustered = raft.enabled || hashRouting.enabled;
   const nodes = isClustered ? [peerListener(config)] : [];
   const isOpen = [...publicListeners(config), ...nodes].some(({ host }) => !isLoopback(host));
   return isOpen && tls.cert === "" && tls.mode !== "off";
 }
 
 /** Returns whether the data directory has been initialized. */
-function isFounded({ storage, cluster }: Config, files: ConfigFiles): boolean {
-  const shards = cluster.enabled ? cluster.nodes.length : 1;
+function isFounded({ storage, hashRouting }: Config, files: ConfigFiles): boolean {
+  const shards = hashRouting.enabled ? hashRouting.nodes.length : 1;
   const names = Array.from({ length: shards }, (_, shard) => `shard-${shard}`);
   return ["cluster", ...names].some((name) => files.exists(join(storage.path, name)));
 }
@@ -204,8 +214,8 @@ function webhookRules({ webhooks }: Config): readonly string[] {
 }
 
 function secretRules(config: Config): readonly string[] {
-  const { raft, cluster } = config;
-  const isClustered = raft.enabled || cluster.enabled;
+  const { raft, hashRouting } = config;
+  const isClustered = raft.enabled || hashRouting.enabled;
   const isReachable = isClustered && !isLoopback(peerListener(config).host);
   if (raft.secret !== "" && exampleSecrets.test(raft.secret)) {
     return ["raft.secret: is a well-known example value; generate your own"];
@@ -233,8 +243,8 @@ function secretRules(config: Config): readonly string[] {
 }
 
 /** Returns the key that configures the peer listener. */
-function peerListenerKey({ cluster }: Config): string {
-  return cluster.enabled ? "cluster.nodes" : "raft.bindAddr";
+function peerListenerKey({ hashRouting }: Config): string {
+  return hashRouting.enabled ? "hashRouting.nodes" : "raft.bindAddr";
 }
 
 function timingRules(config: Config): readonly string[] {
@@ -254,7 +264,9 @@ export function isEncrypted(config: Config): boolean {
 }
 
 /** Returns the peer listen address. A hash-routed node binds its own entry of the node list. */
-export function peerListener({ cluster, raft }: Config): Address {
-  const own = cluster.enabled ? cluster.nodes.find(({ id }) => id === cluster.selfId) : undefined;
+export function peerListener({ hashRouting, raft }: Config): Address {
+  const own = hashRouting.enabled
+    ? hashRouting.nodes.find(({ id }) => id === hashRouting.selfId)
+    : undefined;
   return own ?? raft.bindAddr;
 }

@@ -4,7 +4,8 @@
  */
 import { parseArgs } from "node:util";
 import { parseDocument } from "yaml";
-import { type ConfigKey, configKeyNames, definitionOf, envName, isConfigKey } from "./keys.ts";
+import { deprecatedKeys } from "./deprecated-keys.ts";
+import { type ConfigKey, configKeyNames, definitionOf, envName } from "./keys.ts";
 import { parseJsonSetting, ValueError } from "./value-types.ts";
 import { classifyVariable, codeqWarnings, isServiceVariable } from "./variables.ts";
 
@@ -16,6 +17,8 @@ export interface RawValue {
   readonly syntax: "text" | "yaml";
   /** For messages: `env PORT`, `flag --http.port` or `file quorumq.yaml`. */
   readonly origin: string;
+  /** The warning to log if the value was given under a deprecated name. */
+  readonly deprecation?: string | undefined;
 }
 
 export type Environment = Readonly<Record<string, string | undefined>>;
@@ -24,6 +27,7 @@ const prefix = "QUORUMQ_";
 /** QUORUMQ_ variables that are not keys: the configuration file's path, and those of the CLI. */
 export const nonKeyVariables: ReadonlySet<string> = new Set([
   "QUORUMQ_CONFIG",
+  "QUORUMQ_URL",
   "QUORUMQ_HTTP",
   "QUORUMQ_GRPC",
   "QUORUMQ_TOKEN",
@@ -52,11 +56,22 @@ export interface Flags {
   readonly configFile: string | undefined;
 }
 
+/** Every accepted name of a key, with the key. */
+const keysByName: ReadonlyMap<string, ConfigKey> = new Map([
+  ...configKeyNames.map((key) => [key, key] as const),
+  ...deprecatedKeys,
+]);
+
+/** Returns the warning for a name that differs from the current one. */
+function deprecationOf(given: string, current: string): string | undefined {
+  return given === current ? undefined : `${given}: deprecated; use ${current}`;
+}
+
 /** Reads `--<key> value`, `--<key>=value` and, for switches, `--<key>`. */
 export function readFlags(argv: readonly string[], problems: string[]): Flags {
   const options: Record<string, { type: "string" | "boolean" }> = { config: { type: "string" } };
-  for (const name of configKeyNames) {
-    options[name] = { type: definitionOf(name).type.isSwitch ? "boolean" : "string" };
+  for (const [name, key] of keysByName) {
+    options[name] = { type: definitionOf(key).type.isSwitch ? "boolean" : "string" };
   }
   const { tokens } = parseArgs({ args: [...argv], options, strict: false, tokens: true });
   const values: RawValue[] = [];
@@ -73,17 +88,20 @@ export function readFlags(argv: readonly string[], problems: string[]): Flags {
       continue;
     }
     const { name, rawName } = token;
-    const isKnown = isConfigKey(name) || name === "config";
-    const value =
-      token.value ?? (isConfigKey(name) && definitionOf(name).type.isSwitch ? "true" : null);
+    const key = keysByName.get(name);
+    const isKnown = key !== undefined || name === "config";
+    const value = token.value ?? (key && definitionOf(key).type.isSwitch ? "true" : null);
     isAfterUnknown = !isKnown;
     if (!isKnown) problems.push(`${quoteInput(rawName)}: unknown configuration key`);
     else if (seen.has(name)) problems.push(`${rawName}: given twice`);
     else if (value === null) problems.push(`${rawName}: needs a value`);
-    else if (!isConfigKey(name)) configFile = value;
-    else if (definitionOf(name).isSecret) {
+    else if (key === undefined) configFile = value;
+    else if (definitionOf(key).isSecret) {
       problems.push(`${rawName}: secrets come from the environment or a file, not from a flag`);
-    } else values.push({ key: name, raw: value, syntax: "text", origin: `flag --${name}` });
+    } else {
+      const deprecation = deprecationOf(`--${name}`, `--${key}`);
+      values.push({ key, raw: value, syntax: "text", origin: `flag --${name}`, deprecation });
+    }
     seen.add(name);
   }
   return { values, configFile };
@@ -101,11 +119,19 @@ export function readEnvironment(
   notices: string[],
 ): readonly RawValue[] {
   const values: RawValue[] = [];
-  const known = new Set(["QUORUMQ_CONFIG"]);
+  /** Every accepted variable, with the spelling to suggest for it. */
+  const known = new Map([["QUORUMQ_CONFIG", "QUORUMQ_CONFIG"]]);
   for (const key of configKeyNames) {
     const aliases = definitionOf(key).aliases.filter((name) => name.startsWith(prefix));
-    for (const name of [envName(key), ...aliases]) known.add(name);
+    for (const name of [envName(key), ...aliases]) known.set(name, name);
     values.push(...readNames(key, env, notices));
+  }
+  for (const [former, key] of deprecatedKeys) {
+    const [name, current] = [envName(former), envName(key)];
+    known.set(name, current);
+    const raw = env[name] ?? "";
+    const deprecation = deprecationOf(name, current);
+    if (raw !== "") values.push({ key, raw, syntax: "text", origin: `env ${name}`, deprecation });
   }
   values.push(...readPersistence(env["PERSISTENCE_CONFIG"] ?? "", problems));
   values.push(
@@ -211,22 +237,28 @@ export function readYaml(source: string, name: string, problems: string[]): read
   }
   const values: RawValue[] = [];
   const origin = `file ${name}`;
+  const add = (given: string, raw: unknown): void => {
+    const key = keysByName.get(given);
+    if (key === undefined) {
+      problems.push(`${quoteInput(given)}: unknown configuration key (${origin})`);
+      return;
+    }
+    const deprecation = deprecationOf(given, key);
+    const place = deprecation === undefined ? origin : `${origin} (${given})`;
+    values.push({ key, raw, syntax: "yaml", origin: place, deprecation });
+  };
   for (const [group, inner] of Object.entries(parsed)) {
-    if (isConfigKey(group)) {
+    if (keysByName.has(group)) {
       if (group.includes(".")) problems.push(`${group}: write it as nested maps (${origin})`);
-      else values.push({ key: group, raw: inner, syntax: "yaml", origin });
-    } else if (!configKeyNames.some((key) => key.startsWith(`${group}.`))) {
+      else add(group, inner);
+    } else if (![...keysByName.keys()].some((key) => key.startsWith(`${group}.`))) {
       problems.push(`${quoteInput(group)}: unknown configuration key (${origin})`);
     } else if (!isMap(inner) && group === "tls") {
-      values.push({ key: "tls.mode", raw: inner, syntax: "yaml", origin });
+      add("tls.mode", inner);
     } else if (!isMap(inner)) {
       problems.push(`${group}: must be a map of keys (${origin})`);
     } else {
-      for (const [rest, raw] of Object.entries(inner)) {
-        const key = `${group}.${rest}`;
-        if (isConfigKey(key)) values.push({ key, raw, syntax: "yaml", origin });
-        else problems.push(`${quoteInput(key)}: unknown configuration key (${origin})`);
-      }
+      for (const [rest, raw] of Object.entries(inner)) add(`${group}.${rest}`, raw);
     }
   }
   return values;

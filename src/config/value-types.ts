@@ -3,6 +3,7 @@
  * YAML, and the rule that it reports for an invalid value.
  */
 import { isIP } from "node:net";
+import { parseDuration } from "../base/task/duration.ts";
 
 /** An invalid value. The message is the violated rule. */
 export class ValueError extends Error {
@@ -81,8 +82,43 @@ export function integer(min: number, max: number): ValueType<number> {
 
 /** A duration in seconds, possibly fractional. */
 export function seconds(min: number, max: number): ValueType<number> {
-  return numeric(`seconds from ${min} to ${max}`, /^\d{1,12}(\.\d{1,6})?$/, (value) => {
-    return value >= min && value <= max;
+  const isInRange = (value: number) => value >= min && value <= max;
+  const plain = numeric(`seconds from ${min} to ${max}`, /^\d{1,12}(\.\d{1,6})?$/, isInRange);
+  return orDuration(plain, 1, "5m");
+}
+
+/** A duration in whole seconds. */
+export function wholeSeconds(min: number, max: number): ValueType<number> {
+  return orDuration({ ...integer(min, max), rule: `whole seconds from ${min} to ${max}` }, 1, "5m");
+}
+
+/** A duration in whole milliseconds. */
+export function milliseconds(min: number, max: number): ValueType<number> {
+  const rule = `whole milliseconds from ${min} to ${max}`;
+  return orDuration({ ...integer(min, max), rule }, 1000, "500ms");
+}
+
+/**
+ * Extends a number of time units so that it also accepts a duration with its own units.
+ * @param perSecond - how many of the number's units make a second
+ */
+function orDuration(
+  plain: ValueType<number>,
+  perSecond: number,
+  example: string,
+): ValueType<number> {
+  const rule = `${plain.rule}, or a duration such as ${example}`;
+  const parse = (input: unknown, parsePlain: () => number): number => {
+    const duration = typeof input === "string" ? parseDuration(input) : null;
+    try {
+      if (duration === null) return parsePlain();
+      return plain.fromYaml(Number((duration * perSecond).toFixed(6)));
+    } catch (error) {
+      throw error instanceof ValueError ? new ValueError(rule) : error;
+    }
+  };
+  return valueType(rule, (input) => parse(input, () => plain.fromString(input)), {
+    fromYaml: (value) => parse(value, () => plain.fromYaml(value)),
   });
 }
 

@@ -74,11 +74,11 @@ export function isServiceVariable(name: string, value: string): boolean {
   return serviceNames.some((pattern) => pattern.test(name));
 }
 
-/** @param known - all variable names that a node recognizes */
+/** @param known - all variable names that a node recognizes, each with the name to suggest */
 export function classifyVariable(
   name: string,
   value: string,
-  known: ReadonlySet<string>,
+  known: ReadonlyMap<string, string>,
 ): VariableKind {
   if (isServiceVariable(name, value)) return { kind: "service" };
   const rest = name.slice(prefix.length);
@@ -86,10 +86,10 @@ export function classifyVariable(
     if (rest !== short && isTypo(rest, short)) return { kind: "typo", meant };
   }
   let similar: string | undefined;
-  for (const candidate of known) {
+  for (const [candidate, meant] of known) {
     const expected = candidate.slice(prefix.length);
-    if (isTypo(rest, expected)) return { kind: "typo", meant: candidate };
-    if (expected.endsWith(`_${rest}`)) similar ??= candidate;
+    if (isTypo(rest, expected)) return { kind: "typo", meant };
+    if (expected.endsWith(`_${rest}`)) similar ??= meant;
   }
   return { kind: "other", similar };
 }

@@ -99,8 +99,8 @@ function httpOptions(
   { id, version }: NodeDescription,
   storeClusterId: string,
 ): HttpOptions {
-  const { http, limits, defaults, raft, cluster } = config;
-  const isAlone = !raft.enabled && !cluster.enabled;
+  const { http, limits, defaults, raft, hashRouting } = config;
+  const isAlone = !raft.enabled && !hashRouting.enabled;
   return {
     ...http,
     nodeId: id,

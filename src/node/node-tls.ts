@@ -133,7 +133,7 @@ export function readTlsMaterial(config: Config, files: ConfigFiles): TlsMaterial
 }
 
 function validateMaterial({ cert, key, ca }: TlsMaterial, config: Config): readonly string[] {
-  const { tls, raft, cluster } = config;
+  const { tls, raft, hashRouting } = config;
   const own = orNull(() => new X509Certificate(cert));
   if (own === null) return [`tls.cert: ${tls.cert}: no certificate in PEM form`];
   const secret = orNull(() => createPrivateKey(key));
@@ -143,7 +143,7 @@ function validateMaterial({ cert, key, ca }: TlsMaterial, config: Config): reado
     return [`tls.ca: ${tls.ca}: no certificate in PEM form`];
   }
   if (!own.checkPrivateKey(secret)) return [`tls.key: ${tls.key} is not the key of ${tls.cert}`];
-  const isJoined = raft.enabled || cluster.enabled;
+  const isJoined = raft.enabled || hashRouting.enabled;
   return isJoined ? validatePeerUse(own, config) : [];
 }
 
@@ -151,7 +151,7 @@ function validateMaterial({ cert, key, ca }: TlsMaterial, config: Config): reado
  * Finds the problems for which peers would reject the certificate, visibly only in their own logs.
  */
 function validatePeerUse(own: X509Certificate, config: Config): readonly string[] {
-  const { tls, raft, cluster } = config;
+  const { tls, raft, hashRouting } = config;
   const id = nodeIdOf(config);
   const usages: readonly string[] | undefined = own.keyUsage;
   if (usages !== undefined && !usages.includes(clientUsage)) {
@@ -159,7 +159,7 @@ function validatePeerUse(own: X509Certificate, config: Config): readonly string[
       `tls.cert: ${tls.cert} is for servers only, and a node is a client of the others: it needs the extended key usage clientAuth, which public CAs no longer issue; "quorumq certs" creates such certificates`,
     ];
   }
-  const host = [...raft.peers, ...cluster.nodes].find((peer) => peer.id === id)?.host ?? id;
+  const host = [...raft.peers, ...hashRouting.nodes].find((peer) => peer.id === id)?.host ?? id;
   const isNamed = own.checkHost(id) ?? (isIP(host) === 0 ? own.checkHost(host) : own.checkIP(host));
   if (isNamed !== undefined) return [];
   return [

@@ -102,7 +102,8 @@ function journalOptions({ config, effects, localShards }: OpenReplicaDeps): Jour
   const { numShards, inlineWrites } = config.storage;
   const { clock, random } = effects;
   // A stalled sync must not block heartbeats or the writes of other shards.
-  const maySync = localShards === 1 && !config.raft.enabled && config.cluster.nodes.length === 0;
+  const maySync =
+    localShards === 1 && !config.raft.enabled && config.hashRouting.nodes.length === 0;
   return {
     bytes: Math.max(constants.journalBytesMin, Math.floor(constants.journalBytes / numShards)),
     random,
@@ -135,7 +136,7 @@ function shardOptions(
 function settingsOf({ defaults, retention }: Config): Settings {
   return {
     backoffPolicy: defaults.backoffPolicy,
-    backoffBaseMs: Math.round(defaults.backoffBaseSeconds * 1000),
+    backoffBaseMs: Math.round(defaults.backoffSeconds * 1000),
     backoffMaxMs: Math.round(defaults.backoffMaxSeconds * 1000),
     doneRetentionMs: retention.doneSeconds * 1000,
     deadRetentionMs: retention.deadSeconds * 1000,

@@ -63,9 +63,9 @@ export async function serve(
   const own = { ...createNodeEffects(config), readConfig };
   for (const warning of [...notices, ...machine.warnings]) own.logger.warn(warning);
   const primary = hasShardProcesses(config) ? new PrimaryProcess(config, own) : null;
-  if (config.threads !== "one") {
-    const processes = primary === null ? 1 : config.storage.numShards;
-    own.logger.info("threads chosen", { threads: config.threads, processes });
+  if (config.processes !== "one") {
+    const count = primary === null ? 1 : config.storage.numShards;
+    own.logger.info("processes chosen", { processes: config.processes, count });
   }
   const effects = { ...own, metrics: primary?.metrics ?? own.metrics };
   const telemetry = await openTelemetry(config, effects);

@@ -21,7 +21,7 @@ export interface StoreIdentity {
   readonly storeId: StoreId;
   /** The number of shards in the task id space, 1..256. */
   readonly shardCount: number;
-  /** The list cluster.nodes of the hash-routed mode, `id=host:port` each; empty in other modes. */
+  /** The list hashRouting.nodes of the hash-routed mode, `id=host:port` each; empty in other modes. */
   readonly clusterNodes: readonly string[];
 }
 

@@ -26,7 +26,7 @@ import { initVoteFile } from "./vote-file.ts";
 export interface DirectoryExpectation {
   readonly nodeId: string;
   readonly shardCount: number;
-  /** cluster.nodes of the hash-routed mode, else empty. */
+  /** hashRouting.nodes of the hash-routed mode, else empty. */
   readonly clusterNodes: readonly string[];
 }
 
@@ -272,7 +272,7 @@ export function identityOf(header: ShardHeader): StoreIdentity {
 function checkExpected(path: string, header: ShardHeader, expect: DirectoryExpectation): void {
   checkField(path, "node", header.nodeId, expect.nodeId);
   checkField(path, "shard count", header.shardCount, expect.shardCount);
-  checkField(path, "cluster.nodes", header.clusterNodes, expect.clusterNodes);
+  checkField(path, "hashRouting.nodes", header.clusterNodes, expect.clusterNodes);
 }
 
 function checkShard(path: string, header: ShardHeader, shard: ShardId): void {

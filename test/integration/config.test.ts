@@ -76,7 +76,7 @@ describe("serve exits with 78 and a one-line error, and writes nothing", () => {
       "5.4-04 a cluster that this node is not in",
       { CLUSTER_ENABLED: "1", CLUSTER_SELF_ID: "n4", CLUSTER_NODES: three },
       [],
-      /cluster\.selfId/,
+      /hashRouting\.selfId/,
     ],
     [
       "5.4-05 an even number of peers",

@@ -82,7 +82,7 @@ const hoards: Readonly<Record<string, (ports: Ports) => Promise<() => void>>> = 
 
 const modes: Readonly<Record<string, Env>> = {
   "four shards": { QUORUMQ_STORAGE_NUM_SHARDS: "4" },
-  "two processes": { QUORUMQ_STORAGE_NUM_SHARDS: "2", QUORUMQ_THREADS: "shards" },
+  "two processes": { QUORUMQ_STORAGE_NUM_SHARDS: "2", QUORUMQ_PROCESSES: "shards" },
 };
 
 for (const [mode, settings] of Object.entries(modes)) {

@@ -136,7 +136,7 @@ export interface TenantQuotas {
   /** Distinct queue names in all shards. */
   readonly queues: number;
   /** Concurrent list requests. */
-  readonly lists: number;
+  readonly concurrentLists: number;
   /** Unfinished tasks, including dead letters; absent or 0 means unlimited. */
   readonly tasks?: number;
   /** Bytes in all memory pools together; absent or 0 means only the tenant's share. */
@@ -147,5 +147,5 @@ export const defaultTenantQuotas: TenantQuotas = {
   waitingBytes: tenancyConstants.proposerBytes,
   waitingCommands: tenancyConstants.proposerCommands,
   queues: tenancyConstants.queuesPerTenant,
-  lists: tenancyConstants.listsPerTenant,
+  concurrentLists: tenancyConstants.listsPerTenant,
 };

@@ -1,5 +1,5 @@
 /**
- * A node can run each shard in a separate process (the `threads` setting). The *primary* is the
+ * A node can run each shard in a separate process (the `processes` setting). The *primary* is the
  * process that the operator started. It runs shard 0, locks the data directory, listens on all
  * ports and serves HTTP. Each *shard process* runs one of the other shards. gRPC connections are
  * dispatched round robin over all processes.
@@ -21,11 +21,11 @@ import type { ProcessLink } from "./link.ts";
 
 /** Returns whether a node with this configuration runs one process per shard. */
 export function hasShardProcesses(
-  { threads, storage, raft }: Pick<Config, "threads" | "storage" | "raft">,
+  { processes, storage, raft }: Pick<Config, "processes" | "storage" | "raft">,
   cores = availableParallelism(),
 ): boolean {
-  if (threads === "one" || storage.numShards === 1 || raft.enabled) return false;
-  return threads === "shards" || storage.numShards <= cores;
+  if (processes === "one" || storage.numShards === 1 || raft.enabled) return false;
+  return processes === "shards" || storage.numShards <= cores;
 }
 
 /** The state of one process's shard. */

@@ -47,7 +47,7 @@ export class WebhookService {
     ttlMs: number,
   ): Promise<number> {
     const { shards, config } = this.deps;
-    const intervalMs = given?.intervalMs || 1000 * config.webhooks.intervalSeconds;
+    const intervalMs = given?.intervalMs || 1000 * config.webhooks.subscriptionIntervalSeconds;
     const terms = given && { ...given, intervalMs };
     const home = shards.shardOf(tenant, "subscriptions");
     const command = { kind: "subscribe", tenant, id, terms, ttlMs } as const;

@@ -124,7 +124,7 @@ export class AdminRouter implements Admin {
   constructor(deps: AdminRouterDeps) {
     this.deps = deps;
     this.routes = deps.shards.routes;
-    this.lists = new TenantSemaphore((deps.tenants ?? defaultTenantQuotas).lists);
+    this.lists = new TenantSemaphore((deps.tenants ?? defaultTenantQuotas).concurrentLists);
   }
 
   // Queries

@@ -232,7 +232,7 @@ test("5.4-11 a different list of nodes or shard count is rejected with exit 78",
     CLUSTER_NODES: list.replace(/n2=.*/, "n2=127.0.0.1:9"),
   });
   assert.equal(moved.code, 78);
-  assert.match(moved.stderr, /cluster\.nodes/);
+  assert.match(moved.stderr, /hashRouting\.nodes/);
   const alone = await runQuorumq(["serve"], { ...env, CLUSTER_ENABLED: "false" });
   assert.equal(alone.code, 78);
   // The order of the list does not matter.

@@ -15,12 +15,12 @@ function configOf(flags: string) {
 test("auto uses a process per shard only on a standalone node with a core per shard", () => {
   const cases = [
     ["--storage.numShards 4", 8, false],
-    ["--threads auto --storage.numShards 4", 4, true],
-    ["--threads auto --storage.numShards 4", 3, false],
-    ["--threads auto --storage.numShards 2", 1, false],
-    ["--threads auto", 8, false],
-    [`--threads auto --storage.numShards 4 ${withRaft}`, 8, false],
-    ["--threads shards --storage.numShards 4", 1, true],
+    ["--processes auto --storage.numShards 4", 4, true],
+    ["--processes auto --storage.numShards 4", 3, false],
+    ["--processes auto --storage.numShards 2", 1, false],
+    ["--processes auto", 8, false],
+    [`--processes auto --storage.numShards 4 ${withRaft}`, 8, false],
+    ["--processes shards --storage.numShards 4", 1, true],
   ] as const;
   for (const [flags, cores, expected] of cases) {
     assert.equal(hasShardProcesses(configOf(flags), cores), expected, `${flags} on ${cores}`);
@@ -29,9 +29,9 @@ test("auto uses a process per shard only on a standalone node with a core per sh
 
 test("a cluster member cannot run a process per shard", () => {
   assert.throws(
-    () => configOf(`--threads shards ${withRaft}`),
+    () => configOf(`--processes shards ${withRaft}`),
     (error) =>
-      error instanceof ConfigError && /^threads: .* standalone/.test(error.problems.join()),
+      error instanceof ConfigError && /^processes: .* standalone/.test(error.problems.join()),
   );
 });
 

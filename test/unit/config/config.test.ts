@@ -115,7 +115,7 @@ describe("codeQ's names", () => {
     assert.deepEqual(config.peers.grpc, [{ id: "n1", host: "127.0.0.1", port: 9081 }]);
     assert.equal(config.raft.electionMs, 1000);
     assert.equal(config.metrics.addr, null);
-    assert.equal(config.defaults.backoffBaseSeconds, 0.5);
+    assert.equal(config.defaults.backoffSeconds, 0.5);
     assert.equal(config.defaults.maxAttempts, 7);
     assert.deepEqual(config.auth.producerConfig, { token: "secret-token", subject: "p" });
     assert.equal(config.auth.allowProducerAsWorker, true);

@@ -82,7 +82,11 @@ describe("rules between keys", () => {
   const bind = { RAFT_BIND_ADDR: "10.0.0.1:7000", QUORUMQ_TLS: "off" };
   const spread = { ...raft, RAFT_PEERS: "n1=10.0.0.1:7000,n2=10.0.0.2:7000,n3=10.0.0.3:7000" };
   const cases: readonly (readonly [string, TestSources, RegExp])[] = [
-    ["both kinds of cluster", { env: { ...raft, ...cluster } }, /^raft\.enabled, cluster\.enabled/],
+    [
+      "both kinds of cluster",
+      { env: { ...raft, ...cluster } },
+      /^raft\.enabled, hashRouting\.enabled/,
+    ],
     [
       "sharded hash-routed cluster",
       { env: { ...cluster, QUORUMQ_STORAGE_NUM_SHARDS: "2" } },
@@ -93,7 +97,7 @@ describe("rules between keys", () => {
     [
       "self not among cluster nodes",
       { env: { ...cluster, CLUSTER_SELF_ID: "n9" } },
-      /^cluster\.selfId/,
+      /^hashRouting\.selfId/,
     ],
     [
       "5.4-05 even peers",
@@ -193,12 +197,12 @@ describe("rules between keys", () => {
           QUORUMQ_TLS: "off",
         },
       },
-      /^raft\.secret: must be set when cluster\.nodes is not loopback/,
+      /^raft\.secret: must be set when hashRouting\.nodes is not loopback/,
     ],
     [
       "a hash-routed node's port taken twice",
       { env: { ...cluster, PORT: three.replace(/^.*?:(\d+).*$/, "$1") } },
-      /^cluster\.nodes: port \d+ is taken by http\.port/,
+      /^hashRouting\.nodes: port \d+ is taken by http\.port/,
     ],
     ["bodies under payloads", { argv: ["--limits.bodyBytes=2048"] }, /^limits\.bodyBytes/],
   ];

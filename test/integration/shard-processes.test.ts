@@ -206,10 +206,10 @@ test("a directory can alternate between one process and several, and a backup ha
   assert.equal(saved.code, 0, saved.stderr);
   const compacted = await runQuorumq(["compact"], { QUORUMQ_HTTP: node.url });
   assert.equal(compacted.code, 0, compacted.stderr);
-  for (const threads of ["one", "shards"]) {
+  for (const processes of ["one", "shards"]) {
     node.signal("SIGTERM");
     assert.equal((await node.ended).code, 0);
-    node = await node.again({ QUORUMQ_THREADS: threads });
+    node = await node.again({ QUORUMQ_PROCESSES: processes });
     assert.equal(await readyIn(node, "first"), shards);
   }
   await check();

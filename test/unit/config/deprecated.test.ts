@@ -1,0 +1,107 @@
+/** Former names of settings, and durations in time settings. */
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { deprecatedKeys } from "../../../src/config/deprecated-keys.ts";
+import { configKeyNames, definitionOf, envName } from "../../../src/config/keys.ts";
+import { describeKeys } from "../../../src/config/print.ts";
+import { parse, problemsOf, type TestSources } from "./sources.ts";
+
+type Settings = Readonly<Record<string, string | number | boolean>>;
+
+function asYaml(settings: Settings): TestSources {
+  const document: Record<string, unknown> = {};
+  for (const [name, value] of Object.entries(settings)) {
+    const [group = "", rest] = name.split(".");
+    document[group] = rest ? { ...(document[group] as object), [rest]: value } : value;
+  }
+  return { argv: ["--config", "q.yaml"], files: { "q.yaml": JSON.stringify(document) } };
+}
+
+const sources: Readonly<Record<string, (settings: Settings) => TestSources>> = {
+  file: asYaml,
+  flags: (settings) => ({ argv: Object.entries(settings).map(([name, to]) => `--${name}=${to}`) }),
+  environment: (settings) => ({
+    env: Object.fromEntries(Object.entries(settings).map(([name, to]) => [envName(name), `${to}`])),
+  }),
+};
+
+const former: Settings = {
+  threads: "auto",
+  "cluster.enabled": true,
+  "cluster.selfId": "a",
+  "cluster.nodes": "a=127.0.0.1:7001",
+  "defaults.backoffBaseSeconds": 7,
+  "tenants.lists": 3,
+  "webhooks.intervalSeconds": 9,
+};
+const current: Settings = Object.fromEntries(
+  Object.entries(former).map(([name, value]) => [deprecatedKeys.get(name), value]),
+);
+
+for (const [name, source] of Object.entries(sources)) {
+  describe(`settings in the ${name}`, () => {
+    test("every former name sets the current key, with one warning", () => {
+      const [before, after] = [parse(source(former)), parse(source(current))];
+      assert.deepEqual(before.config, after.config);
+      assert.equal(before.config.hashRouting.selfId, "a");
+      assert.deepEqual(after.notices, []);
+      assert.equal(before.notices.length, deprecatedKeys.size);
+      assert.match(before.notices[0] ?? "", /threads: deprecated; use \S*processes$/iu);
+    });
+
+    test("both names of a key must agree", () => {
+      assert.equal(parse(source({ threads: "auto", processes: "auto" })).config.processes, "auto");
+      const [problem = ""] = problemsOf(source({ threads: "auto", processes: "one" }));
+      assert.match(problem, /^processes: .*threads.* differ; set one of them$/iu);
+    });
+
+    test("durations are converted to the unit of the key", () => {
+      const { config } = parse(
+        source({
+          "retention.doneSeconds": "1h30m",
+          "defaults.backoffSeconds": "250ms",
+          "raft.electionMs": "1.1s",
+          "http.slowMs": 70,
+        }),
+      );
+      assert.equal(config.retention.doneSeconds, 5400);
+      assert.equal(config.defaults.backoffSeconds, 0.25);
+      assert.equal(config.raft.electionMs, 1100);
+      assert.equal(config.http.slowMs, 70);
+    });
+
+    test("a duration must be valid, whole and in range", () => {
+      for (const value of ["5 minutes", "1500ms", "2d"]) {
+        const [problem = ""] = problemsOf(source({ "defaults.leaseSeconds": value }));
+        assert.match(problem, /^defaults\.leaseSeconds: must be whole seconds from .* such as 5m/u);
+      }
+    });
+  });
+}
+
+test("every time setting accepts its default as a duration", () => {
+  for (const key of configKeyNames.filter((name) => /(Seconds|Ms)$/u.test(name))) {
+    const { type, defaultValue } = definitionOf(key);
+    const text = `${defaultValue}${key.endsWith("Ms") ? "ms" : "s"}`;
+    assert.equal(type.fromString(text), defaultValue, key);
+  }
+});
+
+test("codeQ's variables are not deprecated", () => {
+  const { config, notices } = parse({
+    env: {
+      CLUSTER_ENABLED: "true",
+      CLUSTER_SELF_ID: "a",
+      CLUSTER_NODES: "a=127.0.0.1:7001",
+      BACKOFF_BASE_SECONDS: "7",
+    },
+  });
+  assert.deepEqual([config.hashRouting.enabled, config.defaults.backoffSeconds], [true, 7]);
+  assert.deepEqual(notices, []);
+});
+
+test("help and suggestions show only current names", () => {
+  for (const name of deprecatedKeys.keys()) assert.ok(!describeKeys().includes(name), name);
+  const [problem = ""] = problemsOf({ env: { QUORUMQ_THREDS: "auto" } });
+  assert.match(problem, /did you mean QUORUMQ_PROCESSES\?/u);
+});
