@@ -20,6 +20,8 @@
  *   shard, and waiting keys that are stored only on disk.
  * - layout: cheaper commands and rows for tasks that do not share a block.
  * - sequential: payload rows at the end of the key space, and copies of blocks in retention rows.
+ * - diagnostics: the exceptions of attempts, counts of completed and failed tasks in queue rows, and
+ *   the indexes of failures and of keyed tasks by time.
  */
 export const featureLevels = {
   first: 1,
@@ -30,10 +32,11 @@ export const featureLevels = {
   admission: 6,
   layout: 7,
   sequential: 8,
+  diagnostics: 9,
 } as const;
 
 /** The newest level that this build reads and writes. */
-export const newestFeatureLevel = 8;
+export const newestFeatureLevel = 9;
 
 /** Returns whether a shard's state has reached a level. */
 export function hasLevel(

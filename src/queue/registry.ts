@@ -20,6 +20,7 @@ import { adminModule } from "./commands/admin.ts";
 import { closedQueuesModule } from "./commands/closed-queues.ts";
 import { deadLetterModule } from "./commands/dead-letters.ts";
 import { dropIdleQueuesModule } from "./commands/drop-idle-queues.ts";
+import { exceptionsModule } from "./commands/exceptions.ts";
 import { progressModule } from "./commands/progress.ts";
 import { queueSettingsModule } from "./commands/queue-settings.ts";
 import { redriveModule } from "./commands/redrive.ts";
@@ -48,6 +49,7 @@ const coreModules = [
   redriveModule,
   settingsModule,
   progressModule,
+  exceptionsModule,
   rescheduleModule,
   dropIdleQueuesModule,
   timeAnchorModule,

@@ -12,6 +12,7 @@ import type { NodeBudget } from "../base/constants/budget.ts";
 import type { QueueError } from "../base/errors.ts";
 import type { FairScheduler, WorkStep } from "../base/fair-scheduler.ts";
 import type { RequestBudget } from "../base/request-budget.ts";
+import type { TaskException } from "../base/task/exception.ts";
 import type { Grant } from "../base/task/grant.ts";
 import type { ProgressReport } from "../base/task/progress.ts";
 import type { QueueSettings } from "../base/task/queue-settings.ts";
@@ -154,6 +155,11 @@ export interface SettleBatch {
   nextCost(cost: number): void;
   /** Attaches a progress report to the next heartbeat. */
   nextProgress(report: ProgressReport): void;
+  /**
+   * Attaches an exception to the next fail or nack. It is truncated to `exceptionBounds`, and dropped
+   * during an upgrade or if the disk is nearly full.
+   */
+  nextException(exception: TaskException): void;
   /** @param error - the failure message in UTF-8 */
   fail(
     id: Uint8Array,

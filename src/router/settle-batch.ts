@@ -3,14 +3,18 @@
 import { assert } from "../base/assert.ts";
 import { constants } from "../base/constants/index.ts";
 import { errorCodes, QueueError } from "../base/errors.ts";
+import { boundException, type TaskException } from "../base/task/exception.ts";
 import { shardOfTask } from "../base/task/id.ts";
 import { encodeProgressReport, isEmptyReport, type ProgressReport } from "../base/task/progress.ts";
+import type { SettleBody } from "../queue/command.ts";
 import { SettleGroupWriter } from "../queue/commands/settle-groups.ts";
 import type { Command, CommandResult } from "../queue/registry.ts";
+import { encodeException } from "../queue/state/task-exceptions.ts";
 import type { CommandCallback } from "../shard/proposer.ts";
 import type { Admission } from "./admission.ts";
 import { Countdown, errorOfCode } from "./create-batch.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
+import type { ShardTarget } from "./remote/remote-shard.ts";
 import type { SettleBatch, SettleResults } from "./router.ts";
 import type { RouterMetrics } from "./router-metrics.ts";
 import type { PermittedSettles, QueueFinder, SettleGroups } from "./settle-guard.ts";
@@ -36,15 +40,18 @@ export interface SettleCaller {
   readonly queues: ReadonlySet<string> | null;
 }
 
+/** Fewer than `constants.stepTasks`, because each item may rewrite the exceptions of its task. */
+const exceptionItemsMax = 128;
+
 /** One command under construction. */
 class Step {
-  readonly kind: "settle" | "postpone" | "settleAtCost" | "progress";
+  readonly kind: "settle" | "postpone" | "settleAtCost" | "progress" | "settleWithExceptions";
   readonly shard: number;
   readonly writer = new SettleGroupWriter();
   readonly items: number[] = [];
   /** The actual cost by item, where it was reported. */
   costs: Map<number, number> | null = null;
-  /** The encoded progress report by item. In a progress step every item has one. */
+  /** The encoded progress report or exception by item. In such a step every item has one. */
   readonly reports = new Map<number, Buffer>();
   reportBytes = 0;
 
@@ -53,8 +60,25 @@ class Step {
     this.shard = shard;
   }
 
-  get bytes(): number {
-    return this.writer.bytes + this.reportBytes;
+  get isFull(): boolean {
+    const itemsMax = this.kind === "settleWithExceptions" ? exceptionItemsMax : constants.stepTasks;
+    const bytes = this.writer.bytes + this.reportBytes;
+    return this.items.length >= itemsMax || bytes >= constants.draftBytes;
+  }
+
+  /** Returns the command for some of its items, followed by those that older members accept. */
+  commandsFor(body: SettleBody, items: readonly number[]): Command[] {
+    const { kind } = this;
+    if (kind === "postpone") return [{ kind, ...body }];
+    const plain: Command = { kind: "settle", ...body };
+    if (kind === "settle") return [plain];
+    const reports = items.map((item) => this.reports.get(item) ?? noReason);
+    if (kind === "progress") return [{ kind, ...body, reports }, plain];
+    const costs = items.map((item) => this.costs?.get(item) ?? 0);
+    const atCost: Command[] = [{ kind: "settleAtCost", ...body, costs }, plain];
+    return kind === "settleAtCost"
+      ? atCost
+      : [{ kind, ...body, costs, exceptions: reports }, ...atCost];
   }
 
   addReport(item: number, report: Buffer): void {
@@ -73,7 +97,7 @@ export class SettleBatchBuilder implements SettleBatch {
   /** For each shard, the step that still accepts items. */
   private readonly open: (Step | undefined)[] = [];
   /**
-   * The open steps for postponements. These and the next two kinds are separate commands, because a
+   * The open steps for postponements. These and the following kinds are separate commands, because a
    * cluster with older members rejects them.
    */
   private openPostponed: (Step | undefined)[] | null = null;
@@ -83,6 +107,9 @@ export class SettleBatchBuilder implements SettleBatch {
   /** The open steps for heartbeats with a progress report. */
   private openProgress: (Step | undefined)[] | null = null;
   private report: ProgressReport | null = null;
+  /** The open steps for fails and nacks with an exception. */
+  private openExceptions: (Step | undefined)[] | null = null;
+  private exception: Buffer | null = null;
   private rejected: RejectedItems | null = null;
   private readonly traces: BatchTraces | null;
   count = 0;
@@ -101,6 +128,12 @@ export class SettleBatchBuilder implements SettleBatch {
     this.report = isEmptyReport(report) ? null : report;
   }
 
+  nextException(given: TaskException): void {
+    const exception = boundException(given);
+    const bytes = exception ? encodeException(exception) : null;
+    this.exception = bytes && !this.deps.admission.checkResultSize(bytes.length) ? bytes : null;
+  }
+
   complete(id: Uint8Array, at: number, leaseToken: number, result: Uint8Array | null): void {
     const rejected = result && this.deps.admission.checkResultSize(result.length);
     if (rejected) this.addRejected(rejected);
@@ -109,9 +142,14 @@ export class SettleBatchBuilder implements SettleBatch {
 
   private writerForResult(id: Uint8Array, at: number): SettleGroupWriter | null {
     this.traceSettle(id, at);
-    const { cost } = this;
-    if (cost === 0) return this.writerFor(id, at);
+    const { cost, exception } = this;
+    if (cost === 0 && exception === null) return this.writerFor(id, at);
     this.cost = 0;
+    this.exception = null;
+    if (exception !== null) {
+      this.openExceptions ??= [];
+      return this.writerFor(id, at, "settleWithExceptions", this.openExceptions, cost, exception);
+    }
     this.openCosted ??= [];
     return this.writerFor(id, at, "settleAtCost", this.openCosted, cost);
   }
@@ -130,8 +168,7 @@ export class SettleBatchBuilder implements SettleBatch {
 
   nack(id: Uint8Array, at: number, leaseToken: number, delayMs: number, reason: string): void {
     const bytes = reason === "" ? noReason : Buffer.from(reason);
-    this.traceSettle(id, at);
-    this.writerFor(id, at)?.nack(id, at, leaseToken, delayMs, bytes);
+    this.writerForResult(id, at)?.nack(id, at, leaseToken, delayMs, bytes);
   }
 
   postpone(id: Uint8Array, at: number, leaseToken: number, delayMs: number, reason: string): void {
@@ -160,13 +197,13 @@ export class SettleBatchBuilder implements SettleBatch {
       return;
     }
     this.openProgress ??= [];
-    const item = this.count;
-    const step = this.stepFor(id, at, "progress", this.openProgress);
-    step?.writer.heartbeat(id, at, leaseToken, extendMs);
-    step?.addReport(item, report);
+    const writer = this.writerFor(id, at, "progress", this.openProgress, 0, report);
+    writer?.heartbeat(id, at, leaseToken, extendMs);
   }
 
   addRejected(error: QueueError): void {
+    this.cost = 0;
+    this.exception = null;
     this.rejected ??= new RejectedItems();
     this.rejected.add(this.count++, error);
   }
@@ -182,12 +219,14 @@ export class SettleBatchBuilder implements SettleBatch {
     kind: Step["kind"] = "settle",
     open = this.open,
     cost = 0,
+    report: Buffer | null = null,
   ): SettleGroupWriter | null {
     const step = this.stepFor(id, at, kind, open);
     if (step && cost > 0) {
       step.costs ??= new Map();
       step.costs.set(this.count - 1, cost);
     }
+    if (report !== null) step?.addReport(this.count - 1, report);
     return step?.writer ?? null;
   }
 
@@ -205,7 +244,7 @@ export class SettleBatchBuilder implements SettleBatch {
       return null;
     }
     let step = open[shard];
-    if (!step || step.items.length >= constants.stepTasks || step.bytes >= constants.draftBytes) {
+    if (!step || step.isFull) {
       step = new Step(kind, shard);
       open[shard] = step;
       this.steps.push(step);
@@ -276,30 +315,38 @@ export class SettleBatchBuilder implements SettleBatch {
       const shard = deps.routes.target(step.shard, shouldForward);
       const bytes = groups.length + step.reportBytes;
       deps.admission.admitSettle(shard, tenant, bytes);
-      const { kind } = step;
-      const body = { tenant, workerId, count, groups };
-      if (kind === "settle" || kind === "postpone") {
-        shard.submit({ kind, ...body }, bytes, callback);
-        return;
-      }
-      const command: Command =
-        kind === "progress"
-          ? { kind, ...body, reports: items.map((item) => step.reports.get(item) ?? noReason) }
-          : { kind, ...body, costs: items.map((item) => step.costs?.get(item) ?? 0) };
-      shard.submit(command, bytes, {
-        done: (result) => callback.done(result),
-        failed: (error) => {
-          // During an upgrade, fall back to a plain settle: tasks keep their declared cost, and
-          // progress reports are dropped.
-          if (error.code !== "upgrading") callback.failed(error);
-          else shard.submit({ kind: "settle", ...body }, bytes, callback);
-        },
-      });
+      submitFirstSupported(
+        shard,
+        step.commandsFor({ tenant, workerId, count, groups }, items),
+        bytes,
+        callback,
+      );
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
       deps.soon(() => callback.failed(error));
     }
   }
+}
+
+/** During an upgrade, a settle loses its exceptions, actual costs or progress rather than failing. */
+function submitFirstSupported(
+  shard: ShardTarget,
+  commands: readonly Command[],
+  bytes: number,
+  callback: CommandCallback,
+): void {
+  const command = commands[0] as Command;
+  if (commands.length === 1) {
+    shard.submit(command, bytes, callback);
+    return;
+  }
+  shard.submit(command, bytes, {
+    done: (result) => callback.done(result),
+    failed: (error) => {
+      if (error.code !== "upgrading") callback.failed(error);
+      else submitFirstSupported(shard, commands.slice(1), bytes, callback);
+    },
+  });
 }
 
 class StepCallback implements CommandCallback {

@@ -190,6 +190,12 @@ export type Op =
   | ({ readonly kind: "settleAtCost"; readonly costs: readonly number[] } & SettleItems)
   /** The encoded progress report of each item. */
   | ({ readonly kind: "progress"; readonly reports: readonly Buffer[] } & SettleItems)
+  /** The actual cost and the encoded exception of each item. */
+  | ({
+      readonly kind: "settleWithExceptions";
+      readonly costs: readonly number[];
+      readonly exceptions: readonly Buffer[];
+    } & SettleItems)
   /** All items are postponed. */
   | ({ readonly kind: "postpone" } & SettleItems)
   | ({ readonly kind: "cancel"; readonly tenant: string } & TaskName)
@@ -377,6 +383,10 @@ export function toCommand(op: Op): Command {
       const { kind, tenant, worker, items, costs } = op;
       const groups = groupsOf(items);
       return { kind, tenant, workerId: worker, count: items.length, costs, groups };
+    }
+    case "settleWithExceptions": {
+      const { worker, items, ...rest } = op;
+      return { ...rest, workerId: worker, count: items.length, groups: groupsOf(items) };
     }
     case "progress": {
       const { kind, tenant, worker, items, reports: notes } = op;

@@ -2,6 +2,7 @@
  * Random operations. A step is a few numbers, which become an operation that fits the model's
  * current tasks. So most operations find a task, and a shrunk sequence stays meaningful.
  */
+
 import fc from "fast-check";
 import type { LimitSettings } from "../../src/base/limit-rules.ts";
 import { backoffPolicies } from "../../src/base/task/backoff-policies.ts";
@@ -10,6 +11,7 @@ import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
 import { missedRules, overlaps } from "../../src/features/schedules/state.ts";
 import type { Settings } from "../../src/queue/command.ts";
 import { taskState } from "../../src/queue/state/block.ts";
+import { encodeException } from "../../src/queue/state/task-exceptions.ts";
 import type { Model } from "./model/model.ts";
 import type { ModelTask } from "./model/task.ts";
 import {
@@ -315,6 +317,11 @@ function settleOp(step: Step, model: Model, lastTokens: ReadonlyMap<string, numb
   const by = { tenant: tenants[a % 32 === 31 ? 1 : 0] as string, worker, items };
   if (kind === "settle" && c % 4 === 1) {
     return { kind: "settleAtCost", ...by, costs: items.map((_, i) => pick([0, 1, 3, 9], b + i)) };
+  }
+  if (kind === "settle" && c % 8 === 3) {
+    const costs = items.map((_, i) => pick([0, 0, 3], b + i));
+    const exceptions = items.map((_, i) => encodeException({ message: `error ${(a + i) % 3}` }));
+    return { kind: "settleWithExceptions", ...by, costs, exceptions };
   }
   if (kind === "settle" && c % 4 === 2)
     return { kind: "progress", ...by, reports: items.map(reportOf) };

@@ -7,7 +7,9 @@
 import { isUtf8 } from "node:buffer";
 import { ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
+import type { TaskException } from "../../base/task/exception.ts";
 import { LineCollector, type ProgressReport } from "../../base/task/progress.ts";
+import { putExceptionField, readExceptionField } from "./exception-coder.ts";
 import { parseTaskIdAscii } from "./task-id.ts";
 import {
   type Arm,
@@ -57,6 +59,8 @@ const statusTag = sizedTag(2);
 const resultTag = sizedTag(3);
 const errorTag = sizedTag(4);
 const costTag = varintTag(21);
+/** Tag of Result.exception and Nack.exception. */
+const exceptionTag = sizedTag(23);
 /** Tag of Nack.delay_seconds and Heartbeat.extend_seconds. */
 const secondsTag = varintTag(2);
 /** Tags of Nack. */
@@ -100,6 +104,8 @@ export class SettleFrame {
   /** Range of a result's error or a nack's reason (UTF-8) in `buffer`; empty if absent. */
   textFrom = 0;
   textTo = 0;
+  /** The exception of a result or a nack; null if absent. */
+  exception: TaskException | null = null;
   /** delay_seconds of a nack, extend_seconds of a heartbeat. */
   seconds = 0;
   immediate = false;
@@ -156,6 +162,7 @@ export class SettleFrame {
     this.cost = 0;
     this.textFrom = 0;
     this.textTo = 0;
+    this.exception = null;
     this.seconds = 0;
     this.immediate = false;
     this.postpone = false;
@@ -201,6 +208,9 @@ export class SettleFrame {
       case costTag:
         this.cost = reader.varint();
         return;
+      case exceptionTag:
+        this.exception = readExceptionField(reader);
+        return;
       default:
         reader.skip(tag);
     }
@@ -211,6 +221,8 @@ export class SettleFrame {
     else if (tag === reasonTag && this.kind === "nack") this.readText(reader);
     else if (tag === immediateTag && this.kind === "nack") this.immediate = reader.bool();
     else if (tag === postponeTag && this.kind === "nack") this.postpone = reader.bool();
+    else if (tag === exceptionTag && this.kind === "nack")
+      this.exception = readExceptionField(reader);
     else if (tag === progressTag && this.kind === "heartbeat") this.readProgress(reader);
     else if (tag === logDroppedTag) this.logDropped = reader.varint();
     else if (tag === logTag && this.kind === "heartbeat") {
@@ -261,6 +273,8 @@ export interface ResultInput {
   readonly error: string;
   /** The task's actual cost. If absent or 0, the declared cost applies. */
   readonly cost?: number;
+  /** What the handler of a failed task threw. It is truncated to `exceptionBounds`. */
+  readonly exception?: TaskException | undefined;
 }
 
 /** Encodes a `result_batch` event. */
@@ -284,6 +298,7 @@ function putResult(writer: ByteWriter, input: ResultInput): void {
   putTextField(writer, 4, input.error);
   putNumberField(writer, 20, input.leaseToken);
   putNumberField(writer, 21, input.cost ?? 0);
+  putExceptionField(writer, 23, input.exception);
 }
 
 /**
@@ -298,6 +313,8 @@ export function encodeNack(
     readonly reason: string;
     /** If true, the claim does not count as an attempt. */
     readonly postpone?: boolean;
+    /** What the handler threw. It is truncated to `exceptionBounds`. */
+    readonly exception?: TaskException | undefined;
   },
 ): Buffer {
   const writer = frameWriter(96 + options.reason.length);
@@ -307,6 +324,7 @@ export function encodeNack(
   putNumberField(writer, 20, leaseToken);
   putNumberField(writer, 21, options.delaySeconds < 0 ? 1 : 0);
   putNumberField(writer, 22, options.postpone === true ? 1 : 0);
+  putExceptionField(writer, 23, options.exception);
   return finishFrame(writer, settleArms.nack);
 }
 

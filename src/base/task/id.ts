@@ -44,6 +44,17 @@ export function formatTaskId(bytes: Uint8Array, at = 0): string {
   return String.fromCharCode(...idCodes);
 }
 
+/** The hexadecimal digits of a short id. */
+export const shortIdDigits = 12;
+
+/**
+ * Abbreviates a formatted id to its last group, which `GET /tasks?shortId=` finds. That group holds
+ * the task's offset and 31 random bits of its block, whereas the first groups hold the time.
+ */
+export function shortTaskId(id: string): string {
+  return id.slice(-shortIdDigits);
+}
+
 /**
  * Parses an id into `out[at..at+16)`.
  * @returns false if the string is not a version 7 or 8 UUID; the content of `out` is then undefined

@@ -58,6 +58,8 @@ export const grpcFields: Readonly<Record<string, Declarations>> = {
     error: "nothing",
   },
   "workerpb.Nack": { task_id: "leasedTask", reason: "nothing" },
+  "workerpb.Exception": { type: "nothing", message: "nothing", stack: "nothing" },
+  "workerpb.ExceptionCause": { type: "nothing", message: "nothing", stack: "nothing" },
   "workerpb.Heartbeat": { task_id: "leasedTask", log: "nothing" },
   "workerpb.Progress": { text: "nothing" },
   "workerpb.Abandon": { task_id: "leasedTask" },

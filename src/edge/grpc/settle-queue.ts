@@ -224,6 +224,7 @@ function addResult(batch: SettleBatch, frame: SettleFrame, resultBytes: number):
       batch.complete(frame.id, 0, frame.leaseToken, result);
       return null;
     case "FAILED":
+      if (frame.exception !== null) batch.nextException(frame.exception);
       batch.fail(frame.id, 0, frame.leaseToken, buffer.subarray(textFrom, textTo), result);
       return null;
     case "other":
@@ -254,6 +255,7 @@ function addNack(batch: SettleBatch, frame: SettleFrame): QueueError | null {
     batch.postpone(frame.id, 0, frame.leaseToken, delayMs, reason);
     return null;
   }
+  if (frame.exception !== null) batch.nextException(frame.exception);
   batch.nack(frame.id, 0, frame.leaseToken, delayMs, reason);
   return null;
 }

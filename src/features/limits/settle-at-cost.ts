@@ -7,13 +7,12 @@ import { featureLevels } from "../../base/feature-level.ts";
 import type { SettleBody, SettleResult } from "../../queue/command.ts";
 import {
   blocksOf,
-  forEachHeldItem,
+  correctCosts,
   prefetchSettle,
   settle,
   settledCodec,
 } from "../../queue/commands/settle.ts";
 import type { CommandType, QueueModule } from "../../queue/module.ts";
-import { col } from "../../queue/state/block.ts";
 
 export interface SettleAtCostCommand extends SettleBody {
   readonly kind: "settleAtCost";
@@ -44,11 +43,7 @@ const settleAtCost: CommandType<SettleAtCostCommand, SettleResult> = {
   prefetch: (state, command) => prefetchSettle(state, command, []),
   apply(state, command) {
     const blocks = blocksOf(state, command);
-    forEachHeldItem(command, blocks, (block, offset, item) => {
-      const cost = command.costs[item] ?? 0;
-      if (cost === 0 || block.queue.limiter === null) return;
-      state.limiters.correctCost(block, block.get(col.UPDATED, offset), cost);
-    });
+    correctCosts(state, command, blocks);
     return settle(state, command, blocks);
   },
 };

@@ -79,11 +79,15 @@ function isRepeat(block: TaskBlock, reader: SettleGroupReader): boolean {
   return block.get(col.STATE, offset) === wanted && block.get(col.TOKEN, offset) === reader.token;
 }
 
-/** @param blocks - the block of each group, from the last call of `prefetchSettle` */
+/**
+ * @param blocks - the block of each group, from the last call of `prefetchSettle`
+ * @param exceptions - the encoded exception of each item
+ */
 export function settle(
   state: State,
   command: SettleBody,
   blocks: readonly (TaskBlock | undefined)[],
+  exceptions?: readonly Buffer[],
 ): SettleResult {
   const result: SettleResult = {
     kind: "settled",
@@ -98,7 +102,7 @@ export function settle(
     if (!block || block.queue.tenant.name !== command.tenant) {
       result.codes.fill(notFound, item, item + reader.count);
     } else {
-      new GroupSettler(state, command, block, reader, result).settle(item);
+      new GroupSettler(state, command, block, reader, result).settle(item, exceptions);
     }
     item += reader.count;
   }
@@ -157,7 +161,7 @@ class GroupSettler {
     this.transition = new Transition(state, block);
   }
 
-  settle(firstItem: number): void {
+  settle(firstItem: number, exceptions: readonly Buffer[] | undefined): void {
     const { reader, result } = this;
     for (let i = 0; i < reader.count; i++) {
       reader.nextItem();
@@ -167,14 +171,14 @@ class GroupSettler {
         result.codes[item] = this.repeatsStoredResult() ? this.acceptRepeat(item) : code;
         continue;
       }
-      this.recordHistory();
+      this.recordHistory(exceptions?.[item]);
       this.settleItem(item, i);
     }
     this.transition.commit();
   }
 
   /** A successful attempt is recorded only if an earlier one was recorded too. */
-  private recordHistory(): void {
+  private recordHistory(exception: Buffer | undefined): void {
     const { block, reader, state } = this;
     const { op, offset, bytes, errorFrom, errorTo } = reader;
     if (op === settleOps.complete) {
@@ -183,7 +187,7 @@ class GroupSettler {
       }
     } else if (op === settleOps.fail || op === settleOps.nack) {
       const outcome = op === settleOps.fail ? "failed" : "nacked";
-      recordAttempt(state, block, offset, outcome, bytes.subarray(errorFrom, errorTo));
+      recordAttempt(state, block, offset, outcome, bytes.subarray(errorFrom, errorTo), exception);
     }
   }
 
@@ -313,6 +317,22 @@ export function forEachHeldItem(
       if (checkLease(block, reader, workerId) === 0) visit(block, reader.offset, item);
     }
   }
+}
+
+/**
+ * Charges the actual costs to the rate limits, only while the lease is held.
+ * @param costs - by item; 0 = the cost that the task was created with
+ */
+export function correctCosts(
+  state: State,
+  command: SettleBody & { readonly costs: readonly number[] },
+  blocks: readonly (TaskBlock | undefined)[],
+): void {
+  forEachHeldItem(command, blocks, (block, offset, item) => {
+    const cost = command.costs[item] ?? 0;
+    if (cost === 0 || block.queue.limiter === null) return;
+    state.limiters.correctCost(block, block.get(col.UPDATED, offset), cost);
+  });
 }
 
 /**

@@ -8,6 +8,8 @@
  * | 0               | progress: lease token u64, fraction f64, time u48, text                   |
  * | 1               | log: dropped lines varint, lines varint, then each line with its time u48 |
  * | 2..21           | attempt: number varint, outcome u8, start u48, end u48, worker, error     |
+ * |                 | and, if it has one, the number of its exception varint                    |
+ * | 22              | exceptions (task-exceptions.ts)                                           |
  *
  * The attempt slots are a ring buffer: the 21st attempt replaces the first.
  */
@@ -18,6 +20,7 @@ import type { DecodedProgress, LogLines } from "../../base/task/progress.ts";
 import { col, type TaskBlock } from "./block.ts";
 import { prefixes } from "./keys.ts";
 import type { State } from "./state.ts";
+import { addException } from "./task-exceptions.ts";
 
 /** How an attempt ended. Append-only: they are stored. */
 export const attemptOutcomes = [
@@ -36,6 +39,8 @@ export interface StoredAttempt {
   readonly endedMs: number;
   readonly worker: string;
   readonly error: string;
+  /** The number of its exception in the task's row of exceptions. */
+  readonly exceptionNumber?: number;
 }
 
 export interface StoredProgress {
@@ -51,13 +56,15 @@ export interface StoredLog {
   readonly lines: readonly { readonly atMs: number; readonly text: string }[];
 }
 
-/** The HISTORY column: two flags, plus `oneAttempt` times the number of recorded attempts. */
+/** The HISTORY column: these flags, plus `oneAttempt` times the number of recorded attempts. */
 const hasProgress = 1;
 const hasLog = 2;
 const oneAttempt = 4;
+const hasExceptions = 2 ** 40;
 const progressSlot = 0;
 const logSlot = 1;
 const attemptSlot = 2;
+const exceptionsSlot = 22;
 
 function rowKey(block: TaskBlock, offset: number, slot: number): string {
   return prefixes.history + block.key + String.fromCharCode(offset, slot);
@@ -65,6 +72,16 @@ function rowKey(block: TaskBlock, offset: number, slot: number): string {
 
 function historyOf(block: TaskBlock, offset: number): number {
   return block.getOptional(col.HISTORY, offset);
+}
+
+/** Returns the number of attempts that were ever recorded. */
+function recordedAttempts(block: TaskBlock, offset: number): number {
+  return Math.floor((historyOf(block, offset) % hasExceptions) / oneAttempt);
+}
+
+export function exceptionsKey(block: TaskBlock, offset: number): string | null {
+  const isSet = Math.floor(historyOf(block, offset) / hasExceptions) % 2 === 1;
+  return isSet ? rowKey(block, offset, exceptionsSlot) : null;
 }
 
 export function progressKey(block: TaskBlock, offset: number): string | null {
@@ -77,7 +94,7 @@ export function logKey(block: TaskBlock, offset: number): string | null {
 
 /** Returns the row keys of the task's attempts, oldest first. */
 export function attemptKeys(block: TaskBlock, offset: number): string[] {
-  const written = Math.floor(historyOf(block, offset) / oneAttempt);
+  const written = recordedAttempts(block, offset);
   const kept = Math.min(written, constants.attemptsKept);
   return Array.from({ length: kept }, (_, i) => {
     return rowKey(block, offset, attemptSlot + ((written - kept + i) % constants.attemptsKept));
@@ -87,8 +104,8 @@ export function attemptKeys(block: TaskBlock, offset: number): string[] {
 /** Returns the keys of all history rows of the task. */
 export function historyKeys(block: TaskBlock, offset: number): string[] {
   if (!block.hasOptionalColumns || historyOf(block, offset) === 0) return [];
-  const first = [progressKey(block, offset), logKey(block, offset)].filter((key) => key !== null);
-  return [...first, ...attemptKeys(block, offset)];
+  const first = [progressKey(block, offset), logKey(block, offset), exceptionsKey(block, offset)];
+  return [...first.filter((key) => key !== null), ...attemptKeys(block, offset)];
 }
 
 /** Removes the task's history rows. Call it before the task's columns are cleared. */
@@ -98,19 +115,23 @@ export function dropHistory(state: State, block: TaskBlock, offset: number): voi
 
 /** Returns whether an attempt was recorded. All later ones are then recorded too. */
 export function hasAttempts(block: TaskBlock, offset: number): boolean {
-  return historyOf(block, offset) >= oneAttempt;
+  return recordedAttempts(block, offset) > 0;
 }
 
-/** Records the outcome of a leased task's current attempt. */
+/**
+ * Records the outcome of a leased task's current attempt.
+ * @param exception - as `encodeException` returns it
+ */
 export function recordAttempt(
   state: State,
   block: TaskBlock,
   offset: number,
   outcome: AttemptOutcome,
   error: Uint8Array,
+  exception?: Buffer,
 ): void {
   if (!hasLevel(state, "second")) return;
-  const written = Math.floor(historyOf(block, offset) / oneAttempt);
+  const written = recordedAttempts(block, offset);
   const out = new ByteWriter(64 + Math.min(error.length, constants.attemptErrorBytes));
   out.varint(block.get(col.ATTEMPTS, offset));
   out.u8(attemptOutcomes.indexOf(outcome));
@@ -118,10 +139,30 @@ export function recordAttempt(
   out.u48(state.counters.timeMs);
   out.utf8(block.workerOf(offset));
   out.sized(error.subarray(0, truncatedLength(error, constants.attemptErrorBytes)));
+  if (exception) out.varint(recordException(state, block, offset, exception));
   const key = rowKey(block, offset, attemptSlot + (written % constants.attemptsKept));
   if (written < constants.attemptsKept) state.overlay.put(key, out.finish());
   else state.overlay.replace(key, out.finish());
   state.setOptional(block, col.HISTORY, offset, historyOf(block, offset) + oneAttempt);
+}
+
+/** Returns the number by which the attempt refers to its exception. */
+function recordException(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  exception: Buffer,
+): number {
+  const key = exceptionsKey(block, offset);
+  const before = key === null ? undefined : state.readRow(key);
+  const { number, row } = addException(before, exception, recordedAttempts(block, offset));
+  if (row === null) return number;
+  if (key !== null) state.overlay.replace(key, row);
+  else {
+    state.overlay.put(rowKey(block, offset, exceptionsSlot), row);
+    state.setOptional(block, col.HISTORY, offset, historyOf(block, offset) + hasExceptions);
+  }
+  return number;
 }
 
 /** Returns where to truncate UTF-8 to at most `max` bytes without splitting a character. */
@@ -192,7 +233,15 @@ export function readAttempt(row: Uint8Array): StoredAttempt {
   const input = new ByteReader(asBuffer(row));
   const [number, outcome] = [input.varint(), attemptOutcomes[input.u8()] ?? "failed"];
   const [startedMs, endedMs] = [input.u48(), input.u48()];
-  return { number, outcome, startedMs, endedMs, worker: input.utf8(), error: input.utf8() };
+  const attempt = {
+    number,
+    outcome,
+    startedMs,
+    endedMs,
+    worker: input.utf8(),
+    error: input.utf8(),
+  };
+  return input.left > 0 ? { ...attempt, exceptionNumber: input.varint() } : attempt;
 }
 
 /** @throws DecodeError */

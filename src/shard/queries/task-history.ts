@@ -1,9 +1,12 @@
 /** Reads a task's progress, attempts and log (queue/state/task-history.ts). */
 
+import type { TaskException } from "../../base/task/exception.ts";
 import { col, taskState } from "../../queue/state/block.ts";
 import { keyBytes } from "../../queue/state/keys.ts";
+import { decodeException, readExceptions } from "../../queue/state/task-exceptions.ts";
 import {
   attemptKeys,
+  exceptionsKey,
   logKey,
   progressKey,
   readAttempt,
@@ -32,11 +35,15 @@ export interface VersionTagArgs {
   readonly place: number;
 }
 
+export interface AttemptView extends Omit<StoredAttempt, "exceptionNumber"> {
+  readonly exception?: TaskException;
+}
+
 export interface TaskHistoryView {
   /** The progress of the current or last attempt, or null if none was reported. */
   readonly progress: Omit<StoredProgress, "leaseToken"> | null;
   /** The latest attempts. Recorded once an attempt has failed to complete. */
-  readonly attempts: readonly StoredAttempt[];
+  readonly attempts: readonly AttemptView[];
   readonly log: StoredLog | null;
 }
 
@@ -82,6 +89,7 @@ export async function readTaskHistory(
     return { progress: null, attempts: [], log: log && { ...log, lines: log.lines.map(atWall) } };
   }
   const attempts = await Promise.all(attemptKeys(block, place).map(row));
+  const exceptions = readExceptions(await row(exceptionsKey(block, place)));
   const last = await row(progressKey(block, place));
   const progress = last && readTaskProgress(last);
   return {
@@ -89,7 +97,11 @@ export async function readTaskHistory(
     attempts: attempts
       .filter((bytes) => bytes !== null)
       .map(readAttempt)
-      .map((one) => ({ ...one, startedMs: wall.of(one.startedMs), endedMs: wall.of(one.endedMs) })),
+      .map(({ exceptionNumber = -1, ...one }) => {
+        const view = { ...one, startedMs: wall.of(one.startedMs), endedMs: wall.of(one.endedMs) };
+        const exception = exceptions.get(exceptionNumber);
+        return exception ? { ...view, exception: decodeException(exception) } : view;
+      }),
     log: null,
   };
 }

@@ -110,6 +110,7 @@ export class Model {
       case "progress":
         return this.settle(op);
       case "settleAtCost":
+      case "settleWithExceptions":
         this.limits.correct(op);
         return this.settle(op);
       case "cancel":

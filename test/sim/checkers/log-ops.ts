@@ -32,6 +32,10 @@ export function toOp(command: Command): Op {
       const { kind, tenant, workerId, costs } = command;
       return { kind, tenant, worker: workerId, costs, items: itemsOf(command) };
     }
+    case "settleWithExceptions": {
+      const { kind, tenant, workerId, costs, exceptions } = command;
+      return { kind, tenant, worker: workerId, costs, exceptions, items: itemsOf(command) };
+    }
     case "progress": {
       const { kind, tenant, workerId, reports } = command;
       return { kind, tenant, worker: workerId, reports, items: itemsOf(command) };

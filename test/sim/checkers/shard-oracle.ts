@@ -219,6 +219,7 @@ function isSettle(op: Op): op is Extract<Op, { readonly items: readonly SettleIt
     op.kind === "settle" ||
     op.kind === "postpone" ||
     op.kind === "settleAtCost" ||
+    op.kind === "settleWithExceptions" ||
     op.kind === "progress"
   );
 }

@@ -185,6 +185,7 @@ export class ScriptedRouter implements Router {
       get count() {
         return items.length;
       },
+      nextException: () => undefined,
       nextCost: () => undefined,
       nextProgress: () => undefined,
       complete: (id, at, token, result) => {

@@ -156,6 +156,7 @@ export class FakeRouter implements Router {
       get count() {
         return items.length;
       },
+      nextException: () => undefined,
       nextCost: () => undefined,
       nextProgress: (note) => this.notes.push(note),
       complete: (id, at, leaseToken, result) =>
