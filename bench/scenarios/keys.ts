@@ -101,7 +101,10 @@ async function fill(
   const payloads = new Array<Buffer>(size).fill(Buffer.from("12345"));
   const send = (frame: number) =>
     new Promise<void>((resolve, reject) => {
-      const options = stream.encodeOptions(queue, keys > 0 ? { key: `k${frame % keys}` } : {});
+      const options = stream.encodeOptions(
+        queue,
+        keys > 0 ? { fairnessKey: `k${frame % keys}` } : {},
+      );
       stream.sendBatch(options, payloads, (outcome) => {
         if (outcome.kind === "acked" && outcome.acks.areAllOk) resolve();
         else reject(new Error(`tasks of ${queue} were rejected`));

@@ -2,12 +2,14 @@
  * Static tokens, parsed from the tokens file or from codeQ's PRODUCER_AUTH_CONFIG and
  * WORKER_AUTH_CONFIG. Only a token's SHA-256 is retained.
  */
+
 import { hash } from "node:crypto";
 import { latin1Bytes } from "../base/bytes.ts";
 import type { RateRule } from "../base/client-rate-limiter.ts";
 import { constants } from "../base/constants/index.ts";
 import { QueueError } from "../base/errors.ts";
 import { tokenOfName } from "./client-certificate.ts";
+import { queuesFieldOf } from "./deprecated.ts";
 
 /**
  * - producer, worker, admin: access to the tasks and queues of the token's tenant.
@@ -40,7 +42,7 @@ export const defaultTenant = "default";
 
 export const allRoles = ["producer", "worker", "admin", "operator", "monitor"] as const;
 const rolesRule = `one of ${allRoles.join(", ")}`;
-const fileFields = new Set([
+const fileFields = [
   "token",
   "tokenSha256",
   "certificate",
@@ -48,10 +50,9 @@ const fileFields = new Set([
   "tenantId",
   "roles",
   "scopes",
-  "eventTypes",
   "requestsPerSecond",
   "bytesPerSecond",
-]);
+];
 export const tenantPattern = /^[a-z0-9][a-z0-9-]{0,62}$/u;
 export const queuePattern = /^[A-Za-z0-9._:-]{1,128}$/u;
 const namePattern = /^[^\p{Cc}]{1,128}$/u;
@@ -75,7 +76,8 @@ export function parseTokensFile(value: unknown, rules: TokenRules): TokenEntry[]
 }
 
 function parseFileEntry(value: unknown, where: string, rules: TokenRules): TokenEntry {
-  const fields = toFields(value, where, fileFields);
+  const queuesField = queuesFieldOf(value, where);
+  const fields = toFields(value, where, new Set([...fileFields, queuesField]));
   const entryRoles = parseStrings(fields["roles"], `${where}.roles`);
   if (entryRoles === null || entryRoles.length === 0) {
     throw invalidField(`${where}.roles`, `is required: a list with at least ${rolesRule}`);
@@ -90,7 +92,7 @@ function parseFileEntry(value: unknown, where: string, rules: TokenRules): Token
     tenant: parseTenant(fields["tenantId"], `${where}.tenantId`),
     roles: entryRoles.map((role, i) => parseRole(role, `${where}.roles[${i}]`)),
     scopes: parseStrings(fields["scopes"], `${where}.scopes`),
-    queues: parseQueues(fields["eventTypes"], `${where}.eventTypes`),
+    queues: parseQueues(fields[queuesField], `${where}.${queuesField}`),
     ...rateOf(fields, where),
   };
 }

@@ -9,7 +9,7 @@ export const systemTenant = "$";
 export const webhookQueue = "$webhook";
 
 /**
- * The final task states, as used in a queue's `webhookEnds` and after "task." in an event's `type`.
+ * The final task states, as used in a queue's `webhookStates` and after "task." in an event's `type`.
  */
 export const finalStates = ["completed", "failed", "dead", "canceled", "expired"] as const;
 export type FinalState = (typeof finalStates)[number];

@@ -31,8 +31,8 @@ const taskNames: NamesOf<TaskOptions> = {
   uniqueKey: true,
   uniqueFor: true,
   uniqueSeconds: true,
-  onRepeat: true,
-  latestSeconds: true,
+  onDuplicate: true,
+  maxDelaySeconds: true,
 };
 const callNames: NamesOf<CallOptions & EnqueueOptions & ItemOf<string, unknown>> = {
   ...taskNames,

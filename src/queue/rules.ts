@@ -46,5 +46,5 @@ function ms(seconds: number | undefined, otherwise: number): number {
 
 /** Returns the key by which the block's tasks are limited and served in round robin; "" = none. */
 export function taskKeyOf({ rules }: TaskBlock): string {
-  return rules === null ? "" : (rules.fields.key ?? "");
+  return rules === null ? "" : (rules.fields.fairnessKey ?? "");
 }

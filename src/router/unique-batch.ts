@@ -195,7 +195,7 @@ export class UniqueBatch implements CreateBatch {
       admission.submit(target, command, command.record.length, create);
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
-      if (rule.onRepeat === "replace") {
+      if (rule.onDuplicate === "replace") {
         this.refused ??= new Map();
         this.refused.set(`${queue}\0${rule.key}`, error);
       }

@@ -243,9 +243,9 @@ test("the producer creates unique tasks with every outcome, and shares their key
   const outcomes = await producer.enqueueBatch([
     { queue: "unique", payload: 2, ...options },
     { queue: "unique", payload: 3 },
-    { queue: "unique", payload: 4, ...options, onRepeat: "postpone" },
-    { queue: "unique", payload: 5, ...options, onRepeat: "refuse" },
-    { queue: "unique", payload: 6, ...options, onRepeat: "replace", latestSeconds: 900 },
+    { queue: "unique", payload: 4, ...options, onDuplicate: "postpone" },
+    { queue: "unique", payload: 5, ...options, onDuplicate: "reject" },
+    { queue: "unique", payload: 6, ...options, onDuplicate: "replace", maxDelaySeconds: 900 },
   ]);
   assert.deepEqual(
     outcomes.map((one) =>
@@ -260,7 +260,7 @@ test("the producer creates unique tasks with every outcome, and shares their key
     ],
   );
   const held = await http.create("unique", 7, options);
-  assert.deepEqual([held.outcome, held.duplicate, held.payload], ["first", true, 6]);
+  assert.deepEqual([held.outcome, held.duplicate, held.payload], ["kept", true, 6]);
 });
 
 test("concurrent createUnique calls get the same tasks and errors as single ones", async () => {
@@ -270,12 +270,12 @@ test("concurrent createUnique calls get the same tasks and errors as single ones
     create("a"),
     create("a"),
     create("b"),
-    create("a", { onRepeat: "refuse" }).catch((error: QuorumQError) => error.code),
-    create("c", { onRepeat: "replace" }).catch((error: QuorumQError) => error.field),
+    create("a", { onDuplicate: "reject" }).catch((error: QuorumQError) => error.code),
+    create("c", { onDuplicate: "replace" }).catch((error: QuorumQError) => error.field),
   ]);
   assert.deepEqual(
     [a.outcome, b.outcome, refused, invalid],
-    ["created", "created", "idempotency_conflict", "onRepeat"],
+    ["created", "created", "idempotency_conflict", "onDuplicate"],
   );
   assert.deepEqual(
     [again.outcome, again.id, again.runAt, again.createdAt],

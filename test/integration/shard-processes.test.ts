@@ -136,11 +136,11 @@ test("a key in another process is served despite a local backlog, keyed or not",
   const [first, , front] = await start();
   const numbers = (length: number) => Array.from({ length }, (_, i) => i);
   for (const [queue, options] of [
-    ["keyed", { key: keyIn(0) }],
+    ["keyed", { fairnessKey: keyIn(0) }],
     ["mixed", {}],
   ] as const) {
     await front.enqueueMany(queue, numbers(200), options);
-    await first.enqueueMany(queue, numbers(10), { key: keyIn(1) });
+    await first.enqueueMany(queue, numbers(10), { fairnessKey: keyIn(1) });
     let served = 0;
     for (const _ of numbers(30)) {
       const { key } = await call<{ key?: string }>(node, "/v1/tasks/claim", { commands: [queue] });

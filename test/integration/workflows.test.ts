@@ -200,17 +200,17 @@ test("a workflow is created atomically, and once per key", async () => {
 test("a unique task is created once, postponed, and created again after it has started", async () => {
   const rule = { uniqueKey: "c7", uniqueFor: "waiting", delaySeconds: 0.2 } as const;
   const first = await http.createUnique("index", { n: 1 }, rule);
-  const second = await http.createUnique("index", { n: 2 }, { ...rule, onRepeat: "postpone" });
+  const second = await http.createUnique("index", { n: 2 }, { ...rule, onDuplicate: "postpone" });
   assert.deepEqual([first.outcome, second.outcome, second.id], ["created", "postponed", first.id]);
-  const third = await http.createUnique("index", { n: 3 }, { ...rule, onRepeat: "replace" });
+  const third = await http.createUnique("index", { n: 3 }, { ...rule, onDuplicate: "replace" });
   assert.equal(third.outcome, "replaced");
-  const refused = http.createUnique("index", { n: 4 }, { ...rule, onRepeat: "refuse" });
+  const refused = http.createUnique("index", { n: 4 }, { ...rule, onDuplicate: "reject" });
   assert.equal(await refused.catch(codeOf), "idempotency_conflict");
   const task = await http.claim({ queues: ["index"], waitSeconds: 5 });
   assert.deepEqual([task?.id, task?.payload], [third.id, { n: 3 }]);
   assert.equal((await http.createUnique("index", { n: 5 }, rule)).outcome, "created");
   const whole = await http.createUnique("index", { n: 6 }, { uniqueKey: "c7" });
-  assert.equal(whole.outcome, "first");
+  assert.equal(whole.outcome, "kept");
   const { code, stdout } = await runQuorumq(["unique", "index", "c7"], {
     QUORUMQ_HTTP: server.url,
   });

@@ -11,8 +11,18 @@ import { Driver, tenant } from "./driver.ts";
 import { recordsOf } from "./ops.ts";
 
 const queue = "index";
-const debounce = { scope: "waiting", windowMs: 0, onRepeat: "replace", latestMs: 2_000 } as const;
-const hourly = { scope: "unended", windowMs: 3_600_000, onRepeat: "first", latestMs: 0 } as const;
+const debounce = {
+  scope: "waiting",
+  windowMs: 0,
+  onDuplicate: "replace",
+  maxDelayMs: 2_000,
+} as const;
+const hourly = {
+  scope: "unfinished",
+  windowMs: 3_600_000,
+  onDuplicate: "keep",
+  maxDelayMs: 0,
+} as const;
 
 interface Request {
   readonly rule?: Omit<UniqueRule, "key">;
@@ -29,7 +39,7 @@ interface Request {
 async function create(shard: Driver, request: Request = {}): Promise<string> {
   const { rule = debounce, unique = "doc", key, priority = 0, delayMs = 0, max = 3 } = request;
   const record = recordsOf([{ payload: "1", max, delayMs: 0, runAtMs: 0 }]);
-  const rules = key === undefined ? null : encodeMetadata({ key });
+  const rules = key === undefined ? null : encodeMetadata({ fairnessKey: key });
   const task = { tenant, queue, priority, delayMs, record, rules };
   const outcome = await shard.run({
     kind: "createUnique",
@@ -136,7 +146,7 @@ test("a new request cancels the task that awaits its retry", async () => {
   const shard = await Driver.start();
   await create(shard);
   await shard.settle((await shard.claim(queue))[0], "nack");
-  const newest = await create(shard, { rule: { ...debounce, onRepeat: "postpone" } });
+  const newest = await create(shard, { rule: { ...debounce, onDuplicate: "postpone" } });
   deepEqual(await claimAll(shard), [newest]);
 });
 

@@ -60,7 +60,7 @@ const removals: Record<string, (env: Env, task: TaskName) => Promise<unknown>> =
   "loses its priority": (env, task) => env.run({ kind: "setPriority", ...inA(task), priority: 0 }),
   "is paused": (env) => env.run({ kind: "pause", tenant, queue: "a", paused: true }),
   "leaves the limit": (env) => env.run({ kind: "setQueue", tenant, queue: "a", settings: null }),
-  "is overtaken": (env) => env.create("a", 1, { key: "ann" }, 9),
+  "is overtaken": (env) => env.create("a", 1, { fairnessKey: "ann" }, 9),
   expires(env) {
     env.wait(61_000);
     return env.run({ kind: "expire", limit: 100 });
@@ -71,11 +71,16 @@ for (const [what, remove] of Object.entries(removals)) {
   test(`a limit stops saving up for a costly task that ${what}`, async () => {
     for (const settings of [hourly, { perKey: hourly }]) {
       const env = await begin(settings);
-      await env.create("a", 1, { key: "ann" });
+      await env.create("a", 1, { fairnessKey: "ann" });
       equal(await env.claim(), 1);
-      const costly = await env.create("a", 1, { key: "ann", cost: 500, startWithinSeconds: 60 }, 5);
+      const costly = await env.create(
+        "a",
+        1,
+        { fairnessKey: "ann", cost: 500, startWithinSeconds: 60 },
+        5,
+      );
       equal(await env.claim(), 0);
-      await env.create("b", 1, { key: "ann" }, 5);
+      await env.create("b", 1, { fairnessKey: "ann" }, 5);
       equal(await env.claim("b"), 0);
       await remove(env, costly);
       equal(await env.claim("b"), 1);
@@ -86,7 +91,7 @@ for (const [what, remove] of Object.entries(removals)) {
 test("a shorter or longer period applies to the permits in use", async () => {
   for (const wrap of [(rule: LimitRule) => rule, (perKey: LimitRule) => ({ perKey })]) {
     const env = await begin(wrap({ rate: 2, periodSeconds: 3600 }));
-    await env.create("a", 20, { key: "ann" });
+    await env.create("a", 20, { fairnessKey: "ann" });
     equal(await env.claim(), 2);
     await env.set(wrap({ rate: 2 }));
     equal(await env.claim(), 0);
@@ -100,7 +105,7 @@ test("a shorter or longer period applies to the permits in use", async () => {
 
 test("an override's period applies to the permits in use", async () => {
   const env = await begin({ perKey: { rate: 2, periodSeconds: 3600 } });
-  await env.create("a", 20, { key: "ann" });
+  await env.create("a", 20, { fairnessKey: "ann" });
   equal(await env.claim(), 2);
   await env.override({ rate: 2, periodSeconds: 1 });
   env.wait(1_010);
@@ -118,7 +123,7 @@ test("excess cost is paid off at a raised rate", async () => {
 
 test("a temporary override neither ends nor lifts a permanent pause", async () => {
   const env = await begin({ concurrency: 10 });
-  await env.create("a", 3, { key: "ann" });
+  await env.create("a", 3, { fairnessKey: "ann" });
   await env.override({ concurrency: 0 });
   await env.override({ concurrency: 2 }, 1_000);
   equal(await env.claim(), 0);
@@ -131,7 +136,7 @@ test("a temporary override neither ends nor lifts a permanent pause", async () =
 
 test("temporary overrides do not shorten each other, and outlast a later permanent one", async () => {
   const env = await begin({ concurrency: 10 });
-  await env.create("a", 9, { key: "ann" });
+  await env.create("a", 9, { fairnessKey: "ann" });
   await env.override({ concurrency: 1 }, 9_000);
   await env.override({ concurrency: 0 }, 5_000);
   await env.override({ concurrency: 0 }, 1_000);
@@ -144,7 +149,7 @@ test("temporary overrides do not shorten each other, and outlast a later permane
 
 test("an override keeps the fields that it does not name", async () => {
   const env = await begin({ perKey: { concurrency: 1, rate: 3, periodSeconds: 60 } });
-  await env.create("a", 20, { key: "ann" });
+  await env.create("a", 20, { fairnessKey: "ann" });
   await env.override({ concurrency: 5 });
   equal(await env.claim(), 3);
   await env.override({ rate: 9 });
@@ -162,7 +167,7 @@ test("a key has a bounded number of temporary overrides", async () => {
 
 test("at an earlier feature level, an override replaces the whole rule", async () => {
   const env = await begin({ perKey: { rate: 3 } }, featureLevels.journal);
-  await env.create("a", 20, { key: "ann" });
+  await env.create("a", 20, { fairnessKey: "ann" });
   await env.override({ concurrency: 5 });
   equal(await env.claim(), 5);
 });
@@ -184,9 +189,9 @@ async function addUnlimited(env: Env): Promise<void> {
 test("a lower priority does not pass a queue behind one whose task is too costly", async () => {
   for (const settings of [hourly, { perKey: hourly }]) {
     const env = await begin(settings);
-    await env.create("a", 1, { key: "ann" });
+    await env.create("a", 1, { fairnessKey: "ann" });
     equal(await env.claim(), 1);
-    await env.create("a", 1, { key: "ann", cost: 100 }, 5);
+    await env.create("a", 1, { fairnessKey: "ann", cost: 100 }, 5);
     await addUnlimited(env);
     equal(await claimAny(env, 1), "same");
   }

@@ -127,7 +127,7 @@ export class MultiShardEnv {
     this.owners.set(key, of);
     const task = { payload: "1", max: 1, delayMs: 0, runAtMs: 0 };
     const tasks = Array.from({ length: count }, () => task);
-    const rules = of === "" ? null : { rules: { key: of } };
+    const rules = of === "" ? null : { rules: { fairnessKey: of } };
     const what = { tenant, queue, priority, key, hash: null, tasks, ...rules } as const;
     await this.run(shard, { kind: "create", ...what });
     this.created += count;

@@ -65,7 +65,7 @@ class Ledger extends RandomScenario {
     const all = names.split(" ");
     for (const [offset, name] of all.entries()) this.tasks.set(name, { key, offset });
     const tasks = all.map((payload) => ({ payload, max, delayMs, runAtMs: 0 }));
-    const rules = names.startsWith("_") ? {} : { rules: { key: names.charAt(0) } };
+    const rules = names.startsWith("_") ? {} : { rules: { fairnessKey: names.charAt(0) } };
     return this.apply({ kind: "create", ...at, priority, key, hash: null, tasks, ...rules });
   }
 
@@ -206,11 +206,11 @@ describe("an ordered queue", () => {
       const create = { kind: "create", ...at, priority: 0, hash: null, tasks } as const;
       const reused = { key: blockKeyOf(100, true), offset: 0 };
       await ledger.create("a1");
-      await ledger.apply({ ...create, key: reused.key, rules: { key: "a" } });
+      await ledger.apply({ ...create, key: reused.key, rules: { fairnessKey: "a" } });
       await ledger.create("a3");
       await ledger.apply({ kind: "purge", ...at, ids: [reused], states: anyState });
       // The id takes the second position again, behind a head that is not due.
-      const other = { ...create, queue, rules: { key } };
+      const other = { ...create, queue, rules: { fairnessKey: key } };
       const delayed = tasks.map((task) => ({ ...task, delayMs: 1000 }));
       await ledger.apply({ ...other, key: blockKeyOf(101, true), tasks: delayed });
       await ledger.apply({ ...other, key: reused.key });

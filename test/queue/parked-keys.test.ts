@@ -48,7 +48,7 @@ class Mailing extends Driver {
       const key = blockKeyOf(this.keys.size + 1, false);
       this.keys.set(key, taskKey);
       const tasks = [{ payload: "", max, delayMs, runAtMs: 0 }];
-      const rules = taskKey === "" ? {} : { rules: { key: taskKey } };
+      const rules = taskKey === "" ? {} : { rules: { fairnessKey: taskKey } };
       return {
         kind: "create",
         tenant,

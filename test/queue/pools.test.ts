@@ -77,7 +77,11 @@ describe("shared slots", () => {
     await driver.run({ kind: "setQueue", tenant, queue: "q", settings });
     const tasks = [{ payload: "1", max: 3, delayMs: 0, runAtMs: 0 }];
     for (let i = 0; i < count; i++) {
-      const block = { key: `${tenant}${i}`.padEnd(14), hash: null, rules: { key: `key-${i}` } };
+      const block = {
+        key: `${tenant}${i}`.padEnd(14),
+        hash: null,
+        rules: { fairnessKey: `key-${i}` },
+      };
       await driver.run({ kind: "create", tenant, queue: "q", priority: 0, tasks, ...block });
     }
     const how = { count, bytesMax: 1e6, leaseMs: 10_000, worker: "w" };

@@ -245,7 +245,7 @@ function createOp(step: Step, tenant: string, queue: string, model: Model, offse
   const priority = pick([0, 0, 0, 5, 9], a);
   const key = pick([undefined, undefined, "ann", "bob", "cid"], c >> 2);
   const cost = key === undefined ? undefined : pick([undefined, undefined, 2, 7], b);
-  const rules = { ...rulesOf(a ^ d), ...(key && { key }), ...(cost && { cost }) };
+  const rules = { ...rulesOf(a ^ d), ...(key && { fairnessKey: key }), ...(cost && { cost }) };
   return { kind: "create", tenant, queue, priority, key: blockKeyOf(n, keyed), hash, tasks, rules };
 }
 

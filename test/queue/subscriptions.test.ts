@@ -93,7 +93,12 @@ for (const [setting, resting] of [
     await driver.setQueue("mail", { [setting]: 1, breakerSeconds: 60 });
     const tasks = [{ payload: "", max: 1, delayMs: 0, runAtMs: 0 }];
     for (const [i, key] of [..."aaab"].entries()) {
-      const block = { key: blockKeyOf(i + 1, false), hash: null, tasks, rules: { key } };
+      const block = {
+        key: blockKeyOf(i + 1, false),
+        hash: null,
+        tasks,
+        rules: { fairnessKey: key },
+      };
       await driver.run({ kind: "create", ...queue, priority: 0, ...block });
     }
     const limiter = driver.engine.state.findQueue("acme", "mail")?.limiter;

@@ -218,7 +218,7 @@ export class TableRunner {
     const key = this.key(row.names[0] as string);
     const priority = number("prio", 0);
     const taskKey = options.get("key");
-    const rules = { ...rulesOf(options), ...(taskKey && { key: taskKey }) };
+    const rules = { ...rulesOf(options), ...(taskKey && { fairnessKey: taskKey }) };
     return { kind: "create", tenant, queue, priority, key, hash, tasks, rules };
   }
 

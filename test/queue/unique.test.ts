@@ -18,12 +18,12 @@ import type { Op, Outcome } from "./ops.ts";
 const tenant = "acme";
 const queue = "index";
 const rules: readonly Omit<UniqueRule, "key">[] = [
-  { scope: "waiting", windowMs: 0, onRepeat: "first", latestMs: 0 },
-  { scope: "waiting", windowMs: 0, onRepeat: "replace", latestMs: 2_500 },
-  { scope: "waiting", windowMs: 0, onRepeat: "postpone", latestMs: 2_500 },
-  { scope: "unended", windowMs: 0, onRepeat: "first", latestMs: 0 },
-  { scope: "unended", windowMs: 0, onRepeat: "refuse", latestMs: 0 },
-  { scope: "unended", windowMs: 20_000, onRepeat: "first", latestMs: 0 },
+  { scope: "waiting", windowMs: 0, onDuplicate: "keep", maxDelayMs: 0 },
+  { scope: "waiting", windowMs: 0, onDuplicate: "replace", maxDelayMs: 2_500 },
+  { scope: "waiting", windowMs: 0, onDuplicate: "postpone", maxDelayMs: 2_500 },
+  { scope: "unfinished", windowMs: 0, onDuplicate: "keep", maxDelayMs: 0 },
+  { scope: "unfinished", windowMs: 0, onDuplicate: "reject", maxDelayMs: 0 },
+  { scope: "unfinished", windowMs: 20_000, onDuplicate: "keep", maxDelayMs: 0 },
 ];
 
 interface Task {
@@ -125,13 +125,13 @@ class Scenario {
     const last = this.tasks.findLast((one) => one.key === key);
     const holder = last && this.holds(last, rule) ? last : undefined;
     const due = (firstMs: number) =>
-      Math.min(this.now + delayMs, rule.latestMs ? firstMs + rule.latestMs : Infinity);
+      Math.min(this.now + delayMs, rule.maxDelayMs ? firstMs + rule.maxDelayMs : Infinity);
     const moves = holder?.state === "waiting";
-    const isNew = holder === undefined || (rule.onRepeat === "replace" && moves);
+    const isNew = holder === undefined || (rule.onDuplicate === "replace" && moves);
     if (isNew) {
       ok(outcome.outcome === (holder ? "replaced" : "created"), `made, not ${outcome.outcome}`);
       if (holder) holder.state = "ended";
-      if (last && (rule.onRepeat === "replace" || rule.onRepeat === "postpone")) {
+      if (last && (rule.onDuplicate === "replace" || rule.onDuplicate === "postpone")) {
         last.isSuperseded = true;
         if (last.state === "retry") last.state = "ended";
       }
@@ -140,12 +140,12 @@ class Scenario {
       const dueMs = Math.max(this.now, due(firstMs));
       const { blockKey } = outcome;
       this.tasks.push({ blockKey, key, state: "waiting", firstMs, heldUntilMs, dueMs, token: 0 });
-    } else if (rule.onRepeat === "refuse") {
+    } else if (rule.onDuplicate === "reject") {
       ok(outcome.code !== 0, "another task holds the key");
     } else {
       deepEqual(outcome.blockKey, holder.blockKey, "the task that holds the key");
-      const isPutOff = rule.onRepeat === "postpone" && moves;
-      ok(outcome.outcome === (isPutOff ? "postponed" : "first"), outcome.outcome);
+      const isPutOff = rule.onDuplicate === "postpone" && moves;
+      ok(outcome.outcome === (isPutOff ? "postponed" : "kept"), outcome.outcome);
       if (isPutOff && due(holder.firstMs) > this.now) holder.dueMs = due(holder.firstMs);
     }
   }
@@ -154,7 +154,7 @@ class Scenario {
     if (task.state === "gone") return false;
     if (task.state === "ended" && !task.isCompleted) return false;
     if (this.now < task.heldUntilMs || task.state === "waiting") return true;
-    return scope === "unended" && task.state !== "ended";
+    return scope === "unfinished" && task.state !== "ended";
   }
 
   private async claim(): Promise<void> {

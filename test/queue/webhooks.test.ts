@@ -41,7 +41,7 @@ class Scenario extends RandomScenario {
         kind: "setQueue",
         tenant,
         queue: "shared",
-        settings: { webhook: queueUrl, webhookEnds: reportedStates },
+        settings: { webhook: queueUrl, webhookStates: reportedStates },
       },
     );
     for (let i = 0; i < 40; i++) {

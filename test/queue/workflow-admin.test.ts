@@ -25,7 +25,7 @@ interface StepOptions {
 function step(name: string, after: string[] = [], options: StepOptions = {}): NewWorkflowTask {
   const { delayMs = 0, ...fields } = options;
   const out = new ByteWriter(64);
-  const metadata = encodeMetadata({ workflow: key, step: name, ...fields });
+  const metadata = encodeMetadata({ workflowId: key, workflowTask: name, ...fields });
   const record = { maxAttempts: 1, delayMs: 0, runAtMs: never, metadata };
   encodeTaskRecord(out, record, Buffer.from("{}"), 0, 2);
   const edges = after.map((text) => {

@@ -19,7 +19,7 @@ function keyedTask(name: string, after: NewWorkflowTask["after"] = []): NewWorkf
     maxAttempts: 1,
     delayMs: 0,
     runAtMs: never,
-    metadata: encodeMetadata({ key: name }),
+    metadata: encodeMetadata({ fairnessKey: name }),
   };
   encodeTaskRecord(out, task, Buffer.from("1"), 0, 1);
   return { name, queue: "parts", priority: 0, delayMs: 0, after, record: out.finish() };

@@ -31,7 +31,7 @@ const names = "abcdefghijklmnopqrstuvwxyz";
 
 function newTask(name: string, queue: string, after: NewWorkflowTask["after"]): NewWorkflowTask {
   const out = new ByteWriter(64);
-  const metadata = encodeMetadata({ workflow: key, step: name });
+  const metadata = encodeMetadata({ workflowId: key, workflowTask: name });
   const task = { maxAttempts: 1, delayMs: 0, runAtMs: never, metadata };
   encodeTaskRecord(out, task, Buffer.from("{}"), 0, 2);
   return { name, queue, priority: 0, delayMs: 0, after, record: out.finish() };

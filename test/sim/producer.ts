@@ -109,11 +109,11 @@ export class Producer {
     };
   }
 
-  private keyAndCost(): Pick<TaskFields, "key" | "cost"> {
+  private keyAndCost(): Pick<TaskFields, "fairnessKey" | "cost"> {
     const { keyRandom } = this;
     if (!keyRandom.chance(0.4)) return {};
     const [key, cost] = [keyRandom.pick(taskKeys), keyRandom.pick(costs)];
-    return { key, ...(cost && { cost }) };
+    return { fairnessKey: key, ...(cost && { cost }) };
   }
 
   /**

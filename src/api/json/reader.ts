@@ -5,7 +5,7 @@
  * numeric fields, −0 and integers beyond 2^53.
  *
  * A known field whose value is `null` is left out, because many libraries write that for a field
- * that is not set.
+ * that is not set. A duration such as "5m" becomes a number of seconds.
  *
  * Payloads and results are validated but not parsed. They are returned as slices of the body, so
  * they are preserved byte for byte.
@@ -13,10 +13,12 @@
  * The cost is linear in the body's size for any content: unknown fields are skipped rather than
  * built, and keys are compared by seeded hashes (measured: 2 to 11 ms per MiB).
  */
+
 import { isUtf8 } from "node:buffer";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { cachedName } from "../../base/name-cache.ts";
+import { isDurationName, parseDuration } from "../../base/task/duration.ts";
 import {
   closeBrace,
   closeBracket,
@@ -176,8 +178,10 @@ export class JsonReader extends JsonScanner {
       } else if (this.startsList()) {
         built[name] = yield* this.buildList();
       } else {
-        built[name] = this.buildScalar();
-        if (built[name] === null) nulls = [...(nulls ?? []), name];
+        const value = this.buildScalar();
+        const isDuration = typeof value === "string" && isDurationName(name);
+        built[name] = isDuration ? (parseDuration(value) ?? value) : value;
+        if (value === null) nulls = [...(nulls ?? []), name];
       }
       if (this.separator(closeBrace)) break;
     }

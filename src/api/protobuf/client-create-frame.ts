@@ -9,6 +9,7 @@ import type { TaskFields } from "../../base/task/fields.ts";
 import type { UniqueFields } from "../../base/task/unique.ts";
 import { createArms, startsRunTag } from "./create-coder.ts";
 import { putTaskFields } from "./task-fields.ts";
+import { toUniqueProto } from "./unique-names.ts";
 import {
   putDoubleField,
   putNumberField,
@@ -71,10 +72,10 @@ export function withUniqueFields(
   writer.bytes(fields);
   putNumberField(writer, 23, delayMs);
   putTextField(writer, 70, uniqueKey);
-  putTextField(writer, 71, unique.uniqueFor ?? "");
+  putTextField(writer, 71, toUniqueProto(unique.uniqueFor ?? ""));
   putDoubleField(writer, 72, unique.uniqueSeconds ?? 0);
-  putTextField(writer, 73, unique.onRepeat ?? "");
-  putDoubleField(writer, 74, unique.latestSeconds ?? 0);
+  putTextField(writer, 73, toUniqueProto(unique.onDuplicate ?? ""));
+  putDoubleField(writer, 74, unique.maxDelaySeconds ?? 0);
   return writer.finish();
 }
 

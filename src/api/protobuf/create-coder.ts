@@ -8,8 +8,9 @@
  */
 
 import type { TaskFields } from "../../base/task/fields.ts";
-import type { UniqueFields } from "../../base/task/unique.ts";
+import { duplicateRules, type UniqueFields, uniqueScopes } from "../../base/task/unique.ts";
 import { createFieldsByTag, readTaskField } from "./task-fields.ts";
+import { fromUniqueProto } from "./unique-names.ts";
 import {
   type Arm,
   countItems,
@@ -40,9 +41,10 @@ const uniqueTags = new Map<number, keyof UniqueFields>([
   [sizedTag(70), "uniqueKey"],
   [sizedTag(71), "uniqueFor"],
   [doubleTag(72), "uniqueSeconds"],
-  [sizedTag(73), "onRepeat"],
-  [doubleTag(74), "latestSeconds"],
+  [sizedTag(73), "onDuplicate"],
+  [doubleTag(74), "maxDelaySeconds"],
 ]);
+const uniqueChoices = [...uniqueScopes, ...duplicateRules];
 export const startsRunTag = sizedTag(24);
 /** Tag of CreateTaskBatch.tasks. */
 const tasksTag = sizedTag(1);
@@ -221,7 +223,10 @@ export class CreateFrame {
     const value = name.endsWith("Seconds") ? reader.double() : reader.text();
     if (value === "" || value === 0) return;
     this.unique ??= {};
-    (this.unique as Record<string, unknown>)[name] = value;
+    const isChoice = name === "uniqueFor" || name === "onDuplicate";
+    (this.unique as Record<string, unknown>)[name] = isChoice
+      ? fromUniqueProto(uniqueChoices, value as string)
+      : value;
   }
 
   private readQueue(reader: WireReader): string {

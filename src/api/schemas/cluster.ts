@@ -110,7 +110,7 @@ export const identitySchema = namedObject(
     tenantId: string("The token's tenant"),
     subject: string("The token's name in the log"),
     roles: list(oneOf(identityRoles, "A role"), "The token's roles"),
-    eventTypes: Optional(
+    queues: Optional(
       list(apiField.name("Name of a queue"), "Queues that the token may use; absent if all"),
     ),
   },
@@ -134,7 +134,7 @@ export const healthSchema = namedObject("Health", {
     }),
     "The state of each shard on this node",
   ),
-  findings: list(
+  warnings: list(
     Type.Object({
       kind: oneOf(
         [
@@ -175,7 +175,7 @@ export const probeStatusSchema = namedObject(
   { status: "ok" },
 );
 
-const command = string("Name of the queue");
+const queue = string("Name of the queue");
 const ageMs = count("Milliseconds that the queue's oldest ready task has waited");
 
 export const overviewSchema = namedObject("Overview", {
@@ -185,18 +185,18 @@ export const overviewSchema = namedObject("Overview", {
   queues: count("Number of the tenant's queues"),
   paused: count("Number of paused queues"),
   ...taskCountFields,
-  oldest: Type.Union([Type.Object({ command, ageMs }), Type.Null()], {
+  oldest: Type.Union([Type.Object({ queue, ageMs }), Type.Null()], {
     description: "The queue with the oldest ready task; null if no task is ready",
   }),
   failing: list(
     Type.Object({
-      command,
+      queue,
       failedPerMinute: number("Failed attempts per minute, averaged over about ten minutes"),
     }),
     "Up to ten queues with the highest failure rates",
   ),
   unserved: list(
-    Type.Object({ command, ready: taskCountFields.ready, ageMs }),
+    Type.Object({ queue, ready: taskCountFields.ready, ageMs }),
     "Up to ten queues with ready tasks from which no worker has claimed for a minute",
   ),
   leader,
@@ -239,7 +239,7 @@ export const workersSchema = namedObject("Workers", {
       oldest: list(
         Type.Object({
           id: string("ID of the task"),
-          command,
+          queue,
           since: time("When the task was claimed"),
           leaseUntil: time("When the lease expires"),
           attempts: count("Number of attempts so far"),

@@ -16,7 +16,7 @@ import type { RawJson } from "../json/reader.ts";
 
 export type Dialect = "v1" | "codeq";
 
-/** Names of queues, elections, groups, limits and schedules. A queue's wire name is `command`. */
+/** Names of queues, elections, groups, limits and schedules. */
 export const queueNamePattern = "^[A-Za-z0-9._:-]{1,128}$";
 
 export const exampleTime = "2026-03-05T08:09:10.011Z";

@@ -32,7 +32,8 @@ const settings = {
   }),
   keyWeights: Type.Array(plain(Type.String({ pattern: keyWeightPattern })), {
     maxItems: constants.keyWeights,
-    description: "Round-robin weights of keys, as key=3; default 1. A weight of 0 pauses the key",
+    description:
+      "Round-robin weights of fairness keys, as key=3; default 1. A weight of 0 pauses the key",
   }),
   breakerFailures: apiField.integer(
     "Consecutive failures that open the queue's circuit breaker",
@@ -58,7 +59,7 @@ const settings = {
       description: "URL to call when a task without its own webhook finishes",
     }),
   ),
-  webhookEnds: apiField.batch(
+  webhookStates: apiField.batch(
     Type.Union(finalStates.map((name) => Type.Literal(name))),
     finalStates.length,
     "Final states that trigger the webhook; default: all",
@@ -70,7 +71,9 @@ const settings = {
     "Priorities that new tasks may have; others are rejected. Default: all",
   ),
   deadLetterQueue: apiField.queue("Queue that receives a copy of each dead letter"),
-  ordered: apiField.boolean("Run the tasks of each key one at a time, in order of creation"),
+  ordered: apiField.boolean(
+    "Run the tasks of each fairness key one at a time, in order of creation",
+  ),
   onDead: apiField.oneOf(
     onDeadRules,
     "Whether a dead or failed task blocks its key in an ordered queue (default) or is skipped",
@@ -82,7 +85,7 @@ const settingFields = {
   ...schemasOfTaskFields(queueSettingFields),
 } as unknown as OptionalFieldSchemas<QueueSettings>;
 
-const command = apiField.name("Name of the queue");
+const queue = apiField.name("Name of the queue");
 
 const warnings = Optional(
   Type.Array(plain(Type.String()), {
@@ -95,8 +98,8 @@ export const queueSettingsBody = strictObject({ ...settingFields, warnings });
 
 export const queueSettingsSchema = namedObject(
   "QueueSettings",
-  { command, ...settingFields, warnings },
-  { command: "mail", maxAttempts: 8, backoffSeconds: 30 },
+  { queue, ...settingFields, warnings },
+  { queue: "mail", maxAttempts: 8, backoffSeconds: 30 },
 );
 
 /** The counters that exist per queue and, summed, per tenant. */
@@ -110,21 +113,23 @@ export const taskCountFields = {
 };
 
 export const queueStatsSchema = Type.Object({
-  command,
+  queue,
   ...taskCountFields,
   paused: apiField.boolean("True if no tasks can be claimed from the queue"),
   closed: apiField.boolean("True if the queue rejects new tasks"),
   oldestReadyAgeMs: apiField.count("Milliseconds that the oldest ready task has waited; 0 if none"),
   pausedUntil: Optional(apiField.time("When the queue resumes automatically")),
-  restsUntil: Optional(apiField.time("When the open circuit breaker admits a probe task")),
-  restingKeys: Optional(apiField.list(Type.String(), "Keys whose circuit breaker is open")),
+  breakerOpenUntil: Optional(apiField.time("When the open circuit breaker admits a probe task")),
+  openKeyBreakers: Optional(
+    apiField.list(Type.String(), "Fairness keys whose circuit breaker is open"),
+  ),
   blockedKeys: Optional(
     apiField.list(Type.String(), "Up to 100 keys that a dead or failed task blocks"),
   ),
 });
 
 const exampleQueue = {
-  command: "mail",
+  queue: "mail",
   ready: 12,
   delayed: 0,
   leased: 3,
@@ -145,10 +150,8 @@ export const queueSchema = namedObject(
         "Number of tasks that need a worker, for autoscalers: `leased`, plus `ready` unless the queue is paused",
       ),
     ),
-    inProgress: apiField.count("codeQ's name for `leased`"),
-    dlq: apiField.count("codeQ's name for `dead`"),
   },
-  { ...exampleQueue, demand: 15, inProgress: 3, dlq: 1 },
+  { ...exampleQueue, demand: 15 },
 );
 
 export const queuePageSchema = namedObject(
@@ -182,7 +185,7 @@ export const redriveBody = strictObject({
   limit,
 });
 
-const refused = Optional(
+const rejected = Optional(
   apiField.count(
     "Number of selected tasks that were superseded, that are outside the home shard of their ordered key, or that their workflows did not allow to run again",
   ),
@@ -192,7 +195,7 @@ export const redrivenSchema = namedObject(
   "Redriven",
   {
     redriven: apiField.count("Number of tasks that run again"),
-    refused,
+    rejected,
     notRedriven: Optional(
       apiField.list(
         Type.Object({
@@ -200,13 +203,13 @@ export const redrivenSchema = namedObject(
           state: Type.Union([apiField.oneOf(taskStates, "The unchanged state"), Type.Null()], {
             description: "null if the queue has no such task",
           }),
-          refused: Optional(
+          rejected: Optional(
             apiField.boolean(
               "True if it was superseded, or its workflow did not allow it to run again",
             ),
           ),
         }),
-        "The tasks from `ids` that are not in one of `states`, or were refused",
+        "The tasks from `ids` that are not in one of `states`, or were rejected",
       ),
     ),
     more,
@@ -235,7 +238,7 @@ export const replayBody = strictObject({
 
 export const replayedSchema = namedObject(
   "Replayed",
-  { replayed: apiField.count("Number of tasks that run again"), refused, more },
+  { replayed: apiField.count("Number of tasks that run again"), rejected, more },
   { replayed: 7 },
 );
 
@@ -273,7 +276,7 @@ export const cleanedUpSchema = namedObject(
 
 /** The same filter as the query of GET /tasks. */
 export const taskFilterBody = strictObject({
-  command: Optional(apiField.managedQueue("Only tasks of this queue")),
+  queue: Optional(apiField.managedQueue("Only tasks of this queue")),
   state: Optional(apiField.oneOf(taskStates, "Only tasks in this state")),
   tag: Optional(plain(apiField.nonEmpty(constants.listTextChars, "Only tasks with this tag"))),
   text: Optional(

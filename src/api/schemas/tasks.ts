@@ -1,8 +1,11 @@
 /** Schemas for creating and reading tasks. */
+
 import Type, { Optional } from "typebox";
 import { constants } from "../../base/constants/index.ts";
 import { type TaskField, type TaskFields, taskFieldList } from "../../base/task/fields.ts";
 import { taskStates } from "../../base/task/state.ts";
+import { duplicateRules, uniqueScopes } from "../../base/task/unique.ts";
+import { finalStates } from "../../base/webhooks.ts";
 import {
   apiField,
   exampleTime,
@@ -38,14 +41,14 @@ function schemaOf(field: TaskField) {
 
 const taskFieldSchemas = schemasOfTaskFields(taskFieldList) as OptionalFieldSchemas<TaskFields>;
 
-const { schedule, scheduledAt, workflow, step, ...optionFields } = taskFieldSchemas;
+const { schedule, scheduledAt, workflowId, workflowTask, ...optionFields } = taskFieldSchemas;
 
 /** The task fields without those that name the schedule or workflow that created a task. */
 export const taskOptionFields = optionFields;
 
 /** The fields that every way of creating a task accepts. */
 export const newTaskFields = {
-  command: apiField.queue("Name of the queue"),
+  queue: apiField.queue("Name of the queue"),
   payload: apiField.raw("Input for the worker, other than null"),
   priority: Optional(
     apiField.clamped(0, constants.priorityMax, "Higher priorities are claimed first; default 0"),
@@ -64,20 +67,20 @@ export const uniqueKeyField = plain(
 export const uniqueOptionFields = {
   uniqueFor: Optional(
     apiField.oneOf(
-      ["waiting", "unended"],
-      "Hold the key until the task is claimed (waiting) or has finished (unended, the default)",
+      uniqueScopes,
+      "Hold the key until the task is claimed (waiting) or has finished (unfinished, the default)",
     ),
   ),
   uniqueSeconds: Optional(apiField.duration("Minimum number of seconds to hold the key")),
-  onRepeat: Optional(
+  onDuplicate: Optional(
     apiField.oneOf(
-      ["first", "replace", "postpone", "refuse"],
-      "What to do if the key is held: keep the first task (default), replace it, postpone it, " +
+      duplicateRules,
+      "What to do if the key is held: keep the existing task (default), replace it, postpone it, " +
         "or reject the request",
     ),
   ),
-  latestSeconds: Optional(
-    apiField.duration("Maximum seconds that repeats may delay the first task"),
+  maxDelaySeconds: Optional(
+    apiField.duration("Maximum seconds that duplicates may delay the first task"),
   ),
 };
 
@@ -113,7 +116,7 @@ export const linkTaskBody = strictObject({
       maximum: constants.linkSecondsMax,
     }),
   ),
-  shows: Optional(
+  scope: Optional(
     apiField.oneOf(
       ["task", "progress"],
       "task (default): the whole task; progress: only its events, without payload and result",
@@ -125,11 +128,10 @@ export const taskIdField = apiField.uuid("Task ID: UUID version 7, or 8 with an 
 
 export const exampleTask = {
   id: "01890a5d-ac96-774b-bcce-b30209900000",
-  command: "mail",
+  queue: "mail",
   payload: { to: "ada@example.org" },
   priority: 0,
   state: "leased",
-  status: "IN_PROGRESS",
   attempts: 1,
   maxAttempts: 5,
   workerId: "sender-1",
@@ -142,16 +144,16 @@ export const exampleTask = {
 
 export const exampleResult = {
   taskId: exampleTask.id,
-  status: "COMPLETED",
+  state: "completed",
   result: { sent: true },
-  completedAt: exampleTime,
+  finishedAt: exampleTime,
 };
 
 export const attemptSchema = Type.Object({
   number: apiField.count("Number of the attempt, starting at 1"),
   workerId: apiField.string("The worker that held the lease"),
   startedAt: apiField.time("When the task was claimed"),
-  endedAt: apiField.time("When the attempt finished"),
+  finishedAt: apiField.time("When the attempt finished"),
   outcome: apiField.oneOf(
     ["completed", "failed", "nacked", "lease_expired", "canceled"],
     "How the attempt finished",
@@ -163,7 +165,7 @@ export const taskSchema = namedObject(
   "Task",
   {
     id: taskIdField,
-    command: apiField.name("Name of the queue"),
+    queue: apiField.name("Name of the queue"),
     payload: Optional(apiField.json("The payload as it was sent")),
     payloadBase64: Optional(
       apiField.string("Replaces a payload that is not JSON (sent over gRPC)"),
@@ -171,10 +173,6 @@ export const taskSchema = namedObject(
     payloadBytes: Optional(apiField.count("Size in bytes of a payload that a list omits")),
     priority: apiField.integer("Higher priorities are claimed first", { minimum: 0, maximum: 9 }),
     state: apiField.oneOf(taskStates, "Lifecycle state"),
-    status: apiField.oneOf(
-      ["PENDING", "IN_PROGRESS", "COMPLETED", "FAILED"],
-      "codeQ's name for the state",
-    ),
     attempts: apiField.count("Number of attempts so far"),
     maxAttempts: Type.Integer({ minimum: 1, description: "Maximum number of attempts" }),
     workerId: Optional(apiField.string("The worker that last claimed the task")),
@@ -192,7 +190,7 @@ export const taskSchema = namedObject(
     ),
     progressText: Optional(apiField.string("The worker's description of its progress")),
     progressAt: Optional(apiField.time("When the worker last reported progress")),
-    attemptList: Optional(
+    attemptHistory: Optional(
       apiField.list(attemptSchema, "The last 20 attempts; absent if the first one succeeded"),
     ),
     tenantId: apiField.string("The tenant that owns the task"),
@@ -208,7 +206,7 @@ export const taskSchema = namedObject(
     duplicate: Optional(
       apiField.boolean("True if the idempotency or unique key matched an existing task"),
     ),
-    outcome: Optional(apiField.string("For a unique task: created, first, replaced or postponed")),
+    outcome: Optional(apiField.string("For a unique task: created, kept, replaced or postponed")),
     results: Optional(
       Type.Unsafe<unknown>({
         type: "object",
@@ -223,12 +221,12 @@ export const resultSchema = namedObject(
   "Result",
   {
     taskId: taskIdField,
-    status: apiField.oneOf(["COMPLETED", "FAILED"], "Whether the task succeeded"),
+    state: apiField.oneOf(finalStates, "The task's final state"),
     result: Optional(apiField.json("The result as it was sent")),
     resultBase64: Optional(apiField.string("Replaces a result that is not JSON (sent over gRPC)")),
     artifacts: Optional(apiField.list(apiField.json("An artifact"), "The worker's artifacts")),
     error: Optional(apiField.string("Why the task failed")),
-    completedAt: apiField.time("When the task finished"),
+    finishedAt: apiField.time("When the task finished"),
   },
   exampleResult,
 );
@@ -268,9 +266,9 @@ export const taskLinkSchema = namedObject(
   "TaskLink",
   {
     link: apiField.string("Grants read access to the task as the query parameter `link`"),
-    until: apiField.time("When the link expires"),
+    expiresAt: apiField.time("When the link expires"),
   },
-  { link: "AVx1Yb0u4gx1AYkKXayWd0u8", until: "2026-03-05T08:19:10.011Z" },
+  { link: "AVx1Yb0u4gx1AYkKXayWd0u8", expiresAt: "2026-03-05T08:19:10.011Z" },
 );
 
 export const taskLogSchema = namedObject(

@@ -26,7 +26,7 @@ const holderFields = {
 };
 
 export const claimTaskBody = strictObject({
-  commands: Optional(
+  queues: Optional(
     Type.Array(apiField.queue("Name of a queue"), {
       maxItems: constants.claimQueues,
       description: "Queues to claim from; default: all that the token allows",
@@ -76,7 +76,7 @@ export const abandonBody = strictObject(holderFields);
 
 export const nackBody = strictObject({
   delaySeconds: Optional(apiField.delay("Seconds until the retry; default: the task's backoff")),
-  reason: Optional(
+  error: Optional(
     plain(Type.String({ maxLength: constants.reasonBytes, description: "Why the attempt failed" })),
   ),
   postpone: Optional(
@@ -96,10 +96,10 @@ const artifact = plain(
 );
 
 export const settleTaskBody = strictObject({
-  status: apiField.oneOf(["COMPLETED", "FAILED"], "Whether the task succeeded"),
+  state: apiField.oneOf(["completed", "failed"], "Whether the task succeeded"),
   result: Optional(apiField.raw("The task's output")),
   error: Optional(
-    plain(Type.String({ minLength: 1, description: "The error; required with FAILED" })),
+    plain(Type.String({ minLength: 1, description: "The error; required with the state failed" })),
   ),
   artifacts: Optional(
     Type.Array(artifact, { maxItems: constants.artifacts, description: "Files to attach" }),
@@ -138,17 +138,17 @@ export const heartbeatSchema = namedObject(
 
 export const abandonedSchema = namedObject(
   "Abandoned",
-  { status: apiField.oneOf(["requeued"], "The task is ready again") },
-  { status: "requeued" },
+  { state: apiField.oneOf(["ready", "delayed"], "delayed: the task was abandoned repeatedly") },
+  { state: "ready" },
 );
 
 export const nackedSchema = namedObject(
   "Nacked",
   {
-    status: apiField.oneOf(["requeued", "dlq"], "dlq: no attempts are left and the task is dead"),
+    state: apiField.oneOf(["ready", "delayed", "dead"], "dead: no attempts are left"),
     delaySeconds: apiField.number("Seconds until the task is ready again"),
   },
-  { status: "requeued", delaySeconds: 4.25 },
+  { state: "delayed", delaySeconds: 4.25 },
 );
 
 const taskId = apiField.string("The task ID from the request");

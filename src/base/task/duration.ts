@@ -21,6 +21,11 @@ export const durationPattern = `^(?=.)${Object.keys(units)
 
 const durationRegExp = new RegExp(durationPattern, "u");
 
+/** Returns whether a field with this name holds a duration, such as `delaySeconds` or `seconds`. */
+export function isDurationName(name: string): boolean {
+  return name.endsWith("Seconds") || name === "seconds";
+}
+
 /**
  * Parses a duration string. Each unit may appear once, and larger units come first.
  * @returns the number of seconds, or null if the text is not a duration

@@ -23,10 +23,10 @@ export interface TaskFields {
   readonly schedule?: string;
   /** The time for which the task was scheduled (RFC 3339), even if it was created later. */
   readonly scheduledAt?: string;
-  /** Key of the workflow that the task belongs to. */
-  readonly workflow?: string;
+  /** ID of the workflow that the task belongs to. */
+  readonly workflowId?: string;
   /** Name of the task in its workflow. */
-  readonly step?: string;
+  readonly workflowTask?: string;
   /** Lease duration in seconds if the worker does not specify one, 1..86,400. */
   readonly leaseSeconds?: number;
   /** How the delay grows from attempt to attempt. */
@@ -53,7 +53,7 @@ export interface TaskFields {
    * The entity that the task belongs to, such as a customer or an account. Per-key limits apply to
    * it, and a queue serves its keys round robin. 1..128 visible ASCII characters.
    */
-  readonly key?: string;
+  readonly fairnessKey?: string;
   /** The amount that the task consumes of its rate limits, 1..1,000,000,000. Default 1. */
   readonly cost?: number;
 }
@@ -112,6 +112,8 @@ interface FieldSpec {
   readonly create: number;
   /** Field number in Task (proto/workerpb.proto). */
   readonly task: number;
+  /** The name in the .proto files, unless it is the field's name in snake case. */
+  readonly protoName?: string;
   /** Whether a create with the same idempotency key and a different value is a conflict. */
   readonly isCompared: boolean;
   /** The option of `quorumq enqueue`. */
@@ -216,19 +218,21 @@ export const taskFields: {
     flag: "--scheduled-at <time>",
     doc: "Time for which the task was scheduled",
   },
-  workflow: {
+  workflowId: {
+    protoName: "workflow",
     form: "text",
     names: "nothing",
-    kind: "a workflow's key",
+    kind: "a workflow's ID",
     charsMax: 128,
     pattern: "^[A-Za-z0-9._:-]+$",
     create: 32,
     task: 32,
     isCompared: false,
     flag: "--workflow <key>",
-    doc: "Key of the workflow that the task belongs to",
+    doc: "ID of the workflow that the task belongs to",
   },
-  step: {
+  workflowTask: {
+    protoName: "step",
     form: "text",
     names: "nothing",
     kind: "a task's name in its workflow",
@@ -308,7 +312,8 @@ export const taskFields: {
     flag: "--max-crashes <n>",
     doc: "Consecutive lease expirations after which the task is dead",
   },
-  key: {
+  fairnessKey: {
+    protoName: "key",
     form: "text",
     names: "nothing",
     kind: "visible ASCII",
@@ -441,5 +446,5 @@ function isValidString(
 
 /** Returns the field's name in the .proto files and in gRPC errors, such as `trace_parent`. */
 export function protoNameOf(field: TaskField): string {
-  return field.name.replace(/[A-Z]/gu, (letter) => `_${letter.toLowerCase()}`);
+  return field.protoName ?? field.name.replace(/[A-Z]/gu, (letter) => `_${letter.toLowerCase()}`);
 }

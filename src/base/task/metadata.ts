@@ -168,7 +168,7 @@ function findItem(metadata: Buffer, number: number): ByteReader | null {
 
 /** Returns the task field `key` without decoding the others; "" = none. */
 export function taskKeyIn(metadata: Buffer | null | undefined): string {
-  const input = metadata && findItem(metadata, taskFields.key.create);
+  const input = metadata && findItem(metadata, taskFields.fairnessKey.create);
   return input ? input.string(input.varint()) : "";
 }
 

@@ -44,7 +44,7 @@ export interface QueueSettings
   /** URL to call when a task without its own webhook finishes. */
   readonly webhook?: string;
   /** The final states that trigger the webhook. Default: all. */
-  readonly webhookEnds?: readonly FinalState[];
+  readonly webhookStates?: readonly FinalState[];
   /** Priorities allowed for new tasks, 0..9; codeQ's 10 counts as 9. Default: all. */
   readonly priorities?: readonly number[];
   /** Queue that receives a copy of each dead task. */
@@ -121,7 +121,7 @@ const jsonSettingNames = [
   "breakerSeconds",
   "copyTo",
   "webhook",
-  "webhookEnds",
+  "webhookStates",
   "priorities",
   "deadLetterQueue",
   "ordered",
@@ -131,6 +131,12 @@ const jsonSettingNames = [
   // See webhook-secrets.ts.
   "secretTurn",
 ] as const;
+
+/** `webhookStates` has this name in rows, in the log and in ETags. */
+const storedStatesName = "webhookEnds";
+const storedJsonNames = jsonSettingNames.map((name) =>
+  name === "webhookStates" ? storedStatesName : name,
+);
 
 /** The settings that are also task fields. */
 export const queueSettingFields: readonly TaskField[] = taskFieldList.filter(
@@ -182,7 +188,10 @@ const flagJson = 0x2000;
  */
 export function encodeQueueSettings(settings: QueueSettings): Buffer {
   const { maxAttempts = 0, limits: names = [], keyWeights = [], ...rest } = settings;
-  const json = JSON.stringify(settings, [...jsonSettingNames]);
+  const json = JSON.stringify(
+    { ...settings, [storedStatesName]: settings.webhookStates },
+    storedJsonNames,
+  );
   const isField = ([name]: readonly [string, unknown]) =>
     !jsonSettingNames.some((other) => other === name);
   const fields: TaskFields = Object.fromEntries(Object.entries(rest).filter(isField));
@@ -220,7 +229,8 @@ export function decodeQueueSettings(bytes: Buffer): QueueSettings {
 /** @throws DecodeError */
 function parseJsonSettings(text: string): QueueSettings {
   try {
-    return JSON.parse(text) as QueueSettings;
+    const { [storedStatesName]: webhookStates, ...others } = JSON.parse(text);
+    return webhookStates === undefined ? others : { ...others, webhookStates };
   } catch {
     throw new DecodeError("malformed queue settings");
   }

@@ -56,7 +56,7 @@ export async function runQueueSet(
     ...(copyTo !== undefined && { copyTo }),
     ...(webhook !== undefined && { webhook }),
     // The server validates the values.
-    ...(webhookEnd !== undefined && { webhookEnds: webhookEnd as readonly FinalState[] }),
+    ...(webhookEnd !== undefined && { webhookStates: webhookEnd as readonly FinalState[] }),
     ...(onDead !== undefined && { onDead }),
     ...(ordered !== undefined && { ordered }),
     ...(priorities !== undefined && { priorities: priorities.map(priorityOf) }),

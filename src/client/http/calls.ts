@@ -7,6 +7,7 @@ import { formatTaskId } from "../../base/task/id.ts";
 import { pickQueueSettings } from "../../base/task/queue-settings.ts";
 import { pickUniqueFields } from "../../base/task/unique.ts";
 import { checkTaskOptions, withoutNulls } from "../check-options.ts";
+import { withCurrentTaskNames } from "../deprecated-fields.ts";
 import { describeThrown } from "../error-text.ts";
 import { invalidArgument, QuorumQError, TaskWaits } from "../errors.ts";
 import type { TaskOptions } from "../producer/create-input.ts";
@@ -131,7 +132,8 @@ function taskCalls(http: HttpRequester): HttpTasks & HttpUniques {
         task instanceof QuorumQError ? { kind: "refused", error: task } : { kind: "created", task },
       );
     },
-    async createUnique(queue, payload, options) {
+    async createUnique(queue, payload, given) {
+      const options = withCurrentTaskNames(given);
       checkPayload(payload);
       checkTaskOptions(options);
       const { priority, maxAttempts, delaySeconds } = options;
@@ -178,7 +180,8 @@ function checkPayload(payload: unknown): void {
   }
 }
 
-function createBody(command: string, payload: unknown, options: TaskOptions): string {
+function createBody(command: string, payload: unknown, given: TaskOptions): string {
+  const options = withCurrentTaskNames(given);
   checkTaskOptions(options);
   checkPayload(payload);
   const { priority, maxAttempts, idempotencyKey } = options;
@@ -371,7 +374,8 @@ function scheduleCalls(http: HttpRequester): HttpSchedules {
   const pathOf = (name: string) => encodePath`/v1/schedules/${name}`;
   const listSchedules = http.lister("schedulePage", "/v1/schedules");
   return {
-    async setSchedule(name, queue, payload, options) {
+    async setSchedule(name, queue, payload, given) {
+      const options = withCurrentTaskNames(given);
       checkTaskOptions(options, scheduleNames);
       const own = pick(options, "priority", "maxAttempts", ...runNames);
       const fields = { command: queue, ...own, ...pickTaskFields(options), ...ruleBody(options) };
@@ -459,7 +463,7 @@ function randomBytes(http: HttpRequester, size: number): Buffer {
 }
 
 function workflowBody(fields: object, tasks: readonly WorkflowItem[]): string {
-  const items = tasks.map((task) => {
+  const items = tasks.map(withCurrentTaskNames).map((task) => {
     checkTaskOptions(task, ["name", "after"]);
     const { name, queue: command, payload, priority, maxAttempts, delaySeconds } = task;
     const after = task.after?.map((on) =>

@@ -40,16 +40,16 @@ export class UniqueCalls {
   /** @param body - the task as JSON */
   send(body: string, options: UniqueOptions): Promise<UniqueRecord> {
     const { http } = this;
-    const { timeoutMs, onRepeat, uniqueSeconds = 0 } = options;
+    const { timeoutMs, onDuplicate, uniqueSeconds = 0 } = options;
     const nowMs = http.clock.monotonicMs();
     const deadlineMs = http.deadlineOf(options);
     // A retry finds the task of the first attempt only if that is sure to hold the key still. With
     // `refuse` it would conflict with that task.
-    const isRepeatable = onRepeat !== "refuse" && nowMs + uniqueSeconds * 1000 > deadlineMs;
+    const isRepeatable = onDuplicate !== "reject" && nowMs + uniqueSeconds * 1000 > deadlineMs;
     const isAlone =
       options.signal !== undefined ||
       // If a batch's response has no capacity for a postponed task, the outcome is unknown.
-      onRepeat === "postpone" ||
+      onDuplicate === "postpone" ||
       body.length > constants.clientMergedCallChars ||
       nowMs < this.aloneUntilMs;
     if (isAlone)

@@ -75,7 +75,7 @@ export interface EncodedOptions {
    * all have idempotency keys, or all are unique.
    */
   readonly group: string;
-  /** The tasks' `key` field, or "" if they have none. */
+  /** The tasks' `fairnessKey` field, or "" if they have none. */
   readonly key: string;
   /** Equal for the tasks of one queue and key, which are sent in order; "" if they have no key. */
   readonly orderKey: string;
@@ -100,7 +100,7 @@ export function encodeOptions(queue: string, options: TaskOptions, clock: Clock)
   const group = isKeyed
     ? keyedGroup
     : `${shared.priority}${queue} ${fields ? serializeRules(fields) : ""}`;
-  const key = fields?.key ?? "";
+  const key = fields?.fairnessKey ?? "";
   return {
     fields: encodeTaskFields(shared, fields),
     group,
@@ -124,7 +124,7 @@ function encodeUnique(
   const shared = encodeTaskFields(sharedInput(queue, whole, picked, clock), picked);
   const fields = withUniqueFields(shared, unique, Math.ceil(delaySeconds * 1000));
   // A replacement that is sent again must not replace a later one.
-  const orderKey = unique.onRepeat === "replace" ? `${queue}\0${unique.uniqueKey}` : "";
+  const orderKey = unique.onDuplicate === "replace" ? `${queue}\0${unique.uniqueKey}` : "";
   return { fields, group: uniqueGroup, key: "", orderKey };
 }
 

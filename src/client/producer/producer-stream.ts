@@ -26,6 +26,7 @@ import {
   writeTaskId,
 } from "../../base/task/id.ts";
 import { checkTaskOptions, withoutNulls } from "../check-options.ts";
+import { withCurrentTaskNames } from "../deprecated-fields.ts";
 import { producerClosed, QuorumQError } from "../errors.ts";
 import {
   type ConnectOptions,
@@ -188,7 +189,7 @@ class RawProducerStream implements ProducerStream {
   }
 
   encodeOptions(queue: string, given: TaskOptions): EncodedOptions {
-    const options = withoutNulls(given);
+    const options = withCurrentTaskNames(withoutNulls(given));
     checkTaskOptions(options);
     return encodeOptions(queue, options, this.connection.effects.clock);
   }

@@ -1,9 +1,11 @@
 /** The arguments of a handler, and how its return value or error becomes a settlement. */
+
 import type { ReceivedTask } from "../../api/protobuf/task-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { DependencyResult } from "../../base/task/dependency-results.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
+import { type DeprecatedTaskFields, withOldTaskFields } from "../deprecated-fields.ts";
 import { describeThrown } from "../error-text.ts";
 import { FailTask, PostponeTask, QuorumQError, RetryTask, TaskWaits } from "../errors.ts";
 import { warnDataLoss } from "../json-loss.ts";
@@ -22,7 +24,7 @@ export type WorkerTask<Tasks extends object = AnyTasks> = {
 }[QueueOf<Tasks>];
 
 /** A claimed task of one specific queue. */
-export interface TaskOf<Queue extends string, Payload> extends TaskFields {
+export interface TaskOf<Queue extends string, Payload> extends TaskFields, DeprecatedTaskFields {
   readonly id: string;
   readonly queue: Queue;
   /** The payload's bytes exactly as enqueued; empty for a null payload. */
@@ -161,7 +163,7 @@ export function toWorkerTask(task: ReceivedTask, reporter: ProgressReporter): Wo
     progress: (share, text = "") => reporter.progress(share, text),
     log: (line) => reporter.log(line),
   };
-  return task.fields === null ? view : Object.assign(view, task.fields);
+  return task.fields === null ? view : withOldTaskFields(Object.assign(view, task.fields));
 }
 
 const noResults: TaskOutcomes = Object.freeze({});

@@ -32,7 +32,7 @@ export function findHealthIssues({
   queues,
 }: HealthInput): readonly HealthIssue[] {
   const cluster = { text: "View the cluster", href: routeHref(["cluster"]) };
-  const names = unserved.map(({ command }) => `queue ${command}: `);
+  const names = unserved.map(({ queue: command }) => `queue ${command}: `);
   const ofCluster = problems
     .filter((text) => !names.some((name) => text.startsWith(name)))
     .map((text): HealthIssue => {
@@ -41,10 +41,10 @@ export function findHealthIssues({
         /^((?:(?:node|shard) \S+: )?.*?): (.*)$/su.exec(text) ?? [];
       return { kind: "problem", title: capital(title), why: capital(why), next: cluster };
     });
-  const idle = new Set(unserved.map(({ command }) => command));
+  const idle = new Set(unserved.map(({ queue: command }) => command));
   const ofQueues = [
     ...unserved.map(unservedIssue),
-    ...queues.flatMap((queue) => queueIssues(queue, idle.has(queue.command))),
+    ...queues.flatMap((queue) => queueIssues(queue, idle.has(queue.queue))),
   ];
   return [...ofCluster, ...shorten(ofQueues)].sort((a, b) => rank(a) - rank(b));
 }
@@ -59,17 +59,17 @@ function queueLink(command: string): HealthIssue["next"] {
   return { text: `View ${command}`, href: routeHref(["queues", command]) };
 }
 
-function unservedIssue({ command, ready, ageMs }: UnservedQueueJson): HealthIssue {
+function unservedIssue({ queue: command, ready, ageMs }: UnservedQueueJson): HealthIssue {
   const title = `No worker is claiming from ${command}`;
   const why = `${plural(ready, "task")}, the oldest for ${span(ageMs)}. Start a worker for this queue.`;
   return { kind: "problem", title, why, next: queueLink(command) };
 }
 
 function queueIssues(queue: QueueJson, isUnserved: boolean): HealthIssue[] {
-  const { command, ready, dead, oldestReadyAgeMs } = queue;
+  const { queue: command, ready, dead, oldestReadyAgeMs } = queue;
   const next = queueLink(command);
   const found: HealthIssue[] = [];
-  if (queue.restsUntil !== undefined) {
+  if (queue.breakerOpenUntil !== undefined) {
     const why =
       "Too many consecutive tasks failed. One task is tried when the breaker becomes half-open.";
     found.push({ kind: "problem", title: `The circuit breaker of ${command} is open`, why, next });

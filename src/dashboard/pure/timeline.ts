@@ -34,7 +34,7 @@ export function phasesOf(task: TaskJson, nowMs: number): readonly Phase[] {
     addPhase("waiting", fromMs);
     addPhase(
       "running",
-      attempt.endedAt === undefined ? endMs : Date.parse(attempt.endedAt),
+      attempt.finishedAt === undefined ? endMs : Date.parse(attempt.finishedAt),
       attempt,
     );
   }
@@ -45,7 +45,8 @@ export function phasesOf(task: TaskJson, nowMs: number): readonly Phase[] {
 
 /** Returns the attempt history, or the current attempt if there is no history. */
 export function attemptsOf(task: TaskJson): readonly AttemptJson[] {
-  if (task.attemptList !== undefined && task.attemptList.length > 0) return task.attemptList;
+  if (task.attemptHistory !== undefined && task.attemptHistory.length > 0)
+    return task.attemptHistory;
   if (task.state !== "leased") return [];
   // `updatedAt` is the claim time, because a heartbeat changes only the lease.
   return [

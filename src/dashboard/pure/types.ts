@@ -15,7 +15,7 @@ export type OverviewJson = Omit<FullOverview, "node" | "ok" | "paused" | "leader
   Partial<Pick<FullOverview, "disks">>;
 export type ClusterNodeJson = Static<typeof cluster.clusterNodeSchema>;
 export type RaftGroupJson = Static<typeof cluster.raftGroupSchema>;
-export type HealthWarningJson = Static<typeof cluster.healthSchema>["findings"][number];
+export type HealthWarningJson = Static<typeof cluster.healthSchema>["warnings"][number];
 export type WorkersJson = Static<typeof cluster.workersSchema>;
 export type QueueJson = Static<typeof queueStatsSchema>;
 export type TaskJson = Static<typeof tasks.taskSchema>;

@@ -1,6 +1,7 @@
 /** Validates the fields that clients send. Over gRPC, out-of-range numbers are clamped. */
 
 import type { CreateFrame } from "../../api/protobuf/create-coder.ts";
+import { toUniqueProto } from "../../api/protobuf/unique-names.ts";
 import { exceedsBytes } from "../../base/bytes.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
@@ -160,8 +161,9 @@ const taskFieldErrors: ReadonlyMap<TaskField, QueueError> = new Map(
 
 const uniqueErrors: ReadonlyMap<UniqueFault, QueueError> = new Map(
   Object.values(uniqueFaults).map((fault) => {
-    const snakeCase = (text: string) => text.replace(/[A-Z]/gu, (one) => `_${one.toLowerCase()}`);
-    return [fault, fieldError(snakeCase(fault[0]), snakeCase(fault[1]))];
+    const onWire = (text: string) =>
+      text.replace(/\w+/gu, toUniqueProto).replace(/[A-Z]/gu, (one) => `_${one.toLowerCase()}`);
+    return [fault, fieldError(onWire(fault[0]), onWire(fault[1]))];
   }),
 );
 

@@ -86,8 +86,8 @@ function resolveWebhookQueue(call: HttpCall): HttpCall {
     }
   }
   // Ignoring it, as codeQ's dialect ignores unknown parameters, would affect ordinary queues.
-  if ((request.query as Values)["command"] !== webhookQueue) return call;
-  throw fieldError("command", `must not be ${webhookQueue} in the query of this route`);
+  if ((request.query as Values)["queue"] !== webhookQueue) return call;
+  throw fieldError("queue", `must not be ${webhookQueue} in the query of this route`);
 }
 
 /** Returns whether the caller is an admin of all queues of the tenant. */

@@ -203,6 +203,8 @@ declare module "fastify" {
     heldBytes: number;
     /** Lets the tenant's next large batch start. Null unless the request is one. */
     endBatch: (() => void) | null;
+    /** Set if the response must use old names (deprecated/). */
+    oldCaller: { translateEvent(json: string): string } | null;
   }
 }
 

@@ -148,7 +148,7 @@ export function handleUnknownRoutes(app: FastifyInstance, context: HttpContext):
   const known: { readonly path: RegExp; readonly methods: Set<string> }[] = [];
   const bySource = new Map<string, Set<string>>();
   app.addHook("onRoute", ({ url, method }) => {
-    const source = `^${url.replace(/[.]/gu, "\\.").replace(/:[a-z]+/gu, "[^/]+")}$`;
+    const source = `^${url.replace(/[.]/gu, "\\.").replace(/:\w+/gu, "[^/]+")}$`;
     let methods = bySource.get(source);
     if (methods === undefined) {
       methods = new Set(["OPTIONS"]);

@@ -101,11 +101,11 @@ export function isNotFoundError(error: unknown): boolean {
 }
 
 /** The path parameter of the routes that manage one queue. */
-export const queueParameter = { command: apiField.managedQueue("Name of the queue") };
+export const queueParameter = { queue: apiField.managedQueue("Name of the queue") };
 
 /** Returns the queue in the path. */
 export function requestedQueue(call: HttpCall): string {
-  return pathParameter(call, "command");
+  return pathParameter(call, "queue");
 }
 
 /** Returns the name under which the caller knows a queue; see `resolveWebhookQueue`. */
@@ -142,7 +142,7 @@ export function requireCallableUrl(
 }
 
 interface NewTaskBody {
-  readonly command: string;
+  readonly queue: string;
   readonly payload: RawJson;
   readonly priority?: number;
   readonly maxAttempts?: number;
@@ -163,20 +163,20 @@ export function validateNewTask(
 }
 
 /**
- * Rejects a `key` on a task that cannot be stored in its key's home shard, if its queue needs that.
+ * Rejects a `fairnessKey` on a task that cannot be stored in its key's home shard, if its queue needs that.
  * @param what - the kind of task, in the plural
  * @param path - the task's path in its request, or ""
  */
 export function rejectOrderedKey(
   { deps, tenant }: HttpCall,
-  { command, key }: { readonly command: string; readonly key?: string },
+  { queue, fairnessKey }: { readonly queue: string; readonly fairnessKey?: string },
   what: string,
   path = "",
 ): void {
-  if (key === undefined) return;
-  if (!keepsKeyOrder(command, (queue) => deps.router.queueSettings(tenant, queue))) return;
-  const rule = `is not allowed for ${what}, because the queue ${command} is ordered or feeds one that is`;
-  throw fieldError(fieldPath(path, "key"), `${rule}: omit it, or create an ordinary task`);
+  if (fairnessKey === undefined) return;
+  if (!keepsKeyOrder(queue, (name) => deps.router.queueSettings(tenant, name))) return;
+  const rule = `is not allowed for ${what}, because the queue ${queue} is ordered or feeds one that is`;
+  throw fieldError(fieldPath(path, "fairnessKey"), `${rule}: omit it, or create an ordinary task`);
 }
 
 export function priorityOf({ priority = 0 }: NewTaskBody): number {
@@ -186,7 +186,7 @@ export function priorityOf({ priority = 0 }: NewTaskBody): number {
 /** Returns the `maxAttempts` of the task's record; see `resolveMaxAttempts`. */
 export function maxAttemptsOf({ context, deps, tenant }: HttpCall, body: NewTaskBody): number {
   const { maxAttemptsDefault } = context.options;
-  const inherited = deps.router.inheritedAttempts(tenant, body.command, maxAttemptsDefault);
+  const inherited = deps.router.inheritedAttempts(tenant, body.queue, maxAttemptsDefault);
   return clampOrDefault(body.maxAttempts, constants.maxAttemptsMax, inherited);
 }
 

@@ -1,13 +1,14 @@
 /** Generates the OpenAPI 3.1 document from the route declarations. */
+
 import type Type from "typebox";
 import { identityRoles } from "../../api/schemas/cluster.ts";
 import { errorSchema } from "../../api/schemas/common.ts";
 import type { TokenRole } from "../../auth/token-entries.ts";
+import { durationPattern, isDurationName } from "../../base/task/duration.ts";
 import type { HttpRoute, ResponseFormat } from "./route.ts";
 
-const introduction = `QuorumQ is a durable task queue. Every route under /v1 is also served under /v1/codeq for
-codeQ's clients. There, \`payload\` in a response is a string that contains JSON, unknown fields are ignored, and values
-out of range are clamped. In a request, \`null\` for an optional field means that the field is absent.
+const introduction = `QuorumQ is a durable task queue. In a request, \`null\` for an optional field means that the field is
+absent, and a number of seconds may be written as a duration such as "5m" or "1h30m".
 Send the token as \`Authorization: Bearer <token>\`; a node without tokens requires none.`;
 
 const roleGroups: Readonly<Record<string, readonly TokenRole[]>> = {
@@ -24,13 +25,16 @@ export function createOpenApi(routes: readonly HttpRoute[], version: string): st
     const path = pattern.replace(/:(\w+)/gu, "{$1}");
     paths[path] = {
       ...(route.mount === "root" && { servers: [{ url: "/", description: "Without a prefix" }] }),
+      ...(route.mount === "codeq" && {
+        servers: [{ url: "/v1/codeq", description: "For codeQ's clients" }],
+      }),
       ...paths[path],
       [method.toLowerCase()]: operationOf(route),
     };
   }
   const error = (description: string) => ({ description, ...contentOf(errorSchema) });
   const responses = {
-    Refused: error("The request was rejected; `code` gives the reason"),
+    Rejected: error("The request was rejected; `code` gives the reason"),
     Failed: error("The node cannot handle the request now; see `code` and Retry-After"),
     Redirect: error("Another node leads the shard; Location has its URL"),
   };
@@ -43,10 +47,7 @@ export function createOpenApi(routes: readonly HttpRoute[], version: string): st
       description: introduction,
       license: { name: "Apache-2.0", identifier: "Apache-2.0" },
     },
-    servers: [
-      { url: "/v1", description: "Strict validation" },
-      { url: "/v1/codeq", description: "Compatible with codeQ's clients" },
-    ],
+    servers: [{ url: "/v1" }],
     tags: [...new Set(routes.map(({ tag }) => tag))],
     security: [{ token: [] }, {}],
     paths: extractComponents(paths, schemas),
@@ -81,7 +82,7 @@ function operationOf(route: HttpRoute) {
     const [other, description] = alternative;
     responses[other] = { description, ...contentOf(other === 204 ? null : format) };
   }
-  responses["4XX"] = { $ref: "#/components/responses/Refused" };
+  responses["4XX"] = { $ref: "#/components/responses/Rejected" };
   if (role !== "none") {
     if (body) responses["307"] = { $ref: "#/components/responses/Redirect" };
     responses["5XX"] = { $ref: "#/components/responses/Failed" };
@@ -135,21 +136,34 @@ function allowingNull(schema: RequestSchema, isOptional = false): RequestSchema 
   const { type, items, properties, required = [] } = schema;
   const fields = Object.entries(properties ?? {}).map(([name, field]) => [
     name,
-    allowingNull(field, !required.includes(name)),
+    allowingNull(allowingDuration(name, field), !required.includes(name)),
   ]);
   return {
     ...schema,
-    ...(isOptional && type !== undefined && { type: [type, "null"] }),
+    ...(isOptional && type !== undefined && { type: [type, "null"].flat() }),
     ...(isOptional && schema.enum && { enum: [...schema.enum, null] }),
     ...(items && { items: allowingNull(items) }),
     ...(properties && { properties: Object.fromEntries(fields) }),
   };
 }
 
+/** Returns a schema that also allows a string such as "5m", if the field holds a duration. */
+function allowingDuration(name: string, schema: RequestSchema) {
+  if (!isDurationName(name)) return schema;
+  return { ...schema, type: [schema.type, "string"], pattern: durationPattern };
+}
+
 function parametersOf({ pathSchemas, query = {}, headers = {} }: HttpRoute) {
   const describe = (location: string, parameters: object) =>
     Object.entries(parameters).map(([name, { description, required, ...schema }]) => {
-      return { name, in: location, description, schema, required: location === "path" || required };
+      const isRequired = location === "path" || required;
+      return {
+        name,
+        in: location,
+        description,
+        schema: allowingDuration(name, schema),
+        required: isRequired,
+      };
     });
   return [
     ...describe("path", pathSchemas),

@@ -4,7 +4,13 @@
  * document (openapi.ts) are all derived from that declaration, and so are its rights (authorize.ts).
  */
 
-import type { FastifyReply, FastifyRequest } from "fastify";
+import type {
+  FastifyReply,
+  FastifyRequest,
+  onRequestHookHandler,
+  preValidationHookHandler,
+  RouteOptions,
+} from "fastify";
 import type Type from "typebox";
 import type { Dialect } from "../../api/schemas/common.ts";
 import type { Identity, RequiredRole, Scope } from "../../auth/authenticator.ts";
@@ -31,6 +37,14 @@ export const routeTags = {
     name: "elections",
     description: "Leader election and resource ownership, with fencing tokens",
   },
+} as const;
+
+/** The prefixes under which a route is served, by its `mount`. */
+export const mountPrefixes = {
+  api: ["/v1", "/v1/codeq"],
+  root: [""],
+  codeq: ["/v1/codeq"],
+  everywhere: ["", "/v1", "/v1/codeq"],
 } as const;
 
 /** The rights that an admin needs to change something. */
@@ -124,8 +138,8 @@ export interface RouteSpec<
   readonly endpoint: `${"GET" | "POST" | "PUT" | "DELETE"} /${string}`;
   readonly summary: string;
 
-  /** Where the path is mounted, if not only under /v1 and /v1/codeq. */
-  readonly mount?: "root" | "everywhere";
+  /** Where the path is mounted, if not under both /v1 and /v1/codeq. */
+  readonly mount?: keyof typeof mountPrefixes;
 
   /** The role that the token needs; with "none", no token is required. */
   readonly role: RequiredRole | "none";
@@ -216,6 +230,12 @@ export interface HttpRoute<Service = unknown> extends RouteSpec {
   readonly pathSchemas: Readonly<Record<string, object>>;
   handle?(call: HttpCall<Service>): Promise<unknown>;
   respond?(call: HttpCall<Service>): void;
+}
+
+/** What Fastify runs for a route, at whichever path. */
+export interface RouteHooks extends Omit<RouteOptions, "url"> {
+  readonly onRequest: onRequestHookHandler;
+  readonly preValidation?: preValidationHookHandler;
 }
 
 /** The routes of a feature. Their handlers receive the service with the same name. */

@@ -1,7 +1,8 @@
 /**
  * Registers declared routes (route.ts) with Fastify. A request is authenticated first; then its
  * body is read and validated, its fields are authorized, and the handler runs. Each route is mounted
- * under /v1 and under /v1/codeq, with the matching dialect.
+ * under /v1 and under /v1/codeq, with the matching dialect. Routes know only the current names;
+ * deprecated/ translates the others.
  */
 
 import type {
@@ -31,6 +32,7 @@ import {
   tooManyBodies,
   tryHoldBody,
 } from "./context.ts";
+import { oldFieldsOf, withOldNames } from "./deprecated/index.ts";
 import { inSteps, serializeBody } from "./handler-tools.ts";
 import { authenticateLink } from "./links.ts";
 import {
@@ -38,6 +40,8 @@ import {
   type HttpRoute,
   type HttpRouteGroup,
   JsonText,
+  mountPrefixes,
+  type RouteHooks,
   type RouteSpec,
 } from "./route.ts";
 import { TaskSerializer } from "./task-json.ts";
@@ -74,8 +78,7 @@ export function addRoutes(
     const json = new TaskSerializer(context.reader, dialect);
     for (const { name, routes = [] } of groups) {
       for (const route of routes) {
-        const isMounted = prefix === "" ? route.mount !== undefined : route.mount !== "root";
-        if (isMounted) addRoute(app, route, { prefix, dialect, json, name, context, forwarding });
+        addRoute(app, route, { prefix, dialect, json, name, context, forwarding });
       }
     }
   }
@@ -101,9 +104,8 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
     declared.respond ?? ((call: HttpCall) => void runHandler(call, declared, mount.name));
   const localService = local.deps.services[mount.name];
   const forwardingService = forwarding.deps.services[mount.name];
-  app.route({
+  const options: RouteHooks = {
     method,
-    url: mount.prefix + path,
     ...(body && {
       schema: { body: forDialect(body, dialect) },
       bodyLimit: bodyLimitOf(route, local.options),
@@ -140,7 +142,12 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
       if (isPublic) respond(sent);
       else respondIfAuthorized(sent, respond);
     },
-  });
+  };
+  const { prefix } = mount;
+  const isMounted = mountPrefixes[declared.mount ?? "api"].some((one) => one === prefix);
+  const routes = isMounted ? [{ ...options, url: prefix + path }] : [];
+  for (const one of withOldNames(routes, { options, declared, prefix, context: local }))
+    app.route(one);
 }
 
 /** @throws QueueError if the request is rejected without a read */
@@ -235,7 +242,11 @@ function bodyParser(
   const { required = [], properties } = schema;
   const requiresBody = route.requiresBody ?? required.length > 0;
   const isBatch = route.item || required.some((name) => properties?.[name]?.items?.properties);
-  const fields = new Set([...fieldNamesOf(schema), ...fieldNamesOf(route.item)]);
+  const fields = new Set([
+    ...fieldNamesOf(schema),
+    ...fieldNamesOf(route.item),
+    ...oldFieldsOf(route),
+  ]);
   const rawField = ["payload", "result"].find((name) => fields.has(name)) ?? null;
   const shape: BodyShape = { fields, rawField, keepUnknown: dialect === "v1" };
   const isSized = route.item !== undefined && typeof route.bodyBytes === "string";

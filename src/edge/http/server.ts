@@ -134,6 +134,7 @@ function createApp(context: HttpContext, connections: HttpConnections): FastifyI
   app.decorateRequest("linkUntilMs", 0);
   app.decorateRequest("heldBytes", 0);
   app.decorateRequest("endBatch", null);
+  app.decorateRequest("oldCaller", null);
   const { httpBodiesBytes } = deps.router.nodeBudget.buffers;
   readBodies(app, Math.max(httpBodiesBytes, 2 * options.bodyBytes), requestBudget);
   handleErrors(app, context);

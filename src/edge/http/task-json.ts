@@ -59,8 +59,8 @@ export class TaskSerializer {
     // Webhook deliveries belong to the system tenant, in a queue named after the client's tenant.
     const isDelivery = task.tenant === systemTenant;
     const [queue, tenant] = isDelivery ? [webhookQueue, task.queue] : [task.queue, task.tenant];
-    let json = `{"id":"${task.id}","command":"${queue}",${payload}`;
-    json += `,"priority":${task.priority},"state":"${task.state}","status":"${statusOf(task.state)}"`;
+    let json = `{"id":"${task.id}","queue":"${queue}",${payload}`;
+    json += `,"priority":${task.priority},"state":"${task.state}"`;
     json += `,"attempts":${task.attempts},"maxAttempts":${task.maxAttempts}`;
     if (task.workerId !== "") json += `,"workerId":${JSON.stringify(task.workerId)}`;
     if (task.leaseUntilMs !== 0) json += `,"leaseUntil":"${formatTime(task.leaseUntilMs)}"`;
@@ -105,19 +105,19 @@ export class TaskSerializer {
       let json = `"${one.name}":{"taskId":"${one.taskId}","state":"${one.state}"`;
       if (one.result !== null && one.result.length > 0) json += `,${this.resultValue(one.result)}`;
       if (one.error !== "") json += `,"error":${JSON.stringify(one.error)}`;
-      return `${json}${one.isLeftOut ? ',"leftOut":true' : ""}}`;
+      return `${json}${one.isLeftOut ? ',"omitted":true' : ""}}`;
     });
     return `,"results":{${members.join()}}`;
   }
 
-  /** Serializes a result as {taskId, status, result?, error?, completedAt}. */
-  result(taskId: string, view: ResultView): string {
-    let json = `{"taskId":"${taskId}","status":"${view.status}"`;
+  /** Serializes a result as {taskId, state, result?, error?, finishedAt}. */
+  result(taskId: string, state: TaskState, view: Omit<ResultView, "status">): string {
+    let json = `{"taskId":"${taskId}","state":"${state}"`;
     const { result, artifacts } = splitResult(view.result);
     if (result !== null && result.length > 0) json += `,${this.resultValue(result)}`;
     if (artifacts !== "") json += `,"artifacts":${artifacts}`;
     if (view.error !== "") json += `,"error":${JSON.stringify(view.error)}`;
-    return `${json},"completedAt":"${formatTime(view.completedAtMs)}"}`;
+    return `${json},"finishedAt":"${formatTime(view.completedAtMs)}"}`;
   }
 
   /**
@@ -149,37 +149,19 @@ function historyMembers({ progress, attempts }: TaskHistoryView): string {
     ...(progress.text !== "" && { progressText: progress.text }),
     progressAt: formatTime(progress.atMs),
   };
-  const attemptList = attempts.map(({ number, outcome, startedMs, endedMs, worker, error }) => ({
+  const attemptHistory = attempts.map(({ number, outcome, startedMs, endedMs, worker, error }) => ({
     number,
     workerId: worker,
     startedAt: formatTime(startedMs),
-    endedAt: formatTime(endedMs),
+    finishedAt: formatTime(endedMs),
     outcome,
     ...(error !== "" && { error }),
   }));
-  return membersOf({ ...report, ...(attemptList.length > 0 && { attemptList }) });
+  return membersOf({ ...report, ...(attemptHistory.length > 0 && { attemptHistory }) });
 }
 
 /** Serializes an object's fields, each preceded by a comma. */
 function membersOf(fields: object): string {
   const json = JSON.stringify(fields);
   return json === "{}" ? "" : `,${json.slice(1, -1)}`;
-}
-
-/** Returns codeQ's name for a state. */
-function statusOf(state: TaskState): string {
-  switch (state) {
-    case "delayed":
-    case "ready":
-      return "PENDING";
-    case "leased":
-      return "IN_PROGRESS";
-    case "completed":
-      return "COMPLETED";
-    case "failed":
-    case "dead":
-    case "canceled":
-    case "expired":
-      return "FAILED";
-  }
 }

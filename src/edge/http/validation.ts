@@ -1,8 +1,12 @@
 /** Validation of bodies and query parameters. Every error names the field and the violated rule. */
+
 import type { Dialect } from "../../api/schemas/common.ts";
 import { QueueError } from "../../base/errors.ts";
+import { durationRule, isDurationName, parseDuration } from "../../base/task/duration.ts";
 import { checkNamedFields } from "./named-fields.ts";
 import type { HttpCall, RouteSpec } from "./route.ts";
+
+const wholeDurationRule = durationRule.replace("a number", "a whole number");
 
 /** Ajv's description of the first violation that it found. */
 export interface SchemaViolation {
@@ -34,12 +38,14 @@ export function toValidationError(
     rule = "is not a known field";
   } else if (keyword === "enum") {
     rule = `must be one of ${String(params["allowedValues"])}`;
+  } else if (keyword === "type" && isDurationName(field)) {
+    rule = `must be ${params["type"] === "integer" ? wholeDurationRule : durationRule}`;
   }
   if (field === "") return new QueueError("invalid_argument", `the body ${rule}`);
   return fieldError(field, rule);
 }
 
-/** Converts a JSON pointer such as `/commands/3` to `commands[3]`. */
+/** Converts a JSON pointer such as `/queues/3` to `queues[3]`. */
 function pathOf(pointer: string): string {
   return pointer
     .replace(/\/(\d+)(?=\/|$)/gu, "[$1]")
@@ -93,14 +99,19 @@ export function parseQuery(sent: unknown, route: RouteSpec, dialect: Dialect): o
   const query: Record<string, string> = {};
   for (const [name, value] of Object.entries(sent as object)) {
     if (route.query && Object.hasOwn(route.query, name)) {
-      if (route.rawQuery?.includes(name)) query[name] = String(value);
+      if (route.rawQuery?.includes(name)) query[name] = inSeconds(name, String(value));
       else if (typeof value !== "string") throw fieldError(name, "appears twice");
-      else if (value !== "" || dialect === "v1") query[name] = value;
+      else if (value !== "" || dialect === "v1") query[name] = inSeconds(name, value);
     } else if (dialect === "v1" && !route.ignoresUnknownQuery) {
       throw unknownParameter(name);
     }
   }
   return query;
+}
+
+/** Converts the value of a duration parameter to seconds. Other values stay as they are. */
+function inSeconds(name: string, value: string): string {
+  return isDurationName(name) ? String(parseDuration(value) ?? value) : value;
 }
 
 function unknownParameter(name: string): QueueError {

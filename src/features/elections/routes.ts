@@ -1,4 +1,4 @@
-/** HTTP routes of elections. "Notice" is the wire name of a notification. */
+/** HTTP routes of elections. */
 
 import { apiField, emptyBody } from "../../api/schemas/common.ts";
 import { constants } from "../../base/constants/index.ts";
@@ -115,8 +115,8 @@ export const electionRoutes = [
     response: [200, changedElectionsSchema, "The elections that changed"],
     async handle(call) {
       const { service, tenant, body } = call;
-      const known = body.elections.map(({ election, version = 0, noticesAfter = null }) => {
-        return { election, version, noticesAfter };
+      const known = body.elections.map(({ election, version = 0, notificationsAfter = null }) => {
+        return { election, version, noticesAfter: notificationsAfter };
       });
       requireNotificationAccess(
         call,
@@ -128,7 +128,7 @@ export const electionRoutes = [
         const response = electionResponse(view);
         if (newNotices.length === 0) return response;
         const head = JSON.stringify(response).slice(0, -1);
-        return new JsonText(`${head},"newNotices":[${newNotices.map(notificationJson)}]}`);
+        return new JsonText(`${head},"newNotifications":[${newNotices.map(notificationJson)}]}`);
       });
       return inSteps(call, serializeBody({ elections: await inSteps(call, encoding) }));
     },
@@ -181,7 +181,7 @@ export const electionRoutes = [
   }),
   route({
     id: "notifyHolder",
-    endpoint: "POST /elections/:election/notices",
+    endpoint: "POST /elections/:election/notifications",
     summary: "Send a notification to the holder of an election",
     role: "any",
     anyOf: { roles: ["producer", "worker"] },
@@ -201,8 +201,8 @@ export const electionRoutes = [
     },
   }),
   route({
-    id: "listNotices",
-    endpoint: "GET /elections/:election/notices",
+    id: "listNotifications",
+    endpoint: "GET /elections/:election/notifications",
     summary: "List an election's pending or failed notifications",
     role: "any",
     anyOf: notificationReaders,
@@ -218,28 +218,28 @@ export const electionRoutes = [
       const limit = limitOf(call);
       const options = { after: parseCount("after", after), isDead: dead === "true", limit };
       const notifications = await call.service.notices(call.tenant, election, options);
-      return new JsonText(`{"notices":[${notifications.map(notificationJson)}]}`);
+      return new JsonText(`{"notifications":[${notifications.map(notificationJson)}]}`);
     },
   }),
   route({
-    id: "settleNotices",
-    endpoint: "POST /elections/:election/notices/settle",
+    id: "settleNotifications",
+    endpoint: "POST /elections/:election/notifications/settle",
     summary: "Mark notifications as handled or as permanently failed",
     ...asCandidate,
     body: settleNotificationsBody,
-    example: { token: "45056", notices: [{ number: 7 }] },
+    example: { token: "45056", notifications: [{ number: 7 }] },
     bodyBytes: constants.electionItems * (constants.reasonBytes + 64),
     response: [200, settledNotificationsSchema, "The number of settled notifications"],
     async handle(call) {
       const election = requestedElection(call);
       const token = leaseTokenOf(call.body.token);
-      const items = call.body.notices.map(({ number, error = "" }) => ({ number, error }));
+      const items = call.body.notifications.map(({ number, error = "" }) => ({ number, error }));
       return { settled: await call.service.settleNotices(call.tenant, election, token, items) };
     },
   }),
   route({
     id: "depose",
-    endpoint: "POST /admin/elections/:election/depose",
+    endpoint: "POST /elections/:election/depose",
     summary: "End the holder's term, so that another candidate is elected",
     ...adminWrite,
     body: emptyBody,
@@ -252,8 +252,8 @@ export const electionRoutes = [
     },
   }),
   route({
-    id: "redriveNotices",
-    endpoint: "POST /admin/elections/:election/redrive",
+    id: "redriveNotifications",
+    endpoint: "POST /elections/:election/redrive",
     summary: "Redeliver the notifications whose handler failed",
     ...adminWrite,
     body: emptyBody,
@@ -262,7 +262,7 @@ export const electionRoutes = [
       const { service, tenant } = call;
       const election = requestedElection(call);
       const redrive = async () => ({ redriven: await service.redriveNotices(tenant, election) });
-      return audited(call, "redrive notices", { election }, redrive, (result) => result);
+      return audited(call, "redrive notifications", { election }, redrive, (result) => result);
     },
   }),
 ];
@@ -271,7 +271,7 @@ function requestedElection(call: HttpCall): string {
   return pathParameter(call, "election");
 }
 
-/** Anyone may watch an election, but its notifications need the rights of `listNotices`. */
+/** Anyone may watch an election, but its notifications need the rights of `listNotifications`. */
 function requireNotificationAccess(call: HttpCall, items: readonly { election: string }[]): void {
   if (items.length === 0) return;
   const reader = identityInAny(call, notificationReaders);
@@ -302,7 +302,7 @@ function campaignResult(
     ...(holder !== "" && { holder, token: String(token), value }),
     version,
     ...(isDeposed && { isDeposed }),
-    ...(askAgainMs > 0 && { askAgainMs }),
+    ...(askAgainMs > 0 && { retryAfterMs: askAgainMs }),
   };
 }
 
@@ -315,8 +315,8 @@ function electionResponse(view: ElectionView): ResponseOf<typeof electionSchema>
     ...(isDeposed && { isDeposed }),
     version,
     candidates,
-    notices,
-    deadNotices,
+    notifications: notices,
+    deadNotifications: deadNotices,
   };
 }
 

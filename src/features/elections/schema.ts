@@ -1,4 +1,4 @@
-/** Request and response schemas of elections. "Notice" is the wire name of a notification. */
+/** Request and response schemas of elections. */
 import Type, { Optional } from "typebox";
 import {
   apiField,
@@ -57,7 +57,7 @@ export const watchElectionsBody = strictObject({
   elections: batchOf("The elections to watch", {
     election,
     version: Optional(apiField.integer("The last version seen; default 0", safeRange)),
-    noticesAfter: Optional(
+    notificationsAfter: Optional(
       apiField.integer("Also return notifications with a higher number than this", safeRange),
     ),
   }),
@@ -78,7 +78,7 @@ export const notifyBody = strictObject({
 
 export const settleNotificationsBody = strictObject({
   token: apiField.token("Fencing token of the holder's term"),
-  notices: batchOf("The notifications to settle", {
+  notifications: batchOf("The notifications to settle", {
     number: apiField.integer("Sequence number of the notification", safeRange),
     error: Optional(
       plain(apiField.nonEmpty(constants.reasonBytes, "Why the handler failed permanently")),
@@ -104,8 +104,8 @@ const exampleElection = {
   ...exampleHolder,
   since: exampleTime,
   candidates: [{ candidate: "app-2:17~0b7d11c9a2f0", value: "app-2:8000" }],
-  notices: 0,
-  deadNotices: 0,
+  notifications: 0,
+  deadNotifications: 0,
 };
 
 const notificationSchema = Type.Object({
@@ -116,7 +116,7 @@ const notificationSchema = Type.Object({
 });
 
 export const campaignResultsSchema = namedObject(
-  "Standings",
+  "CampaignResults",
   {
     elections: list(
       Type.Object({
@@ -124,7 +124,7 @@ export const campaignResultsSchema = namedObject(
         isHolder: Optional(boolean("True if the candidate holds the election")),
         ...holderFields,
         version: Optional(version),
-        askAgainMs: Optional(
+        retryAfterMs: Optional(
           count("Milliseconds until the next try; if absent, watch for changes"),
         ),
         code: Optional(errorCodeField),
@@ -153,8 +153,8 @@ export const electionSchema = namedObject(
       Type.Object({ candidate: string("Name of the candidate"), value: string("Its value") }),
       "The waiting candidates",
     ),
-    notices: count("Number of notifications that await a handler"),
-    deadNotices: count("Number of notifications whose handler failed"),
+    notifications: count("Number of notifications that await a handler"),
+    deadNotifications: count("Number of notifications whose handler failed"),
   },
   exampleElection,
 );
@@ -171,7 +171,9 @@ export const changedElectionsSchema = namedObject(
     elections: list(
       Type.Object({
         ...electionSchema.properties,
-        newNotices: Optional(list(notificationSchema, "The notifications after `noticesAfter`")),
+        newNotifications: Optional(
+          list(notificationSchema, "The notifications after `notificationsAfter`"),
+        ),
       }),
       "The elections that changed; empty if the wait timed out",
     ),
@@ -186,13 +188,13 @@ export const notifiedSchema = namedObject(
 );
 
 export const notificationListSchema = namedObject(
-  "Notices",
-  { notices: list(notificationSchema, "In the order in which they were sent") },
-  { notices: [{ number: 7, channel: "refresh", payload: { id: 3 } }] },
+  "Notifications",
+  { notifications: list(notificationSchema, "In the order in which they were sent") },
+  { notifications: [{ number: 7, channel: "refresh", payload: { id: 3 } }] },
 );
 
 export const settledNotificationsSchema = namedObject(
-  "SettledNotices",
+  "SettledNotifications",
   { settled: count("Number of notifications that this request settled") },
   { settled: 1 },
 );
@@ -204,7 +206,7 @@ export const deposedSchema = namedObject(
 );
 
 export const redrivenNotificationsSchema = namedObject(
-  "RedrivenNotices",
+  "RedrivenNotifications",
   { redriven: count("Number of notifications that await a handler again") },
   { redriven: 2 },
 );

@@ -27,11 +27,11 @@ import {
 } from "./schema.ts";
 import type { LimitKeyView, LimitService, LimitView } from "./service.ts";
 
-const keyPattern = new RegExp(taskFields.key.pattern, "u");
+const keyPattern = new RegExp(taskFields.fairnessKey.pattern, "u");
 
 const route = routeFactory<LimitService>(routeTags.admin, {
   name: naming("limit", apiField.name("Name of the limit")),
-  key: plain(apiField.string("The task key")),
+  fairnessKey: plain(apiField.string("The fairness key")),
 });
 
 export const limitRoutes = [
@@ -97,7 +97,7 @@ export const limitRoutes = [
   }),
   route({
     id: "setLimitKey",
-    endpoint: "PUT /limits/:name/keys/:key",
+    endpoint: "PUT /limits/:name/keys/:fairnessKey",
     summary: "Override fields of the per-key rule for one key, temporarily or permanently",
     ...adminWrite,
     body: setLimitKeyBody,
@@ -117,7 +117,7 @@ export const limitRoutes = [
   }),
   route({
     id: "getLimitKey",
-    endpoint: "GET /limits/:name/keys/:key",
+    endpoint: "GET /limits/:name/keys/:fairnessKey",
     summary: "Get one key's usage of a limit",
     role: "admin",
     response: [200, limitKeySchema, "The key's rule and usage"],
@@ -126,7 +126,7 @@ export const limitRoutes = [
   }),
   route({
     id: "resetLimitKey",
-    endpoint: "DELETE /limits/:name/keys/:key",
+    endpoint: "DELETE /limits/:name/keys/:fairnessKey",
     summary: "Remove all of a key's overrides, so that the per-key rule applies again",
     role: "admin",
     response: [200, limitKeySchema, "The key's rule and usage"],
@@ -144,10 +144,10 @@ function requestedLimit(call: HttpCall): string {
 
 /** @throws QueueError invalid_argument */
 function requestedKey(call: HttpCall): string {
-  const key = pathParameter(call, "key");
-  const { charsMax, kind } = taskFields.key;
+  const key = pathParameter(call, "fairnessKey");
+  const { charsMax, kind } = taskFields.fairnessKey;
   if (key.length <= charsMax && keyPattern.test(key)) return key;
-  throw fieldError("key", `must be ${kind}, at most ${charsMax} characters`);
+  throw fieldError("fairnessKey", `must be ${kind}, at most ${charsMax} characters`);
 }
 
 /** @throws QueueError invalid_argument */
@@ -177,10 +177,18 @@ function limitResponse({
 }
 
 function keyResponse({ key, rule, untilMs, layers = [], running, used, isFull }: LimitKeyView) {
-  const overrides = layers.map((layer) => ({ ...layer.rule, ...untilOf(layer.untilMs) }));
-  return { key, ...rule, ...untilOf(untilMs), overrides, running, used, full: isFull };
+  const overrides = layers.map((layer) => ({ ...layer.rule, ...expiryOf(layer.untilMs) }));
+  return {
+    fairnessKey: key,
+    ...rule,
+    ...expiryOf(untilMs),
+    overrides,
+    running,
+    used,
+    full: isFull,
+  };
 }
 
-function untilOf(untilMs: number) {
-  return untilMs > 0 ? { until: formatTime(untilMs) } : {};
+function expiryOf(untilMs: number) {
+  return untilMs > 0 ? { expiresAt: formatTime(untilMs) } : {};
 }

@@ -16,12 +16,14 @@ const ruleFields = {
 
 export const setLimitBody = strictObject({
   ...ruleFields,
-  keyConcurrency: Optional(integer("Like `concurrency`, for each key separately", concurrency)),
-  keyRate: Optional(integer("Like `rate`, for each key separately", rate)),
+  keyConcurrency: Optional(
+    integer("Like `concurrency`, for each fairness key separately", concurrency),
+  ),
+  keyRate: Optional(integer("Like `rate`, for each fairness key separately", rate)),
   keyPeriodSeconds: Optional(
     number("The period of `keyRate` in seconds; default 1", periodSeconds),
   ),
-  keyBurst: Optional(integer("Like `burst`, for each key separately", burst)),
+  keyBurst: Optional(integer("Like `burst`, for each fairness key separately", burst)),
 });
 
 export const setLimitKeyBody = strictObject({
@@ -42,13 +44,13 @@ const usageFields = {
 
 const overrideSchema = namedObject("LimitKeyOverride", {
   ...ruleFields,
-  until: Optional(apiField.time("When the override expires; absent for the permanent one")),
+  expiresAt: Optional(apiField.time("When the override expires; absent for the permanent one")),
 });
 
 export const limitKeySchema = namedObject("LimitKey", {
-  key: string("The task key"),
+  fairnessKey: string("The fairness key"),
   ...ruleFields,
-  until: Optional(apiField.time("When the last override expires; absent if one is permanent")),
+  expiresAt: Optional(apiField.time("When the last override expires; absent if one is permanent")),
   overrides: Optional(list(overrideSchema, "The permanent override, then the others by expiry")),
   ...usageFields,
 });

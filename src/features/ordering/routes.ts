@@ -11,7 +11,7 @@ const route = routeFactory<OrderingService>(routeTags.admin, queueParameter);
 export const orderingRoutes = [
   route({
     id: "listBlockedKeys",
-    endpoint: "GET /admin/queues/:command/blocked-keys",
+    endpoint: "GET /queues/:queue/blocked-keys",
     summary: "List the keys of an ordered queue that a dead or failed task blocks",
     role: "admin",
     query: pageQuery(100),
@@ -21,24 +21,28 @@ export const orderingRoutes = [
       const [{ items }, cursor] = await paginate(call, `blocked keys of ${queue}`, (page) =>
         call.service.blockedKeys(call.tenant, queue, page),
       );
-      const keys = items.map(({ sinceMs, ...view }) => ({ ...view, since: formatTime(sinceMs) }));
+      const keys = items.map(({ key, sinceMs, ...view }) => ({
+        fairnessKey: key,
+        ...view,
+        since: formatTime(sinceMs),
+      }));
       return { keys, ...cursor };
     },
   }),
   route({
     id: "skipBlockingTask",
-    endpoint: "POST /admin/queues/:command/skip",
+    endpoint: "POST /queues/:queue/skip",
     summary: "Let a blocked key continue without its dead or failed task",
     ...adminWrite,
     body: skipBody,
-    example: { key: "customer-7" },
+    example: { fairnessKey: "customer-7" },
     requiresBody: true,
     response: [200, skippedSchema, "The task that was skipped; it stays dead or failed"],
     async handle(call) {
-      const [queue, { key }] = [requestedQueue(call), call.body];
+      const [queue, { fairnessKey: key }] = [requestedQueue(call), call.body];
       const skip = () => call.service.skip(call.tenant, queue, key);
       const taskId = await audited(call, "skip", { queue, key }, skip, (id) => ({ taskId: id }));
-      return { key, taskId };
+      return { fairnessKey: key, taskId };
     },
   }),
 ];

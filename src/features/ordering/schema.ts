@@ -10,16 +10,16 @@ import {
 import { taskIdField } from "../../api/schemas/tasks.ts";
 import { taskFields } from "../../base/task/fields.ts";
 
-const key = plain(
+const fairnessKey = plain(
   Type.String({
-    pattern: taskFields.key.pattern,
-    maxLength: taskFields.key.charsMax,
-    description: "The task key",
+    pattern: taskFields.fairnessKey.pattern,
+    maxLength: taskFields.fairnessKey.charsMax,
+    description: "The fairness key",
   }),
 );
 
 const blockedKey = Type.Object({
-  key,
+  fairnessKey,
   taskId: taskIdField,
   state: apiField.oneOf(["dead", "failed"], "The state of the task that blocks the key"),
   since: apiField.time("When that task finished"),
@@ -31,6 +31,6 @@ export const blockedKeyPageSchema = namedObject("BlockedKeyPage", {
   cursor: nextCursorField,
 });
 
-export const skipBody = strictObject({ key });
+export const skipBody = strictObject({ fairnessKey });
 
-export const skippedSchema = namedObject("Skipped", { key, taskId: taskIdField });
+export const skippedSchema = namedObject("Skipped", { fairnessKey, taskId: taskIdField });

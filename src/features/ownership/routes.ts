@@ -157,7 +157,7 @@ export const ownershipRoutes = [
 function editRoute(action: ResourceEdit, summary: string) {
   return route({
     id: `${action}Resources`,
-    endpoint: `POST /admin/groups/:group/${action}`,
+    endpoint: `POST /groups/:group/${action}`,
     summary,
     ...adminWrite,
     body: editResourcesBody,

@@ -102,7 +102,7 @@ const exampleGroup = { group: "outbox", members: 2, resources: 30, unowned: 0 };
 const exampleResource = { resource: "part-0", token: "45056" };
 
 export const assignmentsSchema = namedObject(
-  "Holdings",
+  "Assignments",
   {
     members: list(
       Type.Object({

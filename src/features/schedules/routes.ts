@@ -69,7 +69,7 @@ export const scheduleRoutes = [
     summary: "Create or edit a schedule; an edit keeps its count of runs and its due runs",
     role: "producer",
     body: setScheduleBody,
-    example: { command: "mail", payload: { to: "all" }, ...weekdayMornings },
+    example: { queue: "mail", payload: { to: "all" }, ...weekdayMornings },
     bodyBytes: constants.schedulePayloadBytes + 2 * constants.httpEnvelopeBytes,
     response: [200, scheduleSchema, "The schedule"],
     async handle(call) {
@@ -221,7 +221,7 @@ function toSchedule(
     missed: body.missed ?? "once",
     missedMs: (body.missedWithinSeconds ?? weekSeconds) * 1000,
     maxRuns: body.maxRuns ?? 0,
-    queue: body.command,
+    queue: body.queue,
     priority: priorityOf(body),
     record: out.finish(),
   };
@@ -236,7 +236,7 @@ function specOf(body: ScheduleSpec): ScheduleSpec {
 /** Serializes a schedule with its payload verbatim. */
 function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
   const { maxAttempts, metadata, payload } = decodeRecord(view.record);
-  const head = JSON.stringify({ name: view.name, command: view.queue });
+  const head = JSON.stringify({ name: view.name, queue: view.queue });
   const tail = JSON.stringify({
     priority: view.priority,
     maxAttempts: effectiveAttempts(call, view.queue, maxAttempts),
@@ -250,7 +250,7 @@ function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
     state: stateOf(view),
     ...(view.blockedReason !== undefined && { blockedReason: view.blockedReason }),
     nextAt: view.nextMs === 0 || view.isPaused ? null : formatTime(view.nextMs),
-    runsMade: view.runCount,
+    runCount: view.runCount,
     waitingRuns: view.waitingRuns,
     lastRuns: view.runs
       .filter((run) => !run.isMoved || call.identity.queues === null)
@@ -261,13 +261,13 @@ function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
 
 function stateOf({ isPaused, isHeld, nextMs, blockedReason }: ScheduleView): string {
   if (isPaused) return "paused";
-  if (nextMs === 0) return "ended";
+  if (nextMs === 0) return "finished";
   if (blockedReason !== undefined) return "blocked";
   return isHeld ? "waiting" : "active";
 }
 
 function runResponse({ taskId, atMs, isManual }: RunView) {
-  return { taskId, scheduledAt: formatTime(atMs), ...(isManual && { asked: true }) };
+  return { taskId, scheduledAt: formatTime(atMs), ...(isManual && { manual: true }) };
 }
 
 function requestedRunResponse({ outcome, taskId, atMs, canceledTaskIds }: RequestedRunView) {
@@ -275,7 +275,7 @@ function requestedRunResponse({ outcome, taskId, atMs, canceledTaskIds }: Reques
     outcome,
     ...(taskId !== null && { taskId }),
     scheduledAt: formatTime(atMs),
-    asked: true,
+    manual: true,
     ...(canceledTaskIds.length > 0 && { canceledTaskIds: [...canceledTaskIds] }),
   };
 }

@@ -74,7 +74,9 @@ export const setScheduleBody = strictObject({
   missedWithinSeconds: Optional(
     integer("Missed runs older than this many seconds are skipped; default: a week", secondsRange),
   ),
-  maxRuns: Optional(integer("Runs after which the schedule ends", { minimum: 1, maximum: 1e9 })),
+  maxRuns: Optional(
+    integer("Runs after which the schedule finishes", { minimum: 1, maximum: 1e9 }),
+  ),
 });
 
 export const previewScheduleBody = strictObject({
@@ -98,7 +100,7 @@ export const backfillBody = strictObject({
 export const scheduleRunSchema = namedObject("ScheduleRun", {
   taskId: apiField.uuid("ID of the run's task"),
   scheduledAt: time("The time for which the run was scheduled"),
-  asked: Optional(apiField.boolean("True if the run was triggered manually")),
+  manual: Optional(apiField.boolean("True if the run was triggered manually")),
 });
 
 export const requestedRunSchema = namedObject("RequestedRun", {
@@ -108,13 +110,13 @@ export const requestedRunSchema = namedObject("RequestedRun", {
   ),
   taskId: Optional(apiField.uuid("ID of the run's task, if the outcome is created")),
   scheduledAt: time("The time for which the run was scheduled"),
-  asked: apiField.boolean("Always true"),
+  manual: apiField.boolean("Always true"),
   canceledTaskIds: Optional(list(apiField.uuid("A task ID"), "The tasks that this run canceled")),
 });
 
 export const scheduleSchema = namedObject("Schedule", {
   name: string("Name of the schedule"),
-  command: string("The queue in which the schedule creates tasks"),
+  queue: string("The queue in which the schedule creates tasks"),
   payload: Optional(apiField.json("The payload of the tasks, as it was sent")),
   payloadBase64: Optional(string("Replaces a payload that is not JSON")),
   priority: count("Priority of the tasks"),
@@ -132,16 +134,16 @@ export const scheduleSchema = namedObject("Schedule", {
   overlap,
   missed,
   missedWithinSeconds: count("Missed runs older than this many seconds are skipped"),
-  maxRuns: Optional(count("Number of runs after which the schedule ends")),
+  maxRuns: Optional(count("Number of runs after which the schedule finishes")),
   state: oneOf(
-    ["active", "waiting", "blocked", "paused", "ended"],
+    ["active", "waiting", "blocked", "paused", "finished"],
     "State of the schedule; waiting: a run is due but the previous one is unfinished; blocked: a run is due but is not admitted",
   ),
   blockedReason: Optional(
     string("Why a due run is not admitted, such as a quota or the disk reserve"),
   ),
-  nextAt: Type.Union([time("Time of the next run; null if paused or ended"), Type.Null()]),
-  runsMade: count("Number of scheduled runs so far"),
+  nextAt: Type.Union([time("Time of the next run; null if paused or finished"), Type.Null()]),
+  runCount: count("Number of scheduled runs so far"),
   waitingRuns: count("Number of manual and backfilled runs that wait for earlier runs"),
   lastRuns: list(scheduleRunSchema, "Up to 10 recent runs, newest first"),
 });

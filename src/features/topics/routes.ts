@@ -40,13 +40,14 @@ const allPriorities = Array.from({ length: constants.priorityMax + 1 }, (_, prio
 const dnsLabel = /^(?=.{1,63}$)[a-z0-9]([-a-z0-9]*[a-z0-9])?$/u;
 
 const route = routeFactory<LimitService>(routeTags.admin, {
-  command: apiField.queue("Name of the topic's queue"),
+  queue: apiField.queue("Name of the topic's queue"),
 });
 
 export const topicRoutes = [
   route({
     id: "setTopic",
-    endpoint: "PUT /admin/topics/:command",
+    endpoint: "PUT /admin/topics/:queue",
+    mount: "codeq",
     summary: "Create or update a codeQ topic; its policy becomes the queue's settings",
     ...adminWrite,
     replacesSettings: true,
@@ -61,7 +62,8 @@ export const topicRoutes = [
   }),
   route({
     id: "getTopic",
-    endpoint: "GET /admin/topics/:command",
+    endpoint: "GET /admin/topics/:queue",
+    mount: "codeq",
     summary: "Get a codeQ topic",
     ...adminWrite,
     response: [200, topicSchema, "The queue's settings under codeQ's names"],
@@ -74,7 +76,8 @@ export const topicRoutes = [
   }),
   route({
     id: "deleteTopic",
-    endpoint: "DELETE /admin/topics/:command",
+    endpoint: "DELETE /admin/topics/:queue",
+    mount: "codeq",
     summary: "Remove a topic's policy from the settings of its queue; the tasks remain",
     ...adminWrite,
     query: {

@@ -12,7 +12,7 @@ import { taskFields } from "../../base/task/fields.ts";
 import { isLaterInRun } from "../../base/task/id.ts";
 import { decodeMetadata, internalItems, itemIn, withItem } from "../../base/task/metadata.ts";
 import {
-  repeatRules,
+  duplicateRules,
   type UniqueOutcome,
   type UniqueRule,
   uniqueOutcomes,
@@ -100,16 +100,16 @@ const holderRow = recordOf<Holder>({
 /** @throws DecodeError */
 const decodeHolder = (row: Uint8Array) => holderRow.read(new ByteReader(asBuffer(row)));
 
-const resultOf = (code: number, blockKey = "", outcome: UniqueOutcome = "first") =>
+const resultOf = (code: number, blockKey = "", outcome: UniqueOutcome = "kept") =>
   ({ kind: "unique", code, outcome, blockKey, createdAtMs: 0, runAtMs: 0 }) as const;
 
-const outcomeField = enumOf(uniqueOutcomes, "first");
+const outcomeField = enumOf(uniqueOutcomes, "kept");
 const noBytes = Buffer.alloc(0);
 
 /** The names under which `state.tally` counts the outcomes. */
 const tallies = {
   created: "unique created",
-  first: "unique first",
+  kept: "unique kept",
   replaced: "unique replaced",
   postponed: "unique postponed",
 } as const;
@@ -127,8 +127,8 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
     out.latin1(rule.key);
     out.u8(uniqueScopes.indexOf(rule.scope));
     out.varint(rule.windowMs);
-    out.u8(repeatRules.indexOf(rule.onRepeat));
-    out.varint(rule.latestMs);
+    out.u8(duplicateRules.indexOf(rule.onDuplicate));
+    out.varint(rule.maxDelayMs);
     out.varint(delayMs);
     out.sized(record);
     out.sized(rules ?? noBytes);
@@ -137,9 +137,10 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
   decode(input) {
     const [tenant, queue, priority] = [input.latin1(), input.latin1(), input.u8()];
     const [uniqueKey, scope, windowMs] = [input.latin1(), uniqueScopes[input.u8()], input.varint()];
-    const [onRepeat, latestMs] = [repeatRules[input.u8()], input.varint()];
-    if (!scope || !onRepeat) throw new DecodeError("unknown scope or repeat rule of a unique task");
-    const rule = { key: uniqueKey, scope, windowMs, onRepeat, latestMs };
+    const [onDuplicate, maxDelayMs] = [duplicateRules[input.u8()], input.varint()];
+    if (!scope || !onDuplicate)
+      throw new DecodeError("unknown scope or duplicate rule of a unique task");
+    const rule = { key: uniqueKey, scope, windowMs, onDuplicate, maxDelayMs };
     const [delayMs, record, own] = [input.varint(), input.sized(), input.sized()];
     const rules = own.length === 0 ? null : own;
     const key = input.left > 0 ? input.sized().toString("latin1") : null;
@@ -197,7 +198,7 @@ function footprintOfUnique(state: State, command: CreateUniqueCommand): Footprin
       const holder = row && decodeHolder(row);
       const block = holder && store.block(holder.blockKey);
       if (!holder || !block || !holds(state, rule, holder, block)) return footprint;
-      return rule.onRepeat === "replace" && isUnstarted(block)
+      return rule.onDuplicate === "replace" && isUnstarted(block)
         ? { ...footprint, tasks: 0 }
         : noFootprint;
     },
@@ -212,20 +213,20 @@ function createOne(state: State, command: CreateUniqueCommand, at: LogPosition):
   const block = holder && loadedBlock(state, holder.blockKey);
   // A resent replacement must not undo a later one of its frame, which succeeded the first time.
   const { key } = command;
-  if (rule.onRepeat === "replace" && key && block && isLaterInRun(block.key, key))
+  if (rule.onDuplicate === "replace" && key && block && isLaterInRun(block.key, key))
     return resultOf(0, block.key);
   if (!holder || !block || !holds(state, rule, holder, block)) {
     const code = checkQueueAccepts(state, command);
     if (code !== 0) return resultOf(code);
     const created = createHolder(state, command, at, state.counters.timeMs, "created", rowKey);
-    const isDebounced = rule.onRepeat === "replace" || rule.onRepeat === "postpone";
+    const isDebounced = rule.onDuplicate === "replace" || rule.onDuplicate === "postpone";
     if (block && created.code === 0 && isDebounced && hasLevel(state, "rules"))
       supersede(state, block);
     return created;
   }
-  if (rule.onRepeat === "refuse") return resultOf(errorCodes.idempotency_conflict.number);
-  if (rule.onRepeat === "first" || !isUnstarted(block)) return resultOf(0, block.key);
-  if (rule.onRepeat === "replace") return replace(state, command, at, holder, block);
+  if (rule.onDuplicate === "reject") return resultOf(errorCodes.idempotency_conflict.number);
+  if (rule.onDuplicate === "keep" || !isUnstarted(block)) return resultOf(0, block.key);
+  if (rule.onDuplicate === "replace") return replace(state, command, at, holder, block);
   const due = dueOf(state, command, holder.firstMs);
   if (due > state.counters.timeMs) enqueueTasks(state, operations.reschedule, block, [0], due);
   return resultOf(0, block.key, "postponed");
@@ -279,13 +280,13 @@ function holds(state: State, { scope }: UniqueRule, holder: Holder, block: TaskB
   const isUnsuccessful = current > taskState.completed && hasLevel(state, "rules");
   if (state.counters.timeMs < holder.untilMs && !isUnsuccessful) return true;
   const isOpen = current !== taskState.removed && current <= taskState.leased;
-  return scope === "unended" ? isOpen : isUnstarted(block);
+  return scope === "unfinished" ? isOpen : isUnstarted(block);
 }
 
 /** Returns the due time of a task that is created or postponed now. */
 function dueOf(state: State, { rule, delayMs }: CreateUniqueCommand, firstMs: number): number {
   const due = state.counters.timeMs + delayMs;
-  return rule.latestMs === 0 ? due : Math.min(due, firstMs + rule.latestMs);
+  return rule.maxDelayMs === 0 ? due : Math.min(due, firstMs + rule.maxDelayMs);
 }
 
 function createHolder(

@@ -7,10 +7,10 @@ import {
   uniqueOptionFields,
 } from "../../api/schemas/tasks.ts";
 
-const { command, ...otherFields } = newTaskFields;
+const { queue, ...otherFields } = newTaskFields;
 
 export const createUniqueTaskBody = strictObject({
-  command,
+  queue,
   uniqueKey: uniqueKeyField,
   ...uniqueOptionFields,
   ...otherFields,

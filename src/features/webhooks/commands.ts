@@ -64,12 +64,12 @@ function finalStateOf({ block, offset }: FinishedTask): FinalState | null {
   return finalStates[current - taskState.completed] ?? null;
 }
 
-/** A task's own webhook fires for every final state, a queue's only for those in `webhookEnds`. */
+/** A task's own webhook fires for every final state, a queue's only for those in `webhookStates`. */
 function urlFor(block: TaskBlock, end: FinalState): string | null {
   const own = block.rules?.fields.webhook;
   if (own !== undefined) return own;
-  const { webhookEnds = finalStates } = block.queue.settings ?? {};
-  return webhookEnds.includes(end) ? (webhookOf(block) ?? null) : null;
+  const { webhookStates = finalStates } = block.queue.settings ?? {};
+  return webhookStates.includes(end) ? (webhookOf(block) ?? null) : null;
 }
 
 interface Delivery {
@@ -115,7 +115,7 @@ function flush(state: State, { tenant, host, records, count }: Batch, at: Follow
     ...settingsOf(state, tenant),
   };
   // Once the shard has too many keys, deliveries are no longer claimed round robin by host.
-  const key = state.limiters.keyQueueCount < constants.taskKeys ? { key: host } : {};
+  const key = state.limiters.keyQueueCount < constants.taskKeys ? { fairnessKey: host } : {};
   const rules = encodeMetadata({
     ...key,
     backoffPolicy,

@@ -42,7 +42,7 @@ export const webhookRoutes = [
     ...asSubscriber,
     queues: "allowed",
     body: subscribeBody,
-    example: { callbackUrl: "https://worker.example/wake", eventTypes: ["mail"] },
+    example: { callbackUrl: "https://worker.example/wake", queues: ["mail"] },
     response: [200, subscriptionSchema, "The subscription's ID and expiry"],
     handle: (call) => saveSubscription(call, termsOf(call), randomUuid(call)),
   }),
@@ -117,8 +117,8 @@ function termsOf(call: WebhookCall<Type.Static<typeof subscribeBody>>): Subscrip
   const { identity, dialect, body } = call;
   const { callbackUrl: url, deliveryMode: mode = "fanout", groupId = "" } = body;
   const allowed = identity.queues && [...identity.queues].slice(0, constants.subscriptionQueues);
-  const queues = body.eventTypes ?? allowed ?? (dialect === "codeq" ? codeqQueues : []);
-  if (queues.length === 0) throw fieldError("eventTypes", "must name at least one queue");
+  const queues = body.queues ?? allowed ?? (dialect === "codeq" ? codeqQueues : []);
+  if (queues.length === 0) throw fieldError("queues", "must name at least one queue");
   requireCallableUrl(call, url, "callbackUrl");
   if (mode === "group" && groupId === "") {
     throw fieldError("groupId", "is required with deliveryMode group");

@@ -16,7 +16,7 @@ export const subscribeBody = strictObject({
     "callback",
     Type.String({ pattern, maxLength, description: "The URL to call" }),
   ),
-  eventTypes: Optional(
+  queues: Optional(
     Type.Array(apiField.queue("Name of a queue"), {
       maxItems: constants.subscriptionQueues,
       description: "The queues to watch; default: those to which the token is restricted",

@@ -36,44 +36,47 @@ import type { NewEdge, WorkflowService, WorkflowTaskInput, WorkflowView } from "
 type WorkflowCall<Body = unknown> = HttpCall<WorkflowService, Body>;
 
 const tag = { name: "workflows", description: "Run tasks that depend on other tasks" };
-const schema = naming("workflow", apiField.string("Key of the workflow"));
+const schema = naming("workflow", apiField.string("ID of the workflow"));
 
-const route = routeFactory<WorkflowService>(tag, { key: { schema, lookup: readWorkflow } });
+const route = routeFactory<WorkflowService>(tag, { id: { schema, lookup: readWorkflow } });
 const extendingRoute = routeFactory<WorkflowService>(tag, {
-  key: { schema, lookup: readExtensible },
+  id: { schema, lookup: readExtensible },
 });
 
 const exampleTasks = [
-  { name: "cut", command: "cut", payload: { video: 7 } },
-  { name: "sound", command: "sound", payload: { video: 7 } },
-  { name: "join", command: "join", payload: { video: 7 }, after: ["cut", "sound=run"] },
+  { name: "cut", queue: "cut", payload: { video: 7 } },
+  { name: "sound", queue: "sound", payload: { video: 7 } },
+  { name: "join", queue: "join", payload: { video: 7 }, after: ["cut", "sound=run"] },
 ];
 
 export const workflowRoutes = [
   route({
     id: "createWorkflow",
     endpoint: "POST /workflows",
-    summary: "Create a workflow atomically; repeating its key returns the existing workflow",
+    summary: "Create a workflow atomically; repeating its ID returns the existing workflow",
     role: "producer",
     queues: "named",
     body: createWorkflowBody,
     item: workflowTaskBody,
-    example: { key: "video-7", tasks: exampleTasks },
+    example: { id: "video-7", tasks: exampleTasks },
     bodyBytes: "payload",
     response: [201, workflowSchema, "The new workflow"],
-    alternative: [200, "The existing workflow with this key"],
+    alternative: [200, "The existing workflow with this ID"],
     async handle(call) {
       const { service, tenant, body } = call;
       const id = Buffer.alloc(16);
       call.deps.random.fill(id);
-      const { key = formatTaskId(id), deadlineSeconds = 0, keepSeconds = 0 } = body;
-      rejectDotSegment("key", key);
-      const options = { withinMs: Math.ceil(deadlineSeconds * 1000), keepMs: keepSeconds * 1000 };
+      const { id: key = formatTaskId(id), deadlineSeconds = 0, retentionSeconds = 0 } = body;
+      rejectDotSegment("id", key);
+      const options = {
+        withinMs: Math.ceil(deadlineSeconds * 1000),
+        keepMs: retentionSeconds * 1000,
+      };
       const tasks = await inSteps(call, toItems(call, key));
       const duplicate = await service.create(tenant, { key, options, tasks });
       const view = await service.get(tenant, key);
       if (!isVisible(call, view)) {
-        throw new QueueError("idempotency_conflict", "another workflow has this key");
+        throw new QueueError("idempotency_conflict", "another workflow has this ID");
       }
       if (duplicate) call.reply.code(200);
       return { ...(await workflowResponse(call, view)), ...(duplicate && { duplicate }) };
@@ -82,7 +85,7 @@ export const workflowRoutes = [
   route({
     id: "listWorkflows",
     endpoint: "GET /workflows",
-    summary: "List workflows, ordered by key",
+    summary: "List workflows, ordered by ID",
     role: "any",
     queues: "allowed",
     query: pageQuery(100),
@@ -98,7 +101,7 @@ export const workflowRoutes = [
   }),
   route({
     id: "getWorkflow",
-    endpoint: "GET /workflows/:key",
+    endpoint: "GET /workflows/:id",
     summary: "Get a workflow with all its tasks",
     role: "any",
     response: [200, workflowSchema, "The workflow"],
@@ -106,7 +109,7 @@ export const workflowRoutes = [
   }),
   extendingRoute({
     id: "extendWorkflow",
-    endpoint: "POST /workflows/:key/tasks",
+    endpoint: "POST /workflows/:id/tasks",
     summary: "Add tasks to a workflow; a running task can give up its lease until they finish",
     role: "any",
     anyOf: { roles: ["producer", "worker"], workerScope: "codeq:claim" },
@@ -145,13 +148,13 @@ export const workflowRoutes = [
 function actionRoute(action: "cancel" | "redrive", summary: string) {
   return route({
     id: `${action}Workflow`,
-    endpoint: `POST /workflows/:key/${action}` as const,
+    endpoint: `POST /workflows/:id/${action}` as const,
     summary,
     role: "producer",
     body: emptyBody,
     response: [200, workflowSchema, "The workflow"],
     async handle(call) {
-      await call.service.change(call.tenant, pathParameter(call, "key"), action);
+      await call.service.change(call.tenant, pathParameter(call, "id"), action);
       return workflowResponse(call, await readWorkflow(call));
     },
   });
@@ -175,7 +178,7 @@ function checkWorkerTasks(
     if (producer.mayUse(queue)) continue;
     checkNamedFields(worker, call.route.named.item, call.body.tasks[i], `tasks[${i}]`);
     if (isMember) continue;
-    const field = `tasks[${i}].command`;
+    const field = `tasks[${i}].queue`;
     const rule = "needs the role producer, because the workflow uses none of the worker's queues";
     throw new QueueError("permission_denied", `${field} ${rule}`, { field });
   }
@@ -198,14 +201,14 @@ function isVisible({ identity }: HttpCall, { queues }: WorkflowView): boolean {
 
 /** @throws QueueError not_found, also if the workflow is not visible to the token */
 async function readWorkflow(call: WorkflowCall): Promise<WorkflowView> {
-  const view = await call.service.get(call.tenant, pathParameter(call, "key"));
+  const view = await call.service.get(call.tenant, pathParameter(call, "id"));
   if (isVisible(call, view)) return view;
   throw workflowNotFound();
 }
 
 /** Like `readWorkflow`, but one of the workflow's queues suffices. */
 async function readExtensible(call: WorkflowCall): Promise<WorkflowView> {
-  const view = await call.service.get(call.tenant, pathParameter(call, "key"));
+  const view = await call.service.get(call.tenant, pathParameter(call, "id"));
   if (view.queues.some((queue) => call.identity.mayUse(queue))) return view;
   throw workflowNotFound();
 }
@@ -216,17 +219,17 @@ function workflowNotFound(): QueueError {
 
 function toItems(
   call: WorkflowCall<{ tasks: unknown[] }>,
-  workflow: string,
+  workflowId: string,
 ): Steps<WorkflowTaskInput[]> {
   return mapInSteps(call.body.tasks, (value, i) => {
     const path = `tasks[${i}]`;
     const task = parseItem<Type.Static<typeof workflowTaskBody>>(call, value, path);
     validateNewTask(call, task, path);
     rejectOrderedKey(call, task, "workflow tasks", path);
-    const fields = { ...pickTaskFields(task), workflow, step: task.name };
+    const fields = { ...pickTaskFields(task), workflowId, workflowTask: task.name };
     return {
       name: task.name,
-      queue: task.command,
+      queue: task.queue,
       priority: priorityOf(task),
       delayMs: delayMsOf(task.delaySeconds ?? 0),
       after: (task.after ?? []).map(parseDependency),
@@ -246,10 +249,10 @@ function parseDependency(text: string): NewEdge {
 function summaryOf(view: WorkflowView) {
   const { key, state, createdMs, endedMs, deadlineMs, tasks, completed, failed } = view;
   return {
-    key,
+    id: key,
     state,
     createdAt: formatTime(createdMs),
-    ...(endedMs > 0 && { endedAt: formatTime(endedMs) }),
+    ...(endedMs > 0 && { finishedAt: formatTime(endedMs) }),
     ...(deadlineMs > 0 && { deadline: formatTime(deadlineMs) }),
     counts: { tasks, completed, failed },
   };
@@ -263,7 +266,7 @@ async function workflowResponse(
     const dependencies = after.map((edge) =>
       edge.onFailure === "cancel" ? edge.name : `${edge.name}=${edge.onFailure}`,
     );
-    return { name, taskId, command: queue, state, after: dependencies };
+    return { name, taskId, queue, state, after: dependencies };
   });
   return { ...summaryOf(view), tasks: await inSteps(call, tasks) };
 }

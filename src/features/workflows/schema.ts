@@ -40,9 +40,9 @@ export const workflowTaskBody = strictObject(
 const tasks = apiField.items(constants.batchItems, "The tasks to create");
 
 export const createWorkflowBody = strictObject({
-  key: Optional(naming("newId", apiField.name("Unique key of the workflow; default: a random ID"))),
+  id: Optional(naming("newId", apiField.name("Unique ID of the workflow; default: a random ID"))),
   deadlineSeconds: Optional(apiField.duration("Seconds until unfinished tasks are canceled")),
-  keepSeconds: Optional(
+  retentionSeconds: Optional(
     apiField.integer("Seconds to retain tasks and results after the workflow finishes", {
       minimum: 1,
       maximum: constants.delaySecondsMax,
@@ -63,13 +63,13 @@ export const extendWorkflowBody = strictObject({
 });
 
 export const workflowSummarySchema = Type.Object({
-  key: string("Key of the workflow"),
+  id: string("ID of the workflow"),
   state: oneOf(
     ["active", "completed", "failed", "canceled", "expired"],
     "State of the workflow; completed: its final tasks completed; expired: it missed its deadline",
   ),
   createdAt: time("When the workflow was created"),
-  endedAt: Optional(time("When its last task finished")),
+  finishedAt: Optional(time("When its last task finished")),
   deadline: Optional(time("When unfinished tasks are canceled")),
   counts: Type.Object({
     tasks: count("Number of tasks"),
@@ -84,7 +84,7 @@ export const workflowSchema = namedObject("Workflow", {
     Type.Object({
       name: string("Name of the task within the workflow"),
       taskId: apiField.uuid("ID of the task"),
-      command: string("Name of the queue"),
+      queue: string("Name of the queue"),
       state: oneOf(
         ["waiting", ...taskStates, "removed"],
         "State of the task; waiting: its dependencies are unfinished; removed: it was purged",
@@ -92,11 +92,11 @@ export const workflowSchema = namedObject("Workflow", {
       after: list(Type.String(), "The task's dependencies, in the format of the request"),
     }),
   ),
-  duplicate: Optional(boolean("True if a workflow with this key already existed")),
+  duplicate: Optional(boolean("True if a workflow with this ID already existed")),
 });
 
 export const workflowPageSchema = namedObject("WorkflowPage", {
-  workflows: list(workflowSummarySchema, "Ordered by key"),
+  workflows: list(workflowSummarySchema, "Ordered by ID"),
   cursor: nextCursorField,
 });
 

@@ -134,7 +134,13 @@ export class QueuesRestorer {
 
 /** Returns the create request for a task, or null if it cannot be recreated over HTTP. */
 function bodyOf(task: TaskRead, id: string): string | null {
-  const { schedule: _, scheduledAt: __, workflow, step: ___, ...fields } = decodeFields(task);
+  const {
+    schedule: _,
+    scheduledAt: __,
+    workflowId: workflow,
+    workflowTask: ___,
+    ...fields
+  } = decodeFields(task);
   if (workflow !== undefined) return null;
   const payload = task.payload.toString("utf8");
   try {
@@ -146,7 +152,7 @@ function bodyOf(task: TaskRead, id: string): string | null {
     ...fields,
     // A dead-letter copy may have one tag more than a request allows.
     tags: fields.tags?.slice(0, taskFields.tags.itemsMax),
-    command: task.queue,
+    queue: task.queue,
     priority: task.priority,
     maxAttempts: task.maxAttempts,
     idempotencyKey: `restored:${id}`,

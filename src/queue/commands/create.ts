@@ -124,7 +124,7 @@ export function create(
     return rejected(state, errorCodes.overloaded.number);
   }
   const rules = command.rules ? readRules(command.rules) : null;
-  const isKeyed = rules?.fields.key !== undefined;
+  const isKeyed = rules?.fields.fairnessKey !== undefined;
   if (isKeyed && at !== null && keyCountOf(state) >= constants.taskKeys) {
     return rejected(state, errorCodes.overloaded.number);
   }

@@ -256,6 +256,7 @@ class GroupSettler {
         return;
       case settleOps.abandon:
         transition.enqueue(operations.handBack, offset, now + abandonBackoffMs(abandons));
+        result.times[item] = abandonBackoffMs(abandons);
         return;
       default:
         unreachable(op as never);

@@ -30,8 +30,8 @@ async function run(...args: string[]): Promise<string> {
 
 test("a failed task blocks its key visibly, until it is skipped", async () => {
   const key = "account/7";
-  const first = await http.create("ledger", 1, { key, idempotencyKey: "first" });
-  const second = await http.create("ledger", 2, { key });
+  const first = await http.create("ledger", 1, { fairnessKey: key, idempotencyKey: "first" });
+  const second = await http.create("ledger", 2, { fairnessKey: key });
   await runCli(["work", "ledger", "-n", "1", "--exec", "exit 100"], { env: reaching(server) });
   const held = await http.getTask(second.id);
   assert.deepEqual([held.state, held.waitsFor, held.runAt], ["delayed", "earlier task", undefined]);

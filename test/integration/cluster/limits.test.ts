@@ -143,7 +143,7 @@ test("a task reports the limit that blocks it, and a key's rule expires", async 
   await http.setQueue("calls", { limits: ["api"] });
   const held = await http.setLimitKey("api", "ann", { concurrency: 0 }, { forSeconds: 2 });
   assert.ok(held.full && held.until);
-  const { id } = await http.create("calls", {}, { key: "ann" });
+  const { id } = await http.create("calls", {}, { fairnessKey: "ann" });
   assert.equal((await http.getTask(id)).waitsFor, "api");
   assert.equal((await http.claim({ queues: ["calls"] })) ?? null, null);
   const claimed = await http.claim({ queues: ["calls"], waitSeconds: 10 });
@@ -156,9 +156,9 @@ test("a key gets tasks in proportion to its weight, and none while it is paused"
     (await http.claim({ queues: ["mail"], waitSeconds }))?.key ?? null;
   await http.setQueue("mail", { keyWeights: ["ann=3", "cid=0"] });
   for (const key of ["ann", "bob"]) {
-    for (let i = 0; i < 6; i++) await http.create("mail", i, { key });
+    for (let i = 0; i < 6; i++) await http.create("mail", i, { fairnessKey: key });
   }
-  await http.create("mail", {}, { key: "cid" });
+  await http.create("mail", {}, { fairnessKey: "cid" });
   const keys: (string | null)[] = [];
   for (let i = 0; i < 13; i++) keys.push(await claim());
   const ann = ["ann", "ann", "ann", "bob"];

@@ -36,7 +36,7 @@ async function produce(from: number, to: number): Promise<void> {
   for (let number = from; number < to; number++) {
     for (let i = 0; i < keys; i++) {
       const repeatable = number % 3 === 0 && { idempotencyKey: `${i}/${number}` };
-      calls.push(producer.enqueue("ledger", number, { key: `k${i}`, ...repeatable }));
+      calls.push(producer.enqueue("ledger", number, { fairnessKey: `k${i}`, ...repeatable }));
     }
   }
   await Promise.all(calls);
@@ -118,7 +118,7 @@ for (const [mode, setup] of [
       [..."abcdefgh"].find((key) => homeShardOfKey(key, 3) === shard),
     );
     for (const idempotencyKey of ["1", "2", "3", "4", "5", "6"]) {
-      const create = (key = "") => http.create("ledger", 1, { key, idempotencyKey });
+      const create = (key = "") => http.create("ledger", 1, { fairnessKey: key, idempotencyKey });
       const { id } = await create(first);
       for (const key of others) await assert.rejects(create(key), { code: "idempotency_conflict" });
       assert.equal((await create(first)).id, id);

@@ -139,8 +139,8 @@ test("a purged task's key is free only once its handler has ended", async (t) =>
   await http.setLimit("sites", { keyConcurrency: 1 });
   await http.setQueue("deployments", { limits: ["sites"] });
   const events: string[] = [];
-  const first = await http.create("deployments", "first", { key: "site-7" });
-  const second = await http.create("deployments", "second", { key: "site-7" });
+  const first = await http.create("deployments", "first", { fairnessKey: "site-7" });
+  const second = await http.create("deployments", "second", { fairnessKey: "site-7" });
   const worker = createWorker(
     { endpoints },
     {

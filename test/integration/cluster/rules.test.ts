@@ -87,7 +87,7 @@ test("a key's breaker opens after consecutive failures, whichever node served it
   await http.setQueue("calls", { keyBreakerFailures: 2, breakerSeconds: 600 });
   for (const { url } of [...cluster.nodes, ...cluster.nodes]) {
     const one = createHttpClient({ endpoints: url });
-    await one.create("calls", 1, { key: "customer-7" });
+    await one.create("calls", 1, { fairnessKey: "customer-7" });
   }
   for (let i = 0; i < 2; i++) {
     const task = await http.claim({ queues: ["calls"], waitSeconds: 5 });

@@ -242,10 +242,10 @@ async function runDense(target: Target, id: string, work: Work): Promise<void> {
   const first = names("first", 1000);
   const second = range(1000).map((i) => {
     const after = range(20).map((n) => first[(i + n) % 1000] as string);
-    return step(nameOf("second", i), `${id}.second`, { after, key: `k${i}` });
+    return step(nameOf("second", i), `${id}.second`, { after, fairnessKey: `k${i}` });
   });
   await target.http.createWorkflow(
-    first.map((name) => step(name, id, { key: name })),
+    first.map((name) => step(name, id, { fairnessKey: name })),
     { key: id },
   );
   await target.http.addWorkflowTasks(id, second.slice(1));
@@ -265,7 +265,7 @@ const workflowRows: Row[] = [
     name: "each of 1,000 tasks in a request has its own queue, key and cost",
     async run(target, id) {
       const tasks = range(1001).map((i) =>
-        step(`t${i}`, `${id}.${i}`, { key: `k${i}`, cost: i + 1 }),
+        step(`t${i}`, `${id}.${i}`, { fairnessKey: `k${i}`, cost: i + 1 }),
       );
       await assertRejected(target.http.createWorkflow(tasks), "tasks", 1000);
       const made = await target.http.createWorkflow(tasks.slice(0, 1000), { key: id });

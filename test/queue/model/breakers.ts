@@ -86,14 +86,14 @@ export class ModelBreakers {
   }
 
   claimed({ block: { queue, rules }, token }: ModelTask, now: number): void {
-    for (const key of new Set(["", rules.key ?? ""])) {
+    for (const key of new Set(["", rules.fairnessKey ?? ""])) {
       const count = this.counts.get(`${queue.id} ${key}`);
       if (count && this.free(queue, key, now) === 1) count.probe = token;
     }
   }
 
   ended({ block: { queue, rules }, token }: ModelTask, attempt: Attempt, now: number): void {
-    for (const key of new Set(["", rules.key ?? ""])) {
+    for (const key of new Set(["", rules.fairnessKey ?? ""])) {
       const max = thresholdOf(queue, key);
       if (max === 0) continue;
       const name = `${queue.id} ${key}`;

@@ -141,7 +141,7 @@ type Left = Map<
 >;
 
 export function keyOf({ block }: ModelTask): string {
-  return block.rules.key ?? "";
+  return block.rules.fairnessKey ?? "";
 }
 
 function costOf({ block }: ModelTask): number {

@@ -172,7 +172,7 @@ export class LimitWorkload {
         for (let i = this.random.between(1, 3); i > 0; i--) {
           const key = this.random.pick([null, ...keys]);
           const idempotencyKey = this.random.chance(0.5) ? `t${this.created++}` : null;
-          const metadata = key === null ? null : encodeMetadata({ key });
+          const metadata = key === null ? null : encodeMetadata({ fairnessKey: key });
           batch.add({ ...task, metadata, idempotencyKey }, Buffer.from("1"), 0, 1);
         }
         batch.send(null, () => done(null));

@@ -57,7 +57,7 @@ async function create(client: ScriptClient, key: string, name: string): Promise<
     maxAttempts: 1000,
     delayMs: random.pick([0, 0, 100]),
     runAtMs: 0,
-    metadata: encodeMetadata({ key }),
+    metadata: encodeMetadata({ fairnessKey: key }),
     idempotencyKey: runId ? null : name,
   };
   const id = await client.call(async (router) => {

@@ -54,7 +54,7 @@ async function holdForWindow(client: ScriptClient, key: string): Promise<void> {
 }
 
 async function postpone(client: ScriptClient, key: string): Promise<void> {
-  const rule = { key, scope: "waiting", onRepeat: "postpone", latestMs: longMs } as const;
+  const rule = { key, scope: "waiting", onDuplicate: "postpone", maxDelayMs: longMs } as const;
   const first = await create(client, rule, longMs);
   must(
     first.equals(await create(client, rule, 2 * longMs)),
@@ -67,7 +67,7 @@ async function postpone(client: ScriptClient, key: string): Promise<void> {
 }
 
 async function replace(client: ScriptClient, key: string): Promise<void> {
-  const rule = { key, scope: "waiting", onRepeat: "replace" } as const;
+  const rule = { key, scope: "waiting", onDuplicate: "replace" } as const;
   const first = await create(client, rule);
   const second = await create(client, rule);
   const { state } = await client.read(first);
@@ -81,10 +81,10 @@ async function create(
   delayMs = 0,
 ): Promise<Buffer> {
   const rule = {
-    scope: "unended",
+    scope: "unfinished",
     windowMs: 0,
-    onRepeat: "first",
-    latestMs: 0,
+    onDuplicate: "keep",
+    maxDelayMs: 0,
     ...overrides,
   } as const;
   const task = { queue, priority: 0, maxAttempts: 1, delayMs, runAtMs: 0, metadata: null };

@@ -74,7 +74,7 @@ export class WorkflowWorkload {
       delayMs: 0,
       after: after.map(({ step, onFailure }) => ({ name: step.name, onFailure })),
       maxAttempts: 1000,
-      metadata: encodeMetadata({ workflow: key, step: name }) as Buffer,
+      metadata: encodeMetadata({ workflowId: key, workflowTask: name }) as Buffer,
       payload: { bytes: payload, from: 0, to: payload.length },
     }));
     this.isCreating = true;
@@ -154,7 +154,9 @@ export class WorkflowWorkload {
 
   private take({ ids, count, leaseToken: token, metadata }: Grant): LeasedStep[] {
     return Array.from({ length: count }, (_, i) => {
-      const { workflow = "", step: name = "" } = decodeMetadata(metadata?.[i] ?? Buffer.alloc(6));
+      const { workflowId: workflow = "", workflowTask: name = "" } = decodeMetadata(
+        metadata?.[i] ?? Buffer.alloc(6),
+      );
       const step = this.flows.get(workflow)?.get(name);
       must(step !== undefined, "a workflow task identifies its step", workflow, name);
       // The response to an older claim may arrive late, through a node that was paused.

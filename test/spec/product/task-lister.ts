@@ -68,7 +68,11 @@ export class TaskLister {
 
 async function readContents(shard: ShardData, ref: TaskRef): Promise<Contents> {
   const task = present(await readTask(shard, specTenant, ref.blockKey, ref.offset), "a task");
-  const { key, tags = [], scheduledAt } = task.metadata ? decodeMetadata(task.metadata) : {};
+  const {
+    fairnessKey: key,
+    tags = [],
+    scheduledAt,
+  } = task.metadata ? decodeMetadata(task.metadata) : {};
   return {
     id: formatRef(ref),
     payload: JSON.parse(task.payload.toString()),

@@ -55,5 +55,5 @@ test("tasks share a frame exactly if the server stores them in one block", () =>
 
 test("a full frame holds back the next one of its key, but not the next one without a key", () => {
   const trips = (options: TaskOptions) => roundTrips(new Array(257).fill(options)).length;
-  deepEqual([trips({ key: "a" }), trips({})], [2, 1]);
+  deepEqual([trips({ fairnessKey: "a" }), trips({})], [2, 1]);
 });

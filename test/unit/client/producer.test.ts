@@ -434,8 +434,8 @@ test("invalid unique options are rejected before anything is sent", async () => 
     [{ uniqueKey: "" }, /^uniqueKey: /],
     [{ uniqueKey: "é".repeat(129) }, /^uniqueKey: /],
     [{ uniqueFor: "waiting" }, /^uniqueKey: /],
-    [{ uniqueKey: "k", onRepeat: "replace" }, /^onRepeat: /],
-    [{ uniqueKey: "k", latestSeconds: 1 }, /^latestSeconds: /],
+    [{ uniqueKey: "k", onDuplicate: "replace" }, /^onDuplicate: /],
+    [{ uniqueKey: "k", maxDelaySeconds: 1 }, /^maxDelaySeconds: /],
     [{ uniqueKey: "k", uniqueSeconds: 0 }, /^uniqueSeconds: /],
     [{ uniqueKey: "k", idempotencyKey: "k" }, /^idempotencyKey: /],
     [{ uniqueKey: "k", runAt: 0 }, /^runAt: /],
@@ -461,7 +461,7 @@ async function connectWithRuns(): Promise<Producer> {
 test("tasks of different keys share a message, beyond the window of frames", async () => {
   const producer = await connectWithRuns();
   const calls = Array.from({ length: 300 }, (_, i) =>
-    producer.enqueue("mail", i, { key: `k${i % 150}` }),
+    producer.enqueue("mail", i, { fairnessKey: `k${i % 150}` }),
   );
   for (const [i, { id }] of (await Promise.all(calls)).entries()) {
     assert.equal(server.created.get(id), `mail ${i}`);
@@ -476,7 +476,7 @@ test("a shared message has the tasks of one shard", async () => {
   server.shards = 4;
   const producer = await connectWithRuns();
   await Promise.all(
-    Array.from({ length: 40 }, (_, i) => producer.enqueue("q", i, { key: `${i}` })),
+    Array.from({ length: 40 }, (_, i) => producer.enqueue("q", i, { fairnessKey: `${i}` })),
   );
   const shards = server.frames.map(({ tasks }) => [
     ...new Set(tasks.map(({ starts_run }) => shardOfTaskId(starts_run, 0, 4))),
@@ -487,7 +487,9 @@ test("a shared message has the tasks of one shard", async () => {
 test("a lost shared message is resent as frames with the same ids, also to an older server", async () => {
   const producer = await connectWithRuns();
   server.holdAcks = true;
-  const calls = Promise.all(["a", "b", "a"].map((key, i) => producer.enqueue("q", i, { key })));
+  const calls = Promise.all(
+    ["a", "b", "a"].map((key, i) => producer.enqueue("q", i, { fairnessKey: key })),
+  );
   await server.until(() => server.frames.length === 1);
   server.holdAcks = false;
   server.multipleRuns = false;

@@ -8,12 +8,11 @@ import type { TaskJson } from "../../../src/dashboard/pure/types.ts";
 const at = (seconds: number): string => new Date(seconds * 1_000).toISOString();
 const task: TaskJson = {
   id: "t",
-  command: "mail",
+  queue: "mail",
   priority: 0,
   state: "ready",
   attempts: 0,
   maxAttempts: 5,
-  status: "PENDING",
   tenantId: "acme",
   createdAt: at(0),
   updatedAt: at(0),

@@ -4,7 +4,7 @@ import { findHealthIssues, type HealthInput } from "../../../src/dashboard/pure/
 import type { QueueJson } from "../../../src/dashboard/pure/types.ts";
 
 const queue: QueueJson = {
-  command: "mail",
+  queue: "mail",
   ready: 0,
   delayed: 0,
   leased: 0,
@@ -35,7 +35,7 @@ describe("health issues", () => {
 
   test("a queue without workers is one problem; a paused or lagging queue is a notice", () => {
     const waits = { ...queue, ready: 3, oldestReadyAgeMs: 700_000 };
-    const unserved = [{ command: "mail", ready: 3, ageMs: 700_000 }];
+    const unserved = [{ queue: "mail", ready: 3, ageMs: 700_000 }];
     const problems = ["queue mail: 3 tasks wait, and nobody takes any: start a worker"];
     assert.deepEqual(titles({ queues: [waits], unserved, problems }), [
       "problem: No worker is claiming from mail",
@@ -82,7 +82,7 @@ describe("health issues", () => {
   test("thousands of queues with the same issue are summarized in a few lines", () => {
     const queues = Array.from({ length: 5_000 }, (_, i) => ({
       ...queue,
-      command: `q${i}`,
+      queue: `q${i}`,
       dead: 1,
     }));
     const found = titles({ queues });

@@ -65,8 +65,14 @@ class Node extends Shards {
     return Array.from(codes, (code) => code === 0);
   }
 
-  async unique(queue: string, onRepeat: UniqueRule["onRepeat"] = "first") {
-    const rule = { key: "k", scope: "unended", windowMs: 0, onRepeat, latestMs: 0 } as const;
+  async unique(queue: string, onDuplicate: UniqueRule["onDuplicate"] = "keep") {
+    const rule = {
+      key: "k",
+      scope: "unfinished",
+      windowMs: 0,
+      onDuplicate,
+      maxDelayMs: 0,
+    } as const;
     const batch = this.router.createBatch("t");
     batch.add({ ...plain, queue, unique: rule }, payload.bytes, payload.from, payload.to);
     const results = await new Promise<CreateResults>((resolve) => batch.send(null, resolve));
@@ -78,7 +84,7 @@ class Node extends Shards {
   /** Creates or extends a chain of tasks, one per entry of `queues`. */
   workflow(key: string, queues: readonly string[], extending = false) {
     const tasks = queues.map((queue, i) => {
-      const metadata = encodeMetadata({ workflow: key, step: `s${i}` }) as Buffer;
+      const metadata = encodeMetadata({ workflowId: key, workflowTask: `s${i}` }) as Buffer;
       const after = i === 0 ? [] : [{ name: `s${i - 1}`, onFailure: "fail" as const }];
       return { ...plain, name: `s${i}`, queue, metadata, payload, after };
     });
@@ -181,7 +187,7 @@ test("a request that adds no task is accepted at the quota", async (t) => {
   assert.equal(node.used, 6);
 
   assert.deepEqual(await node.create("t", [{ idempotencyKey: "k" }]), [id]);
-  assert.deepEqual(await node.unique("u"), { outcome: "first", taskId: first.taskId });
+  assert.deepEqual(await node.unique("u"), { outcome: "kept", taskId: first.taskId });
   assert.equal((await node.unique("u", "replace")).outcome, "replaced");
   assert.equal(await node.workflow("w", ["a", "b"]), true);
   await node.workflow("w", ["a", "b"], true);

@@ -25,7 +25,7 @@ let oldId: Buffer | undefined;
 let oldMailIds: Buffer[];
 
 const task = (queue: string, key: string, more: Partial<TaskToCreate> = {}) => {
-  return { queue, metadata: encodeMetadata({ key }), ...more };
+  return { queue, metadata: encodeMetadata({ fairnessKey: key }), ...more };
 };
 
 /** Creates tasks with and without a key in a queue that has its own `maxAttempts`. */
@@ -72,7 +72,7 @@ const variants: readonly Partial<TaskToCreate>[] = [
   {},
   { idempotencyKey: "" },
   {},
-  { metadata: encodeMetadata({ key: "a", cost: 2 }) },
+  { metadata: encodeMetadata({ fairnessKey: "a", cost: 2 }) },
   { idempotencyKey: "" },
   {},
 ];

@@ -96,7 +96,7 @@ describe("a tenant that fills a pool", () => {
     let created = 0;
     const createInFirstShard = (tenant: string, taskKey: string) => {
       const key = Buffer.from(blockKeyOf(++created, false), "latin1");
-      const rules = taskKey === "" ? null : encodeMetadata({ key: taskKey });
+      const rules = taskKey === "" ? null : encodeMetadata({ fairnessKey: taskKey });
       return client.submit(0, { kind: "create", tenant, key, rules, ...task });
     };
     await assert.rejects(async () => {
@@ -109,7 +109,7 @@ describe("a tenant that fills a pool", () => {
     await createInFirstShard("other", first);
     await node.create(
       "acme",
-      keys.map((key) => ({ metadata: encodeMetadata({ key }) })),
+      keys.map((key) => ({ metadata: encodeMetadata({ fairnessKey: key }) })),
     );
     assert.equal(guard.usedBy("acme", remoteKeyPool), used);
     await node.admin.setQueue("acme", "q", { maxAttempts: 2 });

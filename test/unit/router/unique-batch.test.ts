@@ -14,7 +14,7 @@ import { plain, Shards } from "./shards.ts";
 const shardCount = 4;
 const payload = Buffer.from("1");
 const blockKeys = createBlockKeySource(createRandom());
-const replacing = { uniqueKey: "a", uniqueFor: "waiting", onRepeat: "replace" } as const;
+const replacing = { uniqueKey: "a", uniqueFor: "waiting", onDuplicate: "replace" } as const;
 
 async function start(t: TestContext, tasks = 0) {
   const node = new Shards({ tenants: { ...defaultTenantQuotas, tasks } });
@@ -55,7 +55,7 @@ test("unique and other tasks of a batch get their results in order", async (t) =
   const node = await start(t);
   const [a, b] = [{ uniqueKey: "a" }, { uniqueKey: "b" }];
   const { outcomes, ids } = await send(node, null, [a, null, b, a, null]);
-  assert.deepEqual(outcomes, ["created", undefined, "created", "first", undefined]);
+  assert.deepEqual(outcomes, ["created", undefined, "created", "kept", undefined]);
   assert.deepEqual(ids[3], ids[0]);
   const tasks = await Promise.all(ids.map((id) => node.router.task("t", id, "stale")));
   assert.equal(new Set(tasks.map(({ id }) => id)).size, 4);
@@ -67,7 +67,7 @@ for (const [name, tasks, expected] of [
     [..."abcdef"].map((uniqueKey) => ({ uniqueKey })),
     new Array(6).fill("created"),
   ],
-  ["that refuses repeats", [{ uniqueKey: "a", onRepeat: "refuse" }], ["created"]],
+  ["that refuses repeats", [{ uniqueKey: "a", onDuplicate: "reject" }], ["created"]],
   ["with replacements", [replacing, replacing], ["created", "replaced"]],
 ] as const) {
   test(`a resent batch ${name} creates nothing, also after its keys were released`, async (t) => {
@@ -86,11 +86,11 @@ for (const [name, tasks, expected] of [
 test("a full quota rejects new unique tasks, but not a resent batch or a held key", async (t) => {
   const node = await start(t, 1);
   const runId = newRunId();
-  const tasks = [{ uniqueKey: "a", onRepeat: "refuse" }] as const;
+  const tasks = [{ uniqueKey: "a", onDuplicate: "reject" }] as const;
   const first = await send(node, runId, tasks);
   assert.deepEqual(await send(node, runId, tasks), first);
   const { outcomes } = await send(node, newRunId(), [{ uniqueKey: "a" }, { uniqueKey: "b" }]);
-  assert.deepEqual(outcomes, ["first", "rate_limited"]);
+  assert.deepEqual(outcomes, ["kept", "rate_limited"]);
 });
 
 test("a run id cannot cover both unique and other tasks", async (t) => {
@@ -104,6 +104,6 @@ test("a resent replacement does not undo a later one of its batch", async (t) =>
   const first = await send(node, runId, [new QueueError("overloaded", "busy"), replacing]);
   assert.deepEqual(first.outcomes, ["overloaded", "created"]);
   const { outcomes, ids } = await send(node, runId, [replacing, replacing]);
-  assert.deepEqual(outcomes, ["first", "created"]);
+  assert.deepEqual(outcomes, ["kept", "created"]);
   assert.deepEqual(ids, [first.ids[1], first.ids[1]]);
 });

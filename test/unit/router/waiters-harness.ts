@@ -90,7 +90,7 @@ export class HandShard {
     for (let i = 0; i < count; i++) encodeTaskRecord(out, task, Buffer.from("1"), 0, 1);
     const records = out.finish();
     const fixed = { kind: "create", tenant: "t", requestHash: null } as const;
-    const rules = taskKey === "" ? null : encodeMetadata({ key: taskKey });
+    const rules = taskKey === "" ? null : encodeMetadata({ fairnessKey: taskKey });
     this.apply({ ...fixed, queue: name, priority, key, count, records, rules });
     return this.state.findQueue("t", name) as Queue;
   }

@@ -3,6 +3,7 @@
 import type { TaskFields } from "../../../base/task/fields.ts";
 import type { TaskState } from "../../../base/task/state.ts";
 import type { UniqueOutcome } from "../../../base/task/unique.ts";
+import type { DeprecatedTaskFields } from "../../deprecated-fields.ts";
 import type { TaskOutcomes } from "../../worker/worker-task.ts";
 
 export type { TaskState };
@@ -10,7 +11,7 @@ export type { TaskState };
 /**
  * The current state of a task. Unset fields are undefined, and all times are in RFC 3339 format.
  */
-export interface TaskRecord extends TaskFields {
+export interface TaskRecord extends TaskFields, DeprecatedTaskFields {
   readonly id: string;
   readonly queue: string;
   /** The payload as a JSON value, or undefined if it is not JSON (see `payloadBase64`). */

@@ -6,7 +6,7 @@ import type { CallOptions } from "./common.ts";
 import type { TaskRecord } from "./records.ts";
 
 export interface UniqueOptions
-  extends Omit<TaskFields, "schedule" | "scheduledAt" | "workflow" | "step">,
+  extends Omit<TaskFields, "schedule" | "scheduledAt" | "workflowId" | "workflowTask">,
     UniqueFields,
     CallOptions {
   /** A key of 1..256 bytes. At most one task of a queue holds a given key at a time. */
@@ -38,14 +38,14 @@ export interface HttpUniques {
    * Calls that are made in the same event-loop iteration share a request, and succeed or fail
    * individually. `Producer.enqueue` with a `uniqueKey` is faster still, and can always retry.
    *
-   * @throws QuorumQError idempotency_conflict if the key is held and `onRepeat` is `refuse`;
+   * @throws QuorumQError idempotency_conflict if the key is held and `onDuplicate` is `reject`;
    *   unknown_outcome if the task may have been created
    * @example
    * // Debounce: run 10 s after the last change, but at most a minute after the first.
    * await http.createUnique("index", { customer: 7 }, {
    *   uniqueKey: "customer-7",
    *   uniqueFor: "waiting",
-   *   onRepeat: "replace",
+   *   onDuplicate: "replace",
    *   delaySeconds: 10,
    *   latestSeconds: 60,
    * });

@@ -21,7 +21,7 @@ export type WorkflowItem<Tasks extends object = AnyTasks> = {
 }[QueueOf<Tasks>];
 
 export interface WorkflowItemOf<Queue extends string, Payload>
-  extends Omit<TaskFields, "schedule" | "scheduledAt" | "workflow" | "step"> {
+  extends Omit<TaskFields, "schedule" | "scheduledAt" | "workflowId" | "workflowTask"> {
   /** The task's name within its workflow: 1..128 characters of A-Z a-z 0-9 . _ : - */
   readonly name: string;
   readonly queue: Queue;

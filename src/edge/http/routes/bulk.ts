@@ -53,7 +53,7 @@ const route = routeFactory(routeTags.admin, queueParameter);
 export const bulkRoutes = [
   route({
     id: "redriveQueue",
-    endpoint: "POST /admin/queues/:command/redrive",
+    endpoint: "POST /queues/:queue/redrive",
     summary: "Make dead or failed tasks ready again and reset their attempts",
     ...adminWrite,
     body: redriveBody,
@@ -70,10 +70,14 @@ export const bulkRoutes = [
           queue,
           options,
         );
-        const notRedriven = others.map(({ id, ...rest }) => ({ id: formatTaskId(id), ...rest }));
+        const notRedriven = others.map(({ id, state, refused: rejected }) => ({
+          id: formatTaskId(id),
+          state,
+          ...(rejected && { rejected }),
+        }));
         return {
           redriven: count,
-          ...(refused > 0 && { refused }),
+          ...(refused > 0 && { rejected: refused }),
           ...(others.length > 0 && { notRedriven }),
         };
       });
@@ -81,7 +85,7 @@ export const bulkRoutes = [
   }),
   route({
     id: "purgeQueue",
-    endpoint: "POST /admin/queues/:command/purge",
+    endpoint: "POST /queues/:queue/purge",
     summary: "Permanently delete a queue's tasks, selected by state or by ID",
     ...adminWrite,
     body: purgeBody,
@@ -100,7 +104,7 @@ export const bulkRoutes = [
   }),
   route({
     id: "replayTasks",
-    endpoint: "POST /admin/queues/:command/replay",
+    endpoint: "POST /queues/:queue/replay",
     summary: "Rerun the tasks that finished in a period, including completed ones",
     ...adminWrite,
     body: replayBody,
@@ -115,13 +119,13 @@ export const bulkRoutes = [
       return runQueueAction(call, "replay", queue, async (signal) => {
         const options = { ...period, states, limit: taskLimit(limit), signal };
         const { count, refused } = await call.deps.admin.replay(call.tenant, queue, options);
-        return { replayed: count, ...(refused > 0 && { refused }) };
+        return { replayed: count, ...(refused > 0 && { rejected: refused }) };
       });
     },
   }),
   route({
     id: "cleanUp",
-    endpoint: "POST /admin/tasks/cleanup",
+    endpoint: "POST /tasks/cleanup",
     summary: "Delete finished tasks whose retention expires before a given time",
     ...adminWrite,
     queues: "allowed",
@@ -142,12 +146,12 @@ export const bulkRoutes = [
   }),
   route({
     id: "countTasks",
-    endpoint: "POST /admin/tasks/count",
+    endpoint: "POST /tasks/count",
     summary: "Count the tasks that match a filter, for at most two seconds",
     ...adminWrite,
     queues: "allowed",
     body: taskFilterBody,
-    example: { command: "mail", state: "dead" },
+    example: { queue: "mail", state: "dead" },
     response: [200, taskCountSchema, "The number of matching tasks"],
     handle(call) {
       const filter = filterOf(call, null);
@@ -158,12 +162,12 @@ export const bulkRoutes = [
   }),
   route({
     id: "changeTasks",
-    endpoint: "POST /admin/tasks/change",
+    endpoint: "POST /tasks/change",
     summary: "Redrive, cancel, reschedule, reprioritize or delete tasks, up to 1,000 per step",
     ...adminWrite,
     queues: "allowed",
     body: changeTasksBody,
-    example: { action: "redrive", command: "mail", state: "dead" },
+    example: { action: "redrive", queue: "mail", state: "dead" },
     response: [200, changedTasksSchema, "The number of changed tasks and the next step's cursor"],
     handle: changeTasks,
   }),
@@ -192,7 +196,7 @@ function changeTasks(call: HttpCall<unknown, ChangeBody>) {
   const after = cursorPosition(call, scope, body.cursor);
   const limit = clampOrDefault(body.limit, constants.stepTasks, constants.stepTasks);
   const change = { action: actionOf(call), filter, ids, after, limit };
-  return runQueueAction(call, `${action} tasks`, body.command, async () => {
+  return runQueueAction(call, `${action} tasks`, body.queue, async () => {
     const { changed, next } = await call.deps.bulk.change(tenant, change);
     return { changed, ...(next && { cursor: call.context.cursors.encode(scope, next) }) };
   });

@@ -43,7 +43,7 @@ export const claimRoutes = [
     summary: "Claim a task under a lease",
     ...common,
     body: claimTaskBody,
-    example: { commands: ["mail"], waitSeconds: 10, leaseSeconds: 60 },
+    example: { queues: ["mail"], waitSeconds: 10, leaseSeconds: 60 },
     response: [200, taskSchema, "The claimed task"],
     respond: (call) => claim(call, false),
   }),
@@ -53,7 +53,7 @@ export const claimRoutes = [
     summary: "Claim several tasks under leases",
     ...common,
     body: claimTasksBody,
-    example: { commands: ["mail"], count: 100, waitSeconds: 10 },
+    example: { queues: ["mail"], count: 100, waitSeconds: 10 },
     response: [200, taskListSchema, "The claimed tasks"],
     respond: (call) => claim(call, true),
   }),
@@ -70,7 +70,7 @@ function claim(
   const { leaseSecondsDefault } = context.options;
   const claimRequest = {
     tenant: call.tenant,
-    queues: queuesOf(identity, body.commands),
+    queues: queuesOf(identity, body.queues),
     count: isBatch ? clampOrDefault(body.count, constants.claimTasks, defaultBatchCount) : 1,
     bytesMax: call.deps.router.nodeBudget.buffers.claimHttpBytes,
     leaseMs:
@@ -96,8 +96,8 @@ function claim(
 }
 
 /** @throws QueueError permission_denied */
-function queuesOf(identity: Identity, commands: readonly string[] = []): readonly string[] | null {
-  if (commands.length > 0) return commands;
+function queuesOf(identity: Identity, named: readonly string[] = []): readonly string[] | null {
+  if (named.length > 0) return named;
   if (identity.queues === null) return null;
   if (identity.queues.size > 0) return [...identity.queues];
   throw new QueueError("permission_denied", "the token allows no queue");

@@ -153,7 +153,7 @@ export const clusterRoutes = [
       const roles = identityRoles.filter((role) => tryAuthenticate(call, role));
       // Authenticating as "any" yields the queues of all of the token's entries.
       const queues = (tryAuthenticate(call, "any") ? call.request.identity : call.identity)?.queues;
-      return { tenantId: tenant, subject, roles, ...(queues && { eventTypes: [...queues] }) };
+      return { tenantId: tenant, subject, roles, ...(queues && { queues: [...queues] }) };
     },
   }),
   route({

@@ -45,7 +45,7 @@ type CreateBody = Type.Static<typeof createTaskBody>;
 
 const route = routeFactory(routeTags.tasks);
 
-const example = { command: "mail", payload: { to: "ada@example.org" }, priority: 5 };
+const example = { queue: "mail", payload: { to: "ada@example.org" }, priority: 5 };
 
 export const createRoutes = [
   route({
@@ -240,7 +240,7 @@ async function storedJson(
     return withOutcome(call.json.task(view, results.duplicates[i] === 1), results, i);
   } catch (thrown) {
     if (!(thrown instanceof QueueError)) throw thrown;
-    if (outcome === "first" && thrown.code === "overloaded") throw thrown;
+    if (outcome === "kept" && thrown.code === "overloaded") throw thrown;
     // The task exists, which a definite error would deny.
     throw errorAfterWrite(thrown);
   }
@@ -292,7 +292,7 @@ function toNewTask(
   validateNewTask(call, body, path);
   const idempotencyKey = idempotencyKeyOf(body.idempotencyKey, keyFromHeader, path);
   return {
-    queue: body.command,
+    queue: body.queue,
     priority: priorityOf(body),
     maxAttempts: maxAttemptsOf(call, body),
     delayMs: delayMsOf(body.delaySeconds ?? 0),

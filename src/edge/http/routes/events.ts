@@ -65,18 +65,18 @@ export const eventRoutes = [
     summary: "Create a short-lived link that gives read access to one task without a token",
     role: "any",
     body: linkTaskBody,
-    example: { seconds: 600, shows: "progress" },
+    example: { seconds: 600, scope: "progress" },
     response: [201, taskLinkSchema, "The value for the query parameter `link`"],
     async handle(call) {
       const { context, deps, tenant } = call;
-      const { seconds = constants.linkSeconds, shows = "task" } = call.body;
+      const { seconds = constants.linkSeconds, scope = "task" } = call.body;
       const id = requestedId(call);
       const untilMs = deps.clock.wallMs() + seconds * 1000;
       const task = await readVisibleTask(call, id);
       audit(call, "link task", { queue: task.queue, task: task.id, seconds });
-      const isForEvents = shows === "progress";
+      const isForEvents = scope === "progress";
       const link = encodeLink(context, { tenant, queue: task.queue, id, untilMs, isForEvents });
-      return { link, until: formatTime(untilMs) };
+      return { link, expiresAt: formatTime(untilMs) };
     },
   }),
   routeFactory(routeTags.admin)({
@@ -85,9 +85,9 @@ export const eventRoutes = [
     summary: "Stream the statistics of queues as they change, at most once a second per queue",
     role: "admin",
     queues: "allowed",
-    query: { command: apiField.managedQueue("Only events of this queue"), ...streamQuery },
+    query: { queue: apiField.managedQueue("Only events of this queue"), ...streamQuery },
     response: [200, "text/event-stream", "`queue` events, and `lost` if some were missed"],
-    respond: (call) => new EventStream(call).start(null, call.query.command ?? null),
+    respond: (call) => new EventStream(call).start(null, call.query.queue ?? null),
   }),
 ];
 
@@ -110,7 +110,7 @@ class EventStream {
       throw fieldError("after", "is not an event ID");
     }
     if (seconds !== undefined && !/^\d{1,5}$/u.test(seconds)) {
-      throw fieldError("seconds", "must be an integer from 0 to 99999");
+      throw fieldError("seconds", 'must be an integer from 0 to 99999, or a duration such as "5m"');
     }
     this.call = call;
     this.lastEventId = after || null;
@@ -183,11 +183,13 @@ class EventStream {
 
   private send(event: LiveEvent, id: string): void {
     if (isDisconnected(this.call.reply)) return;
-    if (event.kind === "here") this.write(`id: ${id}\n\n`);
-    else
-      this.write(
-        `event: ${event.kind}\nid: ${id}\ndata: ${JSON.stringify(dataOf(this.call, event))}\n\n`,
-      );
+    if (event.kind === "here") {
+      this.write(`id: ${id}\n\n`);
+      return;
+    }
+    const json = JSON.stringify(dataOf(this.call, event));
+    const data = this.call.request.oldCaller?.translateEvent(json) ?? json;
+    this.write(`event: ${event.kind}\nid: ${id}\ndata: ${data}\n\n`);
   }
 
   private write(text: string): void {
@@ -199,11 +201,11 @@ class EventStream {
 function dataOf(call: HttpCall, event: LiveEvent): object {
   if (event.kind === "queue") return queueResponse(call, event.queue);
   if (event.kind !== "task") return {};
-  const { id, queue: command, state, attempts, maxAttempts, error, updatedAtMs } = event.task;
+  const { id, queue, state, attempts, maxAttempts, error, updatedAtMs } = event.task;
   const { share: progress, text = "" } = event.history?.progress ?? {};
   return {
     id,
-    command,
+    queue,
     state,
     attempts,
     maxAttempts,

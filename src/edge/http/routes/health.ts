@@ -81,7 +81,7 @@ export const healthRoutes = [
         shards: health.shards.map(({ shard, role, term, leaderId, commit, applied, lag }) => {
           return { shard, role, term, leader_id: leaderId, commit, applied, lag };
         }),
-        findings: visibleWarnings(call, deps.healthWarnings()),
+        warnings: visibleWarnings(call, deps.healthWarnings()),
       };
     },
   }),

@@ -36,9 +36,9 @@ export const overviewRoutes = [
         ...sums,
         createdPerSecond: roundRate(sums.createdPerSecond),
         settledPerSecond: roundRate(sums.settledPerSecond),
-        oldest: oldest && { command: oldest.queue, ageMs: oldest.ageMs },
-        failing: failing.map(({ queue, failedPerMinute }) => ({ command: queue, failedPerMinute })),
-        unserved: unserved.map(({ queue, ready, ageMs }) => ({ command: queue, ready, ageMs })),
+        oldest: oldest && { queue: oldest.queue, ageMs: oldest.ageMs },
+        failing: failing.map(({ queue, failedPerMinute }) => ({ queue, failedPerMinute })),
+        unserved: unserved.map(({ queue, ready, ageMs }) => ({ queue, ready, ageMs })),
         leader,
         nodes: nodes.map(nodeResponse),
         groups: groups.map(raftGroupResponse),
@@ -52,13 +52,13 @@ export const overviewRoutes = [
     summary: "Get the load of the last hour, as recorded by the responding node",
     role: "admin",
     queues: "allowed",
-    query: { command: apiField.managedQueue("Only the load of this queue") },
+    query: { queue: apiField.managedQueue("Only the load of this queue") },
     response: [200, loadHistorySchema, "Samples of all queues together, or of one busy queue"],
     async handle(call) {
-      const { command = null } = call.query;
+      const { queue = null } = call.query;
       // The totals include queues that a restricted token may not see.
-      const isHidden = command === null && call.identity.queues !== null;
-      const samples = isHidden ? [] : call.deps.loadHistory.read(call.tenant, command);
+      const isHidden = queue === null && call.identity.queues !== null;
+      const samples = isHidden ? [] : call.deps.loadHistory.read(call.tenant, queue);
       return {
         columns: ["atMs", ...historyNumbers],
         samples: samples.map(({ atMs, values }) => [atMs, ...values.map(roundRate)]),
@@ -92,7 +92,7 @@ export const overviewRoutes = [
         tasks,
         oldest: oldest.map(({ id, queue, sinceMs, leaseUntilMs, attempts }) => ({
           id,
-          command: queue,
+          queue,
           since: formatTime(sinceMs),
           leaseUntil: formatTime(leaseUntilMs),
           attempts,

@@ -51,7 +51,7 @@ const route = routeFactory(routeTags.admin, queueParameter);
 export const queueRoutes = [
   route({
     id: "listQueues",
-    endpoint: "GET /admin/queues",
+    endpoint: "GET /queues",
     summary: "List the tenant's queues, ordered by name",
     role: "admin",
     queues: "allowed",
@@ -66,8 +66,8 @@ export const queueRoutes = [
     },
   }),
   route({
-    id: "getQueue",
-    endpoint: "GET /admin/queues/:command",
+    id: "getQueueStats",
+    endpoint: "GET /queues/:queue/stats",
     summary: "Get a queue's statistics; an unused queue reports zeros",
     role: "admin",
     query: consistencyQuery,
@@ -82,23 +82,23 @@ export const queueRoutes = [
   }),
   route({
     id: "getQueueSettings",
-    endpoint: "GET /queues/:command",
+    endpoint: "GET /queues/:queue",
     summary: "Get a queue's settings, including its default task options",
     ...adminWrite,
     response: [200, queueSettingsSchema, "The settings that were set explicitly"],
     async handle(call) {
-      const command = requestedQueue(call);
+      const queue = requestedQueue(call);
       const stored: TopicSettings & WebhookQueueSettings = await call.deps.admin.queueSettings(
         call.tenant,
-        command,
+        queue,
       );
       const { topic, secretTurn, ...settings } = stored;
-      return settingsResponse(call, command, settings);
+      return settingsResponse(call, queue, settings);
     },
   }),
   route({
     id: "setQueue",
-    endpoint: "PUT /queues/:command",
+    endpoint: "PUT /queues/:queue",
     summary: "Replace all settings of a queue; omitted ones revert to the server's defaults",
     ...adminWrite,
     replacesSettings: true,
@@ -118,7 +118,7 @@ export const queueRoutes = [
   }),
   route({
     id: "pauseQueue",
-    endpoint: "POST /admin/queues/:command/pause",
+    endpoint: "POST /queues/:queue/pause",
     summary: "Pause a queue, so that none of its tasks can be claimed",
     ...adminWrite,
     body: pauseBody,
@@ -128,7 +128,7 @@ export const queueRoutes = [
   }),
   route({
     id: "resumeQueue",
-    endpoint: "POST /admin/queues/:command/resume",
+    endpoint: "POST /queues/:queue/resume",
     summary: "Resume a paused queue",
     ...adminWrite,
     body: emptyBody,
@@ -151,7 +151,7 @@ function closeRoutes(action: "close" | "open", summary: string) {
   return [
     route({
       id: `${action}Queue`,
-      endpoint: `POST /admin/queues/:command/${action}`,
+      endpoint: `POST /queues/:queue/${action}`,
       summary: `${summary} in one queue`,
       ...adminWrite,
       body: emptyBody,
@@ -159,8 +159,8 @@ function closeRoutes(action: "close" | "open", summary: string) {
       handle: (call) => apply(call, requestedQueue(call)),
     }),
     route({
-      id: `${action}Queues`,
-      endpoint: `POST /admin/${action}`,
+      id: `${action}Tenant`,
+      endpoint: `POST /tenant/${action}`,
       summary: `${summary} in all queues`,
       ...adminWrite,
       queues: "all",
@@ -217,10 +217,10 @@ function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): 
 
 async function settingsResponse(call: HttpCall, queue: string, settings: QueueSettings) {
   const missing = settings.limits ? await call.deps.admin.missingLimits(call.tenant, queue) : [];
-  const command = publicQueueName(call, queue);
+  const name = publicQueueName(call, queue);
   sendETag(call, queueSettingsETag(settings));
-  const warnings = missing.length > 0 && { warnings: [missingLimitsText(command, missing)] };
-  return { command, ...settings, ...warnings };
+  const warnings = missing.length > 0 && { warnings: [missingLimitsText(name, missing)] };
+  return { queue: name, ...settings, ...warnings };
 }
 
 function settingsForLog(settings: QueueSettings): LogFields {
@@ -237,17 +237,17 @@ function queueStats(call: HttpCall, { queue, suspension, ...counters }: QueueVie
     blockedKeys = [],
   } = suspension ?? {};
   return {
-    command: publicQueueName(call, queue),
+    queue: publicQueueName(call, queue),
     ...counters,
     ...(pausedUntilMs > 0 && { pausedUntil: formatTime(pausedUntilMs) }),
-    ...(restsUntilMs > 0 && { restsUntil: formatTime(restsUntilMs) }),
-    ...(restingKeys.length > 0 && { restingKeys }),
+    ...(restsUntilMs > 0 && { breakerOpenUntil: formatTime(restsUntilMs) }),
+    ...(restingKeys.length > 0 && { openKeyBreakers: restingKeys }),
     ...(blockedKeys.length > 0 && { blockedKeys }),
   };
 }
 
-/** Returns the statistics of a single queue, which also carry codeQ's field names. */
+/** Returns the statistics of a single queue. */
 export function queueResponse(call: HttpCall, view: QueueView): ResponseOf<typeof queueSchema> {
   const demand = view.leased + (view.paused ? 0 : view.ready);
-  return { ...queueStats(call, view), demand, inProgress: view.leased, dlq: view.dead };
+  return { ...queueStats(call, view), demand };
 }

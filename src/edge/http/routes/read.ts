@@ -55,11 +55,11 @@ export const taskParameter = {
 
 const route = routeFactory(routeTags.tasks, taskParameter);
 
-const { state, command, tag, text } = taskFilterBody.properties;
+const { state, queue, tag, text } = taskFilterBody.properties;
 
 const listQuery = {
   state,
-  command,
+  queue,
   tag,
   text,
   from: plain(apiField.time("Only tasks created at or after this time")),
@@ -93,13 +93,13 @@ export const readRoutes = [
     handle: listTasks,
   }),
   route({
-    id: "getTaskByKey",
-    endpoint: "GET /tasks/by-key",
+    id: "getTaskByIdempotencyKey",
+    endpoint: "GET /tasks/by-idempotency-key",
     summary: "Get the task that was created with an idempotency key",
     role: "any",
     queues: "allowed",
     query: {
-      key: {
+      idempotencyKey: {
         ...plain(apiField.nonEmpty(constants.idempotencyKeyBytes, "Idempotency key")),
         required: true,
       },
@@ -109,9 +109,9 @@ export const readRoutes = [
     response: [200, taskSchema, "The task"],
     handle(call) {
       const consistency = consistencyOf(call);
-      const { key = "" } = call.query;
+      const { idempotencyKey: key = "" } = call.query;
       if (key === "" || Buffer.byteLength(key) > constants.idempotencyKeyBytes) {
-        throw fieldError("key", `must have 1 to ${constants.idempotencyKeyBytes} bytes`);
+        throw fieldError("idempotencyKey", `must have 1 to ${constants.idempotencyKeyBytes} bytes`);
       }
       return taskByKey(call, consistency, keyedTaskId(call.tenant, key));
     },
@@ -194,7 +194,7 @@ export async function readVisibleTask(
   }
 }
 
-/** Searches every shard, because the task's `key` decides which of them has it. */
+/** Searches every shard, because the task's `fairnessKey` decides which of them has it. */
 async function taskByKey(call: HttpCall, consistency: ReadConsistency, baseId: Buffer) {
   const { shardCount } = call.deps.router;
   const first = shardOfTaskId(baseId, 0, shardCount);
@@ -224,7 +224,10 @@ async function getResult(call: HttpCall<unknown, unknown, keyof typeof resultQue
   const { waitSeconds = "0" } = call.query;
   const secondsMax = constants.resultWaitSecondsMax;
   if (!/^\d{1,9}$/u.test(waitSeconds) || (dialect === "v1" && Number(waitSeconds) > secondsMax)) {
-    throw fieldError("waitSeconds", `must be an integer from 0 to ${secondsMax}`);
+    throw fieldError(
+      "waitSeconds",
+      `must be an integer from 0 to ${secondsMax}, or a duration such as "5s"`,
+    );
   }
   const waitMs = waitMsOf(Number(waitSeconds), secondsMax);
   const consistency = consistencyOf(call);
@@ -253,7 +256,7 @@ async function getResult(call: HttpCall<unknown, unknown, keyof typeof resultQue
     throw new QueueError("not_found", "the task has no result yet");
   }
   return heldJson(call, task.payload.length + (result?.result?.length ?? 0), () => {
-    const resultJson = result === null ? "null" : json.result(task.id, result);
+    const resultJson = result === null ? "null" : json.result(task.id, task.state, result);
     return `{"task":${json.task(task)},"result":${resultJson}}`;
   });
 }
@@ -290,7 +293,7 @@ async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery
 
 /** Parses a task filter, except for its state. @throws QueueError invalid_argument */
 export function parseTaskFilter({
-  command,
+  queue,
   tag,
   text,
   from,
@@ -308,5 +311,5 @@ export function parseTaskFilter({
     ...(from !== undefined && { fromMs: timeFieldMs("from", from) }),
     ...(to !== undefined && { beforeMs: timeFieldMs("to", to) }),
   };
-  return { queue: command ?? null, tag: tag ?? null, more };
+  return { queue: queue ?? null, tag: tag ?? null, more };
 }

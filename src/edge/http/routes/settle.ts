@@ -21,6 +21,7 @@ import { QueueError } from "../../../base/errors.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
 import { withArtifacts } from "../../../base/task/artifacts.ts";
 import { parseTaskId } from "../../../base/task/id.ts";
+import type { TaskState } from "../../../base/task/state.ts";
 import type { SettleBatch, SettleResults } from "../../../router/router.ts";
 import { originOfRequest, sendError, sendJson } from "../context.ts";
 import {
@@ -48,7 +49,7 @@ const heartbeatBytes =
   constants.httpEnvelopeBytes;
 
 const leaseToken = "4096";
-const completed = { status: "COMPLETED", result: { sent: true }, leaseToken };
+const completed = { state: "completed", result: { sent: true }, leaseToken };
 
 export const settleRoutes = [
   route({
@@ -77,7 +78,7 @@ export const settleRoutes = [
     scope: "codeq:abandon",
     body: abandonBody,
     example: { leaseToken },
-    response: [200, abandonedSchema, "The task is ready again"],
+    response: [200, abandonedSchema, "The task is back in its queue"],
     respond: (call) => settleOne(call, addAbandon, abandonJson),
   }),
   route({
@@ -87,7 +88,7 @@ export const settleRoutes = [
     role: "worker",
     scope: "codeq:nack",
     body: nackBody,
-    example: { delaySeconds: 2.5, reason: "busy", leaseToken },
+    example: { delaySeconds: 2.5, error: "busy", leaseToken },
     response: [200, nackedSchema, "Whether and when the task is retried"],
     respond: (call) => settleOne(call, addNack, nackJson),
   }),
@@ -166,14 +167,20 @@ function addAbandon(batch: SettleBatch, id: Uint8Array, body: Type.Static<typeof
   batch.abandon(id, 0, leaseTokenOf(body.leaseToken));
 }
 
-function abandonJson(): string {
-  return '{"status":"requeued"}';
+function abandonJson(results: SettleResults): string {
+  return `{"state":"${requeuedState(results)}"}`;
+}
+
+/** Returns the state of a task whose lease has ended without finishing it. */
+function requeuedState({ dead, times }: SettleResults): TaskState {
+  if (dead[0] === 1) return "dead";
+  return (times[0] ?? 0) > 0 ? "delayed" : "ready";
 }
 
 function addNack(batch: SettleBatch, id: Uint8Array, body: Type.Static<typeof nackBody>): void {
-  const reason = body.reason ?? "";
+  const reason = body.error ?? "";
   if (Buffer.byteLength(reason) > constants.reasonBytes) {
-    throw fieldError("reason", `must have at most ${constants.reasonBytes} bytes`);
+    throw fieldError("error", `must have at most ${constants.reasonBytes} bytes`);
   }
   const token = leaseTokenOf(body.leaseToken);
   const delayMs = body.delaySeconds === undefined ? -1 : delayMsOf(body.delaySeconds);
@@ -183,14 +190,13 @@ function addNack(batch: SettleBatch, id: Uint8Array, body: Type.Static<typeof na
 }
 
 function nackJson(results: SettleResults): string {
-  const status = results.dead[0] === 1 ? "dlq" : "requeued";
-  return `{"status":"${status}","delaySeconds":${(results.times[0] ?? 0) / 1000}}`;
+  return `{"state":"${requeuedState(results)}","delaySeconds":${(results.times[0] ?? 0) / 1000}}`;
 }
 
 /**
  * Validates a result and adds it to a batch.
  * @param path - the item's path in its batch
- * @throws QueueError payload_too_large, or invalid_argument if `error` does not match `status`
+ * @throws QueueError payload_too_large, or invalid_argument if `error` does not match `state`
  */
 function addResult(
   batch: SettleBatch,
@@ -199,7 +205,7 @@ function addResult(
   call: HttpCall,
   path = "",
 ) {
-  const { status, error, result } = body;
+  const { state, error, result } = body;
   const { payloadBytes } = call.context.options;
   if (result !== undefined && result.to - result.from > payloadBytes) {
     throw fieldTooLarge(fieldPath(path, "result"), payloadBytes);
@@ -210,15 +216,15 @@ function addResult(
   if (bytes !== null && bytes.length > payloadBytes) {
     throw fieldTooLarge(fieldPath(path, "artifacts"), payloadBytes);
   }
-  if (status === "COMPLETED") {
+  if (state === "completed") {
     if (error !== undefined && call.dialect === "v1") {
-      throw fieldError(fieldPath(path, "error"), "must be absent when status is COMPLETED");
+      throw fieldError(fieldPath(path, "error"), "must be absent when state is completed");
     }
     batch.complete(id, 0, token, bytes);
     return;
   }
   const field = fieldPath(path, "error");
-  if (error === undefined) throw fieldError(field, "is required when status is FAILED");
+  if (error === undefined) throw fieldError(field, "is required when state is failed");
   const text = Buffer.from(error);
   if (text.length > constants.errorBytes) throw fieldTooLarge(field, constants.errorBytes);
   batch.fail(id, 0, token, text, bytes);
@@ -229,13 +235,8 @@ function singleResultJson(results: SettleResults, body: ResultBody, call: HttpCa
 }
 
 function resultJson({ json }: HttpCall, taskId: string, body: ResultBody, completedAtMs: number) {
-  const error = body.status === "FAILED" ? (body.error ?? "") : "";
-  return json.result(taskId, {
-    status: body.status,
-    result: storedResult(body),
-    error,
-    completedAtMs,
-  });
+  const error = body.state === "failed" ? (body.error ?? "") : "";
+  return json.result(taskId, body.state, { result: storedResult(body), error, completedAtMs });
 }
 
 /** Returns the bytes to store: the result, together with any artifacts. */

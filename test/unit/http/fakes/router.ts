@@ -231,7 +231,7 @@ export class FakeRouter implements Router {
       codes: new Uint8Array(length),
       ids,
       duplicates: new Uint8Array(length),
-      outcomes: new Array<"first" | undefined>(length),
+      outcomes: new Array<"kept" | undefined>(length),
       createdAtMs: new Float64Array(length).fill(nowMs),
       runAtMs: new Float64Array(length),
       error: (i: number) => errors[i],
@@ -245,7 +245,7 @@ export class FakeRouter implements Router {
         errors[i] = response.error;
         idBytes(++this.lastId).copy(ids, 16 * i);
         results.duplicates[i] = response.duplicate || item.task.unique ? 1 : 0;
-        if (item.task.unique) results.outcomes[i] = "first";
+        if (item.task.unique) results.outcomes[i] = "kept";
         results.runAtMs[i] = response.runAtMs ?? 0;
       }
       results.codes[i] = numberOf(errors[i]);

@@ -1,0 +1,116 @@
+/** Translates the old names in a request, and the current names in the errors about it. */
+import { fieldError, fieldPath } from "../validation.ts";
+import { type OldName, type OldNames, oldPhrases } from "./names.ts";
+
+type Values = Readonly<Record<string, unknown>>;
+
+/** Translates one kind of object in a request. */
+export class RequestTranslator {
+  private readonly rows: readonly (readonly [name: string, row: OldName])[];
+  /** The rows by the name in an old request. */
+  private readonly byOldName = new Map<string, readonly [name: string, row: OldName]>();
+  /** The translators of the items of lists, by the list's current name. */
+  private readonly lists: (readonly [name: string, items: RequestTranslator])[] = [];
+  private readonly isStrict: boolean;
+
+  /** @param isStrict - whether an old name together with its current name is an error */
+  constructor(names: OldNames, isStrict: boolean) {
+    this.isStrict = isStrict;
+    this.rows = Object.entries(names).filter(([, { fields }]) => fields === undefined);
+    for (const [name, row] of this.rows) this.byOldName.set(row.was ?? name, [name, row]);
+    for (const [name, { fields }] of Object.entries(names)) {
+      if (fields) this.lists.push([name, new RequestTranslator(fields, isStrict)]);
+    }
+  }
+
+  /**
+   * Returns a copy with the current names, or the object itself if it has no old ones.
+   * @param path - the object's path in error messages
+   * @throws QueueError invalid_argument
+   */
+  translate(sent: Values, path = ""): Values {
+    let translated = this.hasOldName(sent) ? this.rename(sent, path) : sent;
+    for (const [name, items] of this.lists) {
+      const list = sent[name];
+      if (!Array.isArray(list) || !list.some((item) => items.hasOldName(item))) continue;
+      const translateItem = (item: Values, i: number) =>
+        items.hasOldName(item) ? items.translate(item, `${name}[${i}]`) : item;
+      translated = { ...translated, [name]: list.map(translateItem) };
+    }
+    return translated;
+  }
+
+  private hasOldName(sent: Values | null): boolean {
+    if (typeof sent !== "object" || sent === null) return false;
+    for (const [name, { was, values }] of this.rows) {
+      if (was ? sent[was] !== undefined : currentValue(values, sent[name])) return true;
+    }
+    return false;
+  }
+
+  private rename(sent: Values, path: string): Values {
+    const renamed: Record<string, unknown> = {};
+    for (const given in sent) {
+      const value = sent[given];
+      const found = this.byOldName.get(given);
+      if (found === undefined) {
+        // codeQ's dialect ignores unknown fields, so there the old name takes precedence.
+        if (!Object.hasOwn(renamed, given)) renamed[given] = value;
+        continue;
+      }
+      const [name, { was, values }] = found;
+      if (was && this.isStrict && Object.hasOwn(sent, name)) {
+        throw fieldError(
+          fieldPath(path, was),
+          `is the deprecated name of ${name}: send only ${name}`,
+        );
+      }
+      // An old name accepts only the old values. The schema rejects the placeholder.
+      const isInvalid = was && values && typeof value === "string" && value !== "";
+      renamed[name] = currentValue(values, value) ?? (isInvalid ? "?" : value);
+    }
+    return renamed;
+  }
+}
+
+function currentValue(values: OldName["values"], old: unknown): string | undefined {
+  if (values === undefined || typeof old !== "string") return undefined;
+  for (const value in values) if (values[value] === old) return value;
+  return undefined;
+}
+
+/** An error response, or a failed item of a batch. */
+export interface FieldFailure {
+  readonly error: string;
+  readonly field?: string;
+}
+
+/**
+ * Makes an error name its field as the caller spelled it. A missing field gets its old name.
+ * @param sent - the query parameters and the body before their translation
+ */
+export function translateError(failure: FieldFailure, names: OldNames, sent: Values): FieldFailure {
+  const { field } = failure;
+  if (field === undefined) return failure;
+  let [rows, object]: [OldNames | undefined, Values | undefined] = [names, sent];
+  let last: OldName | undefined;
+  let isCurrent = false;
+  const parts = field.split(".").map((part) => {
+    const [, name = "", index] = /^(\w*)(?:\[(\d+)\])?/u.exec(part) ?? [];
+    last = rows && Object.hasOwn(rows, name) ? rows[name] : undefined;
+    const was = last?.was;
+    isCurrent = was !== undefined && object?.[was] === undefined && object?.[name] !== undefined;
+    const value = object?.[isCurrent ? name : (was ?? name)] as Values | undefined;
+    [rows, object] = [last?.fields, index === undefined ? value : (value?.[index] as Values)];
+    return isCurrent || was === undefined ? part : was + part.slice(name.length);
+  });
+  const oldField = parts.join(".");
+  let { error } = failure;
+  if (error.startsWith(`${field} `)) error = oldField + error.slice(field.length);
+  const values = isCurrent ? undefined : last?.values;
+  if (values && error.includes(" must be one of ")) {
+    error = error.replace(/\w+(?=,|$)/gu, (value) => values[value] ?? value);
+  }
+  for (const [current, old] of oldPhrases) error = error.replace(current, old);
+  return { ...failure, error, field: oldField };
+}

@@ -1,0 +1,160 @@
+/**
+ * Gives a serialized response its old names. It edits the text instead of parsing it, so payloads
+ * and results are copied byte for byte. The text is the server's own: valid JSON, with whitespace
+ * only inside and around such values.
+ */
+import { KiB } from "../../../base/constants/index.ts";
+import type { Steps } from "../../../base/fair-scheduler.ts";
+import type { OldName, OldNames } from "./names.ts";
+
+const quote = 34;
+const comma = 44;
+const backslash = 92;
+const openBracket = 91;
+const closeBracket = 93;
+const openBrace = 123;
+const closeBrace = 125;
+
+/** The length of text that one step translates, in under a millisecond. */
+export const translationStepChars = 64 * KiB;
+
+export interface ResponseRules {
+  /** Whether a renamed field also keeps its current name. */
+  readonly keepsCurrent: boolean;
+  /** Translates a failed item of a batch. */
+  translateFailure(json: string): string;
+}
+
+/** Translates one JSON object. */
+export class ResponseTranslator {
+  private readonly text: string;
+  private readonly rules: ResponseRules;
+  /** The translation of `text` up to `copied`. */
+  private out = "";
+  private copied = 0;
+  private at = 0;
+
+  constructor(text: string, rules: ResponseRules) {
+    this.text = text;
+    this.rules = rules;
+  }
+
+  translate(names: OldNames): string {
+    this.object(names);
+    return this.take();
+  }
+
+  /** Like `translate`, but passes the result to `emit` in parts, and yields after each. */
+  *translateInSteps(names: OldNames, emit: (part: string) => void): Steps<void> {
+    let pauseAt = translationStepChars;
+    for (this.at++; this.hasNext(); ) {
+      const row = this.name(names);
+      if (!row?.fields || this.text.charCodeAt(this.at) !== openBracket) {
+        this.value(row);
+        continue;
+      }
+      for (this.at++; this.hasNext(); ) {
+        this.object(row.fields);
+        if (this.at < pauseAt) continue;
+        emit(this.take());
+        pauseAt = this.at + translationStepChars;
+        yield;
+      }
+    }
+    emit(this.take());
+  }
+
+  private take(): string {
+    this.replace(this.at, this.at, "");
+    const { out } = this;
+    this.out = "";
+    return out;
+  }
+
+  private replace(from: number, to: number, replacement: string): void {
+    this.out += this.text.slice(this.copied, from) + replacement;
+    this.copied = to;
+  }
+
+  /** Moves to the next member or item, or past the end of the object or list. */
+  private hasNext(): boolean {
+    const char = this.text.charCodeAt(this.at);
+    const isEnd = char === closeBrace || char === closeBracket;
+    if (isEnd || char === comma) this.at++;
+    return !isEnd && this.at < this.text.length;
+  }
+
+  private object(names: OldNames): void {
+    const from = this.at;
+    if (this.text.charCodeAt(from) !== openBrace) {
+      this.at = this.endOfValue();
+      return;
+    }
+    for (this.at++; this.hasNext(); ) {
+      const row = this.name(names);
+      this.value(row);
+      if (!row?.marksError) continue;
+      // Nothing in a failed item is renamed, so none of it has been copied yet.
+      this.at = from;
+      this.at = this.endOfValue();
+      this.replace(from, this.at, this.rules.translateFailure(this.text.slice(from, this.at)));
+      return;
+    }
+  }
+
+  /** Translates the name of a member, and moves to its value. */
+  private name(names: OldNames): OldName | undefined {
+    const { text, at: from } = this;
+    this.at = this.endOfString(from) + 1;
+    const name = text.slice(from + 1, this.at - 2);
+    const row = Object.hasOwn(names, name) ? names[name] : undefined;
+    if (row?.was === undefined) return row;
+    const isKept = row.hadBoth || this.rules.keepsCurrent;
+    const current = isKept ? `${text.slice(from, this.endOfValue())},` : "";
+    this.replace(from, this.at, `${current}"${row.was}":`);
+    return row;
+  }
+
+  private value(row: OldName | undefined): void {
+    const { text, at: from } = this;
+    if (row?.fields === undefined) {
+      this.at = this.endOfValue();
+      const old = row?.values?.[text.slice(from + 1, this.at - 1)];
+      if (old !== undefined) this.replace(from, this.at, `"${old}"`);
+    } else if (row.isMap || text.charCodeAt(from) === openBracket) {
+      for (this.at++; this.hasNext(); ) {
+        if (row.isMap) this.at = this.endOfString(this.at) + 1;
+        this.object(row.fields);
+      }
+    } else {
+      this.object(row.fields);
+    }
+  }
+
+  /** Returns the position of the comma, brace or bracket that follows the current value. */
+  private endOfValue(): number {
+    const { text } = this;
+    let { at } = this;
+    for (let depth = 0; at < text.length; at++) {
+      const char = text.charCodeAt(at);
+      if (char === quote) at = this.endOfString(at) - 1;
+      else if (char === openBrace || char === openBracket) depth++;
+      else if (
+        char === closeBrace || char === closeBracket ? depth-- === 0 : char === comma && depth === 0
+      )
+        break;
+    }
+    return at;
+  }
+
+  /** Returns the position after the string that starts at `from`. */
+  private endOfString(from: number): number {
+    const { text } = this;
+    for (let end = text.indexOf('"', from + 1); end > 0; end = text.indexOf('"', end + 1)) {
+      let escapes = 0;
+      while (text.charCodeAt(end - 1 - escapes) === backslash) escapes++;
+      if (escapes % 2 === 0) return end + 1;
+    }
+    return text.length;
+  }
+}
