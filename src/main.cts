@@ -20,6 +20,11 @@ const local = [
     run: async (argv: readonly string[]) => (await import("./node/serve.ts")).runServe(argv),
   },
   {
+    name: "dev",
+    description: "run a local cluster for development",
+    run: async (argv: readonly string[]) => (await import("./node/dev/command.ts")).runDev(argv),
+  },
+  {
     name: "config",
     description: "print the effective configuration and the origin of each value",
     run: async (argv: readonly string[]) => (await import("./config/command.ts")).runConfig(argv),
@@ -66,6 +71,11 @@ async function main(): Promise<void> {
   process.env["UV_THREADPOOL_SIZE"] ||= poolThreads;
   process.setSourceMapsEnabled(true);
   const argv = process.argv.slice(2);
+  // Internal: a node that `dev` has spawned.
+  if (argv[0] === "serve-dev") {
+    (await import("./node/dev/command.ts")).exitWithParent();
+    argv[0] = "serve";
+  }
   const named = local.find(({ name }) => name === argv[0]);
   const isVerify = argv[0] === "backup" && argv[1] === "verify";
   if (named !== undefined || isVerify) {

@@ -69,7 +69,7 @@ export const configKeys = {
     aliases: ["HOST"],
     overridesAliases: true,
   }),
-  "http.port": key(integer(1, 65_535), 8080, "port of the HTTP listener", {
+  "http.port": key(integer(0, 65_535), 8080, "port of the HTTP listener; 0 selects a free port", {
     aliases: ["PORT"],
     overridesAliases: true,
   }),
@@ -87,7 +87,7 @@ export const configKeys = {
   "grpc.addr": key(
     listeners(),
     [loopback(9092)],
-    "one or two gRPC listeners; each serves all services",
+    "one or two gRPC listeners; each serves all services; port 0 selects a free port",
     {
       aliases: ["PRODUCER_STREAM_ADDR", "WORKER_STREAM_ADDR"],
       joinsAliases: true,
@@ -96,8 +96,13 @@ export const configKeys = {
   "metrics.addr": key(
     optionalListener(),
     loopback(9091),
-    "separate listener for /metrics; off disables it",
+    "separate listener for /metrics; off disables it; port 0 selects a free port",
     { aliases: ["METRICS_ADDR"] },
+  ),
+  readyFile: key(
+    boundedString(pathChars),
+    "",
+    "file to which the node writes its process id and addresses as JSON once it listens",
   ),
   "storage.path": key(
     boundedString(pathChars),

@@ -203,7 +203,7 @@ function isFounded({ storage, hashRouting }: Config, files: ConfigFiles): boolea
 }
 
 function overlaps(a: Address, b: Address): boolean {
-  if (a.port !== b.port) return false;
+  if (a.port !== b.port || a.port === 0) return false;
   const isSame = a.host === b.host || (isLoopback(a.host) && isLoopback(b.host));
   return isSame || isUnspecified(a.host) || isUnspecified(b.host);
 }

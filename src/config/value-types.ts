@@ -26,7 +26,7 @@ export interface ValueType<T> {
 /** An address to bind or connect to. IPv6 hosts have no brackets. */
 export interface Address {
   readonly host: string;
-  /** 1..65535 */
+  /** 1..65535. In a listener for clients, 0 selects a free port. */
   readonly port: number;
 }
 
@@ -181,14 +181,14 @@ export function optionalListener(): ValueType<Address | null> {
   const rule = "host:port, or off";
   return valueType<Address | null>(
     rule,
-    (input) => (input === "off" ? null : parseAddress(input, rule)),
+    (input) => (input === "off" ? null : parseAddress(input, rule, 0)),
     {
       format: (value) => (value === null ? "off" : formatAddress(value)),
       // YAML 1.1 parses `off` as false.
       fromYaml: (value) => {
         if (value === false) return null;
         if (typeof value !== "string") throw new ValueError(rule);
-        return value === "off" ? null : parseAddress(value, rule);
+        return value === "off" ? null : parseAddress(value, rule, 0);
       },
     },
   );
@@ -197,7 +197,7 @@ export function optionalListener(): ValueType<Address | null> {
 /** One or two listeners, separated by a comma. */
 export function listeners(): ValueType<readonly Address[]> {
   const rule = "host:port, or two of them";
-  return list(rule, (item) => parseAddress(item, rule), formatAddress, { min: 1, max: 2 });
+  return list(rule, (item) => parseAddress(item, rule, 0), formatAddress, { min: 1, max: 2 });
 }
 
 /** `id=host:port,…` */
@@ -350,11 +350,11 @@ function parseHost(input: string, rule: string): string {
   throw new ValueError(rule);
 }
 
-function parseAddress(input: string, rule: string): Address {
+function parseAddress(input: string, rule: string, portMin = 1): Address {
   const at = input.lastIndexOf(":");
   const host = input.slice(0, Math.max(at, 0));
-  const port = /^\d{1,5}$/.test(input.slice(at + 1)) ? Number(input.slice(at + 1)) : 0;
-  if (at < 0 || port < 1 || port > 65_535) throw new ValueError(rule);
+  const port = /^\d{1,5}$/.test(input.slice(at + 1)) ? Number(input.slice(at + 1)) : -1;
+  if (at < 0 || port < portMin || port > 65_535) throw new ValueError(rule);
   if (host === "") return { host: "::", port };
   const isBare6 = host.includes(":") && !host.startsWith("[");
   if (isBare6) throw new ValueError(`${rule}; IPv6 in brackets`);

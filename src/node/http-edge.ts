@@ -36,54 +36,57 @@ export interface HttpEdgeNode {
   readonly storeClusterId: string;
 }
 
-export class HttpEdge {
+export interface HttpListeners {
+  /** Does the slow part of starting, so that `listen` binds without delay. */
+  prepare(): Promise<void>;
+  /** @returns the bound addresses, host:port */
+  listen(): Promise<{ readonly http: string; readonly metrics?: string }>;
+  /** Rejects new client requests from now on. */
+  drain(): void;
+  close(): Promise<void>;
+}
+
+/** Completes the dependencies of the HTTP API. */
+export function createHttpDeps(parts: HttpEdgeParts, node: HttpEdgeNode): HttpDeps {
+  const { config, effects, self, tls, replicas } = node;
+  const { clock, random, metrics } = effects;
+  const { routes, shardCount } = parts.router;
+  const histories = new TaskHistoryRouter(routes);
+  const backedUp = { replicas, clock, nodeId: self.id, release: self.version, shardCount };
+  return {
+    ...parts,
+    taskHistory: histories,
+    live: new LiveEventPoller({ ...parts, routes, histories, random }),
+    openBackup: createBackups(backedUp),
+    random,
+    metrics,
+    renderMetrics: shareRendering(clock, () => metrics.render()),
+    acceptor: tls?.http,
+    requiresTls: isEncrypted(config),
+    ...createDashboard(config, parts.authenticator, effects),
+  };
+}
+
+export class HttpEdge implements HttpListeners {
   private readonly api: HttpServer;
   private readonly scrapes: MetricsServer | null;
 
   constructor(parts: HttpEdgeParts, node: HttpEdgeNode) {
-    const { config, effects, self, tls, replicas } = node;
-    const { clock, timers, random, metrics } = effects;
-    const { routes, shardCount } = parts.router;
-    const renderMetrics = shareRendering(clock, () => metrics.render());
-    const histories = new TaskHistoryRouter(routes);
-    const backedUp = { replicas, clock, nodeId: self.id, release: self.version, shardCount };
-    const requiresTls = isEncrypted(config);
-    this.api = createHttpServer(
-      {
-        ...parts,
-        taskHistory: histories,
-        live: new LiveEventPoller({ ...parts, routes, histories, random }),
-        openBackup: createBackups(backedUp),
-        random,
-        metrics,
-        renderMetrics,
-        acceptor: tls?.http,
-        requiresTls,
-        ...createDashboard(config, parts.authenticator, effects),
-      },
-      httpOptions(config, self, node.storeClusterId),
-      features,
-    );
-    const { addr } = config.metrics;
-    const scrapeDeps = {
-      random,
-      clock,
-      timers,
-      renderMetrics,
-      connectionTable: parts.connectionTable,
-      acceptor: tls?.metrics,
-      requiresTls,
-    };
-    this.scrapes = addr && createMetricsServer(scrapeDeps, addr);
+    const deps = createHttpDeps(parts, node);
+    this.api = createHttpServer(deps, httpOptionsOf(node), features);
+    const { addr } = node.config.metrics;
+    this.scrapes = addr && createMetricsServer({ ...deps, acceptor: node.tls?.metrics }, addr);
   }
 
-  /** @returns the bound addresses, host:port */
+  prepare(): Promise<void> {
+    return this.api.prepare();
+  }
+
   async listen(): Promise<{ readonly http: string; readonly metrics?: string }> {
     const http = formatAddress(await this.api.listen());
     return this.scrapes ? { http, metrics: formatAddress(await this.scrapes.listen()) } : { http };
   }
 
-  /** Rejects new client requests from now on. */
   drain(): void {
     this.api.drain();
   }
@@ -93,12 +96,8 @@ export class HttpEdge {
   }
 }
 
-/** @param storeClusterId - the random id generated when the node's store was created */
-function httpOptions(
-  config: Config,
-  { id, version }: NodeDescription,
-  storeClusterId: string,
-): HttpOptions {
+export function httpOptionsOf({ config, self, storeClusterId }: HttpEdgeNode): HttpOptions {
+  const { id, version } = self;
   const { http, limits, defaults, raft, hashRouting } = config;
   const isAlone = !raft.enabled && !hashRouting.enabled;
   return {

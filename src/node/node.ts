@@ -8,7 +8,7 @@
  */
 
 import { type Authenticator, createAuthenticator } from "../auth/authenticator.ts";
-import { assert } from "../base/assert.ts";
+import { assert, present } from "../base/assert.ts";
 import { toShardId } from "../base/brand.ts";
 import type { Calendar } from "../base/calendar.ts";
 import type { NodeBudget } from "../base/constants/budget.ts";
@@ -38,7 +38,7 @@ import { type Config, ConfigError } from "../config/config.ts";
 import type { ManagedNode, NodeEffects } from "../config/node-environment.ts";
 import { addressRulesOf, isLoopbackOnly } from "../config/rules.ts";
 import { loadCredentials } from "../config/tokens.ts";
-import { createGrpcServer, type GrpcServer, type GrpcServerOptions } from "../edge/grpc/server.ts";
+import type { GrpcServer, GrpcServerOptions } from "../edge/grpc/server.ts";
 import type { FeatureContext } from "../features/feature.ts";
 import {
   checkConnections,
@@ -58,7 +58,7 @@ import {
 import { recordRelease, withRelease } from "../ops/release-file.ts";
 import { openMemoryProbe } from "../platform/memory.ts";
 import { createOutbound } from "../platform/outbound.ts";
-import { type ProcessMetrics, startProcessMetrics } from "../platform/process-metrics.ts";
+import type { ProcessMetrics } from "../platform/process-metrics.ts";
 import { cpuMs } from "../platform/system.ts";
 import { createWebhookUrlCheck } from "../platform/webhook-addresses.ts";
 import type { Admin } from "../router/admin/admin.ts";
@@ -79,16 +79,17 @@ import type { Replica } from "../shard/replication/replica.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import { writeClusterFile } from "../storage/cluster-file.ts";
 import { generationPath, readCurrent } from "../storage/current-file.ts";
-import { createStorageEngine } from "../storage/default-engine.ts";
+import type { StorageEngine } from "../storage/engine.ts";
+import type { Files } from "../storage/files.ts";
 import { type FreeSpace, sampleFreeSpace } from "../storage/free-space.ts";
 import { StorageError } from "../storage/kv.ts";
-import { createNodeFiles } from "../storage/node-files.ts";
 import { type Scrub, startScrub } from "../storage/scrub.ts";
 import { type DataDirectory, openDataDirectory } from "../storage/store-directory.ts";
 import { createRateLimiter } from "./client-rate-limits.ts";
 import { featureQueries, features, moduleRegistry } from "./features.ts";
-import { HttpEdge } from "./http-edge.ts";
+import type { HttpListeners } from "./http-edge.ts";
 import { createJsonReader, readJsonFile } from "./json-reader.ts";
+import type { NodeHost } from "./node-host.ts";
 import { createNodeTls, type NodeTls } from "./node-tls.ts";
 import { openReplica } from "./open-replica.ts";
 import { createPorts } from "./ports.ts";
@@ -108,8 +109,9 @@ export class QueueNode implements ManagedNode {
   private readonly role: ProcessRole | null;
   /** Replaced on SIGHUP. */
   private raftSecrets: Config["raft"];
-  private readonly files = createNodeFiles();
-  private readonly engine = createStorageEngine(this.files);
+  private readonly host: NodeHost;
+  private readonly files: Files;
+  private readonly engine: StorageEngine;
   private readonly calendar: Calendar;
   private readonly tls: NodeTls | null;
   private readonly replicas: Replica[] = [];
@@ -118,7 +120,7 @@ export class QueueNode implements ManagedNode {
   private authenticator: Authenticator | null = null;
   private directory: DataDirectory | null = null;
   private router: ShardRouter | null = null;
-  private httpEdge: HttpEdge | null = null;
+  private httpEdge: HttpListeners | null = null;
   private grpc: GrpcServer | null = null;
   private processMetrics: ProcessMetrics | null = null;
   private sampler: ShardSampler | null = null;
@@ -136,7 +138,15 @@ export class QueueNode implements ManagedNode {
   private stopped = false;
 
   /** @param role - null if this process runs the whole node */
-  constructor(config: Config, effects: NodeEffects, role: ProcessRole | null = null) {
+  constructor(
+    config: Config,
+    effects: NodeEffects,
+    host: NodeHost,
+    role: ProcessRole | null = null,
+  ) {
+    this.host = host;
+    this.files = host.files;
+    this.engine = host.engine;
     this.role = role;
     this.config = config;
     this.raftSecrets = config.raft;
@@ -159,6 +169,11 @@ export class QueueNode implements ManagedNode {
   /** Whether this process listens and represents the node. False only in shard processes. */
   private get isPrimary(): boolean {
     return this.role?.others !== null;
+  }
+
+  /** The shards that this process runs. */
+  get localShards(): readonly Shard[] {
+    return this.shards.filter((shard) => shard !== null);
   }
 
   private otherStatuses(): readonly ShardStatus[] {
@@ -208,7 +223,7 @@ export class QueueNode implements ManagedNode {
       otherProcesses: () => this.otherStatuses(),
       otherRequests: (request) => this.handlePeerRequest(request),
     });
-    this.processMetrics = startProcessMetrics(effects.metrics);
+    this.processMetrics = this.host.startProcessMetrics?.(effects.metrics) ?? null;
     const peers = () => this.network?.transport.peers() ?? [];
     const foreignClusters = () => this.network?.splitBrain?.warnings() ?? [];
     const unreachable = () => this.network?.unreachable() ?? [];
@@ -406,15 +421,15 @@ export class QueueNode implements ManagedNode {
     const history = new LoadSampler({ routes, clock, timers, otherWork, totals });
     const ownId = this.directory?.identity.clusterId ?? "";
     const node = nodeInfoOf({ nodeId: this.nodeId, network, ownId, router, admin: ports.admin });
-    const grpc = createGrpcServer(
+    const grpc = this.host.createGrpcServer?.(
       { ...common, router, node, acceptor: tls?.grpc, dispatch: others?.dispatch.bind(others) },
       grpcOptions(config, this.isPrimary),
     );
-    this.grpc = grpc;
+    this.grpc = grpc ?? null;
     await part?.join({
       replica: this.replicas[0] as Replica,
       router,
-      grpc,
+      grpc: present(grpc, "shard processes serve gRPC"),
       status: () => ({ ...router.health(), ...ports.admin.raftStatus(), findings: warnings() }),
       work: () => history.collectWork(),
     });
@@ -422,11 +437,8 @@ export class QueueNode implements ManagedNode {
     this.jobs = [startSettingsDelivery(context), ...jobs];
     this.addHealthChecks(context);
     registerNodeInfo(metrics, this.nodeId, self.version);
-    registerStreamMetrics(metrics, grpc);
-    if (!this.isPrimary) {
-      await grpc.listen();
-      return;
-    }
+    if (grpc) registerStreamMetrics(metrics, grpc);
+    if (!this.isPrimary) return void (await grpc?.listen());
     this.history = history;
     history.schedule();
     const replicas = () => [...this.replicas, ...(others?.shards ?? [])];
@@ -440,16 +452,19 @@ export class QueueNode implements ManagedNode {
       healthWarnings: warnings,
       isAlive,
     };
-    this.httpEdge = new HttpEdge(
+    this.httpEdge = this.host.createHttpEdge(
       { ...parts, router, clusterId: node.clusterId, members: network?.members ?? null },
       { config, effects, self, tls, replicas, storeClusterId: ownId },
     );
-    const addresses = await this.httpEdge.listen();
-    logger.info("node listens", {
-      version: self.version,
-      ...addresses,
-      grpc: (await grpc.listen()).join(","),
-    });
+    await this.bind(this.httpEdge, self);
+  }
+
+  private async bind(http: HttpListeners, { version }: NodeDescription): Promise<void> {
+    await http.prepare();
+    await this.host.releasePorts?.();
+    const addresses = await http.listen();
+    const grpc = (await this.grpc?.listen())?.join(",");
+    this.effects.logger.info("node listens", { version, ...addresses, grpc });
   }
 
   private addHealthChecks(context: FeatureContext): void {

@@ -15,6 +15,9 @@ import { createClock } from "../platform/system.ts";
 import { NodeLifecycle } from "./lifecycle.ts";
 import { QueueNode } from "./node.ts";
 import { createNodeEffects } from "./node-effects.ts";
+import { withReadyFile } from "./ready-file.ts";
+import { ReservedPorts } from "./reserved-ports.ts";
+import { createSystemHost } from "./system-host.ts";
 
 export { runShardProcess } from "./shard-process.ts";
 
@@ -50,10 +53,12 @@ export async function runServe(argv: readonly string[]): Promise<void> {
  * @throws ConfigError if this machine cannot run the node; nothing has been written then
  */
 export async function serve(
-  config: Config,
+  given: Config,
   notices: readonly string[],
   readConfig: () => Config,
 ): Promise<void> {
+  const ports = new ReservedPorts();
+  const config = await ports.resolve(given);
   const budget = budgetOf(config, readMachineLimits());
   const machine = checkMachine(
     readMachine(config.storage.path, createClock().wallMs(), budget),
@@ -69,9 +74,11 @@ export async function serve(
   }
   const effects = { ...own, metrics: primary?.metrics ?? own.metrics };
   const telemetry = await openTelemetry(config, effects);
-  const node = new QueueNode(config, { ...effects, tracer: telemetry?.tracer ?? null }, primary);
+  const host = { ...createSystemHost(), releasePorts: () => ports.release() };
+  const tracer = telemetry?.tracer ?? null;
+  const node = new QueueNode(config, { ...effects, tracer }, host, primary);
   const managed = withTelemetry(primary?.manage(node) ?? node, telemetry);
-  await new NodeLifecycle(managed, effects, process).run();
+  await new NodeLifecycle(withReadyFile(managed, config), effects, process).run();
 }
 
 /**

@@ -18,6 +18,7 @@ import type { StoreCopy } from "../storage/store-copy.ts";
 import type { DataDirectory } from "../storage/store-directory.ts";
 import { QueueNode } from "./node.ts";
 import { createNodeEffects } from "./node-effects.ts";
+import { createSystemHost } from "./system-host.ts";
 
 /**
  * The entry point. The process exits on the primary's request, or immediately if the primary dies.
@@ -75,7 +76,8 @@ class ShardProcess implements ShardProcessApi {
     this.effects = effects;
     const telemetry = await openTelemetry(withoutMetricReports(config), effects);
     const role = this.createRole(assignment, shard, effects);
-    const node = new QueueNode(config, { ...effects, tracer: telemetry?.tracer ?? null }, role);
+    const tracer = telemetry?.tracer ?? null;
+    const node = new QueueNode(config, { ...effects, tracer }, createSystemHost(), role);
     this.node = withTelemetry(node, telemetry);
     this.started = node.start().catch((error: unknown) => this.fail(error));
     return this.steps.listening.promise;

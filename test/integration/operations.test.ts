@@ -3,7 +3,7 @@
  */
 import assert from "node:assert/strict";
 import { execFile, spawnSync } from "node:child_process";
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -89,6 +89,19 @@ describe("src/docs/operations", () => {
       documented,
       rules.map(({ alert }) => alert),
     );
+  });
+
+  test("a script learns the free ports of a node from its ready file", async () => {
+    const script = `${blocks.take("sh", "--readyFile")}kill $!; wait $!`
+      .replace("quorumq", `"${process.execPath}" "${entry}"`)
+      .replace(" &", " >/dev/null &");
+    const env = { PATH: process.env["PATH"] ?? "", QUORUMQ_DEV: "true" };
+    const cwd = mkdtempSync(join(directory.path, "ports"));
+    const { stdout } = await promisify(execFile)("bash", ["-euc", script], { env, cwd });
+    assert.deepEqual(Object.keys(JSON.parse(stdout)), ["pid", "url", "grpc", "metrics"]);
+    assert.deepEqual(readdirSync(cwd), ["data"]);
+    // testing/local-cluster.test.ts runs this one.
+    assert.equal(blocks.take("sh", "quorumq dev"), "quorumq dev --nodes 3\n");
   });
 
   test("the remaining examples are the Docker commands that long/containers.test.ts runs", () => {

@@ -6,6 +6,7 @@
  */
 
 import type { Server } from "node:http";
+import type { Socket } from "node:net";
 import Fastify, { type FastifyHttpOptions, type FastifyInstance } from "fastify";
 import { constants } from "../../base/constants/index.ts";
 import { fallbackHost } from "../../base/listener.ts";
@@ -30,6 +31,10 @@ import { createValidators } from "./schema-compiler.ts";
 import { addSignIn } from "./sign-in.ts";
 
 export interface HttpServer {
+  /** Compiles the routes, which `listen` or `adopt` would otherwise wait for. */
+  prepare(): Promise<void>;
+  /** Serves a connection that another listener has accepted. */
+  adopt(socket: Socket): Promise<void>;
   /** Returns the bound address. Rejects with the error of listen(2), such as EADDRINUSE. */
   listen(): Promise<HttpAddress>;
   /**
@@ -58,7 +63,10 @@ export function createHttpServer(
   const connections = new HttpConnections(deps.timers, deps.connectionTable);
   const app = createApp(context, connections);
   addRoutes(app, context, [coreRoutes, ...features]);
+  const prepare = async () => void (await app.ready());
   return {
+    prepare,
+    adopt: (socket) => prepare().then(() => void app.server.emit("connection", socket.resume())),
     listen: () => listenHttp(app, options),
     drain: () => {
       context.isDraining = true;

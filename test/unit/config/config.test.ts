@@ -167,8 +167,8 @@ describe("validation errors", () => {
     ],
     [
       "5.4-03 port 0",
-      { env: { PORT: "0" } },
-      /^http\.port: must be an integer from 1 to 65535, not "0" \(env/,
+      { env: { PORT: "-1" } },
+      /^http\.port: must be an integer from 0 to 65535, not "-1" \(env/,
     ],
     ["5.4-03 port 65536", { env: { PORT: "65536" } }, /^http\.port: must be an integer/],
     ["port with a sign", { env: { PORT: "+80" } }, /^http\.port: must be an integer/],
@@ -253,7 +253,7 @@ describe("validation errors", () => {
 
   test("names every problem at once", () => {
     assert.equal(
-      problemsOf({ env: { PORT: "0", RAFT_ENABLED: "2", QUORUMQ_ROUTNG: "1" } }).length,
+      problemsOf({ env: { PORT: "-1", RAFT_ENABLED: "2", QUORUMQ_ROUTNG: "1" } }).length,
       3,
     );
   });

@@ -13,6 +13,7 @@ import { type Config, parseConfig } from "../../../src/config/config.ts";
 import { createSystemFiles } from "../../../src/config/system-files.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { QueueNode } from "../../../src/node/node.ts";
+import { createSystemHost } from "../../../src/node/system-host.ts";
 import { restoreDirectory } from "../../../src/ops/backup/restore.ts";
 import { readDataDirectory } from "../../../src/ops/backup/restore-command.ts";
 import { recoverDirectory } from "../../../src/ops/recover/recover.ts";
@@ -81,14 +82,18 @@ async function unpack(
 async function readWithNode(config: Config, { tasks }: SavedState): Promise<SavedState> {
   const wallMs = Math.max(...tasks.map((task) => Date.parse(task["updatedAt"] ?? "1970-01-01")));
   const files = createSystemFiles();
-  const node = new QueueNode(config, {
-    clock: { monotonicMs: createClock().monotonicMs, wallMs: () => wallMs },
-    timers: createTimers(),
-    random: createRandom(),
-    logger: quiet,
-    metrics: createMetrics(),
-    configFiles: files,
-  });
+  const node = new QueueNode(
+    config,
+    {
+      clock: { monotonicMs: createClock().monotonicMs, wallMs: () => wallMs },
+      timers: createTimers(),
+      random: createRandom(),
+      logger: quiet,
+      metrics: createMetrics(),
+      configFiles: files,
+    },
+    createSystemHost(),
+  );
   try {
     await node.start();
     const url = `http://127.0.0.1:${config.http.port}`;
