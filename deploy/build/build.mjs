@@ -26,6 +26,7 @@ import { builtValidators } from "./validators.mjs";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const dist = join(root, "dist");
+const realTimers = "deploy/build/real-timers.mjs";
 const shared = {
   absWorkingDir: root,
   bundle: true,
@@ -115,7 +116,7 @@ function buildProgram() {
 
 function buildClient(format, outfile, plugins) {
   const entryPoints = ["src/client/index.ts"];
-  return build({ ...shared, entryPoints, format, outfile, plugins });
+  return build({ ...shared, entryPoints, format, outfile, plugins, inject: [realTimers] });
 }
 
 function buildExamples() {

@@ -1,9 +1,15 @@
 /**
  * The clock, timers and random number source that the SDK uses. Tests can inject their own through
- * the `effects` option.
+ * the `effects` option. Fake timers have no effect on them (real-time.ts).
  */
-import { randomFillSync } from "node:crypto";
 import type { Clock, Random, Timers } from "../base/effects.ts";
+import {
+  realClearTimeout,
+  realMonotonicMs,
+  realSetImmediate,
+  realSetTimeout,
+  realWallMs,
+} from "./real-time.ts";
 
 export interface ClientEffects {
   readonly clock: Clock;
@@ -17,26 +23,21 @@ const timeoutMsMax = 2 ** 31 - 1;
 /** Creates effects backed by the real clock, timers and random numbers. */
 export function createClientEffects(): ClientEffects {
   return {
-    clock: {
-      // biome-ignore lint/style/noRestrictedGlobals: the SDK's only access to the clock
-      monotonicMs: () => performance.now(),
-      // biome-ignore lint/style/noRestrictedGlobals: the SDK's only access to the clock
-      wallMs: () => Date.now(),
-    },
+    clock: { monotonicMs: realMonotonicMs, wallMs: realWallMs },
     timers: {
       after(delayMs, callback) {
         const delay = Math.min(Math.max(Math.ceil(delayMs), 0), timeoutMsMax);
-        // biome-ignore lint/style/noRestrictedGlobals: the SDK's only access to timers
-        const timeout = setTimeout(callback, delay);
-        return { cancel: () => clearTimeout(timeout), unref: () => timeout.unref() };
+        const timeout = realSetTimeout(callback, delay);
+        // In edge runtimes, a timer is a number.
+        return { cancel: () => realClearTimeout(timeout), unref: () => timeout.unref?.() };
       },
       soon(callback) {
-        setImmediate(callback);
+        realSetImmediate(callback);
       },
     },
     random: {
       fill(bytes) {
-        randomFillSync(bytes);
+        globalThis.crypto.getRandomValues(bytes);
       },
       unit: () => Math.random(),
     },

@@ -3,15 +3,22 @@ import { test } from "node:test";
 import { taskFields } from "../../../src/base/task/fields.ts";
 import { createClientEffects } from "../../../src/client/system.ts";
 
-test("a timer for the longest time limit does not fire early", (t) => {
-  t.mock.timers.enable({ apis: ["setTimeout"] });
-  const limitMs = taskFields.timeLimitSeconds.maximum * 1000;
+const { clock, timers } = createClientEffects();
+
+test("a timer for the longest time limit does not overflow and fire at once", async () => {
   let hasFired = false;
-  createClientEffects().timers.after(limitMs, () => {
+  const timer = timers.after(taskFields.timeLimitSeconds.maximum * 1000, () => {
     hasFired = true;
   });
-  t.mock.timers.tick(limitMs - 1);
+  await new Promise<void>((resolve) => timers.after(5, resolve));
+  timer.cancel();
   assert.equal(hasFired, false);
-  t.mock.timers.tick(1);
-  assert.equal(hasFired, true);
+});
+
+test("fake timers affect neither the timers nor the clock", async (t) => {
+  const beforeMs = clock.wallMs();
+  t.mock.timers.enable();
+  await new Promise<void>((resolve) => timers.after(1, resolve));
+  await new Promise<void>((resolve) => timers.soon(resolve));
+  assert.ok(clock.wallMs() >= beforeMs);
 });
