@@ -367,7 +367,8 @@ describe("tasks of a queue that a token may not access", () => {
           assert.ok(!text.includes(secret), `${name}: ${text}`);
           // The other tenant has its own queues, of any name.
           const isTask = kind === "producer" || name === "ready";
-          const isOpen = name === "hello" || name === "stop" || (who === "outsider" && isTask);
+          const isOpen =
+            ["hello", "stop", "receipt"].includes(name) || (who === "outsider" && isTask);
           const expected = isTask
             ? /permission_denied|PERMISSION_DENIED|PermissionDenied/u
             : /not_found/u;
@@ -620,6 +621,7 @@ function hostile({ leased, leaseToken }: Closed) {
       heartbeat: { ...task, extend_seconds: 9 },
       abandon: task,
       stop: {},
+      receipt: {},
     },
     producer: { hello: {}, create, create_batch: { tasks: [create] } },
   } as const;

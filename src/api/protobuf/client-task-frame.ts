@@ -19,6 +19,7 @@ import {
 
 const leaseTokenTag = varintTag(20);
 const needsSlotsTag = varintTag(65);
+const needsReceiptTag = varintTag(66);
 const completed = Buffer.from("COMPLETED", "latin1");
 /** Length of a task id in its string form. */
 const idBytes = 36;
@@ -30,6 +31,8 @@ export class TaskFrame {
   readonly count: number;
   /** Whether tasks of limited queues are waiting for a Ready with free slots. */
   needsSlots = false;
+  /** Whether a receipt must be sent before the tasks start. */
+  needsReceipt = false;
   readonly leaseTokens: Float64Array;
   /** Payload of task i is buffer[payloadFrom[i]..payloadTo[i]). */
   readonly payloadFrom: Uint32Array;
@@ -74,6 +77,7 @@ export class TaskFrame {
       const tag = reader.varint();
       if (tag !== sizedTag(1)) {
         if (tag === needsSlotsTag) this.needsSlots = reader.bool();
+        else if (tag === needsReceiptTag) this.needsReceipt = reader.bool();
         else reader.skip(tag);
         continue;
       }

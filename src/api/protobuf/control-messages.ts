@@ -70,6 +70,7 @@ export const workerHello = event<Events.WorkerHello>("hello", controlArms.hello,
   followLeader: [20, "bool"],
   releaseOnClose: [21, "bool"],
   confirmsLastAttempt: [22, "bool", "optional"],
+  sendsReceipts: [23, "bool", "optional"],
 });
 
 const producerHelloAck = event<Events.ProducerHelloAck>("hello_ack", controlArms.hello, {

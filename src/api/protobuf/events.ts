@@ -33,11 +33,18 @@ export interface WorkerHello {
   readonly releaseOnClose: boolean;
   /** If true, the worker starts a last attempt only after a heartbeat is acknowledged. */
   readonly confirmsLastAttempt?: boolean;
+  /** If true, the worker sends a receipt for each frame of tasks that asks for one. */
+  readonly sendsReceipts?: boolean;
 }
 
 /** Announces a graceful stop. The leases that the stream still holds are released. */
 export interface StopEvent {
   readonly kind: "stop";
+}
+
+/** Confirms that all tasks sent so far have arrived. */
+export interface ReceiptEvent {
+  readonly kind: "receipt";
 }
 
 /** Events that the server reads. Frames are lazy cursors: advancing one may throw DecodeError. */
@@ -47,6 +54,7 @@ export type WorkerClientEvent =
   | ReadyEvent
   | SettleFrame
   | StopEvent
+  | ReceiptEvent
   | UnsetEvent
   | MalformedEvent;
 

@@ -95,6 +95,8 @@ function readWorkerClientEvent(bytes: Buffer): WorkerClientEvent {
       return decodeReady(bytes, arm);
     case settleArms.stop:
       return { kind: "stop" };
+    case settleArms.receipt:
+      return { kind: "receipt" };
     default:
       return new SettleFrame(bytes, arm);
   }
@@ -102,7 +104,9 @@ function readWorkerClientEvent(bytes: Buffer): WorkerClientEvent {
 
 function isWorkerClientArm(field: number): boolean {
   return (
-    (field >= controlArms.hello && field <= settleArms.resultBatch) || field === settleArms.stop
+    (field >= controlArms.hello && field <= settleArms.resultBatch) ||
+    field === settleArms.stop ||
+    field === settleArms.receipt
   );
 }
 

@@ -37,6 +37,7 @@ export const settleArms = {
   abandon: 6,
   resultBatch: 7,
   stop: 20,
+  receipt: 21,
 } as const;
 
 export type SettleFrameKind = "result" | "nack" | "heartbeat" | "abandon" | "result_batch";
@@ -365,6 +366,11 @@ export function encodeAbandon(taskId: string, leaseToken: number): Buffer {
   putTextField(writer, 1, taskId);
   putNumberField(writer, 20, leaseToken);
   return finishFrame(writer, settleArms.abandon);
+}
+
+/** Encodes a `receipt` event. */
+export function encodeReceipt(): Buffer {
+  return finishFrame(frameWriter(0), settleArms.receipt);
 }
 
 /** Encodes a `stop` event. */

@@ -51,6 +51,7 @@ const createdAtTag = sizedTag(12);
 const updatedAtTag = sizedTag(13);
 const leaseTokenTag = varintTag(20);
 const resultsTag = sizedTag(50);
+const fullLeaseTag = varintTag(62);
 /** Tag of TaskAssignment.task and TaskBatch.tasks. */
 const tasksTag = sizedTag(1);
 
@@ -59,15 +60,25 @@ const ownBytes = 38 + 6 + 3 + 3;
 
 const noBytes = Buffer.alloc(0);
 
+/** What a frame says about its leases to a worker that sends receipts. */
+export interface LeaseTerms {
+  readonly needsReceipt: boolean;
+  /** The full length of each grant's lease in ms. Empty if the worker chose the length. */
+  readonly fullMs: readonly number[];
+}
+
+const noTerms: LeaseTerms = { needsReceipt: false, fullMs: [] };
+
 /** Encodes a `task` event for the first task of the grant. */
-export function encodeTask(grant: Grant): Buffer {
-  const shared = new SharedFields().of(grant);
+export function encodeTask(grant: Grant, terms = noTerms): Buffer {
+  const shared = new SharedFields().of(grant, terms.fullMs[0] ?? 0);
   const size = (grant.payloadTo[0] as number) - (grant.payloadFrom[0] as number);
   const writer = frameWriter(shared.length + ownBytes + size + 8);
   const lengthBytes = varintBytes(shared.length + ownBytes + size);
   const from = openItem(writer, lengthBytes);
   putTask(writer, grant, 0, shared);
   closeItem(writer, from, lengthBytes);
+  if (terms.needsReceipt) putNumberField(writer, 66, 1);
   return finishFrame(writer, taskArms.task);
 }
 
@@ -75,13 +86,18 @@ export function encodeTask(grant: Grant): Buffer {
  * Encodes a `task_batch` event for all tasks of the grants, in order.
  * @param needsSlots - whether tasks of limited queues are waiting for a free handler
  */
-export function encodeTaskBatch(grants: readonly Grant[], needsSlots = false): Buffer {
+export function encodeTaskBatch(
+  grants: readonly Grant[],
+  needsSlots = false,
+  terms = noTerms,
+): Buffer {
   let bytes = 0;
   for (const grant of grants) bytes += expectedBytes(grant);
   const writer = frameWriter(bytes);
   const fields = new SharedFields();
+  let index = 0;
   for (const grant of grants) {
-    const shared = fields.of(grant);
+    const shared = fields.of(grant, terms.fullMs[index++] ?? 0);
     for (let i = 0; i < grant.count; i++) {
       const size = (grant.payloadTo[i] as number) - (grant.payloadFrom[i] as number);
       const lengthBytes = varintBytes(shared.length + ownBytes - 4 + size);
@@ -91,6 +107,7 @@ export function encodeTaskBatch(grants: readonly Grant[], needsSlots = false): B
     }
   }
   if (needsSlots) putNumberField(writer, 65, 1);
+  if (terms.needsReceipt) putNumberField(writer, 66, 1);
   return finishFrame(writer, taskArms.taskBatch);
 }
 
@@ -100,7 +117,7 @@ function expectedBytes(grant: Grant): number {
     payloads += (grant.payloadTo[i] as number) - (grant.payloadFrom[i] as number);
   }
   const names = grant.queue.length + grant.tenant.length + grant.workerId.length;
-  return payloads + grant.count * (ownBytes + names + 96);
+  return payloads + grant.count * (ownBytes + names + 104);
 }
 
 /**
@@ -110,15 +127,18 @@ function expectedBytes(grant: Grant): number {
 class SharedFields {
   private readonly writer = new ByteWriter(256);
   private last: Grant | null = null;
+  private fullLeaseMs = 0;
   private claimEnd = 0;
   private queueEnd = 0;
   private bytes: Buffer = noBytes;
 
   /** The result is valid until the next call. */
-  of(grant: Grant): Buffer {
+  of(grant: Grant, fullLeaseMs: number): Buffer {
     const { writer, last } = this;
     this.last = grant;
-    const isSameClaim = last !== null && sharesClaim(last, grant);
+    const isSameClaim =
+      last !== null && sharesClaim(last, grant) && fullLeaseMs === this.fullLeaseMs;
+    this.fullLeaseMs = fullLeaseMs;
     const isSameQueue =
       isSameClaim && last.queue === grant.queue && last.priority === grant.priority;
     if (isSameQueue && last.createdAtMs === grant.createdAtMs) return this.bytes;
@@ -144,6 +164,7 @@ class SharedFields {
     putTextField(writer, 11, grant.tenant);
     putTimestampField(writer, 13, grant.updatedAtMs);
     putNumberField(writer, 20, grant.leaseToken);
+    putNumberField(writer, 62, this.fullLeaseMs);
     this.claimEnd = writer.length;
   }
 }
@@ -229,6 +250,8 @@ export interface ReceivedTask {
   createdAtMs: number;
   updatedAtMs: number;
   leaseToken: number;
+  /** The full length of the lease in ms, or 0 if the server did not state it. */
+  fullLeaseMs: number;
   /** The optional task fields, or null if none is set. */
   fields: TaskFields | null;
   /** The outcomes of the task's predecessors in its workflow, or null if there are none. */
@@ -271,6 +294,7 @@ function decodeTask(reader: WireReader): ReceivedTask {
     createdAtMs: 0,
     updatedAtMs: 0,
     leaseToken: 0,
+    fullLeaseMs: 0,
     fields: null,
     results: null,
   };
@@ -315,6 +339,9 @@ function decodeTaskField(reader: WireReader, tag: number, task: ReceivedTask): v
       return;
     case leaseTokenTag:
       task.leaseToken = reader.varint();
+      return;
+    case fullLeaseTag:
+      task.fullLeaseMs = reader.varint();
       return;
     case resultsTag:
       task.results ??= [];

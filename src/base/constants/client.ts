@@ -38,20 +38,17 @@ export const clientConstants = {
   clientWaitingBytes: 64 * MiB,
   /** Tasks that one worker holds: running, prefetched, or finished but not yet settled. */
   clientHeldTasks: 4096,
-  /**
-   * Initial lease for claims, unless the worker's lease is shorter, and the delay of the first
-   * heartbeat, which extends it to full length. A task whose delivery was lost with the connection
-   * or the node thus becomes ready again after the initial lease rather than the full one.
-   */
-  clientFirstLeaseMs: 30_000,
+  /** The delay of the heartbeat that extends a first lease to its full length. */
   clientFirstHeartbeatMs: 1_000,
-  /**
-   * Timer lag that indicates a handler blocking the event loop. Heartbeats cannot be sent during
-   * such a stall, so for the next `clientPostStallTasks` tasks the lease is extended before the
-   * handler starts.
-   */
+  /** Timer lag that indicates a handler blocking the event loop, in an error message. */
   clientStallMs: 10_000,
-  clientPostStallTasks: 1_000,
+  /**
+   * A task starts only if its lease was granted or renewed within this time, and within a tenth of
+   * its length. Otherwise it is renewed first, since its handler may block the event loop.
+   */
+  clientFreshLeaseMs: 10_000,
+  /** The longest interval between heartbeats over HTTP, where only they reveal a cancellation. */
+  clientCancelPollMs: 2_000,
   /** Interval between progress reports. A busy handler costs about one message per second. */
   clientProgressMs: 1_300,
   /** Initial and maximum backoff before reconnecting or resending. */

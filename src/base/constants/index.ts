@@ -447,6 +447,13 @@ export const constants = {
   /** Interval of the sweep over all streams for stalls, missing Hellos and revoked tokens. */
   grpcSweepMs: 500,
   /**
+   * Sweeps between two extensions of first leases. A lease is extended 1.5 to 3 s after its
+   * delivery: after the worker's own first heartbeat, and before a ping can time out.
+   */
+  grpcFirstLeaseSweeps: 3,
+  /** A frame of tasks that follows the previous one within this time asks for no receipt. */
+  grpcReceiptMs: 10,
+  /**
    * Sweeps that a Ready waits before its worker is first notified that its queues are paused (3 s),
    * and the maximum between two notifications (1 minute).
    */

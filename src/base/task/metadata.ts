@@ -172,6 +172,12 @@ export function taskKeyIn(metadata: Buffer | null | undefined): string {
   return input ? input.string(input.varint()) : "";
 }
 
+/** Returns the task field `leaseSeconds` without decoding the others. */
+export function leaseSecondsIn(metadata: Buffer | null | undefined): number | undefined {
+  const item = metadata && itemIn(metadata, taskFields.leaseSeconds.create);
+  return item ? new ByteReader(item).f64() : undefined;
+}
+
 /** Returns a copy of the metadata with an internal item appended. */
 export function withItem(metadata: Buffer | null, number: number, bytes: Uint8Array): Buffer {
   const before = metadata ?? emptyMetadata;

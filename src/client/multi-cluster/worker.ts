@@ -5,10 +5,10 @@ import type { TimerHandle } from "../../base/effects.ts";
 import { Emitter, type Listener } from "../emitter.ts";
 import { QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
-import { type ClientEffects, createClientEffects } from "../system.ts";
+import type { ClientEffects } from "../system.ts";
 import type { Worker, WorkerOptions } from "../worker/options.ts";
 import { defaultConcurrency, StreamWorker } from "../worker/stream-worker.ts";
-import { type ClustersOptions, connectionsOf } from "./clusters.ts";
+import type { WorkerConnection } from "../worker/transport.ts";
 import { SharedSlots } from "./shared-slots.ts";
 
 type EventName = keyof WorkerEvents;
@@ -23,15 +23,12 @@ export class MultiClusterWorker extends Emitter<WorkerEvents> implements Worker 
   private isStopped = false;
   private started: Promise<void> | null = null;
 
-  constructor(connect: ClustersOptions, options: WorkerOptions) {
+  /** @param connections - one for each cluster, and at least one */
+  constructor(connections: readonly WorkerConnection[], options: WorkerOptions) {
     super();
-    this.effects = connect.effects ?? createClientEffects();
-    const connections = [...connectionsOf(connect).values()];
+    this.effects = (connections[0] as WorkerConnection).effects;
     const slots = new SharedSlots(options.concurrency ?? defaultConcurrency, connections.length);
-    this.workers = connections.map((connection) => {
-      const own = { ...connection, effects: this.effects };
-      return new StreamWorker(own, options, slots);
-    });
+    this.workers = connections.map((connection) => new StreamWorker(connection, options, slots));
   }
 
   override on<Name extends EventName>(event: Name, listener: Listener<WorkerEvents[Name]>): this {

@@ -1,29 +1,31 @@
 /**
- * Renews the leases of a worker's tasks with a single timer. Each lease starts short, is soon
- * extended to its full duration, is renewed after every third of it, and is given up once it has
- * certainly expired. A lost connection does not change this: the next one carries the heartbeats.
+ * Renews the leases of a worker's tasks with a single timer. A lease is renewed after every third of
+ * its length, and is given up once it has certainly expired. A lost connection does not change this:
+ * the next one carries the heartbeats.
+ *
+ * Over gRPC, a long lease starts short. The first heartbeat extends it, or the node does if the
+ * worker is blocked (edge/grpc/first-leases.ts).
  */
 import type { SettleAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
+import { firstLeaseMs } from "../../base/task/provisional-lease.ts";
 import { type ClientErrorCode, errorOfAck, QuorumQError } from "../errors.ts";
 import { decideRetry } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
 import type { LeasedTask, NewLease } from "./leased-task.ts";
 import type { Settler } from "./settler.ts";
-import type { WorkerStream } from "./worker-stream.ts";
+import type { WorkerTransport } from "./transport.ts";
 
 /** How long a handler's first progress report is held to batch it with further ones, in ms. */
 const progressBatchMs = 100;
 
 export interface LeaseRenewerDeps {
   readonly effects: ClientEffects;
-  readonly stream: WorkerStream;
+  readonly stream: WorkerTransport;
   readonly settler: Settler;
   /** Waiting and running tasks, by id. */
   readonly live: ReadonlyMap<string, LeasedTask>;
-  /** The full duration of a lease, in ms. */
-  readonly leaseMs: number;
   /** Called when the worker has lost a task. */
   lose(held: LeasedTask, reason: QuorumQError): void;
 }
@@ -35,37 +37,37 @@ export class LeaseRenewer {
   private dueMs = Number.POSITIVE_INFINITY;
   /** Since when heartbeats on this stream have failed with no_leader, or -1 if they succeed. */
   private leaderlessSinceMs = -1;
-  /** Number of upcoming tasks whose handlers must wait for the full lease before they start. */
-  private postStallTasks = 0;
 
   constructor(deps: LeaseRenewerDeps) {
     this.deps = deps;
   }
 
-  /** Returns the lease of a task that arrives now. */
-  newLease(): NewLease {
-    const { effects, leaseMs } = this.deps;
-    const nowMs = effects.clock.monotonicMs();
-    if (leaseMs <= constants.clientFirstLeaseMs) {
-      return { endsMs: nowMs + leaseMs, renewAtMs: nowMs + leaseMs / 3 };
-    }
-    const endsMs = nowMs + constants.clientFirstLeaseMs;
-    return { endsMs, renewAtMs: nowMs + constants.clientFirstHeartbeatMs };
-  }
-
   /**
-   * Returns whether a new task's handler must wait for the full lease. That is the case after an
-   * earlier handler blocked heartbeats long enough for the short initial lease to expire.
+   * Returns the lease of a task that arrives now, and schedules its first renewal.
+   * @param requestedMs - when the task was requested
    */
-  needsFullLease(): boolean {
-    if (this.postStallTasks === 0) return false;
-    this.postStallTasks--;
-    return true;
+  newLease(lengthMs: number, requestedMs: number): NewLease {
+    const { effects, stream } = this.deps;
+    const nowMs = effects.clock.monotonicMs();
+    const startsShort = stream.protocol === "grpc" && lengthMs > firstLeaseMs;
+    const firstEndsMs = startsShort ? nowMs + firstLeaseMs : Number.POSITIVE_INFINITY;
+    const intervalMs = Math.min(lengthMs / 3, this.intervalMsMax);
+    const renewAtMs = nowMs + (startsShort ? constants.clientFirstHeartbeatMs : intervalMs);
+    if (renewAtMs < this.dueMs) this.wakeAt(renewAtMs);
+    return { lengthMs, requestedMs, endsMs: nowMs + lengthMs, firstEndsMs, renewAtMs };
   }
 
-  /** Schedules the first renewal for tasks that were claimed under this lease. */
-  claimed({ renewAtMs }: NewLease): void {
-    if (renewAtMs < this.dueMs) this.wakeAt(renewAtMs);
+  private get intervalMsMax(): number {
+    const isPolling = this.deps.stream.protocol === "http";
+    return isPolling ? constants.clientCancelPollMs : Number.POSITIVE_INFINITY;
+  }
+
+  /** Renews the leases that are not fresh, before a handler starts that may block the event loop. */
+  refresh(nowMs: number): void {
+    for (const held of this.deps.live.values()) {
+      if (!held.hasHeartbeatInFlight && !isFresh(held, nowMs)) this.sendHeartbeat(held, undefined);
+    }
+    this.watch();
   }
 
   /** Renews all leases on a new stream, because only the server knows whether they survived. */
@@ -76,7 +78,7 @@ export class LeaseRenewer {
 
   /** Discards the heartbeats in flight on a lost stream, which will get no response. */
   lost(): void {
-    for (const held of this.deps.live.values()) held.nextLeaseEndsMs = 0;
+    for (const held of this.deps.live.values()) held.heartbeatsLost();
   }
 
   /** Renews a lease immediately. @param extendMs - undefined for the full lease duration */
@@ -104,15 +106,13 @@ export class LeaseRenewer {
 
   /** Handles the response to a heartbeat. */
   acked(acks: SettleAcks): void {
-    const { live, lose, stream, effects, leaseMs } = this.deps;
+    const { live, lose, stream, effects } = this.deps;
     const held = live.get(acks.taskIds[0] ?? "");
     const failure = acks.failures[0];
     if (failure === undefined) this.leaderlessSinceMs = -1;
     if (!held?.matchesToken(acks.leaseTokens[0])) return;
-    if (failure === undefined) {
-      held.renewed();
-      return;
-    }
+    held.heartbeatAcked(failure === undefined);
+    if (failure === undefined) return;
     const error = errorOfAck(failure);
     if (error.code === "lease_lost" || error.code === "not_found") {
       held.isRevoked = true;
@@ -122,7 +122,9 @@ export class LeaseRenewer {
     if (this.isPartitioned(error.code)) {
       stream.move(error);
     } else {
-      held.renewAtMs = effects.clock.monotonicMs() + leaseMs / 12;
+      const isUrgent = held.isRenewalAwaited || held.firstEndsMs < Number.POSITIVE_INFINITY;
+      const delayMsMax = isUrgent ? constants.clientFirstHeartbeatMs : this.intervalMsMax;
+      held.renewAtMs = effects.clock.monotonicMs() + Math.min(held.leaseMs / 12, delayMsMax);
       this.watch();
     }
   }
@@ -147,12 +149,13 @@ export class LeaseRenewer {
   }
 
   private sendHeartbeat(held: LeasedTask, extendMs: number | undefined): void {
-    const { effects, stream, leaseMs } = this.deps;
+    const { effects, stream } = this.deps;
     const nowMs = effects.clock.monotonicMs();
-    const lengthMs = extendMs ?? leaseMs;
-    held.renewAtMs = nowMs + lengthMs / 3;
+    // A handler that asked for a longer lease relies on it.
+    const lengthMs = extendMs ?? Math.max(held.leaseMs, Math.floor(held.requestedEndMs - nowMs));
+    held.renewAtMs = nowMs + Math.min(lengthMs / 3, this.intervalMsMax);
     if (!stream.isOpen) return;
-    held.nextLeaseEndsMs = nowMs + lengthMs;
+    held.heartbeatSent(nowMs, lengthMs);
     const note = held.takeProgress();
     if (note !== undefined) held.progressSentMs = nowMs;
     const extendSeconds = Math.ceil(lengthMs / 1000);
@@ -161,9 +164,14 @@ export class LeaseRenewer {
 
   /** Sets the timer to the earliest renewal or expiry. */
   private watch(): void {
-    const { effects, live, settler, leaseMs } = this.deps;
-    let dueMs = settler.size > 0 ? effects.clock.monotonicMs() + leaseMs : Infinity;
-    for (const held of live.values()) dueMs = Math.min(dueMs, held.renewAtMs, held.leaseEndsMs);
+    const { effects, live, settler } = this.deps;
+    // During a first lease, the timer also detects whether the event loop is blocked.
+    const checkMs = effects.clock.monotonicMs() + constants.clientFirstHeartbeatMs;
+    let dueMs = settler.nextExpiryMs;
+    for (const { renewAtMs, leaseEndsMs, firstEndsMs } of live.values()) {
+      dueMs = Math.min(dueMs, renewAtMs, leaseEndsMs);
+      if (firstEndsMs < Number.POSITIVE_INFINITY) dueMs = Math.min(dueMs, firstEndsMs, checkMs);
+    }
     this.wakeAt(dueMs);
   }
 
@@ -176,20 +184,26 @@ export class LeaseRenewer {
   }
 
   private renew(): void {
-    const { effects, live, settler, leaseMs, lose } = this.deps;
+    const { effects, live, settler, lose } = this.deps;
     const nowMs = effects.clock.monotonicMs();
     const lateMs = nowMs - this.dueMs;
-    if (lateMs >= constants.clientStallMs) this.postStallTasks = constants.clientPostStallTasks;
     this.stop();
-    // Also renew leases that are due soon, so that one wake-up serves a whole batch.
-    const soonMs = nowMs + Math.min(leaseMs / 24, constants.clientFirstHeartbeatMs / 4);
     for (const held of [...live.values()]) {
-      if (held.leaseEndsMs <= nowMs) lose(held, leaseExpired(lateMs));
+      // The node extends the first leases of a worker that is blocked.
+      if (lateMs >= constants.clientFirstHeartbeatMs) held.firstEndsMs = Number.POSITIVE_INFINITY;
+      // Also renew leases that are due soon, so that one wake-up serves a whole batch.
+      const soonMs = nowMs + Math.min(held.leaseMs / 24, constants.clientFirstHeartbeatMs / 4);
+      if (Math.min(held.leaseEndsMs, held.firstEndsMs) <= nowMs) lose(held, leaseExpired(lateMs));
       else if (held.renewAtMs <= soonMs) this.sendHeartbeat(held, undefined);
     }
     settler.expire(nowMs, leaseExpired(lateMs));
     this.watch();
   }
+}
+
+/** Returns whether nearly all of the task's lease is left. */
+export function isFresh({ renewedMs, leaseMs }: LeasedTask, nowMs: number): boolean {
+  return nowMs - renewedMs <= Math.min(leaseMs / 10, constants.clientFreshLeaseMs);
 }
 
 /** @param lateMs - how late the renewal timer fired */

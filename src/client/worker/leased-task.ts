@@ -9,14 +9,15 @@
  */
 import type { ReceivedTask } from "../../api/protobuf/task-coder.ts";
 import { constants } from "../../base/constants/index.ts";
+import { type Duration, durationRule, parseDuration } from "../../base/task/duration.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import { LineCollector, type ProgressReport } from "../../base/task/progress.ts";
 import { describeThrown } from "../error-text.ts";
-import { QuorumQError } from "../errors.ts";
+import { invalidArgument, QuorumQError } from "../errors.ts";
 import { type ClientLogger, warnOnce } from "../logger.ts";
 import type { WorkSpan } from "./spans.ts";
 import { createTaskContext } from "./task-context.ts";
-import type { Claim } from "./worker-stream.ts";
+import type { Claim } from "./transport.ts";
 import {
   type ProgressReporter,
   type TaskContext,
@@ -26,13 +27,28 @@ import {
 } from "./worker-task.ts";
 
 interface HeartbeatWaiter {
+  /** The number of the first heartbeat whose ack ends the wait. */
+  readonly number: number;
   readonly resolve: () => void;
   readonly reject: (error: QuorumQError) => void;
 }
 
+interface SentHeartbeat {
+  readonly number: number;
+  readonly sentMs: number;
+  /** The lease's expiry if it succeeds. */
+  readonly endsMs: number;
+}
+
 /** The lease of a task that has just arrived. Times are in monotonic ms. */
 export interface NewLease {
+  /** Its full length in ms. */
+  readonly lengthMs: number;
+  /** When it was requested, which is no later than its start. */
+  readonly requestedMs: number;
   readonly endsMs: number;
+  /** When it ends unless somebody extends it to its full length; infinite if it has that length. */
+  readonly firstEndsMs: number;
   /** When its first heartbeat is due. */
   readonly renewAtMs: number;
 }
@@ -74,10 +90,16 @@ export class LeasedTask implements ProgressReporter {
   failures = 0;
   /** When the lease has certainly expired, in monotonic ms. */
   leaseEndsMs: number;
+  /** See `NewLease.firstEndsMs`. It becomes infinite when the lease is extended. */
+  firstEndsMs: number;
+  /** The full length of the lease in ms. */
+  leaseMs: number;
+  /** No later than the start or the last renewal of the lease, in monotonic ms. */
+  renewedMs: number;
   /** When the next heartbeat is due. */
   renewAtMs: number;
-  /** The lease's expiry if the heartbeat in flight succeeds; 0 if none is in flight. */
-  nextLeaseEndsMs = 0;
+  /** The worker's count of started handlers when this task's lease was confirmed; -1 if never. */
+  startsAtConfirm = -1;
   /** When progress or log lines were last sent, in monotonic ms. */
   progressSentMs = 0;
   private leases: HeartbeatSender | null = null;
@@ -87,11 +109,17 @@ export class LeasedTask implements ProgressReporter {
   private controller: AbortController | null = null;
   private aborted: QuorumQError | null = null;
   private waiters: HeartbeatWaiter[] = [];
+  /** The heartbeats that await their acks, which arrive in order. Null if there are none. */
+  private inFlight: SentHeartbeat[] | null = null;
+  private heartbeats = 0;
 
   constructor(task: ReceivedTask, lease: NewLease) {
     this.task = task;
     this.claim = task;
     this.leaseEndsMs = lease.endsMs;
+    this.firstEndsMs = lease.firstEndsMs;
+    this.leaseMs = lease.lengthMs;
+    this.renewedMs = lease.requestedMs;
     this.renewAtMs = lease.renewAtMs;
   }
 
@@ -103,8 +131,11 @@ export class LeasedTask implements ProgressReporter {
   adoptClaim(claim: Claim, lease: NewLease): void {
     this.claim = claim;
     this.leaseEndsMs = lease.endsMs;
+    this.firstEndsMs = lease.firstEndsMs;
+    this.leaseMs = lease.lengthMs;
+    this.renewedMs = lease.requestedMs;
     this.renewAtMs = lease.renewAtMs;
-    this.nextLeaseEndsMs = 0;
+    this.inFlight = null;
   }
 
   /** Returns whether an ack with this token (0 if unknown) belongs to the current claim. */
@@ -130,7 +161,7 @@ export class LeasedTask implements ProgressReporter {
   }
 
   /** See `TaskContext.heartbeat`. */
-  heartbeat(extendSeconds: number | undefined): Promise<void> {
+  heartbeat(extendSeconds: Duration | undefined): Promise<void> {
     const renewed = new Promise<void>((resolve, reject) => {
       const finished = this.hasSlot ? null : new QuorumQError("closed", "the handler has finished");
       const error = this.aborted ?? finished;
@@ -138,8 +169,9 @@ export class LeasedTask implements ProgressReporter {
         reject(error);
         return;
       }
-      this.waiters.push({ resolve, reject });
-      this.leases?.extend(this, extendSeconds === undefined ? undefined : extendSeconds * 1000);
+      const extendMs = extensionMsOf(extendSeconds);
+      this.waiters.push({ number: this.heartbeats + 1, resolve, reject });
+      this.leases?.extend(this, extendMs);
     });
     // Programs often call this from a timer without awaiting it, and an unhandled rejection would
     // crash the process.
@@ -179,18 +211,48 @@ export class LeasedTask implements ProgressReporter {
     return note;
   }
 
-  /** Records that the heartbeat in flight was acknowledged. */
-  renewed(): void {
-    if (this.nextLeaseEndsMs > 0) this.leaseEndsMs = this.nextLeaseEndsMs;
-    this.nextLeaseEndsMs = 0;
-    for (const { resolve } of this.waiters.splice(0)) resolve();
+  /** When the lease ends if all heartbeats in flight succeed. */
+  get requestedEndMs(): number {
+    return this.inFlight?.at(-1)?.endsMs ?? this.leaseEndsMs;
+  }
+
+  get hasHeartbeatInFlight(): boolean {
+    return this.inFlight !== null;
+  }
+
+  /** Whether something waits for a heartbeat to succeed. */
+  get isRenewalAwaited(): boolean {
+    return this.waiters.length > 0;
+  }
+
+  heartbeatSent(sentMs: number, lengthMs: number): void {
+    this.inFlight ??= [];
+    this.inFlight.push({ number: ++this.heartbeats, sentMs, endsMs: sentMs + lengthMs });
+  }
+
+  /** Records the response to the oldest heartbeat in flight. */
+  heartbeatAcked(isRenewed: boolean): void {
+    const sent = this.inFlight?.shift();
+    if (this.inFlight?.length === 0) this.inFlight = null;
+    if (sent === undefined || !isRenewed) return;
+    this.leaseEndsMs = sent.endsMs;
+    this.firstEndsMs = Number.POSITIVE_INFINITY;
+    this.renewedMs = sent.sentMs;
+    const done = this.waiters.filter(({ number }) => number <= sent.number);
+    this.waiters = this.waiters.slice(done.length);
+    for (const { resolve } of done) resolve();
+  }
+
+  /** Forgets the heartbeats in flight on a lost stream, which will get no response. */
+  heartbeatsLost(): void {
+    this.inFlight = null;
   }
 
   /**
    * Calls back once when the next heartbeat is acknowledged, or never if the task is lost first.
    */
   whenRenewed(callback: () => void): void {
-    this.waiters.push({ resolve: callback, reject: () => undefined });
+    this.waiters.push({ number: this.heartbeats + 1, resolve: callback, reject: () => undefined });
   }
 
   /** Aborts the handler's signal and its pending heartbeats. */
@@ -208,6 +270,14 @@ export class LeasedTask implements ProgressReporter {
     }
     return this.controller.signal;
   }
+}
+
+/** @throws QuorumQError invalid_argument */
+function extensionMsOf(extension: Duration | undefined): number | undefined {
+  if (extension === undefined) return undefined;
+  const seconds = typeof extension === "string" ? parseDuration(extension) : extension;
+  if (seconds === null) throw invalidArgument(`extendSeconds: must be ${durationRule}`);
+  return seconds > 0 ? Math.min(seconds, constants.leaseSecondsMax) * 1000 : undefined;
 }
 
 /**

@@ -1,9 +1,11 @@
 /** The public interface and options of a worker. */
 
+import { constants } from "../../base/constants/index.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import type { Emits } from "../emitter.ts";
 import { invalidArgument, type QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
+import { checkQueueName } from "../producer/create-input.ts";
 import type { AnyTasks, QueueOf } from "../task-map.ts";
 import type { TaskHandler } from "./worker-task.ts";
 
@@ -25,7 +27,8 @@ export interface WorkerOptions<Tasks extends object = AnyTasks> {
   /**
    * The lease duration in seconds, 1..86,400. A disconnected worker keeps working until the lease
    * expires, and the tasks of a dead worker are redelivered then. Choose a lease longer than any
-   * handler blocks the event loop, because no renewal is sent during that time. Defaults to 300.
+   * handler blocks the event loop, because no renewal is sent during that time. Defaults to the
+   * task's `leaseSeconds`, then its queue's, then the server's (300).
    */
   readonly leaseSeconds?: number | undefined;
   /**
@@ -85,6 +88,14 @@ export interface Worker<Tasks extends object = AnyTasks> extends Emits<WorkerEve
    * ECS and Heroku kill a process. A second call can only shorten the grace period.
    */
   stop(options?: { readonly graceSeconds?: number }): Promise<void>;
+}
+
+/** @throws QuorumQError invalid_argument */
+export function checkQueues(queues: readonly string[]): void {
+  if (queues.length > constants.claimQueues) {
+    throw invalidArgument(`queues: at most ${constants.claimQueues}`);
+  }
+  for (const queue of queues) checkQueueName(queue);
 }
 
 /** @throws QuorumQError invalid_argument */

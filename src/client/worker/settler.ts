@@ -13,7 +13,7 @@ import { asAmbiguous, backoffMs, decideRetry, isAmbiguous } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
 import type { LeasedTask, NewLease } from "./leased-task.ts";
 import type { WorkSpans } from "./spans.ts";
-import type { Claim, WorkerStream } from "./worker-stream.ts";
+import type { Claim, WorkerTransport } from "./transport.ts";
 import { failureOfResult } from "./worker-task.ts";
 
 /** The final result of a settlement. */
@@ -40,7 +40,7 @@ export interface SettlerEvents {
 
 export class Settler {
   private readonly effects: ClientEffects;
-  private readonly stream: WorkerStream;
+  private readonly stream: WorkerTransport;
   private readonly events: SettlerEvents;
   private readonly spans: WorkSpans | null;
   /** Tasks in the state `settling`, by id. */
@@ -56,7 +56,7 @@ export class Settler {
 
   constructor(
     effects: ClientEffects,
-    stream: WorkerStream,
+    stream: WorkerTransport,
     events: SettlerEvents,
     spans: WorkSpans | null,
   ) {
@@ -127,6 +127,14 @@ export class Settler {
       if (failure === undefined) this.finish(held, { error: null, delayMs, isDead });
       else this.onRejected(held, failure);
     }
+  }
+
+  /** When the first lease of an unacknowledged settlement expires, in monotonic ms. */
+  get nextExpiryMs(): number {
+    let expiryMs = Number.POSITIVE_INFINITY;
+    for (const { leaseEndsMs } of this.settling.values())
+      expiryMs = Math.min(expiryMs, leaseEndsMs);
+    return expiryMs;
   }
 
   /** Gives up on settlements whose lease has certainly expired. */
@@ -302,8 +310,8 @@ function resultOf({ claim, settlement, cost }: LeasedTask): ResultInput | null {
       return { taskId, leaseToken, cost, status: "COMPLETED", result, error: "" };
     }
     case "fail": {
-      const { result, error } = settlement;
-      return { taskId, leaseToken, cost, status: "FAILED", result, error };
+      const { result, error, exception } = settlement;
+      return { taskId, leaseToken, cost, status: "FAILED", result, error, exception };
     }
     default:
       return null;

@@ -8,49 +8,52 @@
  */
 import type { WireCluster } from "../../api/protobuf/events.ts";
 import type { SettleAcks } from "../../api/protobuf/received-ack-coder.ts";
+import type { ReceivedTask } from "../../api/protobuf/task-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
 import { Emitter } from "../emitter.ts";
 import { describeThrown } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
-import { type ConnectOptions, resolveConnect } from "../grpc/connect.ts";
 import { sizeLimitsOf } from "../grpc/size-limits.ts";
 import { type ClientLogger, warnVisibly } from "../logger.ts";
 import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
 import type { ClientEffects } from "../system.ts";
-import { LeaseRenewer } from "./lease-renewer.ts";
+import { exceptionOf } from "./exception.ts";
+import { isFresh, LeaseRenewer } from "./lease-renewer.ts";
 import { isLastAttempt, LeasedTask, type NewLease } from "./leased-task.ts";
-import { checkRange, checkTimeLimit, type Worker, type WorkerOptions } from "./options.ts";
+import {
+  checkQueues,
+  checkRange,
+  checkTimeLimit,
+  type Worker,
+  type WorkerOptions,
+} from "./options.ts";
 import { type SettlementResult, Settler, type SettlerEvents } from "./settler.ts";
 import { graceMsOf, isTerminatedChild } from "./shutdown.ts";
 import { WorkSpans } from "./spans.ts";
+import type { Claim, DeliveredTasks, WorkerConnection, WorkerTransport } from "./transport.ts";
 import { workerName } from "./worker-name.ts";
-import {
-  type Claim,
-  createWorkerStream,
-  type ReceivedTask,
-  type TaskFrame,
-  type WorkerStream,
-} from "./worker-stream.ts";
 import {
   completionOf,
   failureOfResult,
   isSuspended,
-  nackFor,
   settlementOfError,
+  settlementOfTimeout,
   type TaskSettlement,
   timeLimitError,
 } from "./worker-task.ts";
 
 export const defaultConcurrency = 10;
+/** The lease that is assumed if a server does not state its length. */
+const assumedLeaseSeconds = 300;
 
 export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly options: WorkerOptions;
   private readonly shared: SharedSlots | null;
   private readonly effects: ClientEffects;
   private readonly logger: ClientLogger;
-  private readonly stream: WorkerStream;
+  private readonly stream: WorkerTransport;
   private readonly settler: Settler;
   private readonly spans: WorkSpans | null;
   private readonly leases: LeaseRenewer;
@@ -68,12 +71,15 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   /** Those of `unconfirmed` for which a slot is kept free, because they may be limited. */
   private readonly slotHolders = new Set<LeasedTask>();
   private running = 0;
+  /** The number of handlers that were started so far. */
+  private starts = 0;
   private isReadyPending = false;
   /** The payload bytes of the tasks started since the last response or yield. */
   private startedBytes = 0;
   private isYielding = false;
   /** Number of tasks that the outstanding Ready requested. A server must not send more. */
   private requested = 0;
+  private requestedMs = 0;
   /** The free slots that it declared; 0 if the worker does not prefetch. */
   private declaredSlots = 0;
   /** The number of tasks to claim into free slots before the buffer is filled again. */
@@ -94,14 +100,18 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly stopWaiters = new Set<() => void>();
 
   /** @param shared - slots shared with the workers of other clusters, or null */
-  constructor(connect: ConnectOptions, options: WorkerOptions, shared: SharedSlots | null = null) {
+  constructor(
+    connection: WorkerConnection,
+    options: WorkerOptions,
+    shared: SharedSlots | null = null,
+  ) {
     super();
     this.shared = shared;
     shared?.onFree(() => {
       this.runWaiting();
       this.scheduleRequest();
     });
-    const { effects, logger, tracer } = resolveConnect(connect);
+    const { effects, logger, tracer } = connection;
     this.spans = tracer && new WorkSpans(tracer);
     this.options = options;
     this.effects = effects;
@@ -116,11 +126,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const delays = [0, constants.clientSignalWaitMs] as const;
     this.failureDelayMs = checkRange("failureDelayMs", options.failureDelayMs ?? 0, delays);
     const lease = [constants.leaseSecondsMin, constants.leaseSecondsMax] as const;
-    const leaseSeconds = checkRange("leaseSeconds", options.leaseSeconds ?? 300, lease);
+    checkRange("leaseSeconds", options.leaseSeconds ?? assumedLeaseSeconds, lease);
     checkTimeLimit(options.timeLimitSeconds);
-    const leaseMs = leaseSeconds * 1000;
-    const firstSeconds = Math.min(leaseSeconds, constants.clientFirstLeaseMs / 1000);
-    this.stream = this.openStream({ ...connect, effects, logger }, firstSeconds);
+    checkQueues(options.queues ?? []);
+    this.stream = this.openStream(connection);
     const events: SettlerEvents = {
       finished: (held, end) => this.settled(held, end),
       sent: () => this.requestTasks(),
@@ -130,7 +139,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.settler = new Settler(effects, this.stream, events, this.spans);
     const { stream, settler, live } = this;
     const lose = (held: LeasedTask, reason: QuorumQError): void => this.lose(held, reason);
-    this.leases = new LeaseRenewer({ effects, stream, settler, live, leaseMs, lose });
+    this.leases = new LeaseRenewer({ effects, stream, settler, live, lose });
   }
 
   start(): Promise<void> {
@@ -169,10 +178,10 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     return promise;
   }
 
-  private openStream(connect: ConnectOptions, leaseSeconds: number): WorkerStream {
-    const { queues, workerId = workerName() } = this.options;
-    const options = { ...connect, leaseSeconds, confirmsLastAttempt: true, queues, workerId };
-    return createWorkerStream(options, {
+  private openStream(connection: WorkerConnection): WorkerTransport {
+    const { queues, leaseSeconds, workerId = workerName() } = this.options;
+    const settings = { queues, leaseSeconds, workerId };
+    return connection.open(settings, {
       opened: (cluster) => this.opened(cluster),
       cluster: (nodes) => this.emit("cluster", { nodes }),
       tasks: (tasks) => this.onTasks(tasks),
@@ -283,7 +292,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     });
   }
 
-  private onTasks(tasks: TaskFrame): void {
+  private onTasks(tasks: DeliveredTasks): void {
     if ((tasks.count === 0 && !tasks.needsSlots) || tasks.count > this.requested) {
       const text = `${tasks.count} tasks arrived, but ${this.requested} were requested`;
       this.stream.move(new QuorumQError("internal", text));
@@ -295,25 +304,37 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.pausePrefetch(tasks);
     this.isDrained = false;
     this.stopDrained();
-    const lease = this.leases.newLease();
+    if (tasks.needsReceipt) {
+      this.stream.receipt();
+      this.yieldToSocket();
+    }
+    const confirms = this.stream.protocol === "grpc";
+    let lease: NewLease | undefined;
     const hasListener = this.has("claimed");
     for (let i = 0; i < tasks.count; i++) {
       const task = this.decode(tasks, i);
-      if (task === null || this.adoptRedelivery(task, lease)) continue;
+      if (task === null) continue;
+      const lengthMs = this.leaseMsOf(task);
+      if (lease?.lengthMs !== lengthMs) lease = this.leases.newLease(lengthMs, this.requestedMs);
+      if (this.adoptRedelivery(task, lease)) continue;
       const held = new LeasedTask(task, lease);
       this.live.set(task.id, held);
       if (this.stopping !== null) this.settle(held, { kind: "abandon" });
-      else if (isLastAttempt(task) || this.leases.needsFullLease()) this.confirm(held, i);
+      else if (confirms && isLastAttempt(task)) this.confirm(held, i < this.declaredSlots);
       else this.waiting.push(held);
       if (hasListener) this.emit("claimed", { task: held.workerTask });
     }
-    this.leases.claimed(lease);
     this.runWaiting();
     this.scheduleRequest();
   }
 
+  private leaseMsOf({ fullLeaseMs, fields }: ReceivedTask): number {
+    if (fullLeaseMs > 0) return fullLeaseMs;
+    return (this.options.leaseSeconds ?? fields?.leaseSeconds ?? assumedLeaseSeconds) * 1000;
+  }
+
   /** Shares the slots between buffered and limited tasks, by pausing for one buffer's worth. */
-  private pausePrefetch({ needsSlots, count }: TaskFrame): void {
+  private pausePrefetch({ needsSlots, count }: DeliveredTasks): void {
     const buffered = this.waiting.length + count - this.declaredSlots;
     if (!needsSlots) this.unbufferedLeft = 0;
     else if (this.unbufferedLeft > 0)
@@ -325,13 +346,13 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
    * Decodes a task, or fails its attempt and returns null. A task that no worker can read thus
    * becomes a dead letter, and the others in its frame still run.
    */
-  private decode(tasks: TaskFrame, i: number): ReceivedTask | null {
+  private decode(tasks: DeliveredTasks, i: number): ReceivedTask | null {
     try {
       return tasks.task(i);
     } catch (cause) {
       const claim = tasks.claim(i);
       const reason = `the worker cannot decode the task: ${describeThrown(cause)}`;
-      this.stream.nack(claim, { delaySeconds: 0, reason });
+      this.stream.nack(claim, { delaySeconds: 0, reason, exception: exceptionOf(cause) });
       this.report(new QuorumQError("internal", reason, { cause }), claim.id);
       return null;
     }
@@ -348,11 +369,12 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   /**
    * Starts the task once the server has confirmed its full lease.
-   * @param position - its position in the response, where limited tasks come first
+   * @param holdsSlot - whether a slot is kept free for it, as a task of a limited queue needs
    */
-  private confirm(held: LeasedTask, position: number): void {
+  private confirm(held: LeasedTask, holdsSlot: boolean): void {
     this.unconfirmed.add(held);
-    if (position < this.declaredSlots) this.slotHolders.add(held);
+    held.startsAtConfirm = this.starts;
+    if (holdsSlot) this.slotHolders.add(held);
     held.whenRenewed(() => {
       if (!this.unconfirmed.delete(held)) return;
       if (this.slotHolders.delete(held)) this.waiting.unshift(held);
@@ -363,28 +385,48 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   }
 
   private runWaiting(): void {
-    while (this.running + this.slotHolders.size < this.concurrency && this.waiting.length > 0) {
-      if (this.startedBytes >= constants.clientStartBytes) {
-        this.yieldToSettlements();
-        return;
-      }
-      if (this.shared?.take() === false) return;
-      const held = this.waiting.shift();
-      if (held === undefined) return;
-      this.startedBytes += held.task.payload.length;
-      held.state = "running";
-      held.startedMs = this.effects.clock.monotonicMs();
-      held.hasSlot = true;
-      this.running++;
-      void this.run(held);
+    let isRefreshDue = false;
+    while (this.running + this.slotHolders.size < this.concurrency && !this.isYielding) {
+      const held = this.waiting[0];
+      if (held === undefined) break;
+      const nowMs = this.effects.clock.monotonicMs();
+      if (this.startedBytes >= constants.clientStartBytes) this.yieldToSocket();
+      else if (!this.mayStart(held, nowMs)) {
+        this.confirm(this.waiting.shift() as LeasedTask, true);
+        isRefreshDue = true;
+      } else if (this.shared?.take() === false) break;
+      else this.startHandler(this.waiting.shift() as LeasedTask, nowMs);
     }
+    if (isRefreshDue) this.leases.refresh(this.effects.clock.monotonicMs());
   }
 
   /**
-   * Parsing large payloads takes milliseconds, during which the server can already prepare the next
-   * tasks. Settlements are flushed in one iteration and reach the socket in the next.
+   * Returns whether the task still has about its full lease. It has not if it waited for long, or
+   * arrived while the event loop was blocked; another worker may even have it by now. A slow
+   * confirmation counts too, unless a handler may have delayed it, or the task would never start.
    */
-  private yieldToSettlements(): void {
+  private mayStart(held: LeasedTask, nowMs: number): boolean {
+    if (isFresh(held, nowMs)) return true;
+    const isRecent = nowMs - held.renewedMs <= constants.clientFreshLeaseMs;
+    return isRecent && held.startsAtConfirm === this.starts;
+  }
+
+  private startHandler(held: LeasedTask, nowMs: number): void {
+    this.startedBytes += held.task.payload.length;
+    held.state = "running";
+    held.startedMs = nowMs;
+    held.hasSlot = true;
+    this.running++;
+    this.starts++;
+    void this.run(held);
+  }
+
+  /**
+   * Starts no handler until what was sent has left: a receipt, or settlements, which let the server
+   * prepare the next tasks while large payloads are parsed. Messages are flushed in one iteration
+   * and reach the socket in the next.
+   */
+  private yieldToSocket(): void {
     if (this.isYielding) return;
     this.isYielding = true;
     const { timers } = this.effects;
@@ -415,7 +457,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       // The timeout is more informative than what the handler threw in response to its signal.
       const { timeoutError } = held;
       outcome = timeoutError ?? error;
-      settlement = timeoutError ? nackFor(timeoutError.message) : settlementOfError(error);
+      settlement = timeoutError
+        ? settlementOfTimeout(timeoutError, error)
+        : settlementOfError(error);
     }
     limit?.cancel();
     if (settlement?.kind === "nack" && !settlement.postpone && held.timeoutError === null) {
@@ -477,7 +521,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const isRetryable = settlement.kind === "nack" && !settlement.postpone;
     if (!isRetryable && settlement.kind !== "fail") return;
     if (state !== "running" || this.isGraceOver) return;
-    const fields = { err, taskId: task.id, queue: task.queue, attempt: task.attempts };
+    const fields = { err, ...logFieldsOf(task) };
     const reason = describeThrown(err);
     if (isRetryable && !isLastAttempt(task)) this.logger.warn(fields, `attempt failed: ${reason}`);
     else this.logger.error(fields, `task failed: ${reason}`);
@@ -513,7 +557,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       const error = timeLimitError(seconds);
       held.timeoutError = error;
       timer = timers.after(constants.clientAbortGraceMs, () => {
-        this.releaseSlot(held, error, nackFor(error.message));
+        this.releaseSlot(held, error, settlementOfTimeout(error, error));
       });
       held.abort(error);
       this.emit("timedOut", { task: held.workerTask, timeLimitSeconds: seconds });
@@ -591,14 +635,17 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     if (this.settler.isDenied) return;
     // A handler whose task was lost is still running, so it keeps its slot.
     const taken = this.waiting.length + this.unconfirmed.size + this.running;
-    const free = (this.unbufferedLeft > 0 ? this.concurrency : this.capacity) - taken;
+    // An HTTP claim cannot keep the tasks of limited queues out of the buffer.
+    const prefetches = this.capacity > this.concurrency && this.stream.protocol === "grpc";
+    const free =
+      (prefetches && this.unbufferedLeft === 0 ? this.capacity : this.concurrency) - taken;
     const holdable = constants.clientHeldTasks - this.settler.size - this.live.size;
     const share = this.shared?.share ?? free;
     const count = Math.min(free, this.batch, holdable, share);
     if (count <= 0) return;
     this.isReadyPending = true;
     this.requested = count;
-    const prefetches = this.capacity > this.concurrency;
+    this.requestedMs = this.effects.clock.monotonicMs();
     this.declaredSlots = prefetches ? Math.min(count, Math.max(0, this.concurrency - taken)) : 0;
     this.stream.ready(count, prefetches ? this.declaredSlots : undefined);
     this.watchDrained();
@@ -646,9 +693,18 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.watchDrained();
     this.maybeIdle();
     const task = held.workerTask;
-    if (reason.code === "canceled") this.emit("canceled", { task });
-    else this.emit("lost", { task, error: reason });
+    if (reason.code === "canceled") {
+      this.logger.info(logFieldsOf(held.task), "task canceled");
+      this.emit("canceled", { task });
+    } else {
+      this.logger.warn({ ...logFieldsOf(held.task), err: reason }, `task lost: ${reason.message}`);
+      this.emit("lost", { task, error: reason });
+    }
   }
+}
+
+function logFieldsOf({ id, queue, attempts }: ReceivedTask): object {
+  return { taskId: id, queue, attempt: attempts };
 }
 
 /** Maximum number of paused queues named in a message. The rest are only counted. */

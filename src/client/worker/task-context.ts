@@ -5,6 +5,7 @@
  * store each such object as a dictionary.
  */
 import type { ReceivedTask } from "../../api/protobuf/task-coder.ts";
+import type { Duration } from "../../base/task/duration.ts";
 import type { ClientLogger } from "../logger.ts";
 import type { WorkSpan } from "./spans.ts";
 import type { TaskContext } from "./worker-task.ts";
@@ -57,7 +58,7 @@ export function createTaskContext(held: ContextTask, parent: ClientLogger): Task
   const getParts = (): Parts => parts;
   const context: object = {
     setCost: (cost: number) => held.setCost(cost),
-    heartbeat: (extendSeconds?: number) => held.heartbeat(extendSeconds),
+    heartbeat: (extendSeconds?: Duration) => held.heartbeat(extendSeconds),
     [partsKey]: getParts,
   };
   Object.defineProperty(context, "signal", signal);

@@ -3,6 +3,8 @@
 import type { ReceivedTask } from "../../api/protobuf/task-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { DependencyResult } from "../../base/task/dependency-results.ts";
+import type { Duration } from "../../base/task/duration.ts";
+import type { TaskException } from "../../base/task/exception.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
 import { type DeprecatedTaskFields, withOldTaskFields } from "../deprecated-fields.ts";
@@ -12,6 +14,7 @@ import { warnDataLoss } from "../json-loss.ts";
 import type { ClientLogger } from "../logger.ts";
 import { encodeValue } from "../producer/create-input.ts";
 import type { AnyTasks, JsonOf, QueueOf } from "../task-map.ts";
+import { exceptionOf } from "./exception.ts";
 
 /**
  * A claimed task as passed to the handler: a union with one member per queue of the task map,
@@ -89,11 +92,11 @@ export interface TaskContext {
   readonly signal: AbortSignal;
   /**
    * Renews the lease now. The worker also does this automatically after every third of the lease.
-   * @param extendSeconds - the new duration from now, 1..86,400; defaults to the worker's
-   *   `leaseSeconds`
+   * @param extendSeconds - the new duration from now, 1..86,400; defaults to the full lease.
+   *   Automatic renewals never shorten it.
    * @throws QuorumQError lease_lost, canceled or closed
    */
-  heartbeat(extendSeconds?: number): Promise<void>;
+  heartbeat(extendSeconds?: Duration): Promise<void>;
   /**
    * Reports the task's actual cost against the rates of its limits, such as the tokens that a
    * language model used. It takes effect when the task finishes with a result.
@@ -125,7 +128,12 @@ export type TaskHandler<Tasks extends object = AnyTasks> = (
 
 export type TaskSettlement =
   | { readonly kind: "complete"; readonly result: Uint8Array | null }
-  | { readonly kind: "fail"; readonly error: string; readonly result: Uint8Array | null }
+  | {
+      readonly kind: "fail";
+      readonly error: string;
+      readonly result: Uint8Array | null;
+      readonly exception: TaskException;
+    }
   | {
       readonly kind: "nack";
       readonly reason: string;
@@ -133,6 +141,7 @@ export type TaskSettlement =
       readonly delaySeconds: number;
       /** If true, the attempt does not count. */
       readonly postpone: boolean;
+      readonly exception?: TaskException;
     }
   | {
       readonly kind: "abandon";
@@ -213,23 +222,38 @@ export function settlementOfError(error: unknown): TaskSettlement {
       postpone: true,
     };
   }
+  const exception = exceptionOf(error);
   if (error instanceof RetryTask) {
     const { delaySeconds } = error;
     const delay = delaySeconds === undefined ? 0 : wholeSeconds(delaySeconds, -1);
-    return { kind: "nack", reason, delaySeconds: delay, postpone: false };
+    return { kind: "nack", reason, delaySeconds: delay, postpone: false, exception };
   }
-  if (!(error instanceof FailTask)) return nackFor(reason);
+  if (!(error instanceof FailTask)) return nackFor(reason, exception);
   try {
-    return { kind: "fail", error: reason, result: encodeResultValue(error.result) };
+    return { kind: "fail", error: reason, result: encodeResultValue(error.result), exception };
   } catch {
     // The failure matters more than its result, so an unencodable result is dropped.
-    return { kind: "fail", error: reason, result: null };
+    return { kind: "fail", error: reason, result: null, exception };
   }
 }
 
+/**
+ * Returns the settlement of a task that exceeded its time limit. The stack of that error shows only
+ * the SDK's timer, whereas what the handler threw in response may show where it was waiting.
+ */
+export function settlementOfTimeout(timeout: QuorumQError, thrown: unknown): TaskSettlement {
+  const { message } = timeout;
+  const { causes: _, ...cause } = exceptionOf(thrown);
+  return nackFor(message, {
+    type: "TimeoutError",
+    message,
+    causes: thrown === timeout ? [] : [cause],
+  });
+}
+
 /** Returns a nack that retries under the backoff policy. */
-export function nackFor(reason: string): TaskSettlement {
-  return { kind: "nack", reason, delaySeconds: 0, postpone: false };
+function nackFor(reason: string, exception: TaskException): TaskSettlement {
+  return { kind: "nack", reason, delaySeconds: 0, postpone: false, exception };
 }
 
 /**
@@ -238,7 +262,12 @@ export function nackFor(reason: string): TaskSettlement {
  */
 export function failureOfResult(error: QuorumQError): TaskSettlement {
   const reason = `finished, but its result cannot be stored: ${error.message}`;
-  return { kind: "fail", error: reasonOf(reason), result: null };
+  return {
+    kind: "fail",
+    error: reasonOf(reason),
+    result: null,
+    exception: { type: error.name, message: reason },
+  };
 }
 
 /** @param fallback - returned if the delay is not positive */

@@ -2,9 +2,10 @@
 
 import { checkWorkerOptions, withoutNulls } from "../check-options.ts";
 import type { ConnectOptions } from "../grpc/connect.ts";
-import { type ClustersOptions, hasClusters } from "../multi-cluster/clusters.ts";
+import { type ClustersOptions, connectionsOf, hasClusters } from "../multi-cluster/clusters.ts";
 import { MultiClusterWorker } from "../multi-cluster/worker.ts";
 import type { AnyTasks } from "../task-map.ts";
+import { grpcConnection } from "./grpc-connection.ts";
 import type { Worker, WorkerOptions } from "./options.ts";
 import { StreamWorker } from "./stream-worker.ts";
 import type { TaskHandler } from "./worker-task.ts";
@@ -37,7 +38,7 @@ export function createWorker<Tasks extends object = AnyTasks>(
   // Payloads are not checked at run time; their types are the application's own claim.
   const own = { ...given, handler };
   const worker: Worker = hasClusters(target)
-    ? new MultiClusterWorker(target, own)
-    : new StreamWorker(target, own);
+    ? new MultiClusterWorker([...connectionsOf(target).values()].map(grpcConnection), own)
+    : new StreamWorker(grpcConnection(target), own);
   return worker as Worker<never> as Worker<Tasks>;
 }

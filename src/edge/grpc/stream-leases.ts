@@ -1,12 +1,23 @@
 /**
  * The leases that one worker stream holds: a hash table from task id to token and expiry. It is
- * columnar (32 bytes per slot) because every delivered task passes through it. It uses open
+ * columnar (44 bytes per slot) because every delivered task passes through it. It uses open
  * addressing with linear probing and backward-shift deletion, so there are no tombstones.
  */
 
 const slotsMin = 64;
 /** Allowance for clock skew between the leader and this node before a lease counts as expired. */
 const clockMarginMs = 60_000;
+
+export interface StreamLease {
+  readonly token: number;
+  readonly untilMs: number;
+  /** The wall clock time, used to evict long-expired leases. */
+  readonly nowMs: number;
+  /** The length in ms to which a first lease must be extended (first-leases.ts). */
+  readonly fullMs?: number;
+  /** The number of the frame that delivered a first lease. */
+  readonly frame?: number;
+}
 
 export class StreamLeases {
   /** Invariant: at most half of the slots are used. */
@@ -16,9 +27,12 @@ export class StreamLeases {
   /** 0 = the slot is free. */
   private tokens = new Float64Array(0);
   private untilMs = new Float64Array(0);
+  /** 0 = the lease has its full length. */
+  private fullMs = new Uint32Array(0);
+  private frames = new Float64Array(0);
 
-  /** Adds or renews a lease. `nowMs` is the wall clock time, used to evict long-expired leases. */
-  set(id: Uint8Array, at: number, lease: { token: number; untilMs: number; nowMs: number }): void {
+  /** Adds or renews a lease. */
+  set(id: Uint8Array, at: number, lease: StreamLease): void {
     if ((this.size + 1) * 2 > this.slots) this.grow(lease.nowMs);
     const slot = this.find(id, at);
     if (this.tokens[slot] === 0) {
@@ -27,6 +41,8 @@ export class StreamLeases {
     }
     this.tokens[slot] = lease.token;
     this.untilMs[slot] = lease.untilMs;
+    this.fullMs[slot] = lease.fullMs ?? 0;
+    this.frames[slot] = lease.frame ?? 0;
   }
 
   /** Returns the task's lease token, or 0 if it is not held. */
@@ -48,7 +64,10 @@ export class StreamLeases {
 
   /** Updates the expiry of a held lease. */
   extend(id: Uint8Array, at: number, untilMs: number): void {
-    if (this.token(id, at) !== 0) this.untilMs[this.find(id, at)] = untilMs;
+    if (this.token(id, at) === 0) return;
+    const slot = this.find(id, at);
+    this.untilMs[slot] = untilMs;
+    this.fullMs[slot] = 0;
   }
 
   delete(id: Uint8Array, at: number): void {
@@ -75,6 +94,18 @@ export class StreamLeases {
     }
   }
 
+  /** Visits the first leases that were delivered in the frames up to `frame`. */
+  forEachFirstLease(
+    frame: number,
+    visit: (id: Buffer, token: number, fullMs: number) => void,
+  ): void {
+    for (let slot = 0; slot < this.slots; slot++) {
+      const [token, fullMs] = [this.tokens[slot] as number, this.fullMs[slot] as number];
+      if (token === 0 || fullMs === 0 || (this.frames[slot] as number) > frame) continue;
+      visit(Buffer.from(this.ids.subarray(slot * 16, slot * 16 + 16)), token, fullMs);
+    }
+  }
+
   private find(id: Uint8Array, at: number): number {
     const mask = this.slots - 1;
     let slot = hash(id, at) & mask;
@@ -92,11 +123,13 @@ export class StreamLeases {
     this.ids.copyWithin(to * 16, from * 16, from * 16 + 16);
     this.tokens[to] = this.tokens[from] as number;
     this.untilMs[to] = this.untilMs[from] as number;
+    this.fullMs[to] = this.fullMs[from] as number;
+    this.frames[to] = this.frames[from] as number;
   }
 
   /** Rehashes the table to fit the leases that have not long expired. */
   private grow(nowMs: number): void {
-    const { ids, tokens, untilMs, slots } = this;
+    const { ids, tokens, untilMs, fullMs, frames, slots } = this;
     const isLive = (slot: number): boolean =>
       tokens[slot] !== 0 && (untilMs[slot] as number) + clockMarginMs > nowMs;
     let live = 0;
@@ -107,12 +140,16 @@ export class StreamLeases {
     this.ids = Buffer.alloc(this.slots * 16);
     this.tokens = new Float64Array(this.slots);
     this.untilMs = new Float64Array(this.slots);
+    this.fullMs = new Uint32Array(this.slots);
+    this.frames = new Float64Array(this.slots);
     for (let slot = 0; slot < slots; slot++) {
       if (!isLive(slot)) continue;
       const to = this.find(ids, slot * 16);
       ids.copy(this.ids, to * 16, slot * 16, slot * 16 + 16);
       this.tokens[to] = tokens[slot] as number;
       this.untilMs[to] = untilMs[slot] as number;
+      this.fullMs[to] = fullMs[slot] as number;
+      this.frames[to] = frames[slot] as number;
     }
   }
 }

@@ -22,7 +22,7 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
 import { payloadBytesOf } from "../../base/task/grant.ts";
 import { parseTaskId } from "../../base/task/id.ts";
-import { provisionalMs } from "../../base/task/provisional-lease.ts";
+import { firstLeaseMs, provisionalMs } from "../../base/task/provisional-lease.ts";
 import type { Lease } from "../../router/admin/lease-holders.ts";
 import type {
   ClaimHandle,
@@ -34,6 +34,7 @@ import type {
 } from "../../router/router.ts";
 import { findReadyDenial } from "./field-rights.ts";
 import { clamp, isQueueName, isWorkerId } from "./fields.ts";
+import { FirstLeases, isLeaseGone, type RequestedLease } from "./first-leases.ts";
 import { ReadyQueueLists } from "./ready-queues.ts";
 import { type ResultRange, SettleQueue } from "./settle-queue.ts";
 import { okStatus, protocolError, statusOfReady } from "./status.ts";
@@ -44,12 +45,14 @@ import { SuspectIsolation } from "./suspect-isolation.ts";
 /** A Ready that awaits its response. */
 interface PendingReady {
   readonly request: ClaimRequest;
+  readonly lease: RequestedLease;
   /** Null while its claim is deferred. */
   handle: ClaimHandle | null;
 }
 
 export class WorkerHandler {
   readonly core: StreamCore<WorkerClientEvent>;
+  readonly firstLeases: FirstLeases;
   /** "" before the Hello. */
   tenant = "";
   workerId = "";
@@ -94,7 +97,9 @@ export class WorkerHandler {
     this.deps = deps;
     this.onOpen = onOpen;
     this.names = new ReadyQueueLists(context.adapter.flow);
-    const { clock, timers } = deps;
+    const { clock, timers, router } = deps;
+    const newBatch = () => router.settleBatch(this.tenant, this.workerId);
+    this.firstLeases = new FirstLeases({ clock, router, held: this.held, newBatch });
     const resume = () => this.flowChanged();
     this.isolation = new SuspectIsolation({ clock, timers, held: this.held, resume });
     this.core = new StreamCore("worker", deps, context);
@@ -159,6 +164,7 @@ export class WorkerHandler {
     }
     this.releasesOnClose = hello.releaseOnClose;
     this.confirmsLastAttempt = hello.confirmsLastAttempt ?? false;
+    this.firstLeases.sendsReceipts = this.confirmsLastAttempt && hello.sendsReceipts === true;
     this.settles = this.settleQueue(identity);
     this.core.becomeOpen(identity, hello.followLeader, () =>
       encodeWorkerHelloAck({
@@ -206,6 +212,9 @@ export class WorkerHandler {
       case "ready":
         this.receiveReady(event);
         return;
+      case "receipt":
+        this.firstLeases.onReceipt();
+        return;
       case "stop":
         this.hasStopped = true;
         this.core.end(okStatus);
@@ -231,14 +240,15 @@ export class WorkerHandler {
       this.core.endWithError(error);
       return;
     }
-    const request = this.requestOf(ready);
+    const lease = this.leaseOf(ready);
+    const request = this.requestOf(ready, lease);
     const queues = request.queues && this.names.acquire(request.queues);
     if (request.queues !== null && queues === null) {
       const text = "waiting Readys name too many different queues on this connection";
       this.core.endWithError(new QueueError("rate_limited", text));
       return;
     }
-    const entry: PendingReady = { request: { ...request, queues }, handle: null };
+    const entry: PendingReady = { request: { ...request, queues }, lease, handle: null };
     this.pending.add(entry);
     if (this.defersClaims) this.deferred.push(entry);
     else this.claim(entry);
@@ -266,10 +276,15 @@ export class WorkerHandler {
     );
   }
 
-  private requestOf(ready: ReadyEvent): ClaimRequest {
+  private leaseOf({ leaseSeconds }: ReadyEvent): RequestedLease {
+    if (leaseSeconds <= 0) return { fullMs: this.deps.rules.leaseMs, isOpen: true };
+    const seconds = clamp(leaseSeconds, constants.leaseSecondsMin, constants.leaseSecondsMax);
+    return { fullMs: seconds * 1000, isOpen: false };
+  }
+
+  private requestOf(ready: ReadyEvent, { fullMs, isOpen }: RequestedLease): ClaimRequest {
     const allowed = this.core.identity?.queues ?? null;
-    const seconds = clamp(ready.leaseSeconds, constants.leaseSecondsMin, constants.leaseSecondsMax);
-    const leaseMs = ready.leaseSeconds <= 0 ? this.deps.rules.leaseMs : seconds * 1000;
+    const leaseMs = this.firstLeases.sendsReceipts ? Math.min(fullMs, firstLeaseMs) : fullMs;
     const count = clamp(ready.count, 1, constants.claimTasks);
     return {
       tenant: this.tenant,
@@ -277,7 +292,7 @@ export class WorkerHandler {
       count,
       bytesMax: this.deps.router.nodeBudget.buffers.claimGrpcBytes,
       leaseMs: this.confirmsLastAttempt ? provisionalMs(leaseMs) : leaseMs,
-      isLeaseOpen: ready.leaseSeconds <= 0,
+      isLeaseOpen: isOpen,
       workerId: this.workerId,
       waitMs: Number.POSITIVE_INFINITY,
       leavesSuspects: true,
@@ -299,7 +314,7 @@ export class WorkerHandler {
     } else if (outcome.kind === "granted") {
       this.removeReady(entry);
       isolation.granted(outcome.grants[0] as Grant);
-      this.deliver(entry.request, outcome.grants, outcome.needsSlots === true);
+      this.deliver(entry, outcome.grants, outcome.needsSlots === true);
     } else if (outcome.kind === "suspect") {
       isolation.met(outcome.location);
       this.deferred.unshift(entry);
@@ -312,7 +327,7 @@ export class WorkerHandler {
       this.failReady(outcome.error);
     } else if (entry.request.freeSlots === 0) {
       this.removeReady(entry);
-      this.deliver(entry.request, [], true);
+      this.deliver(entry, [], true);
     } else {
       // The claim returned empty although it has no timeout, so reissue it.
       this.deferred.push(entry);
@@ -337,7 +352,11 @@ export class WorkerHandler {
     if (entry.request.queues !== null) this.names.release(entry.request.queues);
   }
 
-  private deliver(request: ClaimRequest, grants: readonly Grant[], needsSlots: boolean): void {
+  private deliver(
+    { request, lease }: PendingReady,
+    grants: readonly Grant[],
+    needsSlots: boolean,
+  ): void {
     if (!this.core.isOpen || this.isDraining) {
       this.releaseGrants(grants);
       return;
@@ -345,15 +364,11 @@ export class WorkerHandler {
     this.leavesWithLeases = false;
     this.idleChecks = 0;
     this.checksUntilNotify = constants.pausedChecks;
-    for (const grant of grants) {
-      // The shard's time, because this node's clock may be wrong.
-      const nowMs = grant.updatedAtMs;
-      const lease = { token: grant.leaseToken, untilMs: grant.leaseUntilMs, nowMs };
-      for (let i = 0; i < grant.count; i++) this.held.set(grant.ids, i * 16, lease);
-    }
+    const terms = this.firstLeases.deliver(grants, lease);
     const [first] = grants;
     const isSingle = request.count === 1 && request.freeSlots === undefined && first !== undefined;
-    this.core.write(isSingle ? encodeTask(first) : encodeTaskBatch(grants, needsSlots), grants);
+    const frame = isSingle ? encodeTask(first, terms) : encodeTaskBatch(grants, needsSlots, terms);
+    this.core.write(frame, grants);
     if (this.core.outbound.bytes > constants.grpcOutboundBytesMax) this.deferClaims();
   }
 
@@ -412,7 +427,7 @@ export class WorkerHandler {
     const { at } = part;
     for (let i = part.from; i < part.to; i++) {
       const code = results.codes[at + i] as number;
-      const isGone = code === errorCodes.lease_lost.number || code === errorCodes.not_found.number;
+      const isGone = isLeaseGone(code);
       if (isLeaderElsewhere(code)) this.leavesWithLeases = true;
       if (code !== 0 && !isGone) continue;
       const from = frame.idFrom[i] as number;
@@ -455,6 +470,7 @@ export class WorkerHandler {
     for (const grants of this.core.outbound.unsent()) this.releaseGrants(grants);
     const mayRelease = this.releasesOnClose && !this.leavesWithLeases;
     if (this.hasStopped || mayRelease) this.release();
+    else this.firstLeases.onClosed();
   }
 
   private releaseGrants(grants: readonly Grant[]): void {

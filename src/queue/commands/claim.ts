@@ -7,6 +7,7 @@
  */
 
 import { hasLevel } from "../../base/feature-level.ts";
+import { firstLeaseOf } from "../../base/task/provisional-lease.ts";
 import type { ClaimCommand, ClaimedTasks, ClaimResult } from "../command.ts";
 import { effectiveRule, secondsToMs } from "../rules.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
@@ -181,9 +182,11 @@ export function claim(state: State, plan: ClaimPlan, leaseToken: number): ClaimR
 }
 
 /** Returns the lease length that the worker requested, else the task's, else the queue's. */
-function leaseMsOf({ isLeaseOpen, leaseMs }: ClaimCommand, block: TaskBlock): number {
+function leaseMsOf(state: State, { isLeaseOpen, leaseMs }: ClaimCommand, block: TaskBlock): number {
   const seconds = isLeaseOpen ? effectiveRule(block, "leaseSeconds") : 0;
-  return seconds === 0 ? leaseMs : secondsToMs(seconds);
+  if (seconds === 0) return leaseMs;
+  const ownMs = secondsToMs(seconds);
+  return hasLevel(state, "diagnostics") ? firstLeaseOf(leaseMs, ownMs) : ownMs;
 }
 
 function lease(
@@ -193,7 +196,7 @@ function lease(
   leaseToken: number,
 ): ClaimedTasks {
   const { block, segment, offsets } = pick;
-  const leaseMs = leaseMsOf(command, block);
+  const leaseMs = leaseMsOf(state, command, block);
   const leaseUntil = state.counters.timeMs + leaseMs;
   const count = offsets.length;
   const attempts = new Array<number>(count);

@@ -371,7 +371,7 @@ export class Model {
       }
     }
     if (last && names?.length !== 1) this.cursors.set(op.tenant, last.id);
-    const grants = leaseTasks(this.now, op, taken, token);
+    const grants = leaseTasks(this, op, taken, token);
     this.limits.claimed(taken, left);
     return { kind: "claimed", grants };
   }

@@ -259,7 +259,7 @@ export function endPauses(queues: readonly ModelQueue[], now: number) {
 
 /** Leases the tasks of a claim. */
 export function leaseTasks(
-  now: number,
+  { now, level }: { readonly now: number; readonly level: number },
   op: Extract<Op, { kind: "claim" }>,
   taken: ModelTask[],
   token: number,
@@ -272,7 +272,10 @@ export function leaseTasks(
   }
   return [...groups.values()].flat().map((task) => {
     const seconds = op.isLeaseOpen ? ruleFor(task.block, "leaseSeconds") : undefined;
-    const leaseMs = seconds === undefined ? op.leaseMs : Math.ceil(seconds * 1000);
+    let leaseMs = seconds === undefined ? op.leaseMs : Math.ceil(seconds * 1000);
+    const isFirstLease = level >= 9 && op.leaseMs % 1000 === 1 && op.leaseMs <= 30_001;
+    if (isFirstLease && seconds !== undefined)
+      leaseMs = Math.min(Math.ceil(seconds), 30) * 1000 + 1;
     const until = now + leaseMs;
     task.state = taskState.leased;
     task.attempts++;

@@ -231,7 +231,7 @@ test("a long lease starts short, and gets its full length with the first heartbe
   };
   await start(handler, { leaseSeconds: 300, manual: true });
   await server.until(() => server.readys.length === 1);
-  assert.equal(server.readys[0].lease_seconds, 30);
+  assert.deepEqual([server.readys[0].lease_seconds, server.hellos[0].sends_receipts], [300, true]);
   server.addTask("mail", "1");
   while (work.running < 1) await nextIteration();
   effects.advance(999);
@@ -417,21 +417,4 @@ test("a last attempt starts only after the server has acknowledged its heartbeat
   await server.until(() => startedTasks === 2 || server.settlesOf("heartbeat").length > 0);
   await nextIteration();
   assert.equal(startedTasks, 1);
-});
-
-test("after a handler blocked the event loop, tasks start under their full lease", async () => {
-  const work = manualHandler();
-  await start(work.handler, { leaseSeconds: 300, manual: true });
-  server.addTask("mail", "1");
-  while (work.running < 1) await nextIteration();
-  // No timer fires in the meantime.
-  effects.nowMs += 45_000;
-  effects.advance(0);
-  assert.match(String(work.aborted[0]), /this process was blocked for 44 s/u);
-  server.holdAcks = true;
-  const next = server.addTask("mail", "2");
-  const beats = () => server.settlesOf("heartbeat").filter((beat) => beat.task_id === next.id);
-  await server.until(() => beats().length > 0 || work.running === 2);
-  assert.deepEqual([beats()[0]?.extend_seconds, work.running], [300, 1]);
-  work.open();
 });

@@ -488,6 +488,7 @@ test("writes tasks that protobufjs and the client read", () => {
             created_at: { seconds: 1_767_000_000, nanos: 1_000_000 },
             updated_at: { seconds: 1_767_000_001, nanos: 0 },
             lease_token: one.leaseToken,
+            full_lease_ms: 0,
             ...protoFieldsOf(one.fields ?? {}),
             results: [],
           });
@@ -504,6 +505,7 @@ test("writes tasks that protobufjs and the client read", () => {
             createdAtMs: 1_767_000_000_001,
             updatedAtMs: 1_767_000_001_000,
             leaseToken: one.leaseToken,
+            fullLeaseMs: 0,
             fields: Object.keys(one.fields ?? {}).length === 0 ? null : one.fields,
             results: null,
           });

@@ -1,0 +1,142 @@
+/**
+ * Extends the first leases of a worker stream. A delivery can be lost with its connection or its
+ * node, so a worker that sends receipts is granted at most `firstLeaseMs`. Its first heartbeat
+ * normally extends that, but a handler that blocks the event loop prevents the heartbeat. The node
+ * therefore extends the leases that it knows to have arrived:
+ *
+ * 1. A frame asks for a receipt, which the worker writes to its socket before it starts a handler.
+ * 2. A receipt costs a system call on each side, so a frame that follows the previous one within
+ *    `grpcReceiptMs` asks for none. It is presumed to arrive unless the stream closes.
+ * 3. Leases that are still held two ticks later are extended. Most tasks are settled by then, and
+ *    cost nothing.
+ */
+import type { LeaseTerms } from "../../api/protobuf/task-coder.ts";
+import { constants } from "../../base/constants/index.ts";
+import type { Clock } from "../../base/effects.ts";
+import { errorCodes } from "../../base/errors.ts";
+import type { Grant } from "../../base/task/grant.ts";
+import { leaseSecondsIn } from "../../base/task/metadata.ts";
+import type { Router, SettleBatch } from "../../router/router.ts";
+import type { StreamLeases } from "./stream-leases.ts";
+
+export interface FirstLeaseDeps {
+  readonly clock: Clock;
+  readonly router: Pick<Router, "queueSettings">;
+  readonly held: StreamLeases;
+  newBatch(): SettleBatch;
+}
+
+/** The lease that a Ready asked for. */
+export interface RequestedLease {
+  readonly fullMs: number;
+  /** Whether `fullMs` is the server's default, which a task's or queue's setting overrides. */
+  readonly isOpen: boolean;
+}
+
+interface Extension {
+  readonly id: Buffer;
+  readonly token: number;
+  readonly fullMs: number;
+}
+
+export class FirstLeases {
+  /** Whether the worker declared so in its Hello. Otherwise every frame is presumed to arrive. */
+  sendsReceipts = false;
+  private readonly deps: FirstLeaseDeps;
+  /** Frames are numbered from 1. These are the last that was sent, confirmed, and presumed. */
+  private sent = 0;
+  private confirmed = 0;
+  private presumed = 0;
+  private sentAtMs = Number.NEGATIVE_INFINITY;
+  /** The last frame that had arrived at the previous tick. */
+  private due = 0;
+  /** The last frame whose leases need no extension any more. */
+  private extended = 0;
+  private sweeps = 0;
+
+  constructor(deps: FirstLeaseDeps) {
+    this.deps = deps;
+  }
+
+  /** Records the leases of a frame that is about to be sent. */
+  deliver(grants: readonly Grant[], requested: RequestedLease): LeaseTerms | undefined {
+    const { held, clock } = this.deps;
+    const frame = ++this.sent;
+    const lengths: number[] = [];
+    let hasFirstLease = false;
+    for (const grant of grants) {
+      // The shard's time, because this node's clock may be wrong.
+      const { leaseToken: token, leaseUntilMs: untilMs, updatedAtMs: nowMs } = grant;
+      const lengthMs = requested.isOpen ? this.openLeaseMs(grant, requested) : requested.fullMs;
+      if (requested.isOpen) lengths.push(lengthMs);
+      const fullMs = lengthMs > untilMs - nowMs ? lengthMs : 0;
+      hasFirstLease ||= fullMs > 0;
+      const lease = { token, untilMs, nowMs, fullMs, frame };
+      for (let i = 0; i < grant.count; i++) {
+        held.set(grant.ids, i * 16, lease);
+        // The worker's own heartbeat must confirm a last attempt (base/task/provisional-lease.ts).
+        const isLast = (grant.attempts[i] as number) >= (grant.maxAttempts[i] as number);
+        if (isLast) held.extend(grant.ids, i * 16, untilMs);
+      }
+    }
+    const nowMs = clock.monotonicMs();
+    const isBusy = nowMs - this.sentAtMs < constants.grpcReceiptMs;
+    this.sentAtMs = nowMs;
+    if (hasFirstLease && (isBusy || !this.sendsReceipts)) this.presumed = frame;
+    if (!this.sendsReceipts) return undefined;
+    return { needsReceipt: hasFirstLease && !isBusy, fullMs: lengths };
+  }
+
+  private openLeaseMs({ tenant, queue, metadata }: Grant, { fullMs }: RequestedLease): number {
+    const seconds =
+      leaseSecondsIn(metadata?.[0]) ?? this.deps.router.queueSettings(tenant, queue)?.leaseSeconds;
+    return seconds === undefined ? fullMs : Math.ceil(seconds * 1000);
+  }
+
+  onReceipt(): void {
+    this.confirmed = this.sent;
+  }
+
+  /** Called on every sweep. */
+  sweep(): void {
+    if (++this.sweeps % constants.grpcFirstLeaseSweeps !== 0) return;
+    this.extend(this.due);
+    this.due = Math.max(this.confirmed, this.presumed);
+  }
+
+  /** Called when the stream has closed, and its leases remain. */
+  onClosed(): void {
+    this.extend(this.confirmed);
+  }
+
+  /** Extends the first leases of the frames up to this one. */
+  private extend(frame: number): void {
+    if (frame <= this.extended) return;
+    this.extended = frame;
+    const all: Extension[] = [];
+    this.deps.held.forEachFirstLease(frame, (id, token, fullMs) => all.push({ id, token, fullMs }));
+    for (let at = 0; at < all.length; at += constants.stepTasks) {
+      this.send(all.slice(at, at + constants.stepTasks));
+    }
+  }
+
+  private send(extensions: readonly Extension[]): void {
+    const { held, newBatch } = this.deps;
+    const batch = newBatch();
+    for (const { id, token, fullMs } of extensions) batch.heartbeat(id, 0, token, fullMs);
+    batch.send(({ codes, times }) => {
+      for (const [i, { id, token }] of extensions.entries()) {
+        if (held.token(id, 0) !== token) continue;
+        if (codes[i] === 0) held.extend(id, 0, times[i] as number);
+        else if (isLeaseGone(codes[i] as number)) held.extend(id, 0, held.endMs(id, 0));
+        // The next tick tries again.
+        else this.extended = 0;
+      }
+    });
+  }
+}
+
+/** Returns whether the code of a settle or heartbeat means that the lease has ended. */
+export function isLeaseGone(code: number): boolean {
+  return code === errorCodes.lease_lost.number || code === errorCodes.not_found.number;
+}
