@@ -95,7 +95,7 @@ async function problemsOf(context: TrialContext, outcome: LoadOutcome | null): P
     if (state !== "ready") problems.push(`task ${id} was acknowledged but is ${state}`);
   }
   const leader = await cluster.leader();
-  const queue = JSON.parse(await leader.get(`/v1/admin/queues/${backlogQueue}`));
+  const queue = JSON.parse(await leader.get(`/v1/queues/${backlogQueue}/stats`));
   const remaining = queue.ready + queue.leased + queue.delayed;
   if (remaining !== backlog) problems.push(`${remaining} of ${backlog} backlog tasks remain`);
   if (outcome === null) return problems;

@@ -43,7 +43,7 @@ function flood({ kind, target }: FloodRequest): void {
 /** Floods one HTTP connection, and reconnects immediately if it is closed. */
 function floodHttp(target: Target): void {
   const url = new URL(target.http);
-  const text = JSON.stringify({ command: "flood", payload: { n: 1 } });
+  const text = JSON.stringify({ queue: "flood", payload: { n: 1 } });
   const request = Buffer.from(
     `POST /v1/tasks HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer ${target.token}\r\n` +
       `Content-Type: application/json\r\nContent-Length: ${text.length}\r\n\r\n${text}`,

@@ -9,7 +9,7 @@ import { sleep } from "./measure/sleep.ts";
 
 /** Pause between creates, so that the probe adds no significant load. */
 const pauseMs = 2;
-const body = JSON.stringify({ command: "probe", payload: { n: 1 } });
+const body = JSON.stringify({ queue: "probe", payload: { n: 1 } });
 
 /** Creates tasks for `ms` and returns a summary of their ack latencies. */
 export async function probe(target: Target, ms: number): Promise<LatencySummary> {

@@ -72,7 +72,7 @@ for node in n1 n2 n3; do wait_for 60 "$node is healthy" healthy "$node"; done
 
 create() { # create <port> <key>: works through any node
   curl -fsS -m 5 -L -X POST "$base:$1/v1/tasks" -H "$producer" -H 'content-type: application/json' \
-    -d "{\"command\":\"compose\",\"payload\":\"$2\",\"idempotencyKey\":\"$2\"}"
+    -d "{\"queue\":\"compose\",\"payload\":\"$2\",\"idempotencyKey\":\"$2\"}"
 }
 for i in $(seq 1 60); do create $((8080 + i % 3)) "before-$i" >/dev/null; done
 
@@ -88,7 +88,7 @@ claimed=0
 while :; do
   status=$(curl -sS -m 10 -L -o "$scratch/claim" -w '%{http_code}' -X POST \
     "$base:${ports[0]}/v1/tasks/claim/batch" -H "$worker" -H 'content-type: application/json' \
-    -d '{"count":100,"commands":["compose"]}')
+    -d '{"count":100,"queues":["compose"]}')
   [ "$status" = 200 ] || break
   claimed=$((claimed + $(grep -o '"leaseToken"' "$scratch/claim" | wc -l)))
 done

@@ -41,7 +41,7 @@ export class Clients {
   async claim(queue: string): Promise<void> {
     await this.firstSuccess({
       path: "/tasks/claim",
-      body: () => ({ commands: [queue] }),
+      body: () => ({ queues: [queue] }),
       status: 200,
     });
   }
@@ -49,7 +49,7 @@ export class Clients {
   async fill(queue: string, tasks: number): Promise<void> {
     for (let created = 0; created < tasks; created += fillBatchSize) {
       const batch = Array.from({ length: Math.min(fillBatchSize, tasks - created) }, (_, i) => {
-        return { command: queue, payload: created + i, idempotencyKey: `${queue}-${created + i}` };
+        return { queue, payload: created + i, idempotencyKey: `${queue}-${created + i}` };
       });
       await this.firstSuccess({
         path: "/tasks/batch",
@@ -94,7 +94,7 @@ export class Clients {
 
   private createRequest(): Request {
     const idempotencyKey = `failover-${this.key++}`;
-    const body = () => ({ command: "probes", payload: 1, idempotencyKey });
+    const body = () => ({ queue: "probes", payload: 1, idempotencyKey });
     return { path: "/tasks", body, status: 202 };
   }
 

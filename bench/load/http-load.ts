@@ -47,7 +47,7 @@ class HttpClient {
     this.run = run;
     this.connection = new RedirectingConnection(urls[index % urls.length] as string, target);
     this.payload = createPayload(payloadBytes);
-    this.claimBody = JSON.stringify({ commands: [queue] });
+    this.claimBody = JSON.stringify({ queues: [queue] });
   }
 
   create(): void {
@@ -59,7 +59,7 @@ class HttpClient {
     this.sentUs = meter.nowUs();
     this.created = meter.ledger.send(1, this.sentUs);
     setNumber(this.payload, this.created);
-    const body = `{"command":"${plan.queue}","payload":${this.payload.toString("latin1")}}`;
+    const body = `{"queue":"${plan.queue}","payload":${this.payload.toString("latin1")}}`;
     this.connection.post("/v1/tasks", body, (status, response) => {
       expect(status === 202, status, response);
       meter.createAck.record((meter.nowUs() - this.sentUs) >>> 0);
@@ -93,7 +93,7 @@ class HttpClient {
 
   private complete(id: string, leaseToken: string): void {
     const { meter } = this.run;
-    const body = `{"status":"COMPLETED","leaseToken":"${leaseToken}"}`;
+    const body = `{"state":"completed","leaseToken":"${leaseToken}"}`;
     this.connection.post(`/v1/tasks/${id}/result`, body, (status, response) => {
       expect(status === 200, status, response);
       meter.ledger.resultAcked(this.claimed, meter.nowUs());

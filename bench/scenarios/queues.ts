@@ -25,7 +25,7 @@ export async function* queues(context: BenchContext): AsyncGenerator<Measurement
     const from = performance.now();
     await create(node, token, count);
     const createdMs = performance.now() - from;
-    const names = await listAll(node, token, "/v1/admin/queues", "queues", "command");
+    const names = await listAll(node, token, "/v1/queues", "queues", "queue");
     const queuesMs = performance.now() - from - createdMs;
     if (names !== count) problems.push(`${names} of ${count} queues were listed`);
     const ids = await listAll(node, token, "/v1/tasks", "tasks", "id");
@@ -82,7 +82,7 @@ async function create(node: NodeProcess, token: string, count: number): Promise<
   await spread(node, token, count / perRequest, async (connection, i) => {
     const tasks: string[] = [];
     for (let q = i * perRequest; q < (i + 1) * perRequest; q++) {
-      for (let t = 0; t < tasksEach; t++) tasks.push(`{"command":"${nameOf(q)}","payload":${t}}`);
+      for (let t = 0; t < tasksEach; t++) tasks.push(`{"queue":"${nameOf(q)}","payload":${t}}`);
     }
     const { status } = await post(connection, "/v1/tasks/batch", `{"tasks":[${tasks.join()}]}`);
     if (status !== 200) throw new Error(`a batch was rejected: ${status}`);
@@ -118,7 +118,7 @@ async function listAll(
 async function claimAll(node: NodeProcess, count: number): Promise<number> {
   let short = 0;
   await spread(node, node.target.token, count, async (connection, i) => {
-    const body = `{"commands":["${nameOf(i)}"],"count":${tasksEach},"leaseSeconds":3600}`;
+    const body = `{"queues":["${nameOf(i)}"],"count":${tasksEach},"leaseSeconds":3600}`;
     const response = await post(connection, "/v1/tasks/claim/batch", body);
     const { tasks } =
       response.status === 200 ? JSON.parse(response.body.toString()) : { tasks: [] };

@@ -88,7 +88,7 @@ async function dueAtOnce(
 
 async function setSchedules(node: NodeProcess, startMs: number): Promise<void> {
   const rule = `"everySeconds":${everyMs / 1000},"startAt":"${new Date(startMs).toISOString()}"`;
-  const body = `{"command":"due","payload":{},${rule}}`;
+  const body = `{"queue":"due","payload":{},${rule}}`;
   let next = 0;
   const setSome = async (): Promise<void> => {
     while (next < schedules) await node.put(`/v1/schedules/s${next++}`, body);
@@ -118,7 +118,7 @@ async function lastCreated(node: NodeProcess, firstMs: number): Promise<Map<numb
   const last = new Map<number, number>();
   let found = 0;
   for (let cursor = ""; ; ) {
-    const page = JSON.parse(await node.get(`/v1/tasks?command=due&limit=1000${cursor}`)) as {
+    const page = JSON.parse(await node.get(`/v1/tasks?queue=due&limit=1000${cursor}`)) as {
       readonly tasks: readonly { readonly createdAt: string; readonly scheduledAt: string }[];
       readonly cursor?: string;
     };

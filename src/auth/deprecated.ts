@@ -1,5 +1,10 @@
-/** Old names in the tokens file. */
+/** Old names in the tokens file and in signed tokens. */
 import { QueueError } from "../base/errors.ts";
+
+/** Returns the claim that lists a token's queues, if its issuer has no `queuesClaim`. */
+export function defaultQueuesClaim(claims: Readonly<Record<string, unknown>>): string {
+  return claims["eventTypes"] === undefined ? "queues" : "eventTypes";
+}
 
 /**
  * Returns the name under which an entry lists its queues: `queues`, or the old `eventTypes`.

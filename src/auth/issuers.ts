@@ -6,6 +6,7 @@
 
 import { constants } from "../base/constants/index.ts";
 import { QueueError } from "../base/errors.ts";
+import { defaultQueuesClaim } from "./deprecated.ts";
 import {
   allRoles,
   type EntryFields,
@@ -134,7 +135,7 @@ function parseFileEntry(value: unknown, where: string, rules: IssuerRules): Issu
   const names = roleNames === undefined ? null : parseRoleNames(roleNames, `${where}.roleNames`);
   const rolesIn = optionalString(rolesClaim, `${where}.rolesClaim`);
   const tenantIn = optionalString(tenantClaim, `${where}.tenantClaim`);
-  const queuesIn = optionalString(queuesClaim, `${where}.queuesClaim`) ?? "eventTypes";
+  const queuesIn = optionalString(queuesClaim, `${where}.queuesClaim`);
   const tenant = tenantIn === null ? parseTenant(tenantId, `${where}.tenantId`) : null;
   const source = parseSource(fields, where, rules);
   return {
@@ -151,9 +152,13 @@ function parseFileEntry(value: unknown, where: string, rules: IssuerRules): Issu
       ],
       ...(rolesIn !== null && { rolesHint: rolesHintOf(claims, rolesIn) }),
       scopes: someOrAll(scopesOf(claims).filter((scope) => workerScopes.test(scope))),
-      queues: queuesOf(claimAt(claims, queuesIn), queuesIn),
+      queues: queuesAt(claims, queuesIn ?? defaultQueuesClaim(claims)),
     }),
   };
+}
+
+function queuesAt(claims: Claims, path: string): Permissions["queues"] {
+  return queuesOf(claimAt(claims, path), path);
 }
 
 /**

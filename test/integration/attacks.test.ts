@@ -111,7 +111,7 @@ const attacks: Readonly<Record<string, (target: Target) => Promise<void>>> = {
   "id collisions reject no create": async ({ server }) => {
     const stream = new RawStream(server.ports.grpc, "producer", attacker);
     await stream.next();
-    const body = { command: "a", payload: 1 };
+    const body = { queue: "a", payload: 1 };
     const { id } = (await fetchJson(server.url, "/v1/tasks", body, 202, attacker)) as CreatedTask;
     const guess = Buffer.alloc(16);
     assert.ok(parseTaskId(id, guess));
@@ -126,8 +126,8 @@ const attacks: Readonly<Record<string, (target: Target) => Promise<void>>> = {
   },
 
   "a token for other queues neither reads nor settles": async ({ server: { url } }) => {
-    await fetchJson(url, "/v1/tasks", { command: "closed", payload: "hidden" }, 202);
-    const claim = { commands: ["closed"] };
+    await fetchJson(url, "/v1/tasks", { queue: "closed", payload: "hidden" }, 202);
+    const claim = { queues: ["closed"] };
     const held = (await fetchJson(url, "/v1/tasks/claim", claim, 200)) as CreatedTask & {
       leaseToken: string;
     };
@@ -135,10 +135,10 @@ const attacks: Readonly<Record<string, (target: Target) => Promise<void>>> = {
     const asked: readonly (readonly [string, object | null])[] = [
       [`/v1/tasks/${id}`, null],
       [`/v1/tasks/${id}/result`, null],
-      ["/v1/tasks?command=closed", null],
+      ["/v1/tasks?queue=closed", null],
       ["/v1/tasks", null],
       ["/v1/tasks/claim", { ...claim, waitSeconds: 0 }],
-      [`/v1/tasks/${id}/result`, { status: "COMPLETED", result: "forged", leaseToken }],
+      [`/v1/tasks/${id}/result`, { state: "completed", result: "forged", leaseToken }],
       [`/v1/tasks/${id}/heartbeat`, { leaseToken }],
       [`/v1/tasks/${id}/abandon`, { leaseToken }],
     ];
@@ -147,7 +147,7 @@ const attacks: Readonly<Record<string, (target: Target) => Promise<void>>> = {
       assert.ok(!text.includes("hidden") && !text.includes(leaseToken), `${path}: ${text}`);
       assert.ok(body === null || status >= 400, `${path}: ${status}`);
     }
-    const result = { status: "COMPLETED", result: "true", leaseToken };
+    const result = { state: "completed", result: "true", leaseToken };
     await fetchJson(url, `/v1/tasks/${id}/result`, result, 200);
   },
 
@@ -155,7 +155,7 @@ const attacks: Readonly<Record<string, (target: Target) => Promise<void>>> = {
     const hidden = (await fetchJson(
       url,
       "/v1/tasks",
-      { command: "a", payload: 1 },
+      { queue: "a", payload: 1 },
       202,
     )) as CreatedTask;
     const raw = Buffer.alloc(16);
@@ -173,11 +173,11 @@ const attacks: Readonly<Record<string, (target: Target) => Promise<void>>> = {
   },
 
   "a program that prints its environment prints no token": async ({ server }) => {
-    await fetchJson(server.url, "/v1/tasks", { command: "print", payload: 1 }, 202, attacker);
+    await fetchJson(server.url, "/v1/tasks", { queue: "print", payload: 1 }, 202, attacker);
     const env = { ...reaching(server), QUORUMQ_TOKEN: attacker };
     const { code, stderr } = await runCli(["work", "print", "-n", "1", "--exec", "env"], { env });
     assert.equal(code, 0, stderr);
-    const done = await request(server.url, "/v1/tasks?command=print", null, attacker);
+    const done = await request(server.url, "/v1/tasks?queue=print", null, attacker);
     const [{ id }] = (JSON.parse(done.text) as { tasks: [CreatedTask] }).tasks;
     const { text } = await request(server.url, `/v1/tasks/${id}/result`, null, attacker);
     assert.ok(text.includes("PATH=") && !text.includes(attacker), text);
@@ -189,7 +189,7 @@ const attacks: Readonly<Record<string, (target: Target) => Promise<void>>> = {
 
   "names of queues leave room for others": async ({ server }) => {
     await send(server.ports.grpc, "producer", newQueues("names", queuesMax + 1));
-    const body = { command: "one-more", payload: 1 };
+    const body = { queue: "one-more", payload: 1 };
     await fetchJson(server.url, "/v1/tasks", body, 503, attacker);
     await fetchJson(server.url, "/v1/tasks", body, 202);
   },

@@ -376,7 +376,7 @@ describe("nginx in front of a cluster", requires(program("nginx", "-v")), () => 
         method: "POST",
         redirect: "manual",
         headers: { "content-type": "application/json" },
-        body: '{"command":"mail","payload":1}',
+        body: '{"queue":"mail","payload":1}',
       });
       return response.status;
     };

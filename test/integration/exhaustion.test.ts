@@ -64,8 +64,8 @@ async function until(what: string, isDone: () => boolean | Promise<boolean>): Pr
 /** Uses every feature once, without retries. Every object is new, and is called `name`. */
 async function useEverything({ url, ports }: Server, name: string): Promise<void> {
   const tenant = new Tenant(url, tokens.bystander, false);
-  const workOff = (command: string) =>
-    until(`a task of ${command}`, async () => (await tenant.work([command])) > 0);
+  const workOff = (queue: string) =>
+    until(`a task of ${queue}`, async () => (await tenant.work([queue])) > 0);
   const payload = "p".repeat(2000);
   const [receiver, notified] = [await startReceiver(200), await startReceiver(200)];
 
@@ -76,41 +76,41 @@ async function useEverything({ url, ports }: Server, name: string): Promise<void
     ordered: true,
     keyBreakerFailures: 3,
   });
-  const task = { command: name, payload, key: "k", webhook: receiver.url };
+  const task = { queue: name, payload, fairnessKey: "k", webhook: receiver.url };
   const { id } = await tenant.read<ClaimedTask>("POST /tasks", task);
   await tenant.send(`GET /tasks/${id}/events?seconds=0`);
   await tenant.send(`GET /tasks/${id}/result?waitSeconds=1`, undefined, [404]);
   await workOff(name);
   await until("a webhook", () => receiver.delivered.has(id));
-  await tenant.send("POST /tasks/claim", { commands: [name], waitSeconds: 1 });
-  await tenant.send(`POST /admin/queues/${name}/pause`, {});
-  await tenant.send(`POST /admin/queues/${name}/close`);
+  await tenant.send("POST /tasks/claim", { queues: [name], waitSeconds: 1 });
+  await tenant.send(`POST /queues/${name}/pause`, {});
+  await tenant.send(`POST /queues/${name}/close`);
 
-  await tenant.send(`PUT /schedules/${name}`, { command: `${name}-run`, payload, everySeconds: 1 });
+  await tenant.send(`PUT /schedules/${name}`, { queue: `${name}-run`, payload, everySeconds: 1 });
   await workOff(`${name}-run`);
   const steps = [{ name: "a" }, { name: "b", after: ["a"] }];
-  const tasks = steps.map((step) => ({ ...step, command: `${name}-${step.name}`, payload }));
+  const tasks = steps.map((step) => ({ ...step, queue: `${name}-${step.name}`, payload }));
   await tenant.send("POST /workflows", { tasks, deadlineSeconds: 3600 });
-  for (const { command } of tasks) await workOff(command);
+  for (const { queue } of tasks) await workOff(queue);
 
-  const command = `${name}-unique`;
+  const queue = `${name}-unique`;
   await tenant.send("POST /tasks/unique", {
-    command,
+    queue,
     payload: payload.repeat(500),
     uniqueKey: "u",
   });
   await tenant.send("POST /workers/subscriptions", {
     callbackUrl: notified.url,
-    eventTypes: [command],
+    queues: [queue],
     minIntervalSeconds: 3600,
   });
   await until("a notification", () => notified.calls > 0);
-  await workOff(command);
+  await workOff(queue);
 
   await tenant.sendBatch("POST /elections/campaign", {
     elections: [{ election: name, candidate: "c" }],
   });
-  await tenant.send(`POST /elections/${name}/notices`, { channel: "c", payload });
+  await tenant.send(`POST /elections/${name}/notifications`, { channel: "c", payload });
   await tenant.send("POST /elections/watch", {
     elections: [{ election: `${name}-idle` }],
     waitSeconds: 0.1,
@@ -207,7 +207,7 @@ for (const shards of SHARDS.split(",")) {
 
     step("one tenant stores objects of every kind until it is rejected", async () => {
       const tenant = new Tenant(server.url, tokens.attacker);
-      const large = { command: "large", payload: "x".repeat(1_000_000) };
+      const large = { queue: "large", payload: "x".repeat(1_000_000) };
       taskId = (await tenant.read<ClaimedTask>("POST /tasks", large)).id;
       const selected = Object.entries(fillers).filter(([kind]) => isSelected(kind));
       for (const [, filler] of selected) await filler.prepare?.(tenant);

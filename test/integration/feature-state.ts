@@ -8,17 +8,17 @@ import assert from "node:assert/strict";
  */
 export async function createFeatureState(url: () => string): Promise<() => Promise<void>> {
   const call = (method: string, path: string, body?: object) => send(url(), method, path, body);
-  await call("PUT", "/schedules/yearly", { command: "report", payload: 1, cron: "0 0 1 1 *" });
+  await call("PUT", "/schedules/yearly", { queue: "report", payload: 1, cron: "0 0 1 1 *" });
   await call("PUT", "/limits/api", { concurrency: 1 });
   await call("PUT", "/queues/mail", { limits: ["api"], maxAttempts: 7 });
-  const unique = { command: "mail", payload: 1, uniqueKey: "one" };
+  const unique = { queue: "mail", payload: 1, uniqueKey: "one" };
   const first = await call("POST", "/tasks/unique", unique);
-  const step = { command: "steps", payload: 1 };
+  const step = { queue: "steps", payload: 1 };
   const tasks = [
     { ...step, name: "a" },
     { ...step, name: "b", after: ["a"] },
   ];
-  await call("POST", "/workflows", { key: "flow", tasks });
+  await call("POST", "/workflows", { id: "flow", tasks });
   const paths = ["/schedules/yearly", "/limits/api", "/queues/mail", "/workflows/flow"];
   const readAll = () => Promise.all(paths.map((path) => call("GET", path)));
   const before = await readAll();
@@ -28,9 +28,9 @@ export async function createFeatureState(url: () => string): Promise<() => Promi
     for (const name of ["a", "b"]) {
       // No wait: the next task is ready when the response arrives, although its workflow must be
       // read from disk.
-      const task = await call("POST", "/tasks/claim", { commands: ["steps"] });
-      assert.equal(task["step"], name);
-      const result = { status: "COMPLETED", result: 1, leaseToken: task["leaseToken"] };
+      const task = await call("POST", "/tasks/claim", { queues: ["steps"] });
+      assert.equal(task["workflowTask"], name);
+      const result = { state: "completed", result: 1, leaseToken: task["leaseToken"] };
       await call("POST", `/tasks/${task["id"]}/result`, result);
     }
   };

@@ -29,17 +29,17 @@ test(
     const { AUTH_TOKENS_FILE = "" } = targetEnv(directory.path);
     const server = await launchServer(`${disk.path}/data`, { AUTH_TOKENS_FILE });
     const { attacker, bystander } = tokens;
-    const create = (command: string, count: number, token: string) => {
-      const tasks = Array.from({ length: count }, () => ({ command, payload: 1 }));
+    const create = (queue: string, count: number, token: string) => {
+      const tasks = Array.from({ length: count }, () => ({ queue, payload: 1 }));
       return fetchJson(server.url, "/v1/tasks/batch", { tasks }, 200, token);
     };
-    const claim = async (command: string, count: number, token: string) => {
-      const body = { commands: [command], count, leaseSeconds: 600 };
+    const claim = async (queue: string, count: number, token: string) => {
+      const body = { queues: [queue], count, leaseSeconds: 600 };
       const response = await fetchJson(server.url, "/v1/tasks/claim/batch", body, 200, token);
       return (response as { readonly tasks: readonly Claimed[] }).tasks;
     };
     const settle = (task: Claimed | undefined, result: unknown, token: string) => {
-      const body = { status: "COMPLETED", ...(result !== undefined && { result }) };
+      const body = { state: "completed", ...(result !== undefined && { result }) };
       return request(server.url, `/v1/tasks/${task?.id}/result`, body, token);
     };
     const until = async (isSo: () => Promise<boolean>, what: string) => {
@@ -51,7 +51,7 @@ test(
       return performance.now() - from;
     };
     const creates = async () =>
-      (await request(server.url, "/v1/tasks", { command: "more", payload: 1 }, bystander)).status;
+      (await request(server.url, "/v1/tasks", { queue: "more", payload: 1 }, bystander)).status;
 
     const isReady = () =>
       fetch(`${server.url}/readyz`).then(
@@ -93,7 +93,7 @@ test(
 
     await disk.leave(246); // 10 MiB below the reserve, of the 20 and more that the results take
     const purge = { states: ["completed"], limit: 1000 };
-    await fetchJson(server.url, "/v1/admin/queues/fill/purge", purge, 200, attacker);
+    await fetchJson(server.url, "/v1/queues/fill/purge", purge, 200, attacker);
     const ms = await until(async () => (await creates()) === 202, "the node takes tasks again");
     console.log(`creates are taken ${(ms / 1000).toFixed(1)} s after a purge`);
     server.signal("SIGTERM");

@@ -80,7 +80,7 @@ test("one node grows to three, and a node moves, with all tasks", async () => {
   await ready("node1");
   const created = await run(
     `curl -sf ${urlOf("node1")}/v1/tasks \
-    -H 'content-type: application/json' -d '{"command": "mail", "payload": 1}'`,
+    -H 'content-type: application/json' -d '{"queue": "mail", "payload": 1}'`,
     "node1",
   );
   const { id } = JSON.parse(created) as { readonly id: string };

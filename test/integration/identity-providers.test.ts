@@ -141,7 +141,7 @@ async function call(node: ClusterNode, path: string, init: RequestInit) {
 /** Creates a task, and returns its tenant or the rejection. Does not retry. */
 async function tryCreate(token: string, node = nodeAt(0)): Promise<string> {
   const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
-  const body = '{"command":"mail","payload":1}';
+  const body = '{"queue":"mail","payload":1}';
   // A node closes the connection after oversized headers, possibly before the client has read why.
   const init = { method: "POST", headers, body };
   const got: Record<string, unknown> = await call(node, "/v1/tasks", init).catch((error) => {

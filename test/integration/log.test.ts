@@ -96,7 +96,7 @@ test("every line has a level, a time and a message", () => {
 });
 
 test("successful requests are not logged", async () => {
-  const created = await sendRequest("POST", "/v1/tasks", { command: "mail", payload: 1 });
+  const created = await sendRequest("POST", "/v1/tasks", { queue: "mail", payload: 1 });
   assert.equal(created.status, 202);
   assert.notEqual(created.requestId, "");
   assert.deepEqual(
@@ -106,7 +106,7 @@ test("successful requests are not logged", async () => {
 });
 
 test("a rejected request is logged, with the caller if known", async () => {
-  const bad = await sendRequest("POST", "/v1/tasks", { command: "mail" });
+  const bad = await sendRequest("POST", "/v1/tasks", { queue: "mail" });
   assert.equal(bad.status, 400);
   assert.equal(JSON.parse(bad.body).requestId, bad.requestId);
   const line = {
@@ -120,7 +120,7 @@ test("a rejected request is logged, with the caller if known", async () => {
     text: "request rejected",
   };
   assert.deepEqual(linesOf(bad.requestId), [line]);
-  const anonymous = await sendRequest("POST", "/v1/tasks", { command: "mail", payload: 1 }, {});
+  const anonymous = await sendRequest("POST", "/v1/tasks", { queue: "mail", payload: 1 }, {});
   assert.equal(anonymous.status, 401);
   const { subject: _, tenant: __, ...unknown } = { ...line, code: "unauthenticated" };
   assert.deepEqual(linesOf(anonymous.requestId), [unknown]);
@@ -138,7 +138,7 @@ test("bytes that are not HTTP, and a CONNECT, are logged", async () => {
 });
 
 test("a slow request is logged, but a long poll is not", async () => {
-  const body = JSON.stringify({ command: "slow", payload: 1 });
+  const body = JSON.stringify({ queue: "slow", payload: 1 });
   const response = await sendRaw(
     [
       "POST /v1/tasks HTTP/1.1",
@@ -169,7 +169,7 @@ test("a slow request is logged, but a long poll is not", async () => {
   });
   assert.ok(Number(ms) >= 2 * slowMs, String(ms));
   const waited = await sendRequest("POST", "/v1/tasks/claim", {
-    commands: ["none"],
+    queues: ["none"],
     waitSeconds: 1,
   });
   assert.equal(waited.status, 204);
@@ -182,13 +182,15 @@ interface Operation {
   };
 }
 
+const adminAction =
+  /^\/(admin|tenant)\/|^\/(queues|groups)\/[^/]+\/|^\/tasks\/(cleanup|change)$|^\/elections\/.*(depose|redrive)$/u;
+
 test("every admin action is logged with its caller, successful or not", async () => {
   const { paths } = JSON.parse((await sendRequest("GET", "/openapi.json")).body) as {
     readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>;
   };
   const actions = Object.entries(paths)
-    // A count changes nothing.
-    .filter(([path]) => path.startsWith("/admin/") && path !== "/admin/tasks/count")
+    .filter(([path]) => adminAction.test(path))
     .flatMap(([path, methods]) =>
       Object.entries(methods).flatMap(([method, operation]) =>
         method === "get" ? [] : [{ path, method: method.toUpperCase(), operation }],
@@ -197,8 +199,8 @@ test("every admin action is logged with its caller, successful or not", async ()
   assert.ok(actions.length >= 8, `${actions.length} actions`);
   const names = new Set<unknown>();
   for (const { path, method, operation } of actions) {
-    const named = path.replace("{command}", "mail").replace("{id}", "n9");
-    const full = `/v1${named.replace(/\{(election|group)\}/, "reports")}`;
+    const named = path.replace("{queue}", "mail").replace("{id}", "n9");
+    const full = `/v1${path.includes("topics") ? "/codeq" : ""}${named.replace(/\{(election|group)\}/, "reports")}`;
     const example = operation.requestBody?.content["application/json"]?.example;
     // codeQ's way to confirm a deletion.
     const query = path.includes("topics") && method === "DELETE" ? "?deletionPolicy=Delete" : "";
@@ -210,8 +212,8 @@ test("every admin action is logged with its caller, successful or not", async ()
     assert.equal(audited.length, 1, `${method} ${full}: ${status}`);
     const [line] = audited;
     assert.deepEqual([line?.["subject"], line?.["tenant"]], ["ada", "default"]);
-    const { command } = (example ?? {}) as { readonly command?: string };
-    assert.equal(line?.["queue"], path.includes("{command}") ? "mail" : command);
+    const { queue } = (example ?? {}) as { readonly queue?: string };
+    assert.equal(line?.["queue"], path.includes("{queue}") ? "mail" : queue);
     names.add(isRejected ? `${method} ${line?.["route"]}` : line?.["action"]);
   }
   assert.equal(names.size, actions.length, "each action has its own name");

@@ -84,7 +84,7 @@ test("a node is backed up, the newest backups are retained, and one is verified 
   const created = await fetch(`${url}/v1/tasks`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ command: "mail", payload: { to: "a" } }),
+    body: JSON.stringify({ queue: "mail", payload: { to: "a" } }),
   });
   const { id } = (await created.json()) as { readonly id: string };
   const folder = `s3://${bucket}/queue/`;
@@ -132,20 +132,20 @@ test("tasks of a purged queue are restored next to the existing ones, once", asy
     return response.json();
   };
   const tasks = Array.from({ length: 300 }, (_, n) => {
-    return { command: "orders", payload: { n }, priority: 3, tags: ["a"], delaySeconds: n % 2 };
+    return { queue: "orders", payload: { n }, priority: 3, tags: ["a"], delaySeconds: n % 2 };
   });
   await post("/tasks/batch", { tasks });
   const file = join(directory.path, "orders.tar.gz");
   assert.equal((await runQuorumq(["backup", file, "--http", url])).code, 0);
-  await post("/admin/queues/orders/purge", { states: ["ready", "delayed"] });
-  await post("/tasks", { command: "orders", payload: "new" });
+  await post("/queues/orders/purge", { states: ["ready", "delayed"] });
+  await post("/tasks", { queue: "orders", payload: "new" });
   const restore = () =>
     runQuorumq(["restore", file, "--queue", "orders", "--to", url], { QUORUMQ_DEV: "true" });
   const first = await restore();
   assert.match(first.stdout, /^300 tasks restored, 0 already/u, first.stderr);
   const second = await restore();
   assert.match(second.stdout, /^0 tasks restored, 300 already/u, second.stderr);
-  const page = await fetch(`${url}/v1/tasks?command=orders&limit=1000`);
+  const page = await fetch(`${url}/v1/tasks?queue=orders&limit=1000`);
   const found = (await page.json()) as { readonly tasks: readonly Record<string, unknown>[] };
   assert.equal(found.tasks.length, 301);
   assert.deepEqual(
@@ -164,13 +164,13 @@ test("each restored task keeps its own payload and fields", async () => {
     assert.ok(response.ok, await response.text());
   };
   const list = async () => {
-    const page = await fetch(`${url}/v1/tasks?command=mixed&limit=1000`);
+    const page = await fetch(`${url}/v1/tasks?queue=mixed&limit=1000`);
     const { tasks } = (await page.json()) as { tasks: { payload: { n: number } }[] };
     const renewed = { id: "", createdAt: "", updatedAt: "" };
     return tasks.map((task) => ({ ...task, ...renewed })).sort((a, b) => a.payload.n - b.payload.n);
   };
   const taskOf = (n: number) => ({
-    command: "mixed",
+    queue: "mixed",
     payload: { n },
     priority: n % 10,
     maxAttempts: 1 + n,
@@ -200,7 +200,7 @@ test("each restored task keeps its own payload and fields", async () => {
   const before = await list();
   const file = join(directory.path, "mixed.tar.gz");
   assert.equal((await runQuorumq(["backup", file, "--http", url])).code, 0);
-  await post("/admin/queues/mixed/purge", { states: ["ready", "delayed"] });
+  await post("/queues/mixed/purge", { states: ["ready", "delayed"] });
   const args = ["restore", file, "--queue", "mixed", "--to", url];
   const restored = await runQuorumq(args, { QUORUMQ_DEV: "true" });
   assert.match(restored.stdout, /^16 tasks restored/u, restored.stderr);

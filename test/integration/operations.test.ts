@@ -29,7 +29,7 @@ async function createTask(server: Server): Promise<string> {
   const created = await fetch(`${server.url}/v1/tasks`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ command: "mail", payload: { to: "ada" } }),
+    body: JSON.stringify({ queue: "mail", payload: { to: "ada" } }),
   });
   assert.equal(created.status, 202);
   return ((await created.json()) as { id: string }).id;
@@ -78,7 +78,7 @@ describe("src/docs/operations", () => {
 
     const second = await startServer(restored);
     const found = (await (await fetch(`${second.url}/v1/tasks/${id}`)).json()) as object;
-    assert.equal((found as { status: string }).status, "PENDING");
+    assert.equal((found as { state: string }).state, "ready");
     second.signal("SIGTERM");
     assert.equal((await second.ended).code, 0);
   });

@@ -41,7 +41,7 @@ async function start(path: string, env: Readonly<Record<string, string>> = {}): 
 const json = { "content-type": "application/json" };
 
 async function create(server: Server, payload: unknown, headers = {}): Promise<Response> {
-  const body = JSON.stringify({ command: "q", payload });
+  const body = JSON.stringify({ queue: "q", payload });
   return await fetch(`${server.url}/v1/tasks`, {
     method: "POST",
     headers: { ...json, ...headers },
@@ -89,7 +89,7 @@ describe("a node as a process", () => {
     const claim = fetch(`${server.url}/v1/tasks/claim`, {
       method: "POST",
       headers: json,
-      body: '{"commands":["none"],"waitSeconds":30}',
+      body: '{"queues":["none"],"waitSeconds":30}',
     });
     // The node has received the claim once it has responded to a later request on another
     // connection.

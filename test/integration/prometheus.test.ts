@@ -56,7 +56,7 @@ async function hold(producer: Producer): Promise<void> {
   const response = await fetch(`${server.url}/v1/tasks/claim`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ commands: ["held"], leaseSeconds: 600 }),
+    body: JSON.stringify({ queues: ["held"], leaseSeconds: 600 }),
   });
   assert.equal(response.status, 200);
 }

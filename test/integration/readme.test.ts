@@ -99,7 +99,7 @@ describe("README.md", () => {
     const [created, settled, ...more] = stdout.trimEnd().split("\n");
     assert.deepEqual(more, []);
     assert.match(created ?? "", /"state":"ready"/);
-    assert.match(settled ?? "", /"status":"COMPLETED","result":\{"sent": true\}/);
+    assert.match(settled ?? "", /"state":"completed","result":\{"sent": true\}/);
   });
 
   test("the package is packed under the name that users install", async () => {

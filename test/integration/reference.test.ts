@@ -57,7 +57,7 @@ describe("the examples in src/docs", () => {
       fetch(`${guarded.url}/v1/tasks`, {
         method: "POST",
         headers: { "content-type": "application/json", authorization: `Bearer ${token}` },
-        body: '{"command":"mail","payload":1}',
+        body: '{"queue":"mail","payload":1}',
       });
     assert.equal((await sendRequest("a-long-random-text-of-32-bytes-or-more")).status, 202);
     assert.equal((await sendRequest("another-long-random-text-of-32-bytes-or-more")).status, 401);
@@ -110,8 +110,8 @@ describe("the examples in src/docs", () => {
         headers: { "content-type": "application/json" },
         body: JSON.stringify(body),
       }).then((response) => response.json())) as Readonly<Record<string, string>>;
-    const { id } = await post("/tasks", { command: "print", payload: { pages: [1, 2] } });
-    const { link } = await post(`/tasks/${id}/link`, { shows: "progress" });
+    const { id } = await post("/tasks", { queue: "print", payload: { pages: [1, 2] } });
+    const { link } = await post(`/tasks/${id}/link`, { scope: "progress" });
     const script = `
       import { createWorker } from "quorumq/client";
       const print = () => new Promise((resolve) => setTimeout(resolve, 1500));
@@ -156,8 +156,10 @@ describe("the examples in src/docs", () => {
     await run("bash", ["-euc", sets], { cwd: root, env });
     const { stdout } = await run("bash", ["-euc", script], { cwd: root, env });
     const id = stdout.trim().split("\n").at(-1);
-    const task = (await (await fetch(`${node.url}/v1/tasks/${id}`)).json()) as { key?: string };
-    assert.equal(task.key, "customer-12", stdout);
+    const task = (await (await fetch(`${node.url}/v1/tasks/${id}`)).json()) as {
+      fairnessKey?: string;
+    };
+    assert.equal(task.fairnessKey, "customer-12", stdout);
     const limit = await (await fetch(`${node.url}/v1/limits/stripe`)).json();
     const { concurrency, queues } = limit as { concurrency: number; queues: string[] };
     assert.deepEqual([concurrency, queues], [25, ["charges"]]);

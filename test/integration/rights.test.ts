@@ -69,19 +69,19 @@ interface TokenEntry {
   readonly tenantId: string;
   readonly roles?: readonly string[];
   readonly scopes?: readonly string[];
-  readonly eventTypes?: readonly string[];
+  readonly queues?: readonly string[];
 }
 
 /** A signed token with the same rights as an entry of the tokens file. */
 async function signAs(key: TestKey, entry: TokenEntry): Promise<void> {
-  const { subject: sub, tenantId: tenant, roles: groups, scopes: some, eventTypes } = entry;
+  const { subject: sub, tenantId: tenant, roles: groups, scopes: some, queues } = entry;
   const scope = some?.join(" ");
   const claims = {
     sub,
     tenant,
     groups,
     ...(scope && { scope }),
-    ...(eventTypes && { eventTypes }),
+    ...(queues && { queues }),
   };
   signed.set(sub, await sign(key, Math.floor(Date.now() / 1000) + 3600, claims));
 }
@@ -100,11 +100,11 @@ before(async () => {
       }),
     ),
     entry("owner", { roles: all }),
-    entry("guest", { roles: all, eventTypes: ["open"] }),
+    entry("guest", { roles: all, queues: ["open"] }),
     entry("tenant-reader", { roles: ["producer"] }),
-    entry("tenant-reader", { roles: ["admin"], eventTypes: ["open"] }),
-    entry("mixed", { roles: ["admin"], eventTypes: ["shut"] }),
-    entry("mixed", { roles: ["worker"], eventTypes: ["open"] }),
+    entry("tenant-reader", { roles: ["admin"], queues: ["open"] }),
+    entry("mixed", { roles: ["admin"], queues: ["shut"] }),
+    entry("mixed", { roles: ["worker"], queues: ["open"] }),
     entry("outsider", { roles: all, tenantId: "other" }),
   ];
   writeFileSync(file, JSON.stringify(entries));
@@ -128,7 +128,8 @@ before(async () => {
   };
   for (const [path, item] of Object.entries(document.paths)) {
     const { servers, ...methods } = item as Readonly<Record<string, Operation>>;
-    const prefixes = servers === undefined ? ["/v1", "/v1/codeq"] : [""];
+    const prefixes =
+      servers === undefined ? ["/v1", "/v1/codeq"] : [path.includes("/topics/") ? "/v1/codeq" : ""];
     for (const [method, operation] of Object.entries(methods)) {
       for (const prefix of prefixes) {
         operations.push({ ...operation, method: method.toUpperCase(), path: prefix + path });
@@ -170,8 +171,8 @@ function aim(value: unknown, { id, queue = "open", leaseToken }: RequestTarget):
   if (Array.isArray(value)) return value.map((one) => aim(one, { id, queue, leaseToken }));
   if (typeof value !== "object" || value === null) return value;
   const aimed = Object.entries(value).map(([name, field]) => {
-    if (["command", "election", "group"].includes(name)) return [name, queue];
-    if (name === "commands") return [name, [queue]];
+    if (["queue", "election", "group"].includes(name)) return [name, queue];
+    if (name === "queues") return [name, [queue]];
     if (name === "taskId" && id !== undefined) return [name, id];
     if (name === "leaseToken" && leaseToken !== undefined) return [name, leaseToken];
     if (name === "waitSeconds") return [name, 0];
@@ -190,12 +191,15 @@ function callRoute(
   const { method, path, requestBody } = operation;
   const { id = nobody, queue = "open" } = target;
   const place = path.includes("/members/") ? "n9" : id;
-  const schedule = path.replace(/\{(?:name|key)\}/u, queue === "shut" ? "shut" : "any");
+  const schedule = path.replace(
+    /\{name\}|(?<=workflows\/)\{id\}/u,
+    queue === "shut" ? "shut" : "any",
+  );
   // A stream of events ends after the first ones.
   const ending = path.endsWith("/events") ? "?seconds=0" : "";
-  const query = path.endsWith("by-key") ? "?key=the-key" : ending;
+  const query = path.endsWith("by-idempotency-key") ? "?idempotencyKey=the-key" : ending;
   const url =
-    schedule.replace("{id}", place).replace(/\{(?:command|election|group)\}/u, queue) + query;
+    schedule.replace("{id}", place).replace(/\{(?:queue|election|group)\}/u, queue) + query;
   const example = requestBody?.content["application/json"].example;
   return send(method, url, token, example === undefined ? undefined : aim(example, target));
 }
@@ -262,20 +266,20 @@ interface Closed {
 
 /** Creates tasks that other callers may not access: one ready, one leased and one completed. */
 async function makeClosed(): Promise<Closed> {
-  const task = { command: "shut", payload: secret };
+  const task = { queue: "shut", payload: secret };
   const claim = async (): Promise<{ readonly id: string; readonly leaseToken: string }> => {
-    const body = { commands: ["shut"], workerId: "owner" };
+    const body = { queues: ["shut"], workerId: "owner" };
     return JSON.parse((await send("POST", "/v1/tasks/claim", "owner", body)).text);
   };
   await send("POST", "/v1/tasks", "owner", task);
   const done = await claim();
-  const result = { status: "COMPLETED", result: secret, leaseToken: done.leaseToken };
+  const result = { state: "completed", result: secret, leaseToken: done.leaseToken };
   assert.equal((await send("POST", `/v1/tasks/${done.id}/result`, "owner", result)).status, 200);
   await send("POST", "/v1/tasks", "owner", task);
   const leased = await claim();
-  const yearly = { command: "shut", payload: secret, cron: "0 0 1 1 *" };
+  const yearly = { queue: "shut", payload: secret, cron: "0 0 1 1 *" };
   assert.equal((await send("PUT", "/v1/schedules/shut", "owner", yearly)).status, 200);
-  const flow = { key: "shut", tasks: [{ name: "a", ...task }] };
+  const flow = { id: "shut", tasks: [{ name: "a", ...task }] };
   assert.equal((await send("POST", "/v1/workflows", "owner", flow)).status, 201);
   const keyed = { ...task, idempotencyKey: "the-key" };
   const { id } = JSON.parse((await send("POST", "/v1/tasks", "owner", keyed)).text);
@@ -289,8 +293,8 @@ async function makeClosed(): Promise<Closed> {
         ids.map((one) => send("GET", `/v1/tasks/${one}/result`, "owner")),
       );
       const schedule = await send("GET", "/v1/schedules/shut", "owner");
-      const { queues } = JSON.parse((await send("GET", "/v1/admin/queues", "owner")).text);
-      const queue = (queues as { command: string }[]).find(({ command }) => command === "shut");
+      const { queues } = JSON.parse((await send("GET", "/v1/queues", "owner")).text);
+      const queue = (queues as { queue: string }[]).find((one) => one.queue === "shut");
       const { ready, leased: held, dead, paused } = queue as unknown as Record<string, unknown>;
       return JSON.stringify([
         seen.map(({ text }) => text),
@@ -331,7 +335,7 @@ describe("tasks of a queue that a token may not access", () => {
       assert.deepEqual(bodies, []);
       // Try to reach them through a permitted queue.
       for (const action of ["purge", "redrive"]) {
-        const path = `/v1/admin/queues/open/${action}`;
+        const path = `/v1/queues/open/${action}`;
         const { text } = await send("POST", path, who, { ids: closed.ids });
         assert.match(text, /"(?:purged|redriven)":0/u);
         assert.doesNotMatch(text, /"state":"/u);
@@ -341,14 +345,14 @@ describe("tasks of a queue that a token may not access", () => {
   }
 
   test("are counted and listed for those who may see them, without the lease token", async () => {
-    const open = await send("POST", "/v1/tasks", "owner", { command: "open", payload: "mine" });
+    const open = await send("POST", "/v1/tasks", "owner", { queue: "open", payload: "mine" });
     assert.equal(open.status, 202);
-    for (const path of ["/v1/tasks", "/v1/tasks?limit=1000", "/v1/admin/queues"]) {
+    for (const path of ["/v1/tasks", "/v1/tasks?limit=1000", "/v1/queues"]) {
       const mine = await send("GET", path, "guest");
       assert.match(mine.text, /"open"/u);
       assert.doesNotMatch(mine.text, /shut|leaseToken/u);
     }
-    const theirs = await send("GET", "/v1/tasks?command=shut", "owner");
+    const theirs = await send("GET", "/v1/tasks?queue=shut", "owner");
     assert.match(theirs.text, new RegExp(secret, "u"));
     assert.doesNotMatch(theirs.text, /leaseToken/u);
     const one = await send("GET", `/v1/tasks/${closed.leased}`, "owner");
@@ -415,7 +419,10 @@ function sendProbe(
 ): Promise<Reply> {
   const [method = "", pattern = ""] = route.endpoint.split(" ");
   const given = (wanted: Location) => (location === wanted ? { [path.join()]: value } : {});
-  const parameters = { id: nobody, key: "mixed", ...given("path") } as Record<string, string>;
+  const parameters = {
+    id: pattern.startsWith("/workflows") ? "mixed" : nobody,
+    ...given("path"),
+  } as Record<string, string>;
   const url = pattern.replace(/:(\w+)/gu, (_, name) => parameters[name] ?? "open");
   const ending = url.endsWith("/events") ? { seconds: "0" } : {};
   const query = new URLSearchParams({ ...ending, ...given("query") });
@@ -450,19 +457,19 @@ describe("each field that names something", () => {
   let probeOf: (field: NamedField) => Probe;
   before(async () => {
     await jsonOf(send("PUT", "/v1/queues/open", "owner", {}));
-    const hidden = { command: "hidden", payload: secret };
+    const hidden = { queue: "hidden", payload: secret };
     const { id } = await jsonOf<{ id: string }>(send("POST", "/v1/tasks", "owner", hidden));
-    await jsonOf(send("POST", "/v1/tasks/claim", "owner", { commands: ["hidden"] }));
+    await jsonOf(send("POST", "/v1/tasks/claim", "owner", { queues: ["hidden"] }));
     await jsonOf(send("PUT", "/v1/schedules/hidden", "owner", { ...hidden, cron: "0 0 1 1 *" }));
     await jsonOf(send("PUT", "/v1/limits/hidden", "owner", { concurrency: 9 }));
     const tasks = [{ name: "hidden", ...hidden }];
-    await jsonOf(send("POST", "/v1/workflows", "owner", { key: "hidden", tasks }));
-    const mixed = { key: "mixed", tasks: [...tasks, { name: "own", command: "open", payload: 1 }] };
+    await jsonOf(send("POST", "/v1/workflows", "owner", { id: "hidden", tasks }));
+    const mixed = { id: "mixed", tasks: [...tasks, { name: "own", queue: "open", payload: 1 }] };
     const flow = await jsonOf<{ tasks: { taskId: string }[] }>(
       send("POST", "/v1/workflows", "owner", mixed),
     );
     const url = "http://127.0.0.1:9/";
-    const terms = { callbackUrl: url, eventTypes: ["unused"] };
+    const terms = { callbackUrl: url, queues: ["unused"] };
     const { subscriptionId } = await jsonOf<{ subscriptionId: string }>(
       send("POST", "/v1/workers/subscriptions", "owner", terms),
     );
@@ -520,8 +527,8 @@ describe("each field that names something", () => {
     test(`accepts $webhook only if it is declared, from an admin of all queues, under ${prefix}`, async () => {
       const queues = namedFields.filter(({ field }) => /queue/iu.test(field.reference));
       const undeclared = routes
-        .filter(({ query, mount }) => !query?.["command"] && mount === undefined)
-        .map((route) => ({ route, location: "query", field: { path: ["command"] } }) as const);
+        .filter(({ query, mount }) => !query?.["queue"] && mount === undefined)
+        .map((route) => ({ route, location: "query", field: { path: ["queue"] } }) as const);
       const wrong: string[] = [];
       for (const { route, location, field } of [...queues, ...undeclared]) {
         const isDeclared = "reference" in field && field.reference === "managedQueue";
@@ -536,7 +543,7 @@ describe("each field that names something", () => {
         }
       }
       assert.deepEqual(wrong, []);
-      const deliveries = await send("GET", `${prefix}/tasks?command=$webhook`, "owner");
+      const deliveries = await send("GET", `${prefix}/tasks?queue=$webhook`, "owner");
       assert.deepEqual(deliveries, { status: 200, text: '{"tasks":[]}' });
     });
   }
@@ -551,14 +558,14 @@ describe("each field that names something", () => {
   });
 
   test("an entry's queues do not count for the roles of the token's other entries", async () => {
-    const tasks = [{ name: "more", command: "shut", payload: 1 }];
-    const elections = [{ election: "shut", noticesAfter: 0 }];
+    const tasks = [{ name: "more", queue: "shut", payload: 1 }];
+    const elections = [{ election: "shut", notificationsAfter: 0 }];
     const notice = { channel: "a", payload: 1 };
     const replies = [
       await send("POST", "/v1/workflows/mixed/tasks", "mixed", { tasks }),
-      await send("POST", "/v1/elections/shut/notices", "mixed", notice),
+      await send("POST", "/v1/elections/shut/notifications", "mixed", notice),
       await send("POST", "/v1/elections/watch", "tenant-reader", { elections }),
-      await send("GET", "/v1/elections/shut/notices", "tenant-reader"),
+      await send("GET", "/v1/elections/shut/notifications", "tenant-reader"),
     ];
     assert.deepEqual(
       replies.map(({ status }) => status),
@@ -567,13 +574,13 @@ describe("each field that names something", () => {
   });
 
   test("a link does not show a later task of another queue that has the same ID", async () => {
-    const task = { command: "open", payload: 1, idempotencyKey: "reused" };
+    const task = { queue: "open", payload: 1, idempotencyKey: "reused" };
     const { id } = await jsonOf<{ id: string }>(send("POST", "/v1/tasks", "guest", task));
     const { link } = await jsonOf<{ link: string }>(send("POST", `/v1/tasks/${id}/link`, "guest"));
     const read = (part: string) => send("GET", `/v1/tasks/${id}${part}?link=${link}`, null);
     assert.equal((await read("")).status, 200);
-    await jsonOf(send("POST", "/v1/admin/queues/open/purge", "guest", { ids: [id] }));
-    await jsonOf(send("POST", "/v1/tasks", "owner", { ...task, command: "hidden" }));
+    await jsonOf(send("POST", "/v1/queues/open/purge", "guest", { ids: [id] }));
+    await jsonOf(send("POST", "/v1/tasks", "owner", { ...task, queue: "hidden" }));
     for (const part of ["", "/result", "/log", "/events"]) {
       assert.equal((await read(part)).status, 404, part);
     }

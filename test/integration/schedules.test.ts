@@ -69,13 +69,13 @@ interface Backfilled {
 }
 
 async function timesOfTasks(queue: string): Promise<string[]> {
-  const path = `/tasks?command=${queue}`;
+  const path = `/tasks?queue=${queue}`;
   const { tasks } = await call<{ tasks: { scheduledAt: string }[] }>("GET", path);
   return tasks.map(({ scheduledAt }) => scheduledAt).sort();
 }
 
 test("a backfill creates one task for each past time, even if it is repeated", async () => {
-  await call("PUT", "/schedules/past", { command: "past", payload: 1, cron: "0 0 1 1 *" });
+  await call("PUT", "/schedules/past", { queue: "past", payload: 1, cron: "0 0 1 1 *" });
   const range = { from: "2020-06-01T00:00:00Z", to: "2022-06-01T00:00:00Z" };
   for (let i = 0; i < 2; i++) await call("POST", "/schedules/past/backfill", range);
   assert.deepEqual(await timesOfTasks("past"), [
@@ -85,13 +85,13 @@ test("a backfill creates one task for each past time, even if it is repeated", a
 });
 
 test("a manual run creates one task immediately", async () => {
-  await call("PUT", "/schedules/now", { command: "now", payload: 1, cron: "0 0 1 1 *" });
+  await call("PUT", "/schedules/now", { queue: "now", payload: 1, cron: "0 0 1 1 *" });
   const { scheduledAt } = await call<{ scheduledAt: string }>("POST", "/schedules/now/run", {});
   assert.deepEqual(await timesOfTasks("now"), [scheduledAt]);
 });
 
 test("a backfill with overlap wait runs its times one after another", async () => {
-  const body = { command: "serial", payload: 1, cron: "0 0 1 1 *", overlap: "skip" };
+  const body = { queue: "serial", payload: 1, cron: "0 0 1 1 *", overlap: "skip" };
   await call("PUT", "/schedules/serial", body);
   const range = { from: "2020-06-01T00:00:00Z", to: "2022-06-01T00:00:00Z", overlap: "wait" };
   const backfill = () => call<Backfilled>("POST", "/schedules/serial/backfill", range);
@@ -103,7 +103,7 @@ test("a backfill with overlap wait runs its times one after another", async () =
   const manual = await call<{ outcome: string }>("POST", "/schedules/serial/run", {});
   assert.equal(manual.outcome, "skipped");
   await call("POST", `/tasks/${runs[0]?.taskId}/cancel`, {});
-  const claim = { commands: ["serial"], waitSeconds: 20 };
+  const claim = { queues: ["serial"], waitSeconds: 20 };
   const second = await call<{ id: string }>("POST", "/tasks/claim", claim);
   assert.deepEqual(
     (await backfill()).runs.map(({ taskId }) => taskId),
@@ -112,7 +112,7 @@ test("a backfill with overlap wait runs its times one after another", async () =
 });
 
 test("a backfill of the maximum size is idempotent across an edit", async () => {
-  const body = { command: "many", payload: 1, everySeconds: 86_400 };
+  const body = { queue: "many", payload: 1, everySeconds: 86_400 };
   const range = { from: "2020-01-01T00:00:00Z", to: "2025-01-01T00:00:00Z" };
   await call("PUT", "/schedules/many", body);
   const first = await call<Backfilled>("POST", "/schedules/many/backfill", range);
@@ -123,7 +123,7 @@ test("a backfill of the maximum size is idempotent across an edit", async () => 
 
 test("each schedule has a stable offset within its spread", async () => {
   const time = "2035-01-01T00:00:00Z";
-  const body = { command: "spread", payload: 1, times: [time], spreadSeconds: 60 };
+  const body = { queue: "spread", payload: 1, times: [time], spreadSeconds: 60 };
   async function shiftOf(name: string): Promise<number> {
     const { nextAt } = await call<{ nextAt: string }>("PUT", `/schedules/${name}`, body);
     await call("DELETE", `/schedules/${name}`);
@@ -140,7 +140,7 @@ test("each schedule has a stable offset within its spread", async () => {
 });
 
 test("a backfill rejects a range that is reversed or ends in the future", async () => {
-  await call("PUT", "/schedules/range", { command: "range", payload: 1, cron: "0 0 1 1 *" });
+  await call("PUT", "/schedules/range", { queue: "range", payload: 1, cron: "0 0 1 1 *" });
   const from = "2020-06-01T00:00:00Z";
   const backfill = (to: string) => call("POST", "/schedules/range/backfill", { from, to });
   await assert.rejects(backfill("2019-06-01T00:00:00Z"), /to: must not be before from/);

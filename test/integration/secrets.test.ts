@@ -63,23 +63,23 @@ async function sendRequest(
 
 describe("secrets", () => {
   test("stay out of errors", async () => {
-    const task = { command: "q", payload: { card: canary } };
-    for (const path of ["/v1/tasks", "/v1/tasks/batch", "/v1/tasks/claim", "/v1/admin/queues"]) {
+    const task = { queue: "q", payload: { card: canary } };
+    for (const path of ["/v1/tasks", "/v1/tasks/batch", "/v1/tasks/claim", "/v1/queues"]) {
       assert.equal((await sendRequest("POST", path, unknown, JSON.stringify(task))) >= 400, true);
       assert.equal((await sendRequest("GET", path, unknown)) >= 400, true);
     }
     const bad = [
-      `{"command":"q","payload":"${canary}`,
-      `{"command":"q","payload":"${canary}","priority":99}`,
-      `{"command":"q","payload":{"a":"${canary}","a":1}}`,
-      `{"command":"q","payload":1,"webhook":"ftp://u:${canary}@h"}`,
-      `{"command":"q","payload":1,"idempotencyKey":"${canary}${"k".repeat(300)}"}`,
-      `{"tasks":[{"command":"q","payload":"${canary}","maxAttempts":0}]}`,
+      `{"queue":"q","payload":"${canary}`,
+      `{"queue":"q","payload":"${canary}","priority":99}`,
+      `{"queue":"q","payload":{"a":"${canary}","a":1}}`,
+      `{"queue":"q","payload":1,"webhook":"ftp://u:${canary}@h"}`,
+      `{"queue":"q","payload":1,"idempotencyKey":"${canary}${"k".repeat(300)}"}`,
+      `{"tasks":[{"queue":"q","payload":"${canary}","maxAttempts":0}]}`,
     ];
     for (const body of bad)
       assert.equal(await sendRequest("POST", "/v1/tasks", producer, body), 400);
     assert.equal(await sendRequest("GET", "/v1/tasks", `${producer} ${canary}`), 401);
-    assert.equal(await sendRequest("GET", "/v1/admin/queues", producer), 403);
+    assert.equal(await sendRequest("GET", "/v1/queues", producer), 403);
     const key = { "idempotency-key": canary };
     const first = JSON.stringify(task);
     assert.equal(
@@ -126,8 +126,8 @@ describe("secrets", () => {
       assert.equal(await sendRequest("GET", path, admin), 200);
     }
     assert.equal(await sendRequest("GET", "/v1/raft/status", admin), 200);
-    assert.equal(await sendRequest("GET", "/v1/admin/queues", admin), 200);
-    assert.equal(await sendRequest("POST", "/v1/admin/queues/q/redrive", admin), 200);
+    assert.equal(await sendRequest("GET", "/v1/queues", admin), 200);
+    assert.equal(await sendRequest("POST", "/v1/queues/q/redrive", admin), 200);
     const metrics = await fetch(`http://127.0.0.1:${server.ports.metrics}/metrics`);
     responseTexts.push(await metrics.text());
     assert.doesNotMatch(responseTexts.slice(from).join("\n"), new RegExp(canary, "u"));

@@ -60,7 +60,7 @@ function keyIn(shard: number): string {
 }
 
 const readyIn = async (server: Pick<MultiProcessNode, "url">, queue: string) =>
-  (await call<{ ready: number }>(server as MultiProcessNode, `/v1/admin/queues/${queue}`)).ready;
+  (await call<{ ready: number }>(server as MultiProcessNode, `/v1/queues/${queue}/stats`)).ready;
 
 test("connections go to all processes, and status, health and metrics show one node", async () => {
   await start();
@@ -108,11 +108,11 @@ test("HTTP reaches the tasks of every process without a redirect, by priority", 
   for (const id of ids) {
     await call(node, `/v1/tasks/${id}?consistency=leader`);
     const task = await call<{ id: string; leaseToken: string }>(node, "/v1/tasks/claim", {
-      commands: ["mail"],
+      queues: ["mail"],
     });
     assert.equal(task.id, id);
     await call(node, `/v1/tasks/${id}/result`, {
-      status: "COMPLETED",
+      state: "completed",
       leaseToken: task.leaseToken,
     });
   }
@@ -121,7 +121,7 @@ test("HTTP reaches the tasks of every process without a redirect, by priority", 
 test("a claim routed to an empty shard by a stale report gets the tasks of another shard", async () => {
   const [first, , front] = await start();
   const claim = (body = {}) =>
-    call<{ payload: string } | null>(node, "/v1/tasks/claim", { commands: ["mail"], ...body });
+    call<{ payload: string } | null>(node, "/v1/tasks/claim", { queues: ["mail"], ...body });
   assert.equal(await claim(), null);
   for (const body of [{}, { waitSeconds: 20 }]) {
     // The primary process learns of an urgent task in shard 1, but not of its cancellation.
@@ -143,7 +143,9 @@ test("a key in another process is served despite a local backlog, keyed or not",
     await first.enqueueMany(queue, numbers(10), { fairnessKey: keyIn(1) });
     let served = 0;
     for (const _ of numbers(30)) {
-      const { key } = await call<{ key?: string }>(node, "/v1/tasks/claim", { commands: [queue] });
+      const { fairnessKey: key } = await call<{ fairnessKey?: string }>(node, "/v1/tasks/claim", {
+        queues: [queue],
+      });
       if (key === keyIn(1)) served++;
     }
     assert.equal(served, 10, queue);
@@ -379,7 +381,7 @@ test("a restricted token counts and finds only its own tasks in the other proces
   const tokens = `${directory.path}/tokens.json`;
   const entries = [
     { token: owner, subject: "owner", roles: ["producer"] },
-    { token: guest, subject: "guest", roles: ["admin"], eventTypes: ["own"] },
+    { token: guest, subject: "guest", roles: ["admin"], queues: ["own"] },
   ];
   writeFileSync(tokens, JSON.stringify(entries), { mode: 0o600 });
   node = await startMultiProcess(`${directory.path}/data`, { QUORUMQ_AUTH_TOKENS_FILE: tokens });
@@ -389,12 +391,11 @@ test("a restricted token counts and finds only its own tasks in the other proces
     return (await fetch(`${node.url}/v1${path}`, { headers, ...post })).json();
   };
   for (let shard = 0; shard < shards; shard++) {
-    const hidden = { command: "other", payload: "secret", key: keyIn(shard) };
-    const own = { ...hidden, command: "own", payload: 1 };
+    const hidden = { queue: "other", payload: "secret", fairnessKey: keyIn(shard) };
+    const own = { ...hidden, queue: "own", payload: 1 };
     await send(owner, "/tasks/batch", { tasks: [hidden, hidden, own] });
   }
-  const count = async (filter: object) =>
-    Object(await send(guest, "/admin/tasks/count", filter)).count;
+  const count = async (filter: object) => Object(await send(guest, "/tasks/count", filter)).count;
   assert.deepEqual([await count({}), await count({ text: "secret" })], [shards, 0]);
   // A cursor would reveal that other tasks contain the text.
   assert.deepEqual(await send(guest, "/tasks?text=secret&limit=1"), { tasks: [] });
@@ -409,7 +410,7 @@ test("a tenant's quotas hold for all processes together", async () => {
   // These workflows never fit. They go to all shards, and each error states the remaining capacity.
   const steps = Array.from({ length: 31 }, (_, i) => ({
     name: `s${i}`,
-    command: "first",
+    queue: "first",
     payload: 0,
   }));
   for (let i = 0; i < 20; i++) {
@@ -417,13 +418,13 @@ test("a tenant's quotas hold for all processes together", async () => {
       const response = await fetch(`${node.url}/v1/workflows`, {
         method: "POST",
         headers: { "content-type": "application/json" },
-        body: JSON.stringify({ key: `w${i}`, tasks: steps }),
+        body: JSON.stringify({ id: `w${i}`, tasks: steps }),
       });
       return (await response.text()).includes("capacity for 7 of 30");
     });
   }
-  const errorsOf = async (command: string) => {
-    const tasks = Array(20).fill({ command, payload: 0 });
+  const errorsOf = async (queue: string) => {
+    const tasks = Array(20).fill({ queue, payload: 0 });
     const response = await call<{ results: { error?: string }[] }>(node, "/v1/tasks/batch", {
       tasks,
     });

@@ -33,7 +33,7 @@ appendFileSync(
   `- {token: "${operator}", subject: operator, tenantId: ops, roles: [admin, operator, monitor]}\n`,
 );
 const descriptors = 512;
-const task = { command: "mail", payload: 1 };
+const task = { queue: "mail", payload: 1 };
 
 async function until(what: string, holds: () => Promise<boolean>): Promise<void> {
   const deadlineMs = performance.now() + 90_000;
@@ -68,7 +68,7 @@ function openStream(port: number): Promise<() => void> {
   });
 }
 
-const claim = JSON.stringify({ commands: ["empty"], waitSeconds: 30 });
+const claim = JSON.stringify({ queues: ["empty"], waitSeconds: 30 });
 const longPoll =
   `POST /v1/tasks/claim HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer ${tokens.attacker}\r\n` +
   `Content-Type: application/json\r\nContent-Length: ${claim.length}\r\n\r\n${claim}`;
@@ -130,7 +130,7 @@ test("a tenant that reads no responses is rejected, and another tenant is not", 
   const sockets: Socket[] = [];
   try {
     const create = async (token: string) => {
-      const body = { command: "large", payload: "x".repeat(1_000_000) };
+      const body = { queue: "large", payload: "x".repeat(1_000_000) };
       const { id } = (await fetchJson(server.url, "/v1/tasks", body, 202, token)) as { id: string };
       return `/v1/tasks/${id}`;
     };
@@ -181,10 +181,10 @@ test("a cluster rejects creates while one member's heap is nearly full, and serv
       return text.includes('quorumq_findings{kind="low_memory",about="n3"} 1');
     });
     await until("a worker completes a task", async () => {
-      const claimed = await post("/v1/tasks/claim", { commands: ["mail"], leaseSeconds: 10 });
+      const claimed = await post("/v1/tasks/claim", { queues: ["mail"], leaseSeconds: 10 });
       assert.equal(claimed.status, 200, claimed.text);
       const { id, leaseToken } = JSON.parse(claimed.text);
-      const result = { status: "COMPLETED", result: {}, leaseToken };
+      const result = { state: "completed", result: {}, leaseToken };
       const settled = await post(`/v1/tasks/${id}/result`, result);
       assert.equal(settled.status, 200, settled.text);
       return true;

@@ -111,7 +111,7 @@ describe("one node", () => {
   });
 
   test("plaintext is rejected with a reason, and so is a server of another CA", async () => {
-    for (const path of ["/v1/admin/queues", "/health", "/metrics", "/"]) {
+    for (const path of ["/v1/queues", "/health", "/metrics", "/"]) {
       const plain = await fetch(server.url + path);
       assert.equal(plain.status, 400, path);
       assert.match(await plain.text(), /https/);

@@ -32,20 +32,20 @@ async function call<T>(node: ClusterNode, request: string, body?: object): Promi
 
 const send = <T>(request: string, body?: object) => call<T>(cluster.node("n1"), request, body);
 
-function create(command: string, more: object = {}): Promise<TaskJson> {
-  return send("POST /tasks", { command, payload: 1, ...more });
+function create(queue: string, more: object = {}): Promise<TaskJson> {
+  return send("POST /tasks", { queue, payload: 1, ...more });
 }
 
 async function claim(queue: string, node = cluster.node("n1")): Promise<TaskJson> {
-  const body = { commands: ["unused", queue], waitSeconds: 30 };
+  const body = { queues: ["unused", queue], waitSeconds: 30 };
   const task = await call<TaskJson | null>(node, "POST /tasks/claim", body);
   assert.ok(task, `the claim for ${queue} got no task`);
   return task;
 }
 
-function finish({ id, leaseToken }: TaskJson, status = "COMPLETED"): Promise<unknown> {
-  const outcome = status === "COMPLETED" ? { result: {} } : { error: "down" };
-  return send(`POST /tasks/${id}/result`, { status, leaseToken, ...outcome });
+function finish({ id, leaseToken }: TaskJson, state = "completed"): Promise<unknown> {
+  const outcome = state === "completed" ? { result: {} } : { error: "down" };
+  return send(`POST /tasks/${id}/result`, { state, leaseToken, ...outcome });
 }
 
 /** Creates two tasks of one key, which may be in different shards, and claims one of them. */
@@ -53,7 +53,7 @@ async function runOneOfTwo(queue: string, limit: object): Promise<TaskJson> {
   await send(`PUT /limits/${queue}`, limit);
   await send(`PUT /queues/${queue}`, { limits: [queue] });
   for (const uniqueKey of ["a", "b"])
-    await send("POST /tasks/unique", { command: queue, payload: 1, key: "k", uniqueKey });
+    await send("POST /tasks/unique", { queue, payload: 1, fairnessKey: "k", uniqueKey });
   return claim(queue);
 }
 
@@ -61,12 +61,12 @@ async function runOneOfTwo(queue: string, limit: object): Promise<TaskJson> {
 const ways: Record<string, (queue: string) => Promise<(() => Promise<unknown>) | null>> = {
   async resume(queue) {
     await create(queue);
-    await send(`POST /admin/queues/${queue}/pause`, {});
-    return () => send(`POST /admin/queues/${queue}/resume`, {});
+    await send(`POST /queues/${queue}/pause`, {});
+    return () => send(`POST /queues/${queue}/resume`, {});
   },
   async timedPause(queue) {
     await create(queue);
-    await send(`POST /admin/queues/${queue}/pause`, { seconds: 2 });
+    await send(`POST /queues/${queue}/pause`, { seconds: 2 });
     return null;
   },
   async delay(queue) {
@@ -88,18 +88,18 @@ const ways: Record<string, (queue: string) => Promise<(() => Promise<unknown>) |
   async halfOpenBreaker(queue) {
     await send(`PUT /queues/${queue}`, { breakerFailures: 1, breakerSeconds: 2 });
     await create(queue);
-    await finish(await claim(queue), "FAILED");
+    await finish(await claim(queue), "failed");
     await create(queue);
     return null;
   },
   async orderedKey(queue) {
     await send(`PUT /queues/${queue}`, { ordered: true });
-    await create(queue, { key: "k" });
-    const { id } = await create(queue, { key: "k" });
+    await create(queue, { fairnessKey: "k" });
+    const { id } = await create(queue, { fairnessKey: "k" });
     for (const node of cluster.nodes) {
       assert.equal((await call<TaskJson>(node, `GET /tasks/${id}`)).waitsFor, "earlier task");
       const listed = await cluster.until(`${id} in the list of ${node.id}`, async () => {
-        const { tasks } = await call<{ tasks: TaskJson[] }>(node, `GET /tasks?command=${queue}`);
+        const { tasks } = await call<{ tasks: TaskJson[] }>(node, `GET /tasks?queue=${queue}`);
         return tasks.find((task) => task.id === id) ?? null;
       });
       assert.equal(listed.waitsFor, "earlier task");
@@ -109,8 +109,8 @@ const ways: Record<string, (queue: string) => Promise<(() => Promise<unknown>) |
   },
   async redrive(queue) {
     await create(queue);
-    await finish(await claim(queue), "FAILED");
-    return () => send(`POST /admin/queues/${queue}/redrive`, { states: ["failed"] });
+    await finish(await claim(queue), "failed");
+    return () => send(`POST /queues/${queue}/redrive`, { states: ["failed"] });
   },
 };
 
@@ -153,7 +153,7 @@ for (const [name, setup] of Object.entries(setups)) {
         const free = await holdBack(queue);
         const node = cluster.node("n2");
         // The read gives the claim time to start waiting.
-        const read = () => call(node, `GET /admin/queues/${queue}`);
+        const read = () => call(node, `GET /queues/${queue}/stats`);
         await Promise.all([wait(queue, node), read().then(free)]);
       }),
     );

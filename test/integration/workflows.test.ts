@@ -163,7 +163,7 @@ test("a redrive passes over the dead tasks of a canceled workflow, and reports t
   assert.deepEqual(await http.redrive("pay", { limit: 1 }), { count: 1, refused: 1, more: false });
   assert.equal((await http.getTask(id)).state, "ready");
   const charge = made.tasks[0]?.taskId ?? "";
-  const response = await fetch(`${server.url}/v1/admin/queues/pay/redrive`, {
+  const response = await fetch(`${server.url}/v1/queues/pay/redrive`, {
     method: "POST",
     headers: { "content-type": "application/json" },
     body: JSON.stringify({ ids: [charge] }),

@@ -124,8 +124,8 @@ export const poolObjects = {
       forMs: 0,
     }),
   },
-  notices: {
-    pool: "notices",
+  notifications: {
+    pool: "notifications",
     add: (tenant, i) => ({
       kind: "notify",
       tenant,

@@ -167,7 +167,15 @@ class Scenario extends RandomScenario {
 
 function checkBody({ type, status, result, resultBase64, error, ...rest }: Sent["body"]): void {
   equal(status, type === "task.completed" ? "COMPLETED" : "FAILED");
-  deepEqual(Object.keys(rest), ["timestamp", "taskId", "eventType", "completedAt"]);
+  deepEqual(Object.keys(rest), [
+    "timestamp",
+    "taskId",
+    "queue",
+    "state",
+    "finishedAt",
+    "eventType",
+    "completedAt",
+  ]);
   if (resultBase64 !== undefined)
     equal(Buffer.from(String(resultBase64), "base64").toString(), "no JSON");
   else if (result !== null) deepEqual(result, { a: [1, 2] });

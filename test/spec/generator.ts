@@ -110,7 +110,7 @@ export class Generator {
   /** Returns the fields of a new task. Its payload is also its name. */
   taskFields(): TaskFields {
     const fields = this.topics.map((topic) => topic.taskFields?.(this));
-    return Object.assign({ command: this.queue(), payload: this.name("t") }, ...fields);
+    return Object.assign({ queue: this.queue(), payload: this.name("t") }, ...fields);
   }
 
   /** Draws the settings of some features again, and keeps the others. */
@@ -120,6 +120,6 @@ export class Generator {
   ): Step {
     const settings = changed.map((topic) => topic.settings?.(this, queue));
     const body = Object.assign({}, this.model.settings(queue), ...settings);
-    return { kind: "request", route: "PUT /queues/:command", params: { command: queue }, body };
+    return { kind: "request", route: "PUT /queues/:queue", params: { queue }, body };
   }
 }

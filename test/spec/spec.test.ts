@@ -42,14 +42,22 @@ async function check(shards: number, steps: Step[]): Promise<void> {
 test("a breaker's probe moves to a shard whose task has yet to get its key's permits", async () => {
   const settings = { limits: ["m"], breakerFailures: 1, breakerSeconds: 1 };
   const create = (key: string, uniqueKey: string) =>
-    request("POST /tasks/unique", {}, { command: "a", payload: uniqueKey, key, uniqueKey });
+    request(
+      "POST /tasks/unique",
+      {},
+      { queue: "a", payload: uniqueKey, fairnessKey: key, uniqueKey },
+    );
   // The unique keys spread the tasks over the shards. The task of the key y can never start.
   for (const [blocked = "", free = ""] of ["uv", "vw", "wx", "xu"]) {
     await check(4, [
       request("PUT /limits/:name", { name: "m" }, { keyConcurrency: 1 }),
-      request("PUT /limits/:name/keys/:key", { name: "m", key: "y" }, { concurrency: 0 }),
-      request("PUT /queues/:command", { command: "a" }, settings),
-      request("POST /tasks", {}, { command: "a", payload: "t" }),
+      request(
+        "PUT /limits/:name/keys/:fairnessKey",
+        { name: "m", fairnessKey: "y" },
+        { concurrency: 0 },
+      ),
+      request("PUT /queues/:queue", { queue: "a" }, settings),
+      request("POST /tasks", {}, { queue: "a", payload: "t" }),
       request(claimRoute, {}, {}),
       request("POST /tasks/:id/nack", { id: "t" }, { leaseToken: "latest", delaySeconds: 60 }),
       { kind: "wait", ms: 500 },
@@ -63,17 +71,17 @@ test("a breaker's probe moves to a shard whose task has yet to get its key's per
 
 test("a shard gives up a key's permits when the key's rule is lowered", async () => {
   const limit = { keyRate: 2, keyPeriodSeconds: 30 };
-  const costly = { command: "b", payload: "u", key: "y", uniqueKey: "u", cost: 4 };
+  const costly = { queue: "b", payload: "u", fairnessKey: "y", uniqueKey: "u", cost: 4 };
   const changes = [
-    request("PUT /limits/:name/keys/:key", { name: "m", key: "y" }, { rate: 1 }),
+    request("PUT /limits/:name/keys/:fairnessKey", { name: "m", fairnessKey: "y" }, { rate: 1 }),
     request("PUT /limits/:name", { name: "m" }, { ...limit, keyRate: 1 }),
   ];
   for (const change of changes) {
     await check(4, [
       request("PUT /limits/:name", { name: "m" }, limit),
-      request("PUT /queues/:command", { command: "a" }, { limits: ["m"] }),
-      request("PUT /queues/:command", { command: "b" }, { limits: ["m"] }),
-      request("POST /tasks", {}, { command: "a", payload: "t", key: "y" }),
+      request("PUT /queues/:queue", { queue: "a" }, { limits: ["m"] }),
+      request("PUT /queues/:queue", { queue: "b" }, { limits: ["m"] }),
+      request("POST /tasks", {}, { queue: "a", payload: "t", fairnessKey: "y" }),
       { kind: "wait", ms: 200 },
       request(claimRoute, {}, {}),
       request("POST /tasks/unique", {}, costly),
@@ -87,7 +95,7 @@ test("a shard gives up a key's permits when the key's rule is lowered", async ()
 
 test("the running tasks of a queue that joins a limit count in all shards", async () => {
   const create = (payload: string) =>
-    request("POST /tasks/unique", {}, { command: "a", payload, uniqueKey: payload });
+    request("POST /tasks/unique", {}, { queue: "a", payload, uniqueKey: payload });
   for (const [running = "", next = ""] of ["uv", "vw", "wx", "xu"]) {
     await check(4, [
       request("PUT /limits/:name", { name: "m" }, { concurrency: 1 }),
@@ -95,7 +103,7 @@ test("the running tasks of a queue that joins a limit count in all shards", asyn
       request(claimRoute, {}, {}),
       create(next),
       { kind: "wait", ms: 500 },
-      request("PUT /queues/:command", { command: "a" }, { limits: ["m"] }),
+      request("PUT /queues/:queue", { queue: "a" }, { limits: ["m"] }),
       { kind: "wait", ms: 1500 },
       request(claimRoute, {}, {}),
     ]);

@@ -10,15 +10,15 @@ function request(route: string, params: Record<string, string> = {}, body: objec
 }
 
 const onQueue = (g: Generator, route: string, body = {}) =>
-  request(route, { command: g.queue() }, body);
+  request(route, { queue: g.queue() }, body);
 
 const isLeased = ({ state }: Task) => state === "leased";
 
 function claim(g: Generator, waitSeconds?: number): Step {
-  const commands = g.maybe(0.85, [g.queue()], [g.queue()], [...new Set([g.queue(), g.queue()])]);
+  const queues = g.maybe(0.85, [g.queue()], [g.queue()], [...new Set([g.queue(), g.queue()])]);
   const [count, leaseSeconds] = [g.pick(1, 1, 1, 2, 5), g.maybe(0.3, 1, 2, 60)];
   const workerId = g.pick("w1", "w2");
-  return request(claimRoute, {}, { commands, count, waitSeconds, leaseSeconds, workerId });
+  return request(claimRoute, {}, { queues, count, waitSeconds, leaseSeconds, workerId });
 }
 
 /** A worker's request about a lease, which now and then has ended already. */
@@ -33,9 +33,9 @@ function settle(g: Generator, action: string, body: object = {}): Step | null {
 function change(g: Generator, action: string, fits: (task: Task) => boolean, more = {}) {
   const task = g.task(fits);
   if (!task) return null;
-  const byFilter = { command: task.queue, state: task.state };
+  const byFilter = { queue: task.queue, state: task.state };
   const selection = g.random.chance(0.8) || !fits(task) ? { ids: [task.name] } : byFilter;
-  return request("POST /admin/tasks/change", {}, { action, ...selection, ...more });
+  return request("POST /tasks/change", {}, { action, ...selection, ...more });
 }
 
 /** An action on a queue's tasks, selected by the state of one that fits, or by its id. */
@@ -43,8 +43,8 @@ function act(g: Generator, action: string, fits: (task: Task) => boolean, more =
   const task = g.task(fits);
   if (!task || !fits(task) || task.state === "deleted") return null;
   const ids = action === "replay" ? undefined : g.maybe(0.6, [task.name]);
-  const route = `POST /admin/queues/:command/${action}`;
-  return request(route, { command: task.queue }, { states: [task.state], ids, ...more });
+  const route = `POST /queues/:queue/${action}`;
+  return request(route, { queue: task.queue }, { states: [task.state], ids, ...more });
 }
 
 const basics: Topic = {
@@ -60,8 +60,8 @@ const basics: Topic = {
     ],
     [9, (g) => claim(g)],
     [11, (g) => claim(g, g.pick(1, 3, 20))],
-    [12, (g) => settle(g, "result", { status: "COMPLETED", result: g.name("r") })],
-    [3, (g) => settle(g, "result", { status: "FAILED", error: g.name("e") })],
+    [12, (g) => settle(g, "result", { state: "completed", result: g.name("r") })],
+    [3, (g) => settle(g, "result", { state: "failed", error: g.name("e") })],
     [8, (g) => settle(g, "nack", { delaySeconds: g.maybe(0.4, 0, 0.3) })],
     [1, (g) => settle(g, "nack", { postpone: true, delaySeconds: g.pick(0, 0.4) })],
     [2, (g) => settle(g, "abandon")],
@@ -70,8 +70,8 @@ const basics: Topic = {
     [0.5, () => ({ kind: "disconnect" })],
     [0.4, (g) => ({ kind: "restart", ms: g.pick(0, 0, 700, 3000, 12_000) })],
     [2, (g) => g.putSettings(g.queue())],
-    [0.3, (g) => onQueue(g, "GET /queues/:command")],
-    [1, (g) => onQueue(g, "GET /admin/queues/:command")],
+    [0.3, (g) => onQueue(g, "GET /queues/:queue")],
+    [1, (g) => onQueue(g, "GET /queues/:queue/stats")],
   ],
   taskFields: (g) => ({ maxAttempts: g.maybe(0.2, 1, 2, 4) }),
   settings: (g) => ({
@@ -136,16 +136,16 @@ const idempotency: Topic = {
 const pauses: Topic = {
   share: 0.25,
   steps: [
-    [2, (g) => onQueue(g, "POST /admin/queues/:command/pause", { seconds: g.maybe(0.7, 0.1, 1) })],
-    [2, (g) => onQueue(g, "POST /admin/queues/:command/resume")],
+    [2, (g) => onQueue(g, "POST /queues/:queue/pause", { seconds: g.maybe(0.7, 0.1, 1) })],
+    [2, (g) => onQueue(g, "POST /queues/:queue/resume")],
   ],
 };
 
 const draining: Topic = {
   share: 0.15,
   steps: [
-    [1, (g) => onQueue(g, "POST /admin/queues/:command/close")],
-    [2, (g) => onQueue(g, "POST /admin/queues/:command/open")],
+    [1, (g) => onQueue(g, "POST /queues/:queue/close")],
+    [2, (g) => onQueue(g, "POST /queues/:queue/open")],
   ],
   settings: (g) => ({ priorities: g.maybe(0.3, [0, 5]) }),
 };
@@ -180,7 +180,11 @@ function putLimit(g: Generator, name: string): Step {
 }
 
 const onLimitKey = (g: Generator, method: string, body = {}) =>
-  request(`${method} /limits/:name/keys/:key`, { name: limitName(g), key: g.pick("x", "y") }, body);
+  request(
+    `${method} /limits/:name/keys/:fairnessKey`,
+    { name: limitName(g), fairnessKey: g.pick("x", "y") },
+    body,
+  );
 
 const limits: Topic = {
   share: 0.5,
@@ -193,7 +197,7 @@ const limits: Topic = {
     [0.7, (g) => onLimitKey(g, "DELETE")],
     [
       1,
-      (g) => settle(g, "result", { status: "COMPLETED", result: g.name("r"), cost: g.pick(1, 3) }),
+      (g) => settle(g, "result", { state: "completed", result: g.name("r"), cost: g.pick(1, 3) }),
     ],
   ],
   taskFields: (g) => ({ cost: g.maybe(0.2, 2, 4, 9) }),
@@ -211,12 +215,12 @@ const costs: Topic = {
 };
 
 function uniqueRule(g: Generator): object {
-  const onRepeat = g.pick(undefined, "refuse", "replace", "replace", "postpone");
-  if (onRepeat !== "replace" && onRepeat !== "postpone") {
-    return { onRepeat, uniqueFor: g.maybe(0.4, "waiting"), uniqueSeconds: g.maybe(0.4, 1, 3) };
+  const onDuplicate = g.pick(undefined, "reject", "replace", "replace", "postpone");
+  if (onDuplicate !== "replace" && onDuplicate !== "postpone") {
+    return { onDuplicate, uniqueFor: g.maybe(0.4, "waiting"), uniqueSeconds: g.maybe(0.4, 1, 3) };
   }
-  const times = { delaySeconds: g.maybe(0.5, 0.3), latestSeconds: g.maybe(0.4, 1) };
-  return { onRepeat, uniqueFor: "waiting", ...times };
+  const times = { delaySeconds: g.maybe(0.5, 0.3), maxDelaySeconds: g.maybe(0.4, 1) };
+  return { onDuplicate, uniqueFor: "waiting", ...times };
 }
 
 const uniqueTasks: Topic = {
@@ -244,24 +248,24 @@ function workflowTasks(g: Generator, count: number, existing: readonly string[])
   });
 }
 
-const workflowKey = (g: Generator) => ({ key: g.pick("f", "f", "g", "h") });
+const workflowKey = (g: Generator) => ({ id: g.pick("f", "f", "g", "h") });
 const isInWorkflow = ({ origin }: Task) => origin === "workflow";
 
 /** Adds tasks to a workflow. A running task may wait for them, and for tasks that exist. */
 function extendWorkflow(g: Generator, waits: boolean): Step | null {
   const task = g.task((one) => isInWorkflow(one) && (!waits || isLeased(one)));
-  const key = task?.fields.workflow;
+  const key = task?.fields.workflowId;
   if (!task || key === undefined || !g.hasRoom) return null;
-  const members = g.model.tasks.filter((one) => isInWorkflow(one) && one.fields.workflow === key);
+  const members = g.model.tasks.filter((one) => isInWorkflow(one) && one.fields.workflowId === key);
   const others = members.filter((one) => one !== task && g.random.chance(waits ? 0.15 : 0.5));
   const tasks = workflowTasks(
     g,
     2,
     others.map(({ name }) => name),
   );
-  const again = others.map(({ name, queue }) => ({ name, command: queue, payload: name }));
+  const again = others.map(({ name, queue }) => ({ name, queue, payload: name }));
   const waiter = { tasks: [...tasks, ...again], taskId: task.name, leaseToken: "latest" };
-  return request("POST /workflows/:key/tasks", { key }, waits ? waiter : { tasks });
+  return request("POST /workflows/:id/tasks", { id: key }, waits ? waiter : { tasks });
 }
 
 const workflows: Topic = {
@@ -270,26 +274,29 @@ const workflows: Topic = {
     [
       6,
       (g) => {
-        const times = { deadlineSeconds: g.maybe(0.15, 1.33), keepSeconds: g.maybe(0.5, 1, 2) };
+        const times = {
+          deadlineSeconds: g.maybe(0.15, 1.33),
+          retentionSeconds: g.maybe(0.5, 1, 2),
+        };
         const body = { ...workflowKey(g), ...times, tasks: workflowTasks(g, 4, []) };
         return g.hasRoom ? request("POST /workflows", {}, body) : null;
       },
     ],
     [1, (g) => extendWorkflow(g, false)],
     [8, (g) => extendWorkflow(g, true)],
-    [1, (g) => request("POST /workflows/:key/cancel", workflowKey(g))],
-    [2, (g) => request("POST /workflows/:key/redrive", workflowKey(g))],
-    [2, (g) => request("GET /workflows/:key", workflowKey(g))],
+    [1, (g) => request("POST /workflows/:id/cancel", workflowKey(g))],
+    [2, (g) => request("POST /workflows/:id/redrive", workflowKey(g))],
+    [2, (g) => request("GET /workflows/:id", workflowKey(g))],
   ],
 };
 
 const ordering: Topic = {
   share: 0.3,
   steps: [
-    [1, (g) => onQueue(g, "GET /admin/queues/:command/blocked-keys")],
-    [1.5, (g) => onQueue(g, "POST /admin/queues/:command/skip", { key: g.pick("x", "y") })],
+    [1, (g) => onQueue(g, "GET /queues/:queue/blocked-keys")],
+    [1.5, (g) => onQueue(g, "POST /queues/:queue/skip", { fairnessKey: g.pick("x", "y") })],
   ],
-  taskFields: (g) => ({ key: g.maybe(0.8, "x", "x", "y") }),
+  taskFields: (g) => ({ fairnessKey: g.maybe(0.8, "x", "x", "y") }),
   settings(g) {
     const ordered = g.maybe(0.8, true);
     return { ordered, onDead: ordered && g.maybe(0.5, "block", "skip") };
@@ -379,7 +386,7 @@ export const topics: Readonly<Record<string, Topic>> = {
   },
   keys: {
     share: 0.6,
-    taskFields: (g) => ({ key: g.maybe(0.85, "x", "x", "y", "z") }),
+    taskFields: (g) => ({ fairnessKey: g.maybe(0.85, "x", "x", "y", "z") }),
     settings: (g) => ({ keyWeights: g.maybe(0.2, ["x=2"], ["y=0"], ["x=3", "z=0"]) }),
   },
   copies: {

@@ -197,7 +197,8 @@ function compareTasks(model: Model): void {
       const detail = `${task.name} should have ${task[field]} at ${model.now} ms, not ${shown[field]}`;
       throw new Difference(field, detail);
     }
-    if (shown.key !== task.fields.key) throw new Difference("key", `${task.name} has ${shown.key}`);
+    if (shown.key !== task.fields.fairnessKey)
+      throw new Difference("key", `${task.name} has ${shown.key}`);
   }
   if (model.listed.length === model.tasks.length) return;
   const extra = model.listed.find((one) => !model.tasks.some(({ id }) => id === one.id));

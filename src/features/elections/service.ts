@@ -60,8 +60,8 @@ export interface Notification {
 const bidBytes = 64;
 const errors = {
   overloaded:
-    `too many elections, candidates or notices: a tenant can have ${constants.elections} elections per shard, ` +
-    `each with ${constants.electionCandidates} candidates and ${constants.electionNotifications} notices; ` +
+    `too many elections, candidates or notifications: a tenant can have ${constants.elections} elections per shard, ` +
+    `each with ${constants.electionCandidates} candidates and ${constants.electionNotifications} notifications; ` +
     `or ${poolFullText(electionPool)}`,
   lease_lost: "this term is over",
 };

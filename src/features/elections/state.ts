@@ -98,8 +98,8 @@ export const electionPool: Pool = {
 };
 
 export const notificationPool: Pool = {
-  name: "notices",
-  remedy: "let the holders of the elections acknowledge their notices",
+  name: "notifications",
+  remedy: "let the holders of the elections settle their notifications",
 };
 
 const elections = { memory: electionPool, create: () => new Elections() };

@@ -20,7 +20,7 @@ export const topicPolicyBody = strictObject({
 export const exampleTopicPolicy = {
   priorityTiers: [0, 5, 9],
   maxAttempts: 5,
-  deadLetterTopicRef: "payments-events-dlq",
+  deadLetterTopicRef: "payments-events-dead",
   retentionSeconds: 604_800,
   maxConsumers: 20,
 };

@@ -149,13 +149,19 @@ function hostOf(url: string, withPort: boolean): string {
   return (withPort ? name + port : name).toLowerCase().slice(0, 128) || "-";
 }
 
-/** Returns the JSON body: codeQ's fields, plus `type` and `timestamp` of Standard Webhooks. */
+/**
+ * Returns the JSON body, with `type` and `timestamp` of Standard Webhooks. A receiver cannot say
+ * which names it expects, so the body also has codeQ's.
+ */
 function bodyOf(state: State, task: FinishedTask, taskId: string, end: FinalState): Buffer {
   const { block } = task;
   const time = formatTime(state.wallMs);
   const status = end === "completed" ? "COMPLETED" : "FAILED";
   const { result, error } = outcomeOf(state, task, end);
   let json = `{"type":"task.${end}","timestamp":"${time}","taskId":"${taskId}"`;
+  if (hasLevel(state, "diagnostics")) {
+    json += `,"queue":"${block.queue.name}","state":"${end}","finishedAt":"${time}"`;
+  }
   json += `,"eventType":"${block.queue.name}","status":"${status}",${resultOf(result)}`;
   if (error !== "") json += `,"error":${JSON.stringify(error)}`;
   return Buffer.from(`${json},"completedAt":"${time}"}`);

@@ -227,7 +227,7 @@ function extend(
 ): WorkflowResult {
   const added = tasks.filter(({ name }) => !flow.byName.has(name));
   if (added.length > 0 && flow.state !== "active") {
-    return rejected("already_settled", `the workflow has ended: ${flow.state}`);
+    return rejected("already_settled", `the workflow has finished: ${flow.state}`);
   }
   const edgeCount = flow.members.reduce((count, { after }) => count + after.length, 0);
   const edges = resolveGraph({ names: flow.byName, edges: edgeCount }, added);
@@ -344,7 +344,7 @@ const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {
       state.overlay.replace(progressPrefix + flow.id, encodeProgress(flow));
     } else if (action === "cancel" && isActive) new WorkflowAdvancer(state, flow).end("canceled");
     else if (action === "cancel" && flow.state !== "canceled") {
-      return rejected("already_settled", `the workflow has ended: ${flow.state}`);
+      return rejected("already_settled", `the workflow has finished: ${flow.state}`);
     } else if (action === "expire" && isActive && isPastDeadline(state, flow)) {
       new WorkflowAdvancer(state, flow).end("expired");
     }

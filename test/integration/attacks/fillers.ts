@@ -14,9 +14,9 @@ export interface Filler {
 const day = 86_400;
 const largePayload = "x".repeat(65_000);
 const future = (i: number) => new Date(Date.UTC(2090, 0, 1, i)).toISOString();
-const keyedTasks = (command: string, n: number) => (i: number) => ({
-  command,
-  key: longName(n, i),
+const keyedTasks = (queue: string, n: number) => (i: number) => ({
+  queue,
+  fairnessKey: longName(n, i),
 });
 const setting = (path: string, body: object) => (tenant: Tenant) =>
   tenant.send(`PUT ${path}`, body);
@@ -25,7 +25,7 @@ export const fillers: Readonly<Record<string, Filler>> = {
   schedules: {
     step: (tenant, n) =>
       tenant.send(`PUT /schedules/${longName(n)}`, {
-        command: "scheduled",
+        queue: "scheduled",
         ...[
           { payload: largePayload, cron: "0 0 1 1 *" },
           { payload: 1, times: listOf(1000, future) },
@@ -33,9 +33,9 @@ export const fillers: Readonly<Record<string, Filler>> = {
         ][n % 3],
       }),
   },
-  notices: {
+  notifications: {
     step: (tenant, n) =>
-      tenant.send(`POST /elections/noticed-${n % 64}/notices`, {
+      tenant.send(`POST /elections/noticed-${n % 64}/notifications`, {
         channel: longName(n),
         payload: largePayload,
       }),
@@ -85,7 +85,7 @@ export const fillers: Readonly<Record<string, Filler>> = {
     prepare: setting("/queues/tripped", { keyBreakerFailures: 1, breakerSeconds: day }),
     async step(tenant, n) {
       await tenant.create(batchItems, keyedTasks("tripped", n));
-      await tenant.work(["tripped"], { status: "FAILED", error: "failed" });
+      await tenant.work(["tripped"], { state: "failed", error: "failed" });
     },
     stepsMax: 200,
   },
@@ -93,12 +93,12 @@ export const fillers: Readonly<Record<string, Filler>> = {
     prepare: setting("/queues/ordered", { ordered: true }),
     async step(tenant, n) {
       await tenant.create(batchItems, (i) => keyedTasks("ordered", n)(i % 500));
-      await tenant.work(["ordered"], { status: "FAILED", error: "failed" });
+      await tenant.work(["ordered"], { state: "failed", error: "failed" });
     },
     stepsMax: 500,
   },
   queues: {
-    step: (tenant, n) => tenant.create(batchItems, (i) => ({ command: longName("queue", n, i) })),
+    step: (tenant, n) => tenant.create(batchItems, (i) => ({ queue: longName("queue", n, i) })),
   },
   "queue settings": {
     step: (tenant, n) =>
@@ -108,16 +108,16 @@ export const fillers: Readonly<Record<string, Filler>> = {
       }),
   },
   "paused queues": {
-    step: (tenant, n) => tenant.send(`POST /admin/queues/${longName("paused", n)}/pause`, {}),
+    step: (tenant, n) => tenant.send(`POST /queues/${longName("paused", n)}/pause`, {}),
   },
   "closed queues": {
-    step: (tenant, n) => tenant.send(`POST /admin/queues/${longName("closed", n)}/close`),
+    step: (tenant, n) => tenant.send(`POST /queues/${longName("closed", n)}/close`),
   },
   subscriptions: {
     step: (tenant, n, hanging) =>
       tenant.send("POST /workers/subscriptions", {
         callbackUrl: `${hanging[n % hanging.length]}?`.padEnd(2048, "x"),
-        eventTypes: ["keyed", ...listOf(99, (i) => longName("subscribed", n, i))],
+        queues: ["keyed", ...listOf(99, (i) => longName("subscribed", n, i))],
         ttlSeconds: day,
       }),
   },
@@ -129,7 +129,7 @@ export const fillers: Readonly<Record<string, Filler>> = {
   "unique tasks": {
     step: (tenant, n) =>
       tenant.send("POST /tasks/unique", {
-        command: "unique",
+        queue: "unique",
         payload: n,
         uniqueKey: longName(n).repeat(2),
         uniqueSeconds: day,
@@ -150,10 +150,10 @@ export const fillers: Readonly<Record<string, Filler>> = {
   webhooks: {
     async step(tenant, _, hanging) {
       await tenant.create(100, (i) => ({
-        command: "hooked",
+        queue: "hooked",
         webhook: hanging[i % hanging.length],
       }));
-      await tenant.work(["hooked"], { status: "COMPLETED", result: "r".repeat(20_000) });
+      await tenant.work(["hooked"], { state: "completed", result: "r".repeat(20_000) });
     },
     stepsMax: 100,
   },

@@ -25,7 +25,7 @@ export interface Load {
   readonly actions: Readonly<Record<string, Action>>;
 }
 
-const failed = { status: "FAILED", error: "failed" };
+const failed = { state: "failed", error: "failed" };
 const largePayload = "x".repeat(65_000);
 const hourMs = 3_600_000;
 const timeAt = (ms: number) => new Date(ms).toISOString();
@@ -56,8 +56,8 @@ const limits: Load = {
   actions: {
     async work({ tenant }, n) {
       await tenant.create(batchItems, (i) => ({
-        command: limitedQueues[n % limitedQueues.length],
-        key: `k${(n * batchItems + i) % 50_000}`,
+        queue: limitedQueues[n % limitedQueues.length],
+        fairnessKey: `k${(n * batchItems + i) % 50_000}`,
         cost: 1 + (i % 3),
       }));
       await tenant.work(limitedQueues);
@@ -77,14 +77,17 @@ const breakers: Load = {
   },
   actions: {
     async keys({ tenant }, n) {
-      await tenant.create(batchItems, (i) => ({ command: "tripped", key: `k${n}-${i}` }));
+      await tenant.create(batchItems, (i) => ({ queue: "tripped", fairnessKey: `k${n}-${i}` }));
       await tenant.work(["tripped"], failed);
     },
     async queues({ tenant }) {
-      await tenant.create(breakerQueues.length, (i) => ({ command: breakerQueues[i], key: "k" }));
+      await tenant.create(breakerQueues.length, (i) => ({
+        queue: breakerQueues[i],
+        fairnessKey: "k",
+      }));
       await tenant.work(breakerQueues, failed);
     },
-    read: ({ tenant }) => tenant.send("GET /admin/queues/tripped"),
+    read: ({ tenant }) => tenant.send("GET /queues/tripped/stats"),
   },
 };
 
@@ -108,20 +111,20 @@ const elections: Load = {
       await tenant.sendBatch("POST /elections/campaign", { elections: entered });
       await tenant.send("GET /elections/crowded");
     },
-    async notices({ tenant }, n) {
+    async notifications({ tenant }, n) {
       const notice = { channel: "c", payload: largePayload };
-      await rejectionOf(tenant.send(`POST /elections/e${n % 10}/notices`, notice));
-      await tenant.send(`GET /elections/e${n % 10}/notices?limit=100`, undefined, [404]);
+      await rejectionOf(tenant.send(`POST /elections/e${n % 10}/notifications`, notice));
+      await tenant.send(`GET /elections/e${n % 10}/notifications?limit=100`, undefined, [404]);
     },
     async read({ tenant }) {
-      const watched = listOf(batchItems, (i) => ({ election: `e${i}`, noticesAfter: 0 }));
+      const watched = listOf(batchItems, (i) => ({ election: `e${i}`, notificationsAfter: 0 }));
       await tenant.send("POST /elections/watch", { elections: watched });
       await tenant.send("GET /elections");
     },
   },
 };
 
-const everySecond = { command: "scheduled", payload: 1, cron: "* * * * * *" };
+const everySecond = { queue: "scheduled", payload: 1, cron: "* * * * * *" };
 const timeZone = "America/New_York";
 const numbersTo = (last: number) => listOf(last, (i) => i + 1).join();
 /** Rules whose times are decades apart, or that have many candidates for each time. */
@@ -141,7 +144,7 @@ const schedules: Load = {
     async edit({ tenant }, n) {
       const times = listOf(1000, (i) => timeAt(Date.now() + (i + 1) * hourMs));
       const timing = n % 2 === 0 ? { times } : costlyRules[n % costlyRules.length];
-      const schedule = { command: "scheduled", payload: largePayload, ...timing };
+      const schedule = { queue: "scheduled", payload: largePayload, ...timing };
       await tenant.send(`PUT /schedules/edited-${n % 50}`, schedule);
     },
     preview: ({ tenant }, n) =>
@@ -162,7 +165,7 @@ const ownership: Load = {
   async setUp({ tenant, scaled }) {
     await store(4 * scaled(10), (i) => {
       const resources = listOf(batchItems, (r) => `r${Math.floor(i / 4)}-${r}`);
-      return tenant.send(`POST /admin/groups/g${i % 4}/add`, { resources });
+      return tenant.send(`POST /groups/g${i % 4}/add`, { resources });
     });
   },
   actions: {
@@ -190,18 +193,21 @@ const ordering: Load = {
       await tenant.send(`PUT /queues/${queue}`, { ordered: true });
     }
     await store(scaled(20), () =>
-      tenant.create(batchItems, (i) => ({ command: "switched", key: `k${i}` })),
+      tenant.create(batchItems, (i) => ({ queue: "switched", fairnessKey: `k${i}` })),
     );
   },
   actions: {
     async work({ tenant }) {
-      await tenant.create(batchItems, (i) => ({ command: "ordered", key: `k${i % 500}` }));
+      await tenant.create(batchItems, (i) => ({ queue: "ordered", fairnessKey: `k${i % 500}` }));
       await tenant.work(["ordered"]);
     },
     async block({ tenant }, n) {
-      await tenant.create(batchItems, (i) => ({ command: "blocked", key: `k${n}-${i % 500}` }));
+      await tenant.create(batchItems, (i) => ({
+        queue: "blocked",
+        fairnessKey: `k${n}-${i % 500}`,
+      }));
       await tenant.work(["blocked"], failed);
-      await tenant.send("GET /admin/queues/blocked/blocked-keys?limit=1000");
+      await tenant.send("GET /queues/blocked/blocked-keys?limit=1000");
     },
     switch: ({ tenant }, n) => tenant.send("PUT /queues/switched", { ordered: n % 2 === 1 }),
   },
@@ -211,9 +217,9 @@ const ordering: Load = {
 export function denseGraph(count: number): readonly object[] {
   return listOf(count, (i) => ({
     name: `t${i}`,
-    command: "graph",
+    queue: "graph",
     payload: i,
-    key: `k${i}`,
+    fairnessKey: `k${i}`,
     after: listOf(Math.min(i, 20), (back) => `t${i - 1 - back}`),
   }));
 }
@@ -222,7 +228,7 @@ const workflows: Load = {
   actions: {
     async graph({ tenant, scaled }, n) {
       await tenant.send("POST /workflows", {
-        key: `graph-${n}`,
+        id: `graph-${n}`,
         tasks: denseGraph(scaled(batchItems)),
       });
       await tenant.send(`POST /workflows/graph-${n}/cancel`);
@@ -230,29 +236,34 @@ const workflows: Load = {
       await tenant.send(`GET /workflows/graph-${n}`);
     },
     async join({ tenant, scaled }) {
-      const parts = listOf(scaled(980), (i) => ({ name: `t${i}`, command: "join", payload: i }));
+      const parts = listOf(scaled(980), (i) => ({ name: `t${i}`, queue: "join", payload: i }));
       const after = parts.map(({ name }) => name);
-      const joins = listOf(20, (i) => ({ name: `j${i}`, command: "join", payload: i, after }));
+      const joins = listOf(20, (i) => ({ name: `j${i}`, queue: "join", payload: i, after }));
       await tenant.send("POST /workflows", { tasks: [...parts, ...joins] });
-      const outcome = { status: "COMPLETED", result: "r".repeat(200) };
+      const outcome = { state: "completed", result: "r".repeat(200) };
       for (let stage = 0; stage < 2; stage++) await tenant.work(["join"], outcome);
     },
   },
 };
 
-const replacing = { command: "unique", uniqueFor: "waiting", onRepeat: "replace" };
+const replacing = { queue: "unique", uniqueFor: "waiting", onDuplicate: "replace" };
 
 const unique: Load = {
   actions: {
     hold: ({ tenant }, n) =>
       tenant.send("POST /tasks/unique", {
-        command: "unique",
+        queue: "unique",
         payload: n,
         uniqueKey: longName(n).repeat(2),
         uniqueSeconds: 86_400,
       }),
     replace: ({ tenant }, n) =>
-      tenant.send("POST /tasks/unique", { ...replacing, payload: n, uniqueKey: "k", key: `k${n}` }),
+      tenant.send("POST /tasks/unique", {
+        ...replacing,
+        payload: n,
+        uniqueKey: "k",
+        fairnessKey: `k${n}`,
+      }),
     large: ({ tenant }) =>
       tenant.send("POST /tasks/unique", {
         ...replacing,
@@ -264,16 +275,16 @@ const unique: Load = {
 
 const webhooks: Load = {
   async setUp({ tenant, receiver, scaled }) {
-    const eventTypes = listOf(100, (i) => `subscribed-${i}`);
-    await tenant.create(eventTypes.length, (i) => ({ command: eventTypes[i] }));
-    const subscription = { callbackUrl: receiver, eventTypes, minIntervalSeconds: 1 };
+    const queues = listOf(100, (i) => `subscribed-${i}`);
+    await tenant.create(queues.length, (i) => ({ queue: queues[i] }));
+    const subscription = { callbackUrl: receiver, queues, minIntervalSeconds: 1 };
     await store(scaled(1000), () => tenant.send("POST /workers/subscriptions", subscription));
   },
   actions: {
     async deliver({ tenant, receiver }, n) {
-      const fieldsOf = (i: number) => ({ command: "hooked", webhook: `${receiver}?${n}-${i}` });
+      const fieldsOf = (i: number) => ({ queue: "hooked", webhook: `${receiver}?${n}-${i}` });
       await tenant.create(batchItems, fieldsOf);
-      await tenant.work(["hooked"], { status: "COMPLETED", result: "r".repeat(1000) });
+      await tenant.work(["hooked"], { state: "completed", result: "r".repeat(1000) });
     },
   },
 };
@@ -287,15 +298,15 @@ const topicPolicy = (n: number) => ({
 });
 
 const topics: Load = {
-  setUp: ({ tenant }) => tenant.send("PUT /admin/topics/topic", topicPolicy(0)),
+  setUp: ({ tenant }) => tenant.send("PUT /codeq/admin/topics/topic", topicPolicy(0)),
   actions: {
     async edit({ tenant }, n) {
-      await tenant.send(`PUT /admin/topics/topic-${n}`, topicPolicy(n));
-      await tenant.send(`DELETE /admin/topics/topic-${n}?deletionPolicy=Delete`);
+      await tenant.send(`PUT /codeq/admin/topics/topic-${n}`, topicPolicy(n));
+      await tenant.send(`DELETE /codeq/admin/topics/topic-${n}?deletionPolicy=Delete`);
     },
     // The leases expire, so every task becomes a dead letter and is copied.
     async expire({ tenant }) {
-      await tenant.create(batchItems, (i) => ({ command: "topic", priority: i % 10 }));
+      await tenant.create(batchItems, (i) => ({ queue: "topic", priority: i % 10 }));
       await tenant.claim(["topic"], 1);
     },
   },
@@ -306,15 +317,15 @@ const clock: Load = {
   actions: {
     create: ({ tenant }) =>
       tenant.create(batchItems, (i) => ({
-        command: "timed",
+        queue: "timed",
         runAt: timeAt(Date.now() + ((i * 7919) % 3000)),
         startWithinSeconds: 1,
       })),
     reschedule: ({ tenant }) =>
-      tenant.send("POST /admin/tasks/change", {
+      tenant.send("POST /tasks/change", {
         action: "run-at",
         runAt: timeAt(Date.now() + 1000),
-        command: "timed",
+        queue: "timed",
         state: "delayed",
       }),
   },
@@ -352,7 +363,7 @@ export const coreLoads: Readonly<Record<string, Load>> = {
     actions: { empty: ({ tenant }) => tenant.send("GET /tasks?state=dead&limit=1000") },
   },
   batches: {
-    actions: { create: ({ tenant }) => tenant.create(batchItems, () => ({ command: "attacked" })) },
+    actions: { create: ({ tenant }) => tenant.create(batchItems, () => ({ queue: "attacked" })) },
   },
   frames: {
     actions: {
@@ -367,7 +378,7 @@ export const coreLoads: Readonly<Record<string, Load>> = {
       tenant.send("PUT /queues/copied", { copyTo: listOf(8, (i) => `copy-${i}`) }),
     actions: {
       create: ({ tenant, scaled }) =>
-        tenant.create(scaled(batchItems), (i) => ({ command: "copied", key: `k${i}` })),
+        tenant.create(scaled(batchItems), (i) => ({ queue: "copied", fairnessKey: `k${i}` })),
     },
   },
 };

@@ -61,7 +61,7 @@ const ready = (queues: readonly string[]) =>
 
 const overHttp: Readonly<Record<string, Occupy>> = {
   "waiting claims"(socket, { token }, n) {
-    const body = JSON.stringify({ commands: absentQueues(n), waitSeconds: 30 });
+    const body = JSON.stringify({ queues: absentQueues(n), waitSeconds: 30 });
     socket.write(httpRequest(token, "POST /tasks/claim", body));
   },
   "waiting reads": (socket, { token, taskId }) =>

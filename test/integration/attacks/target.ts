@@ -32,7 +32,7 @@ export function tokensEnv(directory: string): Env {
       `- {token: "${token}", subject: ${tenant}, tenantId: ${tenant}, ${roles}}\n`,
   );
   entries.push(
-    `- {token: "${guestToken}", subject: guest, tenantId: bystander, eventTypes: [open], ${roles}}\n`,
+    `- {token: "${guestToken}", subject: guest, tenantId: bystander, queues: [open], ${roles}}\n`,
   );
   writeFileSync(file, entries.join(""));
   chmodSync(file, 0o600);
@@ -120,21 +120,16 @@ export async function work(url: string, until: Promise<unknown>): Promise<readon
   const cycles: number[] = [];
   while (!isOver) {
     const from = performance.now();
-    await fetchJson(url, "/v1/tasks", { command: "calm", payload: { a: 1 } }, 202);
+    await fetchJson(url, "/v1/tasks", { queue: "calm", payload: { a: 1 } }, 202);
     const claimed = (await fetchJson(
       url,
       "/v1/tasks/claim",
-      { commands: ["calm"], waitSeconds: 5 },
+      { queues: ["calm"], waitSeconds: 5 },
       200,
     )) as {
       readonly id: string;
     };
-    await fetchJson(
-      url,
-      `/v1/tasks/${claimed.id}/result`,
-      { status: "COMPLETED", result: {} },
-      200,
-    );
+    await fetchJson(url, `/v1/tasks/${claimed.id}/result`, { state: "completed", result: {} }, 200);
     cycles.push(performance.now() - from);
   }
   return cycles.sort((a, b) => a - b);

@@ -85,8 +85,8 @@ export class Tenant {
     return this.sendBatch("POST /tasks/batch", { tasks });
   }
 
-  async claim(commands: readonly string[], leaseSeconds = 300): Promise<readonly ClaimedTask[]> {
-    const body = { commands, count: batchItems, leaseSeconds };
+  async claim(queues: readonly string[], leaseSeconds = 300): Promise<readonly ClaimedTask[]> {
+    const body = { queues, count: batchItems, leaseSeconds };
     const { tasks = [] } = await this.read<{ tasks?: ClaimedTask[] }>(
       "POST /tasks/claim/batch",
       body,
@@ -95,8 +95,8 @@ export class Tenant {
   }
 
   /** Claims a batch and settles it. @returns the number of tasks */
-  async work(commands: readonly string[], outcome: object = { status: "COMPLETED" }) {
-    const results = (await this.claim(commands)).map(({ id, leaseToken }) => ({
+  async work(queues: readonly string[], outcome: object = { state: "completed" }) {
+    const results = (await this.claim(queues)).map(({ id, leaseToken }) => ({
       taskId: id,
       leaseToken,
       ...outcome,

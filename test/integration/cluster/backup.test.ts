@@ -39,7 +39,7 @@ async function call<T>(url: string, path: string, body?: unknown): Promise<T | n
 function createOn(url: string) {
   const created: string[] = [];
   let isOver = false;
-  const tasks = Array.from({ length: 20 }, (_, n) => ({ command: "mail", payload: { n } }));
+  const tasks = Array.from({ length: 20 }, (_, n) => ({ queue: "mail", payload: { n } }));
   const run = async () => {
     while (!isOver) {
       const response = await call<{ results: { task?: TaskJson }[] }>(url, "/tasks/batch", {
@@ -61,7 +61,7 @@ function createOn(url: string) {
 async function idsOn(url: string): Promise<readonly string[]> {
   const ids: string[] = [];
   for (let cursor = ""; ; ) {
-    const query = `command=mail&limit=1000${cursor && `&cursor=${encodeURIComponent(cursor)}`}`;
+    const query = `queue=mail&limit=1000${cursor && `&cursor=${encodeURIComponent(cursor)}`}`;
     const page = await call<{ tasks: TaskJson[]; cursor?: string }>(url, `/tasks?${query}`);
     assert.ok(page, "a page of tasks");
     ids.push(...page.tasks.map(({ id }) => id));
@@ -78,7 +78,7 @@ test("a backup under load has every task acknowledged before it, once, and no le
   const { created } = load;
   await cluster.until("some tasks", async () => (created.length > 500 ? true : null));
   const claimed = await cluster.until("a leased task", () =>
-    call<TaskJson>(leader.url, "/tasks/claim", { commands: ["mail"], leaseSeconds: 600 }),
+    call<TaskJson>(leader.url, "/tasks/claim", { queues: ["mail"], leaseSeconds: 600 }),
   );
   const before = created.slice();
   const file = `${directory.path}/tasks.tar.gz`;
@@ -116,6 +116,6 @@ test("a backup under load has every task acknowledged before it, once, and no le
   const task = await call<TaskJson>(restored.url, `/tasks/${claimed.id}`);
   assert.equal(task?.state, "ready");
   assert.equal(task.attempts, 0);
-  const next = await call<TaskJson>(restored.url, "/tasks/claim", { commands: ["mail"] });
+  const next = await call<TaskJson>(restored.url, "/tasks/claim", { queues: ["mail"] });
   assert.ok(Number(next?.leaseToken) > Number(claimed.leaseToken), "no token is given twice");
 });

@@ -63,7 +63,7 @@ async function post(node: ClusterNode, path: string, body: unknown): Promise<Rep
 async function claim(leader: ClusterNode, queue: string, leaseSeconds: number): Promise<number> {
   for (;;) {
     const claimed = await post(leader, "/tasks/claim", {
-      commands: [queue],
+      queues: [queue],
       waitSeconds: 20,
       leaseSeconds,
     });
@@ -80,12 +80,12 @@ async function overJump(
 ): Promise<void> {
   const queue = `q${seconds}.${nodes.map(({ id }) => id).join("")}`;
   const lent = `${queue}.lent`;
-  await post(leader, "/tasks", { command: lent, payload: 1 });
+  await post(leader, "/tasks", { queue: lent, payload: 1 });
   // The lease starts between these two timestamps.
   const askedMs = performance.now();
   const leasedMs = await claim(leader, lent, 2);
   const madeMs = performance.now();
-  const made = await post(leader, "/tasks", { command: queue, payload: 1, delaySeconds: 2 });
+  const made = await post(leader, "/tasks", { queue, payload: 1, delaySeconds: 2 });
   assert.equal(made.status, 202, JSON.stringify(made.body));
   for (const { id } of nodes) setClock(id, seconds);
   const [readyMs, againMs] = await Promise.all([claim(leader, queue, 60), claim(leader, lent, 60)]);
@@ -134,15 +134,15 @@ test(
     cluster = await Cluster.start({ envOf: (id) => clockOf(libfaketime.path, id) });
     const first = await cluster.leader();
     for (const { id } of await cluster.followers()) setClock(id, 30 * day);
-    await post(first, "/tasks", { command: "held", payload: 1 });
+    await post(first, "/tasks", { queue: "held", payload: 1 });
     await claim(first, "held", 60);
-    const made = await post(first, "/tasks", { command: "later", payload: 1, delaySeconds: 60 });
+    const made = await post(first, "/tasks", { queue: "later", payload: 1, delaySeconds: 60 });
     await first.kill();
     const leader = await cluster.leader();
     assert.notEqual(leader, first);
     for (const queue of ["held", "later"]) {
       const early: Reply = await cluster.until("a response", async () => {
-        const response = await post(leader, "/tasks/claim", { commands: [queue], waitSeconds: 1 });
+        const response = await post(leader, "/tasks/claim", { queues: [queue], waitSeconds: 1 });
         return response.status === 503 ? null : response;
       });
       assert.equal(early.status, 204, JSON.stringify(early.body));
@@ -156,7 +156,7 @@ test(
 async function assertRightTime(via: ClusterNode): Promise<void> {
   const runAt = new Date(Date.now() + 3_600_000).toISOString();
   const { body } = await (cluster as Cluster).until("a task", async () => {
-    const made = await post(via, "/tasks", { command: "later", payload: 1, runAt });
+    const made = await post(via, "/tasks", { queue: "later", payload: 1, runAt });
     return made.status === 202 ? made : null;
   });
   assert.deepEqual([body["state"], body["runAt"]], ["delayed", runAt]);
@@ -191,7 +191,7 @@ test(
       return stdout.includes("quorumq clock repair");
     };
     await started.until("a write", async () => {
-      return (await post(via, "/tasks", { command: "q", payload: 1 })).status === 202 || null;
+      return (await post(via, "/tasks", { queue: "q", payload: 1 })).status === 202 || null;
     });
     await restartWith(0);
     await assertRightTime(via);
@@ -219,7 +219,7 @@ test(
     await started.newestLevel();
     const [n1, n2, n3] = started.nodes as [ClusterNode, ClusterNode, ClusterNode];
     const { body } = await started.until("a task", async () => {
-      const made = await post(n2, "/tasks", { command: "q", payload: 1, delaySeconds: day });
+      const made = await post(n2, "/tasks", { queue: "q", payload: 1, delaySeconds: day });
       return made.status === 202 ? made : null;
     });
     const file = join(folder, "backup.tar.gz");

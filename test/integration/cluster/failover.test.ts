@@ -85,7 +85,7 @@ test("R11, R12: a leader that is paused for 0.2 s continues; after 3 s another o
   );
   assert.ok(ledger.lastCreateMs - stoppedMs < timeLimit(3_000));
   const others = cluster.nodes.filter((node) => node !== first);
-  const body = JSON.stringify({ command: "r12", payload: 1, idempotencyKey: "r12" });
+  const body = JSON.stringify({ queue: "r12", payload: 1, idempotencyKey: "r12" });
   const made = await cluster.until("a task", async () => {
     const response = await fetch(`${others[0]?.url}/v1/tasks`, {
       method: "POST",
@@ -164,7 +164,7 @@ test("a purge that fails in one shard after it has changed another has an unknow
     return (await fetch(`${n1.url}/v1/tasks/${ids[1]}`)).ok || null;
   });
   await n3.kill();
-  const response = await fetch(`${n1.url}/v1/admin/queues/mail/purge`, {
+  const response = await fetch(`${n1.url}/v1/queues/mail/purge`, {
     method: "POST",
     headers: { "content-type": "application/json" },
     body: JSON.stringify({ ids }),

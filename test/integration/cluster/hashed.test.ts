@@ -40,8 +40,8 @@ async function json<T>(response: Response, status: number): Promise<T> {
   return JSON.parse(text) as T;
 }
 
-async function create(node: ClusterNode, command: string, payload: unknown): Promise<TaskJson> {
-  return json(await call(node, "/tasks", { command, payload }), 202);
+async function create(node: ClusterNode, queue: string, payload: unknown): Promise<TaskJson> {
+  return json(await call(node, "/tasks", { queue, payload }), 202);
 }
 
 /** Waits until all nodes are connected. */
@@ -96,17 +96,17 @@ test("tasks are found on every node, by waiting claims, by immediate ones, and f
   const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
   await connected(cluster.nodes);
   const made = await create(n1, "now", 1);
-  const claimed = await json<TaskJson>(await call(n2, "/tasks/claim", { commands: ["now"] }), 200);
+  const claimed = await json<TaskJson>(await call(n2, "/tasks/claim", { queues: ["now"] }), 200);
   assert.equal(claimed.id, made.id);
-  const result = { status: "COMPLETED", result: 7, leaseToken: claimed.leaseToken };
+  const result = { state: "completed", result: 7, leaseToken: claimed.leaseToken };
   const away = await call(n2, `/tasks/${made.id}/result`, result);
   assert.equal(away.headers.get("location"), `${n1.url}/v1/tasks/${made.id}/result`);
   const waited = call(n3, `/tasks/${made.id}/result?waitSeconds=20`);
   await json(await call(n1, `/tasks/${made.id}/result`, result), 200);
   const outcome = await json<{ result: { result: number } }>(await waited, 200);
   assert.equal(outcome.result.result, 7);
-  assert.equal((await call(n2, "/tasks/claim", { commands: ["now"] })).status, 204);
-  for (const body of [{ commands: ["later"], waitSeconds: 20 }, { waitSeconds: 20 }]) {
+  assert.equal((await call(n2, "/tasks/claim", { queues: ["now"] })).status, 204);
+  for (const body of [{ queues: ["later"], waitSeconds: 20 }, { waitSeconds: 20 }]) {
     const waiting = call(n3, "/tasks/claim", body);
     const { id } = await create(n2, "later", 2);
     assert.equal((await json<TaskJson>(await waiting, 200)).id, id);
@@ -158,19 +158,19 @@ test("queues, lists and admin actions span the nodes", async () => {
   do {
     const query = `limit=7${cursor && `&cursor=${cursor}`}`;
     const page = await json<{ tasks: TaskJson[]; cursor?: string }>(
-      await call(n2, `/tasks?command=many&${query}`),
+      await call(n2, `/tasks?queue=many&${query}`),
       200,
     );
     found.push(...page.tasks.map(({ id }) => id));
     cursor = page.cursor ?? "";
   } while (cursor !== "");
   assert.deepEqual(found, [...ids].sort());
-  const queue = await json<{ ready: number }>(await call(n3, "/admin/queues/many"), 200);
+  const queue = await json<{ ready: number }>(await call(n3, "/queues/many/stats"), 200);
   assert.equal(queue.ready, 30);
-  await json(await call(n1, "/admin/queues/many/pause", {}), 200);
-  assert.equal((await call(n2, "/tasks/claim", { commands: ["many"] })).status, 204);
-  await json(await call(n2, "/admin/queues/many/resume", {}), 200);
-  const purge = await call(n3, "/admin/queues/many/purge", { states: ["ready"] });
+  await json(await call(n1, "/queues/many/pause", {}), 200);
+  assert.equal((await call(n2, "/tasks/claim", { queues: ["many"] })).status, 204);
+  await json(await call(n2, "/queues/many/resume", {}), 200);
+  const purge = await call(n3, "/queues/many/purge", { states: ["ready"] });
   assert.deepEqual(await json(purge, 200), { purged: 30 });
   const members = await call(n1, "/admin/members", { id: "n4", raft: "127.0.0.1:1" });
   assert.equal(members.status, 400);
@@ -204,7 +204,7 @@ test("a node that is down makes only its own tasks unavailable, until it returns
   assert.equal(claimed.id, other.id);
   await n3.start();
   const again = await cluster.until("n2 finds the task", async () => {
-    const response = await call(n2, "/tasks/claim", { commands: ["kept"] });
+    const response = await call(n2, "/tasks/claim", { queues: ["kept"] });
     return response.status === 200 ? ((await response.json()) as TaskJson) : null;
   });
   assert.equal(again.id, kept.id);

@@ -93,7 +93,7 @@ export class Ledger {
       this.pendingCreates++;
       while (!this.over) {
         const response = await this.post("/tasks", {
-          command: "load",
+          queue: "load",
           payload: key,
           idempotencyKey: key,
           maxAttempts: 1000,
@@ -149,7 +149,7 @@ export class Ledger {
     this.tokens.set(task.id, token);
     while (!this.over) {
       const response = await this.post(`/tasks/${task.id}/result`, {
-        status: "COMPLETED",
+        state: "completed",
         leaseToken: task.leaseToken,
         workerId,
       });

@@ -74,7 +74,7 @@ test("a node that ran without Raft grows after one restart with it", async () =>
   const made = await fetch(`${alone.url}/v1/tasks`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ command: "q", payload: "kept" }),
+    body: JSON.stringify({ queue: "q", payload: "kept" }),
   });
   const { id } = (await made.json()) as { readonly id: string };
   await alone.end("SIGTERM");
@@ -182,7 +182,7 @@ test("5.4-14 a member that reaches no other serves no writes, and waits for the 
     fetch(`${alone.url}/v1/tasks`, {
       method: "POST",
       headers: { "content-type": "application/json" },
-      body: '{"command":"q","payload":1}',
+      body: '{"queue":"q","payload":1}',
     }).catch(() => null),
   );
   assert.equal(response.status, 503);

@@ -25,7 +25,7 @@ async function create(node: ClusterNode): Promise<number> {
   const response = await fetch(`${node.url}/v1/tasks`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ command: "cut-off", payload: 1 }),
+    body: JSON.stringify({ queue: "cut-off", payload: 1 }),
     redirect: "manual",
     signal: AbortSignal.timeout(10_000),
   });

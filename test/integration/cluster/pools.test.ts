@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 
 const budget = 2_000_000;
-const schedule = { command: "q", payload: "x".repeat(60_000), times: ["2090-01-01T00:00:00Z"] };
+const schedule = { queue: "q", payload: "x".repeat(60_000), times: ["2090-01-01T00:00:00Z"] };
 
 test("every node names the full pool, and a store above its budget still works", async (t) => {
   const cluster = await Cluster.start({

@@ -23,7 +23,7 @@ async function post(node: ClusterNode, queues: readonly string[]): Promise<strin
   const response = await fetch(`${node.url}/v1/tasks/batch`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ tasks: queues.map((command) => ({ command, payload: 1 })) }),
+    body: JSON.stringify({ tasks: queues.map((queue) => ({ queue, payload: 1 })) }),
   });
   type Outcome = { readonly error?: string };
   const body = (await response.json()) as Outcome & { readonly results?: readonly Outcome[] };

@@ -11,7 +11,7 @@ afterEach(() => cluster.stop());
 
 /** The settings of the chart and the Compose file. */
 const env = { QUORUMQ_REJOIN: "true", QUORUMQ_ROUTING: "forward" };
-const claim = { commands: ["mail"], leaseSeconds: 3600 };
+const claim = { queues: ["mail"], leaseSeconds: 3600 };
 
 function send(node: ClusterNode, path: string, body?: unknown): Promise<Response | null> {
   const post = { method: "POST", headers: { "content-type": "application/json" } };
@@ -55,7 +55,7 @@ function untilSuspended(node: ClusterNode, reason: RegExp): Promise<true> {
 test("restored nodes do not serve beside another cluster, and the others join one of them in turn", async () => {
   cluster = await Cluster.start({ shards: 2, env });
   const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
-  const { id } = await call<{ id: string }>(n1, "/v1/tasks", { command: "mail", payload: 1 });
+  const { id } = await call<{ id: string }>(n1, "/v1/tasks", { queue: "mail", payload: 1 });
   await backUp(n1);
 
   const { stderr } = await restore(n3);
@@ -72,8 +72,8 @@ test("restored nodes do not serve beside another cluster, and the others join on
   // The majority serves and warns, and a client of all three nodes finds it.
   const before = await claimToken(n1);
   await cluster.until("n1 warns", async () => {
-    const { findings } = await call<{ findings: { kind: string }[] }>(n1, "/health");
-    return findings.some(({ kind }) => kind === "foreign_cluster") || null;
+    const { warnings } = await call<{ warnings: { kind: string }[] }>(n1, "/health");
+    return warnings.some(({ kind }) => kind === "foreign_cluster") || null;
   });
   const endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
   const producer = createProducer({ endpoints });
@@ -115,7 +115,7 @@ test("each restore of one backup raises the tokens, and revokes the resources", 
   };
   const ownerToken = async () =>
     Number((await cluster.until("a resource", async () => (await renew())?.[0] ?? null)).token);
-  await call(node, "/v1/tasks", { command: "mail", payload: 1 });
+  await call(node, "/v1/tasks", { queue: "mail", payload: 1 });
   let highest = [await claimToken(node), await ownerToken()];
   await backUp(node);
   for (const flags of [[], [], ["--min-token", String(2 ** 52)]]) {
@@ -156,13 +156,13 @@ test("a restore releases the leases of tasks that were created separately", asyn
   cluster = await Cluster.start({ nodes: 1, shards: 1 });
   const [node] = cluster.nodes as [ClusterNode];
   for (let payload = 0; payload < 3; payload++) {
-    await call(node, "/v1/tasks", { command: "mail", payload });
+    await call(node, "/v1/tasks", { queue: "mail", payload });
     await claimToken(node);
   }
   await backUp(node);
   assert.doesNotMatch((await restore(node)).stderr, /warning/);
   await node.start();
-  const { tasks } = await call<{ tasks: { state: string }[] }>(node, "/v1/tasks?command=mail");
+  const { tasks } = await call<{ tasks: { state: string }[] }>(node, "/v1/tasks?queue=mail");
   assert.deepEqual(
     tasks.map(({ state }) => state),
     ["ready", "ready", "ready"],

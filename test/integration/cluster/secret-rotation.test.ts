@@ -31,7 +31,7 @@ async function create(): Promise<void> {
   const response = await fetch(`${url}/v1/tasks`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ command: "a", payload: 1 }),
+    body: JSON.stringify({ queue: "a", payload: 1 }),
   });
   assert.equal(response.status, 202, await response.text());
 }

@@ -85,7 +85,7 @@ async function slowest(leader: ClusterNode): Promise<number> {
       const response = await fetch(`${leader.url}/v1/tasks`, {
         method: "POST",
         headers: { "content-type": "application/json" },
-        body: JSON.stringify({ command: "slow", payload: i }),
+        body: JSON.stringify({ queue: "slow", payload: i }),
       });
       assert.equal(response.status, 202, await response.text());
       took.push(performance.now() - sinceMs);

@@ -84,7 +84,7 @@ test("R25: a worker that was paused beyond its lease can settle nothing, whichev
   const late = await fetch(`${url}/v1/tasks/${id}/result`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ status: "COMPLETED", leaseToken: String(before.token) }),
+    body: JSON.stringify({ state: "completed", leaseToken: String(before.token) }),
   });
   assert.deepEqual(
     [late.status, ((await late.json()) as { code: string }).code],
@@ -106,7 +106,7 @@ test("R26: a storm of retries with one key, through all nodes while the leader c
       const response = await fetch(`${node?.url}/v1/tasks`, {
         method: "POST",
         headers: { "content-type": "application/json", "idempotency-key": "storm" },
-        body: JSON.stringify({ command: "r26", payload: { the: "same" } }),
+        body: JSON.stringify({ queue: "r26", payload: { the: "same" } }),
         signal: AbortSignal.timeout(2_000),
       }).catch(() => null);
       if (response?.status !== 202) {
@@ -134,7 +134,7 @@ test("R26: a storm of retries with one key, through all nodes while the leader c
   isOver = true;
   await Promise.all(clients);
   assert.equal(ids.size, 1);
-  const list = await fetch(`${cluster.nodes[0]?.url}/v1/tasks?command=r26&limit=1000`);
+  const list = await fetch(`${cluster.nodes[0]?.url}/v1/tasks?queue=r26&limit=1000`);
   const { tasks } = (await list.json()) as { readonly tasks: readonly { id: string }[] };
   assert.deepEqual(
     tasks.map(({ id }) => id),

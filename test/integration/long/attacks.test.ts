@@ -49,7 +49,7 @@ async function send(port: number, service: "producer" | "worker", frame: Buffer)
 async function attackWithFrames({ url, pid, ports }: Server, probe: Env): Promise<void> {
   const port = ports.grpc;
   // A tenant without competition gets longer time slices, so a second tenant is needed.
-  await fetchJson(url, "/v1/tasks", { command: "calm", payload: 1 }, 202);
+  await fetchJson(url, "/v1/tasks", { queue: "calm", payload: 1 }, 202);
   // Warm up: Node compiles code on first use, whichever client triggers it.
   for (const [service, frames] of [
     ["producer", createFrames],
@@ -83,12 +83,7 @@ describe("a single node", () => {
   test("creates tasks even if clients have taken the next ids", async () => {
     const stream = new RawStream(server.ports.grpc, "producer", tokens.attacker);
     await stream.next();
-    const { id } = (await fetchJson(
-      server.url,
-      "/v1/tasks",
-      { command: "a", payload: 1 },
-      202,
-    )) as {
+    const { id } = (await fetchJson(server.url, "/v1/tasks", { queue: "a", payload: 1 }, 202)) as {
       readonly id: string;
     };
     const guess = Buffer.alloc(16);
@@ -102,7 +97,7 @@ describe("a single node", () => {
         stream.send(sized(3, Buffer.concat([task, sized(20, guess)])));
       }
       assert.ok(await stream.next());
-      await fetchJson(server.url, "/v1/tasks", { command: "a", payload: 1 }, 202);
+      await fetchJson(server.url, "/v1/tasks", { queue: "a", payload: 1 }, 202);
     }
     stream.close();
   });
@@ -112,7 +107,7 @@ test("a tenant that keeps creating queues leaves capacity for others", async () 
   for (let i = 0; i < 4; i++) {
     assert.ok(await send(server.ports.grpc, "producer", newQueues(`names-${i}`, 50_000)));
   }
-  const body = { command: "one-more", payload: 1 };
+  const body = { queue: "one-more", payload: 1 };
   await fetchJson(server.url, "/v1/tasks", body, 503, tokens.attacker);
   await fetchJson(server.url, "/v1/tasks", body, 202);
 });

@@ -63,7 +63,7 @@ async function tasksOn(url: string): Promise<ReadonlyMap<string, string>> {
   for (const queue of queues) {
     for (let cursor = ""; ; ) {
       const query = new URLSearchParams({
-        command: queue,
+        queue,
         limit: "1000",
         ...(cursor && { cursor }),
       });
@@ -167,7 +167,7 @@ async function readFive(file: string): Promise<ReadonlyMap<string, string>> {
       const response = await fetch(`${five.nodes[1]?.url}/v1/tasks`, {
         method: "POST",
         headers: { "content-type": "application/json" },
-        body: JSON.stringify({ command: "new", payload: 1 }),
+        body: JSON.stringify({ queue: "new", payload: 1 }),
       });
       return response.ok || null;
     });

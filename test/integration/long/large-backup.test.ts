@@ -95,7 +95,7 @@ async function measure(args: readonly string[], env: Env, node?: Server) {
 }
 
 async function readyIn(server: Server, queue: string): Promise<number> {
-  const response = await fetch(`${server.url}/v1/admin/queues/${queue}`);
+  const response = await fetch(`${server.url}/v1/queues/${queue}/stats`);
   return ((await response.json()) as { readonly ready: number }).ready;
 }
 

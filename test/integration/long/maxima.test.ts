@@ -44,7 +44,7 @@ for (const [name, setup] of Object.entries(setups)) {
     }
     test("a batch can be larger than a frame between nodes", async () => {
       const tasks = Array.from({ length: 20 }, () => ({
-        command: "batch",
+        queue: "batch",
         payload: "x".repeat(MiB),
       }));
       const { results } = await send(await target(), "POST /tasks/batch", { tasks });

@@ -20,7 +20,7 @@ afterEach(() => cluster.stop());
 async function fill(node: ClusterNode): Promise<void> {
   for (let made = 0; made < tasksCount; ) {
     const tasks = Array.from({ length: tasksPerBatch }, () => ({
-      command: "bulk",
+      queue: "bulk",
       // random data, which a store cannot compress
       payload: randomBytes((payloadBytes * 3) / 4).toString("base64"),
     }));

@@ -18,7 +18,7 @@ interface Body {
   readonly results?: readonly unknown[];
   readonly tasks?: { readonly id: string; readonly leaseToken: string }[];
   readonly unowned?: number;
-  readonly runsMade?: number;
+  readonly runCount?: number;
 }
 
 async function send(endpoint: string, body?: object, status?: number): Promise<Body> {
@@ -56,7 +56,7 @@ async function scrape(): Promise<void> {
   await (await fetch(`http://127.0.0.1:${server.ports.metrics}/metrics`)).text();
 }
 
-/** Work that includes one command of the maximum size. A command is applied in one iteration. */
+/** Work that includes one queue of the maximum size. A queue is applied in one iteration. */
 const largeCommands = /^(workflow.*, (create|extend|cancel|redrive)|batch of)/u;
 
 /** Records the better of two attempts, because the first also compiles the code. */
@@ -88,7 +88,7 @@ async function schedules(): Promise<void> {
   await measureAtOnce("preview, rule without times", preview, never, 400);
   await measureAtOnce("preview, cron without times", preview, { cron: "0 0 1-27 * +1-5#5" }, 400);
   await measureAtOnce("preview, rare cron", preview, { cron: "0 0 29 2 +MON#5", count: 100 });
-  const task = { command: "scheduled", payload: 1 };
+  const task = { queue: "scheduled", payload: 1 };
   await send("PUT /schedules/past", { ...task, cron: "0 0 29 * *" });
   await measure("backfill", (attempt) =>
     send("POST /schedules/past/backfill", {
@@ -102,7 +102,7 @@ async function schedules(): Promise<void> {
   await measure("5,000 schedules due at once", async () => {
     const at = new Date(Date.now() + 20_000).toISOString();
     await sendAll(5_000, (i) =>
-      send(`PUT /schedules/s${i}`, { ...task, command: `scheduled-${i}`, times: [at] }),
+      send(`PUT /schedules/s${i}`, { ...task, queue: `scheduled-${i}`, times: [at] }),
     );
     await until(async () => !(await send("GET /schedules/s4999").then(isActive)));
   });
@@ -114,28 +114,28 @@ const isActive = (schedule: object) => "state" in schedule && schedule.state ===
 async function workflows(): Promise<void> {
   const names = times(990, (i) => `part-${i}`);
   const tasks = [
-    ...names.map((name) => ({ name, command: "parts", payload: "x".repeat(4_000) })),
-    ...times(10, (i) => ({ name: `join-${i}`, command: "joins", payload: 1, after: names })),
+    ...names.map((name) => ({ name, queue: "parts", payload: "x".repeat(4_000) })),
+    ...times(10, (i) => ({ name: `join-${i}`, queue: "joins", payload: 1, after: names })),
   ];
   const more = tasks.map((task) => ({ ...task, name: `more-${task.name}` }));
-  await measure("workflow, create", (i) => send("POST /workflows", { key: `w${i}`, tasks }));
+  await measure("workflow, create", (i) => send("POST /workflows", { id: `w${i}`, tasks }));
   await measure("workflow, extend", (i) => send(`POST /workflows/w${i}/tasks`, { tasks: more }));
   await measureAtOnce("workflow, read", "GET /workflows/w0");
   await measure("workflow, cancel", (i) => send(`POST /workflows/w${i}/cancel`, {}));
   await measure("workflow, redrive", (i) => send(`POST /workflows/w${i}/redrive`, {}));
   await measure("workflow, claim and complete", async () => {
-    for (const command of ["parts", "parts", "parts", "joins"]) {
-      const claim = { commands: [command], count: 1000, leaseSeconds: 600 };
+    for (const queue of ["parts", "parts", "parts", "joins"]) {
+      const claim = { queues: [queue], count: 1000, leaseSeconds: 600 };
       const { tasks: claimed = [] } = await send("POST /tasks/claim/batch", claim);
       const results = claimed.map(({ id: taskId, leaseToken }) => {
-        return { taskId, leaseToken, status: "COMPLETED", result: {} };
+        return { taskId, leaseToken, state: "completed", result: {} };
       });
       if (results.length > 0) await send("POST /tasks/batch/results", { results });
     }
   });
   const dense = denseGraph(1000);
   await measure("workflow with 1,000 keys, create", (i) =>
-    send("POST /workflows", { key: `d${i}`, tasks: dense }),
+    send("POST /workflows", { id: `d${i}`, tasks: dense }),
   );
   await measure("workflow with 1,000 keys, cancel", (i) =>
     send(`POST /workflows/d${i}/cancel`, {}),
@@ -156,7 +156,7 @@ async function ownership(): Promise<void> {
   await measure("ownership, add resources", async (i) => {
     for (let part = 0; part < 10; part++) {
       const resources = times(1000, (n) => `resource-${(n * 7919) % 1000}-${part}`);
-      await send(`POST /admin/groups/g${i}/add`, { resources });
+      await send(`POST /groups/g${i}/add`, { resources });
     }
   });
   await measure("ownership, one owner", async (i) => {
@@ -205,18 +205,18 @@ async function tasksAndQueues(): Promise<void> {
   const create = (make: (i: number) => object) =>
     send("POST /tasks/batch", { tasks: times(1000, make) });
   await measure("batch of 8 MiB", () =>
-    create(() => ({ command: "large", payload: times(1500, (i) => [i % 10]) })),
+    create(() => ({ queue: "large", payload: times(1500, (i) => [i % 10]) })),
   );
   await measure("claim of 8 MiB", () =>
-    send("POST /tasks/claim/batch", { commands: ["large"], count: 1000 }),
+    send("POST /tasks/claim/batch", { queues: ["large"], count: 1000 }),
   );
   for (let part = 0; part < 30; part++) {
-    await create((i) => ({ command: `queue-${part}-${i}`, payload: 1 }));
-    await create(() => ({ command: "many", payload: 1 }));
+    await create((i) => ({ queue: `queue-${part}-${i}`, payload: 1 }));
+    await create(() => ({ queue: "many", payload: 1 }));
   }
   await measureAtOnce("list of tasks", "GET /tasks?limit=1000");
-  await measure("search", () => send("GET /tasks?command=many&text=absent"));
-  await measureAtOnce("list of queues", "GET /admin/queues?limit=1000");
+  await measure("search", () => send("GET /tasks?queue=many&text=absent"));
+  await measureAtOnce("list of queues", "GET /queues?limit=1000");
   await measureAtOnce("overview", "GET /admin/overview");
   await measureAtOnce("workers", "GET /admin/workers");
   await measureAtOnce("OpenAPI document", "GET /openapi.json");
@@ -232,7 +232,7 @@ async function tasksAndQueues(): Promise<void> {
   });
   await measure("metrics of 30,000 queues", scrape);
   await measure("purge", () =>
-    send("POST /admin/queues/many/purge", { states: ["ready"], limit: 10_000 }),
+    send("POST /queues/many/purge", { states: ["ready"], limit: 10_000 }),
   );
 }
 

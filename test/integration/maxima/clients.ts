@@ -88,7 +88,7 @@ export type Create = (target: Target, tasks: readonly EnqueueItem[]) => Promise<
 
 export const producers: Readonly<Record<string, Create>> = {
   async HTTP(target, items) {
-    const tasks = items.map(({ queue, ...task }) => ({ command: queue, ...task }));
+    const tasks = items;
     if (tasks.length === 1) return send(target, "POST /tasks", tasks[0]);
     const { results } = await send(target, "POST /tasks/batch", { tasks });
     for (const { code, error } of results) if (code) throw new Error(`${code}: ${error}`);

@@ -81,7 +81,7 @@ export const sizeRows: Readonly<Record<string, SizeRow>> = {
 
     const scheduled = Math.min(bytes, 64 * 1024);
     const schedule = (size: number) =>
-      send(target, "PUT /schedules/s", { command: "s", payload: json(size), everySeconds: 86_400 });
+      send(target, "PUT /schedules/s", { queue: "s", payload: json(size), everySeconds: 86_400 });
     await assertRejected(schedule(scheduled + 1), "payload", scheduled);
     await schedule(scheduled);
   },

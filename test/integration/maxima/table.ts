@@ -147,7 +147,7 @@ const taskRows: Row[] = [
   {
     name: "an HTTP batch has 1,000 items",
     async run(target, id) {
-      const tasks = range(1001).map(() => ({ command: id, payload: 1 }));
+      const tasks = range(1001).map(() => ({ queue: id, payload: 1 }));
       await assertRejected(send(target, "POST /tasks/batch", { tasks }), "tasks", 1000);
       const results = tasks.map(() => ({}));
       await assertRejected(send(target, "POST /tasks/batch/results", { results }), "results", 1000);
@@ -311,7 +311,7 @@ interface Request {
 }
 
 const times = (count: number) => range(count).map((i) => new Date(4e12 + i * 1000).toISOString());
-const yearly = { command: "scheduled", payload: 1, cron: "@yearly" };
+const yearly = { queue: "scheduled", payload: 1, cron: "@yearly" };
 
 const requests: readonly Request[] = [
   {
@@ -329,7 +329,7 @@ const requests: readonly Request[] = [
   {
     field: "ids",
     max: 1000,
-    endpoint: "POST /admin/queues/$/redrive",
+    endpoint: "POST /queues/$/redrive",
     body: (n) => ({
       ids: range(n).map((i) => `01890a5d-ac96-774b-bcce-${String(i).padStart(8, "0")}0000`),
     }),
@@ -338,7 +338,7 @@ const requests: readonly Request[] = [
     field: "uniqueKey",
     max: 256,
     endpoint: "POST /tasks/unique",
-    body: (n, id) => ({ command: id, payload: json(MiB), uniqueKey: text(n) }),
+    body: (n, id) => ({ queue: id, payload: json(MiB), uniqueKey: text(n) }),
   },
   {
     field: "payload",
@@ -350,7 +350,7 @@ const requests: readonly Request[] = [
     field: "times",
     max: 1000,
     endpoint: "PUT /schedules/$",
-    body: (n, id) => ({ command: id, payload: json(64 * KiB), times: times(n) }),
+    body: (n, id) => ({ queue: id, payload: json(64 * KiB), times: times(n) }),
   },
   {
     field: "elections",
@@ -373,13 +373,13 @@ const requests: readonly Request[] = [
   {
     field: "payload",
     max: 64 * KiB,
-    endpoint: "POST /elections/$/notices",
+    endpoint: "POST /elections/$/notifications",
     body: (n) => ({ channel: text(128), payload: json(n) }),
   },
   {
     field: "resources",
     max: 1000,
-    endpoint: "POST /admin/groups/$/add",
+    endpoint: "POST /groups/$/add",
     body: (n) => ({ resources: names("r", n) }),
   },
 ];
@@ -460,7 +460,7 @@ const featureRows: Row[] = [
       const { http } = target;
       for (const i of range(10)) await http.editResources(id, "add", names(`r${i}`, 1000));
       assert.equal((await http.group(id)).resourceList.length, 10_000);
-      const above = send(target, `POST /admin/groups/${id}/add`, { resources: ["more"] });
+      const above = send(target, `POST /groups/${id}/add`, { resources: ["more"] });
       await assert.rejects(above, /overloaded: .*10000 resources/u);
     },
   },

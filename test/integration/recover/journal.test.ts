@@ -22,11 +22,11 @@ const names = ["first-task", "second-task", "third-task"];
 const storeOf = (path: string) => join(path, "shard-0", "db-1");
 const journalOf = (path: string) => join(storeOf(path), "JOURNAL");
 
-async function create(server: Server, command: string, payload: string): Promise<void> {
+async function create(server: Server, queue: string, payload: string): Promise<void> {
   const response = await fetch(`${server.url}/v1/tasks`, {
     method: "POST",
     headers: { "content-type": "application/json" },
-    body: JSON.stringify({ command, payload }),
+    body: JSON.stringify({ queue, payload }),
   });
   assert.equal(response.status, 202, await response.text());
 }
@@ -54,7 +54,7 @@ async function passCheckpoint(server: Server): Promise<void> {
 }
 
 async function payloads(server: Server): Promise<string[]> {
-  const response = await fetch(`${server.url}/v1/tasks?command=q&state=ready`);
+  const response = await fetch(`${server.url}/v1/tasks?queue=q&state=ready`);
   const { tasks } = (await response.json()) as { tasks: { payload: string }[] };
   return tasks.map(({ payload }) => payload).sort();
 }

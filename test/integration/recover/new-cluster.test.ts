@@ -33,7 +33,7 @@ async function make(node: ClusterNode, name: string, count: number): Promise<rea
   const made: TaskJson[] = [];
   for (let i = 0; i < count; i++) {
     const idempotencyKey = `${name}-${i}`;
-    made.push(await post(node, "/tasks", { command: name, payload: i, idempotencyKey }));
+    made.push(await post(node, "/tasks", { queue: name, payload: i, idempotencyKey }));
   }
   return made;
 }
@@ -124,7 +124,7 @@ test("the remaining node becomes a cluster of its own, and grows again", async (
   for (const { id } of made) assert.match(await state(n1, id), /ready|leased/);
   for (const task of claimed.tasks) {
     const { leaseToken } = task;
-    await post(n1, `/tasks/${task.id}/result`, { status: "COMPLETED", leaseToken });
+    await post(n1, `/tasks/${task.id}/result`, { state: "completed", leaseToken });
   }
   const again = await claimAll(n1);
   assert.equal(again.length, made.length - claimed.tasks.length);

@@ -47,7 +47,7 @@ test("a node with an emptied disk is no voter until it starts with --rejoin; the
     const got = await fetch(`${n1.url}/v1/tasks`, {
       method: "POST",
       headers: { "content-type": "application/json" },
-      body: JSON.stringify({ command: "other", payload: 1 }),
+      body: JSON.stringify({ queue: "other", payload: 1 }),
     });
     return got.status === 503 ? got : null;
   });

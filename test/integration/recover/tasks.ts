@@ -6,7 +6,7 @@ import type { Server } from "../process.ts";
 
 interface TaskJson {
   readonly id: string;
-  readonly command: string;
+  readonly queue: string;
   readonly payload: { readonly n: number; readonly text: string };
   readonly state: string;
   readonly leaseToken: string;
@@ -46,7 +46,7 @@ export class Tasks {
   /** Adds `count` tasks, some of them in each state. */
   async fill(server: Server, count: number): Promise<void> {
     for (let made = 0; made < count; made += 100) await this.create(server, 100);
-    for (const command of queues) await this.work(server, command, Math.floor(count / 6));
+    for (const queue of queues) await this.work(server, queue, Math.floor(count / 6));
     await this.checkpoint(server);
   }
 
@@ -66,7 +66,7 @@ export class Tasks {
       const n = this.number++;
       const isLater = n % 10 === 9;
       return {
-        command: queues[n % queues.length],
+        queue: queues[n % queues.length],
         payload: { n, text: `${n}-${filler}` },
         maxAttempts: n % 4 === 0 ? 1 : 5,
         priority: n % 3,
@@ -83,9 +83,9 @@ export class Tasks {
   }
 
   /** Claims tasks, and completes, fails, returns or keeps them. */
-  private async work(server: Server, command: string, count: number): Promise<void> {
+  private async work(server: Server, queue: string, count: number): Promise<void> {
     const { tasks } = await this.call<{ tasks: TaskJson[] }>(server, "/tasks/claim/batch", {
-      commands: [command],
+      queues: [queue],
       count: Math.max(1, Math.min(1000, count)),
       leaseSeconds: 3600,
     });
@@ -99,18 +99,22 @@ export class Tasks {
       acknowledged.state = "leased";
       const common = { taskId: task.id, leaseToken: task.leaseToken };
       if (i % 3 === 0) {
-        results.push({ ...common, status: "COMPLETED", result: acknowledged.n });
+        results.push({ ...common, state: "completed", result: acknowledged.n });
         acknowledged.state = "completed";
         acknowledged.result = acknowledged.n;
       } else if (i % 3 === 1) {
-        results.push({ ...common, status: "FAILED", error: `failed ${acknowledged.n}` });
+        results.push({ ...common, state: "failed", error: `failed ${acknowledged.n}` });
         acknowledged.state = "failed";
       } else if (i % 6 === 2) {
-        const { status } = await this.call<{ status: string }>(server, `/tasks/${task.id}/nack`, {
-          leaseToken: task.leaseToken,
-          delaySeconds: 0,
-        });
-        acknowledged.state = status === "dlq" ? "dead" : "ready";
+        const { state } = await this.call<{ state: "dead" | "ready" }>(
+          server,
+          `/tasks/${task.id}/nack`,
+          {
+            leaseToken: task.leaseToken,
+            delaySeconds: 0,
+          },
+        );
+        acknowledged.state = state;
       }
     }
     if (results.length > 0) await this.call(server, "/tasks/batch/results", { results });
@@ -142,7 +146,7 @@ export class Tasks {
     const { n } = acknowledged;
     // A recovered payload must be the right one; another task's payload is worse than a loss.
     assert.deepEqual(task.payload, { n, text: `${n}-${filler}` });
-    assert.equal(task.command, queues[n % queues.length]);
+    assert.equal(task.queue, queues[n % queues.length]);
     if (task.state !== acknowledged.state) return `${acknowledged.state} is ${task.state}`;
     if (acknowledged.result === null) return "same";
     const result = await fetch(`${server.url}/v1/tasks/${task.id}/result`);
@@ -174,23 +178,23 @@ export class Tasks {
 
   /** Checks that the counts of all queues agree with their tasks. */
   async counts(server: Server): Promise<void> {
-    for (const command of queues) {
-      const response = await fetch(`${server.url}/v1/admin/queues/${command}`);
-      const queue = (await response.json()) as Record<string, number>;
+    for (const queue of queues) {
+      const response = await fetch(`${server.url}/v1/queues/${queue}/stats`);
+      const stats = (await response.json()) as Record<string, number>;
       const states = { ready: 0, delayed: 0, leased: 0, dead: 0 };
       for (const state of Object.keys(states) as (keyof typeof states)[]) {
-        states[state] = await this.listed(server, command, state);
-        assert.equal(queue[state], states[state], `${command}: ${state}`);
+        states[state] = await this.listed(server, queue, state);
+        assert.equal(stats[state], states[state], `${queue}: ${state}`);
       }
     }
   }
 
-  private async listed(server: Server, command: string, state: string): Promise<number> {
+  private async listed(server: Server, queue: string, state: string): Promise<number> {
     let count = 0;
     let cursor = "";
     do {
       const from = cursor === "" ? "" : `&cursor=${cursor}`;
-      const query = `command=${command}&state=${state}&limit=1000${from}`;
+      const query = `queue=${queue}&state=${state}&limit=1000${from}`;
       const response = await fetch(`${server.url}/v1/tasks?${query}`);
       const page = (await response.json()) as { tasks: unknown[]; cursor?: string };
       count += page.tasks.length;

@@ -20,7 +20,7 @@ interface Selection {
 interface Change {
   readonly action: "redrive" | "cancel" | "run-now" | "run-at" | "priority" | "delete";
   readonly ids?: readonly string[];
-  readonly command?: string;
+  readonly queue?: string;
   readonly state?: State;
   readonly runAt?: string;
   readonly priority?: number;
@@ -105,21 +105,21 @@ export const admin: Feature = (model) => {
         cancelForClient(task);
         return task.state === "canceled" ? { state: "canceled" } : { code: "already_settled" };
       },
-      "POST /admin/queues/:command/purge": ({ params, body }: Call<Selection>) => ({
-        purged: purge(model, select(params.command, body)),
+      "POST /queues/:queue/purge": ({ params, body }: Call<Selection>) => ({
+        purged: purge(model, select(params.queue, body)),
       }),
-      "POST /admin/queues/:command/redrive": ({ params, body }: Call<Selection>) => ({
-        redriven: rerun(model, select(params.command, { states: ["dead"], ...body })),
+      "POST /queues/:queue/redrive": ({ params, body }: Call<Selection>) => ({
+        redriven: rerun(model, select(params.queue, { states: ["dead"], ...body })),
       }),
-      "POST /admin/queues/:command/replay"(call: Call<Selection & { from: string; to: string }>) {
+      "POST /queues/:queue/replay"(call: Call<Selection & { from: string; to: string }>) {
         const { from, to, states = finalStates } = call.body;
         const isInPeriod = ({ since }: Task) => since >= timeOf(from) && since <= timeOf(to);
-        const selected = select(call.params.command, { states }).filter(isInPeriod);
+        const selected = select(call.params.queue, { states }).filter(isInPeriod);
         return { replayed: rerun(model, selected) };
       },
-      "POST /admin/tasks/change"({ body }: Call<Change>) {
-        const { command, ids, state } = body;
-        return change(select(command, ids ? { ids } : state ? { states: [state] } : {}), body);
+      "POST /tasks/change"({ body }: Call<Change>) {
+        const { queue, ids, state } = body;
+        return change(select(queue, ids ? { ids } : state ? { states: [state] } : {}), body);
       },
     },
   };

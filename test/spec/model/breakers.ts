@@ -115,7 +115,7 @@ export const breakers: Feature = (model) => {
   /** By queue, and by queue and key. */
   const all = new Map<string, Breaker>();
 
-  function breakersOf({ queue, fields: { key } }: Task): [Breaker, Rule][] {
+  function breakersOf({ queue, fields: { fairnessKey: key } }: Task): [Breaker, Rule][] {
     const { breakerFailures, keyBreakerFailures, breakerSeconds = 60 } = model.settings(queue);
     const found: [Breaker, Rule][] = [];
     const add = (name: string, threshold: number | undefined) => {

@@ -8,7 +8,7 @@ import { type Delivery, Difference, type Model } from "./model.ts";
 import { type Task, toMs } from "./task.ts";
 
 export interface ClaimFields {
-  readonly commands?: readonly string[];
+  readonly queues?: readonly string[];
   readonly count?: number;
   readonly leaseSeconds?: number;
   readonly waitSeconds?: number;
@@ -40,7 +40,7 @@ export class Claim {
   }
 
   private wants({ queue }: Task): boolean {
-    return this.fields.commands?.includes(queue) ?? true;
+    return this.fields.queues?.includes(queue) ?? true;
   }
 
   private startable(): Task[] {
@@ -132,7 +132,8 @@ export class Claim {
    */
   private checkOrder(task: Task, passedOver: readonly Task[]): void {
     for (const other of passedOver) {
-      const isSameKey = other.queue === task.queue && other.fields.key === task.fields.key;
+      const isSameKey =
+        other.queue === task.queue && other.fields.fairnessKey === task.fields.fairnessKey;
       const isEarlier = isSameKey && other.priority === task.priority && other.step < task.step;
       if (other.priority > task.priority || isEarlier) {
         throw new Difference("order", `${task.name} started before ${other.name}`);

@@ -6,24 +6,24 @@ import type { TaskFields } from "./task.ts";
  * The original's own settings apply to a copy only where the copy's queue has none. `Model.create`
  * resolves `maxAttempts`.
  */
-export function fieldsOfCopy(model: Model, original: TaskFields, command: string): TaskFields {
-  const settings = model.settings(command);
+export function fieldsOfCopy(model: Model, original: TaskFields, queue: string): TaskFields {
+  const settings = model.settings(queue);
   const kept = Object.entries(original).filter(
     ([name]) => name === "maxAttempts" || !(name in settings),
   );
-  return { ...(Object.fromEntries(kept) as unknown as TaskFields), command };
+  return { ...(Object.fromEntries(kept) as unknown as TaskFields), queue };
 }
 
 export const copies: Feature = (model) => ({
   moved(task, _from, cause) {
     if (cause !== "create" || (task.origin !== "client" && task.origin !== "schedule")) return;
     for (const target of model.settings(task.queue).copyTo ?? []) {
-      const [command = "", tag] = target.split("=");
+      const [queue = "", tag] = target.split("=");
       if (tag !== undefined && !task.fields.tags?.includes(tag)) continue;
       model.create({
-        name: `${task.name}>${command}`,
+        name: `${task.name}>${queue}`,
         origin: "copy",
-        fields: fieldsOfCopy(model, task.fields, command),
+        fields: fieldsOfCopy(model, task.fields, queue),
         due: task.due ?? model.now,
         scheduledAt: task.scheduledAt,
       });

@@ -4,13 +4,13 @@ import type { Feature } from "./model.ts";
 
 export const deadLetters: Feature = (model) => ({
   moved(task) {
-    const command = model.settings(task.queue).deadLetterQueue;
-    if (task.state !== "dead" || command === undefined || task.isSuperseded) return;
+    const queue = model.settings(task.queue).deadLetterQueue;
+    if (task.state !== "dead" || queue === undefined || task.isSuperseded) return;
     const { startWithinSeconds, tags = [], ...kept } = task.fields;
     model.create({
-      name: `${task.name}!${command}`,
+      name: `${task.name}!${queue}`,
       origin: "deadLetter",
-      fields: fieldsOfCopy(model, { ...kept, tags: [...tags, task.id] }, command),
+      fields: fieldsOfCopy(model, { ...kept, tags: [...tags, task.id] }, queue),
       due: model.now,
       scheduledAt: task.scheduledAt,
     });

@@ -8,19 +8,19 @@ export const keys: Feature = (model) => {
 
   const homeShards = new Map<string, number>();
 
-  function weightOf({ queue, fields: { key } }: Task): number {
+  function weightOf({ queue, fields: { fairnessKey: key } }: Task): number {
     const entry = model.settings(queue).keyWeights?.find((text) => text.startsWith(`${key}=`));
     return Number(entry?.split("=")[1] ?? 1);
   }
 
   const lineOf = ({ shard, queue, priority, fields }: Task) =>
-    `${shard} ${queue} ${priority} ${fields.key}`;
+    `${shard} ${queue} ${priority} ${fields.fairnessKey}`;
 
   return {
     holds: (task) => (weightOf(task) === 0 ? mustWait("its key has the weight 0") : undefined),
 
     /** tasks.md, "Ordering": the tasks of a key are stored in its home shard. */
-    moved({ name, origin, shard, fields: { key } }, _from, cause) {
+    moved({ name, origin, shard, fields: { fairnessKey: key } }, _from, cause) {
       if (cause !== "create" || origin !== "client" || key === undefined) return;
       if ((homeShards.get(key) ?? shard) !== shard)
         throw new Difference("home shard", `${name} is not with its key`);
@@ -37,11 +37,11 @@ export const keys: Feature = (model) => {
 
     /** While one key waits, another gets at most the rest of its turn and one more. */
     checkDelivery(task, _delivery, { tasks, passedOver }) {
-      const { key } = task.fields;
+      const { fairnessKey: key } = task.fields;
       const before = streaks.get(lineOf(task));
       const streak = new Map<string | undefined, number>();
       for (const other of passedOver) {
-        const otherKey = other.fields.key;
+        const otherKey = other.fields.fairnessKey;
         if (other.queue !== task.queue || other.priority !== task.priority) continue;
         if (otherKey === key || tasks.some((one) => lineOf(one) === lineOf(other))) continue;
         const count = (before?.get(otherKey) ?? 0) + 1;

@@ -9,7 +9,7 @@ export interface Holder {
 }
 
 interface Result extends Holder {
-  readonly status: "COMPLETED" | "FAILED";
+  readonly state: "completed" | "failed";
   readonly result?: string;
   readonly cost?: number;
 }
@@ -86,17 +86,17 @@ export const leases: Feature = (model) => {
 
   return {
     routes: {
-      "POST /tasks/:id/result": forHolder<Result>(model, (task, { status, result, cost }) => {
+      "POST /tasks/:id/result": forHolder<Result>(model, (task, { state, result, cost }) => {
         if (cost !== undefined) for (const rules of model.rules) rules.costReported?.(task, cost);
         task.result = result;
-        if (status === "COMPLETED") model.move(task, "complete", "completed");
+        if (state === "completed") model.move(task, "complete", "completed");
         else model.move(task, "fail", "failed");
-        return { status };
+        return { state };
       }),
       "POST /tasks/:id/nack": forHolder<Nack>(model, (task, { delaySeconds, postpone }) => {
         if (postpone) return handBack(task, toMs(delaySeconds));
         retry(model, task, "nack", delaySeconds);
-        return { status: task.state === "dead" ? "dlq" : "requeued" };
+        return { state: task.state };
       }),
       "POST /tasks/:id/abandon": forHolder(model, (task) => {
         const count = (abandons.get(task) ?? 0) + 1;

@@ -57,7 +57,7 @@ class Limit {
     return window;
   }
 
-  windowsOf({ fields: { key } }: Task): RateWindow[] {
+  windowsOf({ fields: { fairnessKey: key } }: Task): RateWindow[] {
     return [...new Set([undefined, key])].map((one) => this.windowOf(one));
   }
 
@@ -69,10 +69,10 @@ class Limit {
   holds(task: Task): Hold[] {
     const { model } = this;
     const isCounted = model.shards === 1 || model.now >= this.changedAt + countingMs;
-    return [...new Set([undefined, task.fields.key])].flatMap((key) => {
+    return [...new Set([undefined, task.fields.fairnessKey])].flatMap((key) => {
       const what = key === undefined ? `limit ${this.name}` : `key ${key} of limit ${this.name}`;
       const shares = (other: Task) =>
-        this.covers(other) && (key ?? other.fields.key) === other.fields.key;
+        this.covers(other) && (key ?? other.fields.fairnessKey) === other.fields.fairnessKey;
       const { concurrency = Number.POSITIVE_INFINITY } = this.ruleOf(key);
       const all = running(model, shares);
       const known = all.filter((lease) => isCounted || lease.startedAt >= this.changedAt);
@@ -111,14 +111,14 @@ export const limits: Feature = (model) => {
         if (!limit) return { code: "not_found" };
         return { ...limit.fields, running: running(model, (task) => limit.covers(task)).length };
       },
-      "PUT /limits/:name/keys/:key": (call: Call<LimitRule>) =>
+      "PUT /limits/:name/keys/:fairnessKey": (call: Call<LimitRule>) =>
         change(call, ({ overrides }) => {
-          const own = overrides.get(call.params.key) ?? new Overrides(model);
-          overrides.set(call.params.key, own);
+          const own = overrides.get(call.params.fairnessKey) ?? new Overrides(model);
+          overrides.set(call.params.fairnessKey, own);
           own.add(call.body);
         }),
-      "DELETE /limits/:name/keys/:key": (call: Call) =>
-        change(call, ({ overrides }) => overrides.delete(call.params.key)),
+      "DELETE /limits/:name/keys/:fairnessKey": (call: Call) =>
+        change(call, ({ overrides }) => overrides.delete(call.params.fairnessKey)),
     },
 
     moved(task, _from, cause) {

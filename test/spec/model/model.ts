@@ -29,7 +29,7 @@ export class Difference extends Error {
 export type Expected = Readonly<Record<string, unknown>>;
 
 export interface Call<Body = object, Response = object> {
-  readonly params: Readonly<Record<"id" | "command" | "name" | "key", string>>;
+  readonly params: Readonly<Record<"id" | "queue" | "name" | "fairnessKey", string>>;
   readonly body: Body;
   /** The product's response, for the choices that the reference leaves to it. */
   readonly response: Response;
@@ -186,7 +186,7 @@ export class Model {
 
   /** A value on the task takes precedence over the queue's, and the queue's over the server's. */
   option<Name extends keyof TaskOptions>(fields: TaskFields, name: Name): (typeof defaults)[Name] {
-    const value = fields[name] ?? this.settings(fields.command)[name] ?? defaults[name];
+    const value = fields[name] ?? this.settings(fields.queue)[name] ?? defaults[name];
     return value as (typeof defaults)[Name];
   }
 
@@ -212,7 +212,7 @@ export class Model {
   findNew({ fields, scheduledAt, isBackfill }: NewTask): ListedTask | undefined {
     return this.listed.find(
       (one) =>
-        one.queue === fields.command &&
+        one.queue === fields.queue &&
         one.payload === fields.payload &&
         one.scheduledAt === scheduledAt &&
         (isBackfill ?? isDerived(one.id)) === isDerived(one.id) &&
@@ -225,14 +225,14 @@ export class Model {
   create(description: NewTask): Task {
     const { name, origin, fields, due, scheduledAt } = description;
     const shown = this.findNew(description);
-    if (!shown) throw new Difference("missing task", `${name} should be in ${fields.command}`);
+    if (!shown) throw new Difference("missing task", `${name} should be in ${fields.queue}`);
     const isCopy = origin === "copy" || origin === "deadLetter";
-    const inherited = isCopy ? this.settings(fields.command).maxAttempts : undefined;
+    const inherited = isCopy ? this.settings(fields.queue).maxAttempts : undefined;
     const task: Task = {
       name: this.named.has(name) ? `${name}~${this.named.size}` : name,
       id: shown.id,
       shard: shown.shard,
-      queue: fields.command,
+      queue: fields.queue,
       origin,
       fields,
       scheduledAt,

@@ -6,7 +6,7 @@ import { isUnfinished, type Task } from "./task.ts";
 
 /** Tasks outside their key's home shard are ordered only among themselves. */
 const isSameKey = (a: Task, b: Task) =>
-  a.shard === b.shard && a.queue === b.queue && a.fields.key === b.fields.key;
+  a.shard === b.shard && a.queue === b.queue && a.fields.fairnessKey === b.fields.fairnessKey;
 
 export const ordering: Feature = (model) => {
   /** The tasks that have a position, in the order in which they took it. */
@@ -15,7 +15,7 @@ export const ordering: Feature = (model) => {
   const joinedIn = new Map<Task, { readonly step: number; readonly isListed: boolean }>();
 
   const isOrdered = ({ queue, fields }: Task) =>
-    model.settings(queue).ordered === true && fields.key !== undefined;
+    model.settings(queue).ordered === true && fields.fairnessKey !== undefined;
 
   function leadsToOrdered(queue: string): boolean {
     const { ordered = false, deadLetterQueue } = model.settings(queue);
@@ -56,17 +56,21 @@ export const ordering: Feature = (model) => {
 
   return {
     routes: {
-      "GET /admin/queues/:command/blocked-keys"({ params }: Call) {
-        const keys = blockersIn(params.command).map(({ id, fields }) => ({
-          key: fields.key,
+      "GET /queues/:queue/blocked-keys"({ params }: Call) {
+        const keys = blockersIn(params.queue).map(({ id, fields }) => ({
+          fairnessKey: fields.fairnessKey,
           taskId: id,
         }));
-        return { keys: keys.sort((a, b) => String(a.key).localeCompare(String(b.key))) };
+        return {
+          keys: keys.sort((a, b) => String(a.fairnessKey).localeCompare(String(b.fairnessKey))),
+        };
       },
-      "POST /admin/queues/:command/skip"(call: Call<{ key: string }, { taskId?: string }>) {
+      "POST /queues/:queue/skip"(call: Call<{ fairnessKey: string }, { taskId?: string }>) {
         const { params, body, response } = call;
         // With misplaced tasks, a key can be blocked in several shards.
-        const all = blockersIn(params.command).filter(({ fields }) => fields.key === body.key);
+        const all = blockersIn(params.queue).filter(
+          ({ fields }) => fields.fairnessKey === body.fairnessKey,
+        );
         const task = all.find(({ id }) => id === response.taskId) ?? all[0];
         if (!task) return { code: "not_found" };
         positions.delete(task);
@@ -74,9 +78,9 @@ export const ordering: Feature = (model) => {
       },
     },
 
-    needsHomeShard({ command, key }) {
-      const targets = model.settings(command).copyTo?.map((text) => text.replace(/=.*/, "")) ?? [];
-      return key !== undefined && [command, ...targets].some(leadsToOrdered);
+    needsHomeShard({ queue, fairnessKey: key }) {
+      const targets = model.settings(queue).copyTo?.map((text) => text.replace(/=.*/, "")) ?? [];
+      return key !== undefined && [queue, ...targets].some(leadsToOrdered);
     },
 
     moved(task, _from, cause) {
@@ -92,7 +96,7 @@ export const ordering: Feature = (model) => {
     keeps: blocks,
 
     excludes: (task) =>
-      isOrdered(task) && task.shard !== homeShardOfKey(task.fields.key ?? "", model.shards),
+      isOrdered(task) && task.shard !== homeShardOfKey(task.fields.fairnessKey ?? "", model.shards),
 
     update() {
       const members = [...positions];

@@ -8,13 +8,13 @@ export const pauses: Feature = (model) => {
 
   return {
     routes: {
-      "POST /admin/queues/:command/pause"({ params, body }: Call<{ seconds?: number }>) {
+      "POST /queues/:queue/pause"({ params, body }: Call<{ seconds?: number }>) {
         const end = model.now + toMs(body.seconds ?? Number.POSITIVE_INFINITY);
-        ends.set(params.command, Math.max(end, ends.get(params.command) ?? 0));
+        ends.set(params.queue, Math.max(end, ends.get(params.queue) ?? 0));
         return { paused: true };
       },
-      "POST /admin/queues/:command/resume"({ params }: Call) {
-        ends.delete(params.command);
+      "POST /queues/:queue/resume"({ params }: Call) {
+        ends.delete(params.queue);
         return { paused: false };
       },
     },

@@ -17,34 +17,34 @@ export const queues: Feature = (model) => {
 
   return {
     routes: {
-      "PUT /queues/:command"({ params: { command }, body }: Call<QueueSettings>) {
-        if (leadsTo(body.deadLetterQueue, command)) return { code: "invalid_argument" };
-        const before = model.settings(command);
-        model.queues.set(command, body);
-        for (const rules of model.rules) rules.settingsChanged?.(command, before);
+      "PUT /queues/:queue"({ params: { queue }, body }: Call<QueueSettings>) {
+        if (leadsTo(body.deadLetterQueue, queue)) return { code: "invalid_argument" };
+        const before = model.settings(queue);
+        model.queues.set(queue, body);
+        for (const rules of model.rules) rules.settingsChanged?.(queue, before);
         return { ...body };
       },
-      "GET /queues/:command": ({ params }: Call) => ({ ...model.settings(params.command) }),
-      "GET /admin/queues/:command": ({ params: { command } }: Call) => ({
-        ready: count(command, "ready"),
-        delayed: count(command, "delayed"),
-        leased: count(command, "leased"),
-        dead: count(command, "dead"),
-        closed: closed.has(command),
+      "GET /queues/:queue": ({ params }: Call) => ({ ...model.settings(params.queue) }),
+      "GET /queues/:queue/stats": ({ params: { queue } }: Call) => ({
+        ready: count(queue, "ready"),
+        delayed: count(queue, "delayed"),
+        leased: count(queue, "leased"),
+        dead: count(queue, "dead"),
+        closed: closed.has(queue),
       }),
-      "POST /admin/queues/:command/close"({ params }: Call) {
-        closed.add(params.command);
+      "POST /queues/:queue/close"({ params }: Call) {
+        closed.add(params.queue);
         return { closed: true };
       },
-      "POST /admin/queues/:command/open"({ params }: Call) {
-        closed.delete(params.command);
+      "POST /queues/:queue/open"({ params }: Call) {
+        closed.delete(params.queue);
         return { closed: false };
       },
     },
 
-    rejects({ command, priority = 0 }) {
-      if (closed.has(command)) return "queue_closed";
-      const isAllowed = model.settings(command).priorities?.includes(priority) ?? true;
+    rejects({ queue, priority = 0 }) {
+      if (closed.has(queue)) return "queue_closed";
+      const isAllowed = model.settings(queue).priorities?.includes(priority) ?? true;
       return isAllowed ? undefined : "invalid_argument";
     },
   };

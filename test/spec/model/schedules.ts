@@ -68,7 +68,7 @@ export const schedules: Feature = (model) => {
     routes: {
       /** An edit keeps the count, and the runs that are due unless they are after the new end. */
       "PUT /schedules/:name"({ params: { name }, body }: Call<Definition>) {
-        const isAllowed = model.settings(body.command).priorities?.includes(body.priority ?? 0);
+        const isAllowed = model.settings(body.queue).priorities?.includes(body.priority ?? 0);
         if (isAllowed === false || model.needsHomeShard(body)) return { code: "invalid_argument" };
         const schedule = all.get(name) ?? new Schedule(model, body);
         all.set(name, schedule);
@@ -78,7 +78,7 @@ export const schedules: Feature = (model) => {
         return {};
       },
       "GET /schedules/:name": on(({ count, waiting }) => ({
-        runsMade: count,
+        runCount: count,
         waitingRuns: waiting.length,
       })),
       "DELETE /schedules/:name": on((_, { params }) => ({ deleted: all.delete(params.name) })),

@@ -22,10 +22,11 @@ export const startDeadlines: Feature = (model) => {
   /** Returns whether an outage has covered both the end of a task's delay and of its key's head. */
   function mayHaveBeenHeld(task: Task): boolean {
     const { queue, fields, cause, step } = task;
-    if (cause !== "delayEnd" || step !== model.step || fields.key === undefined) return false;
+    if (cause !== "delayEnd" || step !== model.step || fields.fairnessKey === undefined)
+      return false;
     const hasJustEnded = (other: Task) =>
       other.queue === queue &&
-      other.fields.key === fields.key &&
+      other.fields.fairnessKey === fields.fairnessKey &&
       other.step === step &&
       !isUnfinished(other);
     return model.settings(queue).ordered === true && [...model.named.values()].some(hasJustEnded);

@@ -56,16 +56,16 @@ export interface QueueSettings extends TaskOptions {
 
 /** The fields of a request that creates a task. */
 export interface TaskFields extends TaskOptions {
-  readonly command: string;
+  readonly queue: string;
   readonly payload: string;
   readonly priority?: number;
   readonly delaySeconds?: number;
-  readonly key?: string | undefined;
+  readonly fairnessKey?: string | undefined;
   readonly cost?: number;
   readonly tags?: readonly string[];
   readonly idempotencyKey?: string;
   /** The key of the task's workflow. */
-  readonly workflow?: string;
+  readonly workflowId?: string;
 }
 
 /** One delivery of a task to a worker. */

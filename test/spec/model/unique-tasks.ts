@@ -5,10 +5,10 @@ import { isQueued, isUnfinished, type Task, type TaskFields, toMs } from "./task
 
 interface UniqueFields extends TaskFields {
   readonly uniqueKey: string;
-  readonly uniqueFor?: "waiting" | "unended";
+  readonly uniqueFor?: "waiting" | "unfinished";
   readonly uniqueSeconds?: number;
-  readonly onRepeat?: "first" | "replace" | "postpone" | "refuse";
-  readonly latestSeconds?: number;
+  readonly onDuplicate?: "keep" | "replace" | "postpone" | "reject";
+  readonly maxDelaySeconds?: number;
 }
 
 /** The latest task of a unique key. */
@@ -26,15 +26,15 @@ export const uniqueTasks: Feature = (model) => {
   const holders = new Map<string, Holder>();
   const superseded = new Set<Task>();
 
-  const keyOf = ({ command, uniqueKey }: UniqueFields) => `${command}/${uniqueKey}`;
+  const keyOf = ({ queue, uniqueKey }: UniqueFields) => `${queue}/${uniqueKey}`;
 
   function holds({ task, until }: Holder, { uniqueFor }: UniqueFields): boolean {
     if (model.now < until && (isUnfinished(task) || task.state === "completed")) return true;
     return uniqueFor === "waiting" ? isUnclaimed(task) : isUnfinished(task);
   }
 
-  function dueOf({ delaySeconds, latestSeconds }: UniqueFields, firstAt: number): number {
-    const latest = firstAt + toMs(latestSeconds ?? Number.POSITIVE_INFINITY);
+  function dueOf({ delaySeconds, maxDelaySeconds }: UniqueFields, firstAt: number): number {
+    const latest = firstAt + toMs(maxDelaySeconds ?? Number.POSITIVE_INFINITY);
     return Math.min(model.now + toMs(delaySeconds), latest);
   }
 
@@ -56,7 +56,7 @@ export const uniqueTasks: Feature = (model) => {
       due,
     });
     holders.set(keyOf(fields), { task, firstAt, until: model.now + toMs(fields.uniqueSeconds) });
-    if (previous && (fields.onRepeat === "replace" || fields.onRepeat === "postpone")) {
+    if (previous && (fields.onDuplicate === "replace" || fields.onDuplicate === "postpone")) {
       previous.isSuperseded = true;
       superseded.add(previous);
     }
@@ -64,10 +64,10 @@ export const uniqueTasks: Feature = (model) => {
   }
 
   function repeat({ task, firstAt }: Holder, fields: UniqueFields): Expected {
-    const { onRepeat = "first" } = fields;
-    if (onRepeat === "refuse") return { code: "idempotency_conflict" };
-    if (onRepeat === "first" || !isUnclaimed(task)) return { id: task.id, outcome: "first" };
-    if (onRepeat === "postpone") {
+    const { onDuplicate = "keep" } = fields;
+    if (onDuplicate === "reject") return { code: "idempotency_conflict" };
+    if (onDuplicate === "keep" || !isUnclaimed(task)) return { id: task.id, outcome: "kept" };
+    if (onDuplicate === "postpone") {
       const due = dueOf(fields, firstAt);
       if (due > model.now) model.enqueue(task, "reschedule", due);
       return { id: task.id, outcome: "postponed" };

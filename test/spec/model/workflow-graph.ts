@@ -33,7 +33,7 @@ export interface Member {
 
 export interface WorkflowTimes {
   readonly deadlineSeconds?: number;
-  readonly keepSeconds?: number;
+  readonly retentionSeconds?: number;
 }
 
 const hasFailed = ({ outcome }: Member) => outcome !== null && outcome !== "completed";
@@ -108,7 +108,7 @@ export class Workflow {
   update(): void {
     const { model, members, times } = this;
     if (this.state !== "active") {
-      const end = this.since + toMs(times.keepSeconds ?? 86_400);
+      const end = this.since + toMs(times.retentionSeconds ?? 86_400);
       for (const { task } of members) if (isFinished(task)) deleteAfter(model, task, end);
       return;
     }

@@ -12,7 +12,7 @@ interface StepFields extends TaskFields {
 }
 
 interface NewWorkflow extends WorkflowTimes {
-  readonly key?: string;
+  readonly id?: string;
   readonly tasks: readonly StepFields[];
 }
 
@@ -35,7 +35,7 @@ function addTasks(
     const task = model.create({
       name,
       origin: "workflow",
-      fields: { ...fields, workflow: key },
+      fields: { ...fields, workflowId: key },
       due: null,
     });
     const edges = after.map((text) => {
@@ -109,8 +109,8 @@ function describe(model: Model, { members }: Workflow): object[] {
 function expectedResults({ after }: Member): object {
   const entries = after.map(({ from: { task, outcome } }) => {
     const contents =
-      task.state === "deleted" ? { leftOut: true, error: "PURGED" } : { result: task.result };
-    return [task.name, { taskId: task.id, state: outcome, leftOut: undefined, ...contents }];
+      task.state === "deleted" ? { omitted: true, error: "PURGED" } : { result: task.result };
+    return [task.name, { taskId: task.id, state: outcome, omitted: undefined, ...contents }];
   });
   return Object.fromEntries(entries);
 }
@@ -119,7 +119,7 @@ export const workflows: Feature = (model) => {
   const all = new Map<string, Workflow>();
 
   function find(task: Task): { readonly workflow: Workflow; readonly member: Member } | undefined {
-    const workflow = task.origin === "workflow" ? all.get(task.fields.workflow ?? "") : undefined;
+    const workflow = task.origin === "workflow" ? all.get(task.fields.workflowId ?? "") : undefined;
     const member = workflow?.members.find((one) => one.task === task);
     return workflow && member && { workflow, member };
   }
@@ -133,7 +133,7 @@ export const workflows: Feature = (model) => {
   return {
     routes: {
       "POST /workflows"({ body }: Call<NewWorkflow>) {
-        const { key, tasks } = body;
+        const { id: key, tasks } = body;
         if (key === undefined) throw new Difference("malformed", "the model needs the key");
         if (tasks.some((fields) => model.needsHomeShard(fields)))
           return { code: "invalid_argument" };
@@ -145,19 +145,19 @@ export const workflows: Feature = (model) => {
         addTasks(model, workflow, key, tasks);
         return show(key);
       },
-      "GET /workflows/:key": ({ params }: Call) => show(params.key),
-      "POST /workflows/:key/tasks"({ params: { key }, body }: Call<Extension>) {
+      "GET /workflows/:id": ({ params }: Call) => show(params.id),
+      "POST /workflows/:id/tasks"({ params: { id: key }, body }: Call<Extension>) {
         const workflow = all.get(key);
         return workflow ? extend(model, workflow, key, body) : { code: "not_found" };
       },
-      "POST /workflows/:key/cancel"({ params: { key } }: Call) {
+      "POST /workflows/:id/cancel"({ params: { id: key } }: Call) {
         const workflow = all.get(key);
         if (workflow?.state === "active") workflow.end("canceled");
         // It keeps its finish time.
         if (workflow?.state === "failed") workflow.state = "canceled";
         return workflow && workflow.state !== "canceled" ? { code: "already_settled" } : show(key);
       },
-      "POST /workflows/:key/redrive"({ params: { key } }: Call) {
+      "POST /workflows/:id/redrive"({ params: { id: key } }: Call) {
         const workflow = all.get(key);
         if (workflow) redrive(model, workflow);
         return show(key);

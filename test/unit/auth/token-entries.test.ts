@@ -35,7 +35,7 @@ test("an entry of the tokens file is parsed with its defaults", () => {
 
 test("an entry may hold a hash instead of the token", () => {
   const hash = sha256OfToken("secret-w").toString("hex");
-  const list = [{ tokenSha256: hash, subject: "w", roles: ["worker"], eventTypes: ["a", "b"] }];
+  const list = [{ tokenSha256: hash, subject: "w", roles: ["worker"], queues: ["a", "b"] }];
   const [entry] = parseTokensFile(list, { tokenBytesMin: 32 });
   assert.deepEqual(entry?.sha256, sha256OfToken("secret-w"));
   assert.deepEqual(entry?.queues, ["a", "b"]);
@@ -62,7 +62,7 @@ const rejected: readonly [name: string, entry: unknown, field: string][] = [
   ["no roles", { token: "x", subject: "w" }, "tokens[1].roles"],
   ["an unknown role", { ...worker, roles: ["worker", "root"] }, "tokens[1].roles[1]"],
   ["a bad tenant", { ...worker, tenantId: "A_b" }, "tokens[1].tenantId"],
-  ["a bad queue name", { ...worker, eventTypes: ["ok", "a/b"] }, "tokens[1].eventTypes[1]"],
+  ["a bad queue name", { ...worker, queues: ["ok", "a/b"] }, "tokens[1].queues[1]"],
   ["scopes that are no list", { ...worker, scopes: "codeq:claim" }, "tokens[1].scopes"],
   ["an entry that is a text", "secret", "tokens[1]"],
 ];

@@ -49,7 +49,7 @@ test("a client over its rate gets 429 and a Retry-After of whole seconds", async
   const rates = new ClientRateLimiter(createClock(), { tenant: rule, address: none });
   const rated = await startHttp({ tokens: [entry("a", ["admin"])], rates });
   const responses = await Promise.all(
-    Array.from({ length: 6 }, () => rated.get("/v1/admin/queues", { authorization: "Bearer a" })),
+    Array.from({ length: 6 }, () => rated.get("/v1/queues", { authorization: "Bearer a" })),
   );
   const rejected = responses.filter(({ status }) => status === 429);
   assert.ok(rejected.length >= 2);
@@ -59,7 +59,7 @@ test("a client over its rate gets 429 and a Retry-After of whole seconds", async
 
 test("adding a workflow task with =fail needs the right to cancel the workflow", async () => {
   const add = (token: string, after: string) => {
-    const tasks = [{ name: "b", command: "mail", payload: 1, after: [after] }];
+    const tasks = [{ name: "b", queue: "mail", payload: 1, after: [after] }];
     return http.post("/v1/workflows/w1/tasks", { tasks }, { authorization: `Bearer ${token}` });
   };
   assert.equal((await add("producer", "a=fail")).status, 200);
@@ -75,24 +75,24 @@ test("a token's producer entry gives its worker entry no rights in a workflow", 
     return http.post("/v1/workflows/w1/tasks", { tasks }, { authorization: `Bearer ${token}` });
   };
   const webhook = "https://example.com/";
-  assert.equal((await add("both", { command: "sms", webhook })).status, 200);
-  const called = await add("both", { command: "mail", webhook });
+  assert.equal((await add("both", { queue: "sms", webhook })).status, 200);
+  const called = await add("both", { queue: "mail", webhook });
   assertRejected(called, 403, "permission_denied", "tasks[0].webhook");
-  const unrelated = await add("reversed", { command: "sms" });
-  assertRejected(unrelated, 403, "permission_denied", "tasks[0].command");
+  const unrelated = await add("reversed", { queue: "sms" });
+  assertRejected(unrelated, 403, "permission_denied", "tasks[0].queue");
 });
 
-test("a workflow cannot have a key that no URL can address", async () => {
-  const tasks = [{ name: "a", command: "mail", payload: 1 }];
+test("a workflow cannot have an ID that no URL can address", async () => {
+  const tasks = [{ name: "a", queue: "mail", payload: 1 }];
   const create = (key: string) =>
-    http.post("/v1/workflows", { key, tasks }, { authorization: "Bearer producer" });
-  for (const key of [".", ".."]) assertRejected(await create(key), 400, "invalid_argument", "key");
+    http.post("/v1/workflows", { id: key, tasks }, { authorization: "Bearer producer" });
+  for (const key of [".", ".."]) assertRejected(await create(key), 400, "invalid_argument", "id");
   assert.equal((await create("...")).status, 201);
 });
 
 const id = idText(1);
-const create = { command: "q", payload: 1 };
-const completed = { status: "COMPLETED" };
+const create = { queue: "q", payload: 1 };
+const completed = { state: "completed" };
 
 /** Every route that needs a token, with the status for each identity. */
 const table: readonly {
@@ -251,13 +251,13 @@ const table: readonly {
   { method: "GET", path: "/tasks", producer: 200, worker: 200, limited: 200, admin: 200 },
   { method: "GET", path: "/raft/status", producer: 200, worker: 200, limited: 200, admin: 200 },
   ...[
-    { method: "GET", path: "/admin/queues" },
-    { method: "GET", path: "/admin/queues/q" },
-    { method: "POST", path: "/admin/queues/q/redrive" },
-    { method: "POST", path: "/admin/queues/q/purge", body: { states: ["dead"] } },
-    { method: "POST", path: "/admin/queues/q/pause" },
-    { method: "POST", path: "/admin/queues/q/resume" },
-    { method: "POST", path: "/admin/tasks/cleanup" },
+    { method: "GET", path: "/queues" },
+    { method: "GET", path: "/queues/q/stats" },
+    { method: "POST", path: "/queues/q/redrive" },
+    { method: "POST", path: "/queues/q/purge", body: { states: ["dead"] } },
+    { method: "POST", path: "/queues/q/pause" },
+    { method: "POST", path: "/queues/q/resume" },
+    { method: "POST", path: "/tasks/cleanup" },
   ].map((row) => ({ ...row, producer: 403, worker: 403, limited: 403, admin: 200 })),
 ];
 
@@ -320,9 +320,9 @@ test("the scheme's case and additional spaces do not matter", async () => {
 test("5.1-21 a worker claims only from the queues that its token allows", async () => {
   const as = (token: string, body?: unknown) =>
     http.post("/v1/tasks/claim", body, { authorization: `Bearer ${token}` });
-  const rejected = await as("mailer", { commands: ["mail", "other"] });
-  assertRejected(rejected, 403, "permission_denied", "commands[1]");
-  assert.equal((await as("mailer", { commands: ["sms"] })).status, 204);
+  const rejected = await as("mailer", { queues: ["mail", "other"] });
+  assertRejected(rejected, 403, "permission_denied", "queues[1]");
+  assert.equal((await as("mailer", { queues: ["sms"] })).status, 204);
   assert.deepEqual(http.router.claims.at(-1)?.queues, ["sms"]);
   await as("mailer");
   assert.deepEqual(http.router.claims.at(-1)?.queues, ["mail", "sms"]);
@@ -359,11 +359,11 @@ test("tokens and payloads are never logged", async () => {
   const canary = "canary-7b1f";
   await http.post(
     "/v1/tasks",
-    { command: "q", payload: canary },
+    { queue: "q", payload: canary },
     { authorization: `Bearer ${canary}` },
   );
-  await http.post("/v1/tasks", { command: canary }, { authorization: "Bearer producer" });
-  await http.post("/v1/tasks", `{"command":"q","payload":"${canary}`, {
+  await http.post("/v1/tasks", { queue: canary }, { authorization: "Bearer producer" });
+  await http.post("/v1/tasks", `{"queue":"q","payload":"${canary}`, {
     authorization: "Bearer producer",
   });
   assert.ok(http.logLines.length > 0);

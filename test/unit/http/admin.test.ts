@@ -33,7 +33,7 @@ describe("GET /tasks", () => {
       after === null
         ? { tasks: [taskView(), taskView({ id: idText(2) })], next: idBytes(2) }
         : { tasks: [], next: null };
-    const first = await http.get("/v1/tasks?state=ready&command=mail&tag=a%2Bb&limit=2");
+    const first = await http.get("/v1/tasks?state=ready&queue=mail&tag=a%2Bb&limit=2");
     assert.equal(first.status, 200);
     assert.equal(first.headers.get("cache-control"), "no-store");
     const tasks = first.body["tasks"] as { id: string; payload: unknown }[];
@@ -43,7 +43,7 @@ describe("GET /tasks", () => {
     );
     assert.deepEqual(tasks[0]?.payload, { to: "a" });
     const cursor = String(first.body["cursor"]);
-    const path = `/v1/tasks?limit=2&command=mail&tag=a%2Bb&state=ready&cursor=${cursor}`;
+    const path = `/v1/tasks?limit=2&queue=mail&tag=a%2Bb&state=ready&cursor=${cursor}`;
     const second = await http.get(path);
     assert.deepEqual(second.body, { tasks: [] });
     const consistency = "linearizable";
@@ -53,7 +53,7 @@ describe("GET /tasks", () => {
       ["list", "default", { ...query, after: idBytes(2).toString("hex") }],
     ]);
     // a cursor is valid only for its filter and without changes
-    for (const bad of [`state=ready&command=mail&cursor=${cursor}`, `cursor=${cursor}`]) {
+    for (const bad of [`state=ready&queue=mail&cursor=${cursor}`, `cursor=${cursor}`]) {
       assertRejected(await http.get(`/v1/tasks?${bad}`), 400, "invalid_argument", "cursor");
     }
     const changed = `${path.slice(0, -4)}AAAA`;
@@ -89,7 +89,7 @@ describe("GET /tasks", () => {
   const bad: readonly [name: string, query: string, field: string][] = [
     ["a state that is none", "state=done", "state"],
     ["an empty state", "state=", "state"],
-    ["a name that is none", "command=a%2Fb", "command"],
+    ["a name that is none", "queue=a%2Fb", "queue"],
     ["a tag with a comma", "tag=a,b", "tag"],
     ["an empty tag", "tag=", "tag"],
     ["limit 0", "limit=0", "limit"],
@@ -111,12 +111,12 @@ describe("GET /tasks", () => {
   }
 });
 
-describe("GET /admin/queues", () => {
+describe("GET /queues", () => {
   test("has pages ordered by name", async () => {
     http.admin.stubQueues = () => ({ queues: [queueView("a"), queueView("b")], next: "b" });
-    const first = await http.get("/v1/admin/queues?limit=2");
+    const first = await http.get("/v1/queues?limit=2");
     assert.deepEqual((first.body["queues"] as unknown[])[0], {
-      command: "a",
+      queue: "a",
       ready: 1,
       delayed: 2,
       leased: 3,
@@ -129,7 +129,7 @@ describe("GET /admin/queues", () => {
     });
     http.admin.stubQueues = () => ({ queues: [], next: null });
     const cursor = String(first.body["cursor"]);
-    const last = await http.get(`/v1/admin/queues?cursor=${cursor}`);
+    const last = await http.get(`/v1/queues?cursor=${cursor}`);
     assert.deepEqual(last.body, { queues: [] });
     assert.deepEqual(http.admin.calls, [
       ["queues", "default", { after: "", limit: 2, consistency: "linearizable" }],
@@ -146,7 +146,7 @@ describe("GET /admin/queues", () => {
 
   test("5.1-15 an invalid name is rejected", async () => {
     for (const name of ["a%2Fb", "%00", "%E2%80%AEx", "a".repeat(129), "%FF"]) {
-      const response = await http.get(`/v1/admin/queues/${name}`);
+      const response = await http.get(`/v1/queues/${name}/stats`);
       assert.equal(response.status, 400, name);
     }
     assert.deepEqual(http.admin.calls, []);
@@ -158,20 +158,20 @@ describe("admin actions", () => {
     http.admin.stubOthers = [
       { id: Buffer.from(idText(1).replaceAll("-", ""), "hex"), state: "failed" },
     ];
-    const { body } = await http.post(`/v1/admin/queues/mail/redrive`, { ids: [idText(1)] });
+    const { body } = await http.post(`/v1/queues/mail/redrive`, { ids: [idText(1)] });
     assert.deepEqual(body, { redriven: 3, notRedriven: [{ id: idText(1), state: "failed" }] });
     http.admin.stubOthers = [];
-    await http.post(`/v1/admin/queues/mail/redrive`, { states: ["failed"] });
+    await http.post(`/v1/queues/mail/redrive`, { states: ["failed"] });
     const sent = http.admin.calls.at(-1)?.at(-1) as { readonly states: unknown };
     assert.deepEqual(sent.states, ["failed"]);
-    const rejected = await http.post(`/v1/admin/queues/mail/redrive`, { states: ["completed"] });
+    const rejected = await http.post(`/v1/queues/mail/redrive`, { states: ["completed"] });
     assertRejected(rejected, 400, "invalid_argument", "states[0]");
   });
 
   test("one queue or all queues can be closed to new tasks and reopened", async () => {
-    const paths = ["queues/mail/close", "queues/mail/open", "close", "open"];
+    const paths = ["queues/mail/close", "queues/mail/open", "tenant/close", "tenant/open"];
     const responses = [];
-    for (const path of paths) responses.push((await http.post(`/v1/admin/${path}`)).body);
+    for (const path of paths) responses.push((await http.post(`/v1/${path}`)).body);
     assert.deepEqual(responses, [
       { closed: true },
       { closed: false },
@@ -188,7 +188,7 @@ describe("admin actions", () => {
   });
 
   test("redrive, purge, pause, resume and cleanup return counts, and are audited", async () => {
-    const queue = "/v1/admin/queues/mail";
+    const queue = "/v1/queues/mail";
     const responses = [
       await http.post(`${queue}/redrive`),
       await http.post(`${queue}/redrive`, { ids: [idText(1)], limit: 5 }),
@@ -196,7 +196,7 @@ describe("admin actions", () => {
       await http.post(`${queue}/purge`, { ids: [idText(2).toUpperCase()] }),
       await http.post(`${queue}/pause`),
       await http.post(`${queue}/resume`, {}),
-      await http.post("/v1/admin/tasks/cleanup", { before: "2026-01-02T03:04:05.678Z", limit: 7 }),
+      await http.post("/v1/tasks/cleanup", { before: "2026-01-02T03:04:05.678Z", limit: 7 }),
     ];
     assert.deepEqual(
       responses.map(({ status, body }) => [status, body]),
@@ -237,8 +237,8 @@ describe("admin actions", () => {
     const path = "/v1/queues/mail";
     const settings = { maxAttempts: 3, startWithinSeconds: 0.5, backoffPolicy: "fixed" };
     const set = await http.send("PUT", path, settings);
-    assert.deepEqual([set.status, set.body], [200, { command: "mail", ...settings }]);
-    assert.deepEqual((await http.get(path)).body, { command: "mail", maxAttempts: 7 });
+    assert.deepEqual([set.status, set.body], [200, { queue: "mail", ...settings }]);
+    assert.deepEqual((await http.get(path)).body, { queue: "mail", maxAttempts: 7 });
     assert.deepEqual(http.admin.calls, [
       ["setQueue", "default", "mail", settings],
       ["queueSettings", "default", "mail"],
@@ -262,7 +262,7 @@ describe("admin actions", () => {
 
   test("a failed action is audited with its code", async () => {
     http.admin.stubAction = () => Promise.reject(new QueueError("overloaded", "too much"));
-    assertRejected(await http.post("/v1/admin/queues/mail/redrive"), 503, "overloaded");
+    assertRejected(await http.post("/v1/queues/mail/redrive"), 503, "overloaded");
     http.admin.stubAction = () => Promise.resolve(3);
     const who = { subject: "anonymous", tenant: "default" };
     assert.deepEqual(audited(), [{ ...who, action: "redrive", queue: "mail", code: "overloaded" }]);
@@ -280,9 +280,7 @@ describe("admin actions", () => {
         });
     });
     const socket = await http.connect();
-    socket.write(
-      "POST /v1/admin/queues/q/redrive HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n",
-    );
+    socket.write("POST /v1/queues/q/redrive HTTP/1.1\r\nhost: a\r\ncontent-length: 0\r\n\r\n");
     await stopped;
     http.admin.stubAction = () => Promise.resolve(3);
   });
@@ -305,8 +303,8 @@ describe("admin actions", () => {
     ["a field for pause", "queues/q/pause", { paused: true }, "paused"],
   ];
   for (const [name, path, body, field] of bad) {
-    test(`5.1-10 rejects ${name} in POST /admin/${path}`, async () => {
-      const response = await http.post(`/v1/admin/${path}`, body);
+    test(`5.1-10 rejects ${name} in POST /${path}`, async () => {
+      const response = await http.post(`/v1/${path}`, body);
       assertRejected(response, 400, "invalid_argument", field);
       assert.deepEqual(http.admin.calls, []);
     });
@@ -315,8 +313,8 @@ describe("admin actions", () => {
   test("5.1-15 rejects invalid names", async () => {
     for (const action of ["redrive", "purge", "pause", "resume"]) {
       const body = action === "purge" ? { states: ["dead"] } : {};
-      const response = await http.post(`/v1/admin/queues/a%2Fb/${action}`, body);
-      assertRejected(response, 400, "invalid_argument", "command");
+      const response = await http.post(`/v1/queues/a%2Fb/${action}`, body);
+      assertRejected(response, 400, "invalid_argument", "queue");
     }
   });
 

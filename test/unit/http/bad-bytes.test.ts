@@ -143,7 +143,7 @@ test(
       socket.write(i % 2 === 0 ? head : head + body);
       return readAll(socket).then(parseRaw);
     });
-    const served = await slow.post("/v1/tasks", { command: "q", payload: 1 });
+    const served = await slow.post("/v1/tasks", { queue: "q", payload: 1 });
     assert.equal(served.status, 202);
     for (const response of await Promise.all(responses)) assertRejected(response, 408, "timeout");
     assert.equal(slow.router.created.length, 1);
@@ -182,7 +182,7 @@ test("5.1-25 half-open connections do not delay a close", withTimeout, async () 
 test("5.1-22 a draining node responds with 503 and Retry-After and disconnects; health checks still work", async () => {
   const draining = await startHttp();
   draining.server.drain();
-  const response = await draining.post("/v1/tasks", { command: "q", payload: 1 });
+  const response = await draining.post("/v1/tasks", { queue: "q", payload: 1 });
   assertRejected(response, 503, "draining");
   assert.equal(response.headers.get("retry-after"), "1");
   assert.equal(response.headers.get("connection"), "close");

@@ -24,132 +24,117 @@ after(async () => {
 /** Invalid bodies for POST /v1/tasks; the queue `never` must stay unused. */
 const createBodies: readonly [row: string, name: string, body: string | object, field?: string][] =
   [
-    ["5.1-01", "malformed JSON", '{"command":"never",'],
+    ["5.1-01", "malformed JSON", '{"queue":"never",'],
     ["5.1-01", "an empty body", ""],
     ["5.1-01", "a list", "[]"],
     ["5.1-01", "a number", "7"],
     ["5.1-01", "null", "null"],
-    ["5.1-10", "an unknown field", { command: "never", payload: 1, colour: "red" }, "colour"],
-    ["5.1-10", "a text for a number", { command: "never", payload: 1, priority: "5" }, "priority"],
-    ["5.1-10", "a number for a text", { command: 5, payload: 1 }, "command"],
-    ["5.1-10", "no command", { payload: 1 }, "command"],
-    ["5.1-10", "no payload", { command: "never" }, "payload"],
-    ["5.1-10", "a null payload", { command: "never", payload: null }, "payload"],
-    ["5.1-10", "a key twice", '{"command":"never","payload":1,"payload":2}', "payload"],
+    ["5.1-10", "an unknown field", { queue: "never", payload: 1, colour: "red" }, "colour"],
+    ["5.1-10", "a text for a number", { queue: "never", payload: 1, priority: "5" }, "priority"],
+    ["5.1-10", "a number for a text", { queue: 5, payload: 1 }, "queue"],
+    ["5.1-10", "no queue", { payload: 1 }, "queue"],
+    ["5.1-10", "no payload", { queue: "never" }, "payload"],
+    ["5.1-10", "a null payload", { queue: "never", payload: null }, "payload"],
+    ["5.1-10", "a key twice", '{"queue":"never","payload":1,"payload":2}', "payload"],
     [
       "5.1-10",
       "a key twice deep inside",
-      '{"command":"never","payload":{"a":[{"b":1,"b":2}]}}',
+      '{"queue":"never","payload":{"a":[{"b":1,"b":2}]}}',
       "payload.a[0].b",
     ],
-    ["5.1-11", "__proto__", '{"command":"never","payload":1,"__proto__":{"x":1}}', "__proto__"],
+    ["5.1-11", "__proto__", '{"queue":"never","payload":1,"__proto__":{"x":1}}', "__proto__"],
     [
       "5.1-11",
       "__proto__ in the payload",
-      '{"command":"never","payload":{"__proto__":{"x":1}}}',
+      '{"queue":"never","payload":{"__proto__":{"x":1}}}',
       "payload.__proto__",
     ],
     [
       "5.1-11",
       "constructor.prototype",
-      '{"command":"never","payload":{"constructor":{"prototype":{}}}}',
+      '{"queue":"never","payload":{"constructor":{"prototype":{}}}}',
       "payload.constructor.prototype",
     ],
     [
       "5.1-12",
       "10,000 levels",
-      `{"command":"never","payload":${"[".repeat(10_000)}${"]".repeat(10_000)}}`,
+      `{"queue":"never","payload":${"[".repeat(10_000)}${"]".repeat(10_000)}}`,
       "payload",
     ],
     [
       "5.1-12",
       "200,000 levels",
-      `{"command":"never","payload":${"[".repeat(200_000)}${"]".repeat(200_000)}}`,
+      `{"queue":"never","payload":${"[".repeat(200_000)}${"]".repeat(200_000)}}`,
       "payload",
     ],
     [
       "5.1-12",
       "65 levels",
-      `{"command":"never","payload":${"[".repeat(65)}${"]".repeat(65)}}`,
+      `{"queue":"never","payload":${"[".repeat(65)}${"]".repeat(65)}}`,
       "payload",
     ],
-    ["5.1-13", "1e400", '{"command":"never","payload":1,"delaySeconds":1e400}', "delaySeconds"],
-    ["5.1-13", "2^53+1", '{"command":"never","payload":1,"priority":9007199254740993}', "priority"],
-    ["5.1-13", "-0", '{"command":"never","payload":1,"priority":-0}', "priority"],
-    ["5.1-13", "1.5 for an integer", { command: "never", payload: 1, priority: 1.5 }, "priority"],
-    [
-      "5.1-13",
-      "a negative number",
-      { command: "never", payload: 1, maxAttempts: -3 },
-      "maxAttempts",
-    ],
-    ["5.1-13", "NaN", '{"command":"never","payload":1,"priority":NaN}'],
-    [
-      "5.1-13",
-      "the text NaN",
-      { command: "never", payload: 1, delaySeconds: "NaN" },
-      "delaySeconds",
-    ],
-    ["5.1-14", "a delay of -1", { command: "never", payload: 1, delaySeconds: -1 }, "delaySeconds"],
+    ["5.1-13", "1e400", '{"queue":"never","payload":1,"delaySeconds":1e400}', "delaySeconds"],
+    ["5.1-13", "2^53+1", '{"queue":"never","payload":1,"priority":9007199254740993}', "priority"],
+    ["5.1-13", "-0", '{"queue":"never","payload":1,"priority":-0}', "priority"],
+    ["5.1-13", "1.5 for an integer", { queue: "never", payload: 1, priority: 1.5 }, "priority"],
+    ["5.1-13", "a negative number", { queue: "never", payload: 1, maxAttempts: -3 }, "maxAttempts"],
+    ["5.1-13", "NaN", '{"queue":"never","payload":1,"priority":NaN}'],
+    ["5.1-13", "the text NaN", { queue: "never", payload: 1, delaySeconds: "NaN" }, "delaySeconds"],
+    ["5.1-14", "a delay of -1", { queue: "never", payload: 1, delaySeconds: -1 }, "delaySeconds"],
     [
       "5.1-14",
       "a delay of 10^12",
-      { command: "never", payload: 1, delaySeconds: 1e12 },
+      { queue: "never", payload: 1, delaySeconds: 1e12 },
       "delaySeconds",
     ],
-    ["5.1-14", "runAt that is no time", { command: "never", payload: 1, runAt: "soon" }, "runAt"],
+    ["5.1-14", "runAt that is no time", { queue: "never", payload: 1, runAt: "soon" }, "runAt"],
     [
       "5.1-14",
       "runAt in the year 0",
-      { command: "never", payload: 1, runAt: "0000-01-01T00:00:00Z" },
+      { queue: "never", payload: 1, runAt: "0000-01-01T00:00:00Z" },
       "runAt",
     ],
     [
       "5.1-14",
       "runAt in the year 275760",
-      { command: "never", payload: 1, runAt: "+275760-09-13T00:00:00Z" },
+      { queue: "never", payload: 1, runAt: "+275760-09-13T00:00:00Z" },
       "runAt",
     ],
     [
       "5.1-14",
       "runAt in the year 9999",
-      { command: "never", payload: 1, runAt: "9999-01-01T00:00:00Z" },
+      { queue: "never", payload: 1, runAt: "9999-01-01T00:00:00Z" },
       "runAt",
     ],
-    ["5.1-14", "maxAttempts 0", { command: "never", payload: 1, maxAttempts: 0 }, "maxAttempts"],
-    [
-      "5.1-14",
-      "maxAttempts 10^9",
-      { command: "never", payload: 1, maxAttempts: 1e9 },
-      "maxAttempts",
-    ],
-    ["5.1-14", "priority -1", { command: "never", payload: 1, priority: -1 }, "priority"],
-    ["5.1-14", "priority 10", { command: "never", payload: 1, priority: 10 }, "priority"],
-    ["5.1-14", 'priority "9"', { command: "never", payload: 1, priority: "9" }, "priority"],
-    ["5.1-15", "an empty name", { command: "", payload: 1 }, "command"],
-    ["5.1-15", "129 characters", { command: "x".repeat(129), payload: 1 }, "command"],
-    ["5.1-15", "a slash", { command: "a/b", payload: 1 }, "command"],
-    ["5.1-15", "NUL", { command: "a\u0000b", payload: 1 }, "command"],
-    ["5.1-15", "%2F", { command: "a%2Fb", payload: 1 }, "command"],
-    ["5.1-15", "U+202E", { command: "a\u202eb", payload: 1 }, "command"],
-    ["5.1-15", "a line end", { command: "a\n", payload: 1 }, "command"],
-    ["5.1-15", "half a surrogate pair", '{"command":"a\\ud800","payload":1}', "command"],
+    ["5.1-14", "maxAttempts 0", { queue: "never", payload: 1, maxAttempts: 0 }, "maxAttempts"],
+    ["5.1-14", "maxAttempts 10^9", { queue: "never", payload: 1, maxAttempts: 1e9 }, "maxAttempts"],
+    ["5.1-14", "priority -1", { queue: "never", payload: 1, priority: -1 }, "priority"],
+    ["5.1-14", "priority 10", { queue: "never", payload: 1, priority: 10 }, "priority"],
+    ["5.1-14", 'priority "9"', { queue: "never", payload: 1, priority: "9" }, "priority"],
+    ["5.1-15", "an empty name", { queue: "", payload: 1 }, "queue"],
+    ["5.1-15", "129 characters", { queue: "x".repeat(129), payload: 1 }, "queue"],
+    ["5.1-15", "a slash", { queue: "a/b", payload: 1 }, "queue"],
+    ["5.1-15", "NUL", { queue: "a\u0000b", payload: 1 }, "queue"],
+    ["5.1-15", "%2F", { queue: "a%2Fb", payload: 1 }, "queue"],
+    ["5.1-15", "U+202E", { queue: "a\u202eb", payload: 1 }, "queue"],
+    ["5.1-15", "a line end", { queue: "a\n", payload: 1 }, "queue"],
+    ["5.1-15", "half a surrogate pair", '{"queue":"a\\ud800","payload":1}', "queue"],
     [
       "5.1-17",
       "an empty key",
-      { command: "never", payload: 1, idempotencyKey: "" },
+      { queue: "never", payload: 1, idempotencyKey: "" },
       "idempotencyKey",
     ],
     [
       "5.1-17",
       "a key of 257 bytes",
-      { command: "never", payload: 1, idempotencyKey: "x".repeat(257) },
+      { queue: "never", payload: 1, idempotencyKey: "x".repeat(257) },
       "idempotencyKey",
     ],
     [
       "5.1-17",
       "a key of 256 characters and 512 bytes",
-      { command: "never", payload: 1, idempotencyKey: "é".repeat(256) },
+      { queue: "never", payload: 1, idempotencyKey: "é".repeat(256) },
       "idempotencyKey",
     ],
   ];
@@ -161,15 +146,15 @@ for (const [row, name, body, field] of createBodies) {
 }
 
 test("5.1-15 invalid UTF-8 gets 400", async () => {
-  const body = Buffer.from('{"command":"a\xff","payload":1}', "latin1");
+  const body = Buffer.from('{"queue":"a\xff","payload":1}', "latin1");
   const head = `POST /v1/tasks HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\nConnection: close\r\nContent-Length: ${body.length}\r\n\r\n`;
   const response = await http.raw(Buffer.concat([Buffer.from(head), body]));
   assertRejected(response, 400, "invalid_argument");
 });
 
 test("5.1-15 names of 128 characters, in upper or lower case, are accepted", async () => {
-  const command = `Aa.9_:-${"x".repeat(121)}`;
-  assert.equal((await http.post("/v1/tasks", { command, payload: 1 })).body["command"], command);
+  const queue = `Aa.9_:-${"x".repeat(121)}`;
+  assert.equal((await http.post("/v1/tasks", { queue, payload: 1 })).body["queue"], queue);
 });
 
 const workerBodies: readonly [
@@ -186,20 +171,14 @@ const workerBodies: readonly [
   ["5.1-14", "a count of 0", "/tasks/claim/batch", { count: 0 }, "count"],
   ["5.1-14", "a count of 1,001", "/tasks/claim/batch", { count: 1001 }, "count"],
   ["5.1-10", "a count for one claim", "/tasks/claim", { count: 2 }, "count"],
-  ["5.1-10", "commands that are no list", "/tasks/claim", { commands: "mail" }, "commands"],
-  [
-    "5.1-15",
-    "a bad queue among good ones",
-    "/tasks/claim",
-    { commands: ["a", "b/c"] },
-    "commands[1]",
-  ],
+  ["5.1-10", "queues that are no list", "/tasks/claim", { queues: "mail" }, "queues"],
+  ["5.1-15", "a bad queue among good ones", "/tasks/claim", { queues: ["a", "b/c"] }, "queues[1]"],
   [
     "5.1-10",
     "257 queues",
     "/tasks/claim",
-    { commands: Array.from({ length: 257 }, () => "q") },
-    "commands",
+    { queues: Array.from({ length: 257 }, () => "q") },
+    "queues",
   ],
   ["5.1-10", "an empty worker id", "/tasks/claim", { workerId: "" }, "workerId"],
   [
@@ -233,21 +212,15 @@ const workerBodies: readonly [
     "leaseToken",
   ],
   ["5.1-14", "a nack delay of -1", `/tasks/${id}/nack`, { delaySeconds: -1 }, "delaySeconds"],
-  [
-    "5.1-10",
-    "a reason of 5,000 bytes",
-    `/tasks/${id}/nack`,
-    { reason: "é".repeat(2500) },
-    "reason",
-  ],
+  ["5.1-10", "an error of 5,000 bytes", `/tasks/${id}/nack`, { error: "é".repeat(2500) }, "error"],
   ["5.1-01", "no body for a result", `/tasks/${id}/result`, ""],
-  ["5.1-10", "an unknown status", `/tasks/${id}/result`, { status: "DONE" }, "status"],
-  ["5.1-10", "FAILED without an error", `/tasks/${id}/result`, { status: "FAILED" }, "error"],
+  ["5.1-10", "an unknown state", `/tasks/${id}/result`, { state: "DONE" }, "state"],
+  ["5.1-10", "FAILED without an error", `/tasks/${id}/result`, { state: "failed" }, "error"],
   [
     "5.1-10",
     "COMPLETED with an error",
     `/tasks/${id}/result`,
-    { status: "COMPLETED", error: "x" },
+    { state: "completed", error: "x" },
     "error",
   ],
   ["5.1-18", "no results", "/tasks/batch/results", { results: [] }, "results"],
@@ -276,7 +249,7 @@ for (const [row, name, path, body, field] of workerBodies) {
 }
 
 test("5.1-02 a missing or wrong Content-Type gets 415 and reaches no handler", async () => {
-  const body = '{"command":"never","payload":1}';
+  const body = '{"queue":"never","payload":1}';
   const before_ = http.router.created.length;
   for (const type of [
     "text/plain",
@@ -299,7 +272,7 @@ test("5.1-02 a missing or wrong Content-Type gets 415 and reaches no handler", a
 });
 
 test("5.1-03 no spelling of Content-Type bypasses validation", async () => {
-  const bad = '{"command":"never","payload":1,"colour":"red"}';
+  const bad = '{"queue":"never","payload":1,"colour":"red"}';
   const types = [
     "application/json\t;a",
     "application/JSON ;",
@@ -322,7 +295,7 @@ test("5.1-03 no spelling of Content-Type bypasses validation", async () => {
 });
 
 test("5.1-04 a Content-Encoding gets 415, except identity", async () => {
-  const body = { command: "q", payload: 1 };
+  const body = { queue: "q", payload: 1 };
   for (const encoding of ["gzip", "br", "deflate", "gzip, identity"]) {
     const response = await http.post("/v1/tasks", body, { "content-encoding": encoding });
     assertRejected(response, 415, "unsupported_media_type");
@@ -335,12 +308,12 @@ test("5.1-04 a Content-Encoding gets 415, except identity", async () => {
 
 test("5.1-05 a payload over its limit gets 413, even if the body is within its own limit", async () => {
   const payload = "x".repeat(1024 * 1024);
-  const response = await http.post("/v1/tasks", { command: "never", payload });
+  const response = await http.post("/v1/tasks", { queue: "never", payload });
   assertRejected(response, 413, "payload_too_large", "payload");
-  const fits = await http.post("/v1/tasks", { command: "q", payload: payload.slice(2) });
+  const fits = await http.post("/v1/tasks", { queue: "q", payload: payload.slice(2) });
   assert.equal(fits.status, 202);
   const result = await http.post(`/v1/tasks/${id}/result`, {
-    status: "COMPLETED",
+    state: "completed",
     result: payload,
   });
   assertRejected(result, 413, "payload_too_large", "result");
@@ -440,7 +413,7 @@ test("5.1-16 all invalid ids get the same 404", async () => {
 });
 
 test("5.1-17 keys in the header: empty, too long, not ASCII, twice", async () => {
-  const body = '{"command":"never","payload":1}';
+  const body = '{"queue":"never","payload":1}';
   const send = (lines: string) =>
     http.raw(
       Buffer.from(
@@ -458,7 +431,7 @@ test("5.1-17 keys in the header: empty, too long, not ASCII, twice", async () =>
   }
   const forBatch = await http.post(
     "/v1/tasks/batch",
-    { tasks: [{ command: "q", payload: 1 }] },
+    { tasks: [{ queue: "q", payload: 1 }] },
     { "idempotency-key": "k" },
   );
   assertRejected(forBatch, 400, "invalid_argument", "Idempotency-Key");
@@ -483,7 +456,7 @@ const fromRouter: readonly [
 for (const [row, code, status, retryAfter] of fromRouter) {
   test(`${row} ${code} produces status ${status}`, async () => {
     http.router.stubCreate = () => ({ error: new QueueError(code, "because") });
-    const response = await http.post("/v1/tasks", { command: "q", payload: 1 });
+    const response = await http.post("/v1/tasks", { queue: "q", payload: 1 });
     http.router.stubCreate = () => ({});
     assertRejected(response, status, code);
     assert.equal(response.headers.get("retry-after"), retryAfter);
@@ -492,7 +465,7 @@ for (const [row, code, status, retryAfter] of fromRouter) {
 
 for (const what of ["heartbeat", "abandon", "nack", "result"]) {
   test(`5.1-19 ${what}: a lost lease is 409, an unknown task 404, and the router gets the token`, async () => {
-    const body = what === "result" ? { status: "COMPLETED" } : {};
+    const body = what === "result" ? { state: "completed" } : {};
     for (const [code, status] of [
       ["lease_lost", 409],
       ["not_found", 404],
@@ -517,7 +490,7 @@ test("5.1-23 a write on a follower is redirected to the configured address, what
   http.router.stubCreate = () => ({
     error: new QueueError("not_leader", "not leader", { leader }),
   });
-  const body = '{"command":"q","payload":1}';
+  const body = '{"queue":"q","payload":1}';
   const response = await http.raw(
     `POST /v1/tasks HTTP/1.1\r\nHost: evil.test\r\nX-Forwarded-Host: evil.test\r\nConnection: close\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`,
   );

@@ -25,7 +25,7 @@ function textOf(length: number): string {
 
 async function createInPieces(length: number, pieces: number, chunked: boolean): Promise<void> {
   const payload = textOf(length);
-  const body = JSON.stringify({ command: "q", payload });
+  const body = JSON.stringify({ queue: "q", payload });
   const socket = await http.connect();
   const response = readAll(socket);
   const size = chunked ? "Transfer-Encoding: chunked" : `Content-Length: ${body.length}`;
@@ -78,7 +78,7 @@ test(
       }
     });
     await enough;
-    assert.equal((await http.post("/v1/tasks", { command: "q", payload: 1 })).status, 202);
+    assert.equal((await http.post("/v1/tasks", { queue: "q", payload: 1 })).status, 202);
     await createInPieces(500_000, 10, false);
     for (const socket of sockets) socket.destroy();
     const all = await Promise.all(responses);

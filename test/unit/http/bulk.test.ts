@@ -10,17 +10,17 @@ before(async () => {
 });
 after(closeAll);
 
-const change = (body: object) => http.post("/v1/admin/tasks/change", body);
+const change = (body: object) => http.post("/v1/tasks/change", body);
 
 test("tasks are counted with the filters of a list", async () => {
   const filter = {
-    command: "mail",
+    queue: "mail",
     state: "dead",
     tag: "a",
     text: "b",
     from: "2026-01-01T00:00:00Z",
   };
-  const { status, body } = await http.post("/v1/admin/tasks/count", filter);
+  const { status, body } = await http.post("/v1/tasks/count", filter);
   assert.deepEqual([status, body], [200, { count: 7, isExact: true }]);
   assert.deepEqual(http.bulk.filters, [
     {
@@ -35,11 +35,11 @@ test("tasks are counted with the filters of a list", async () => {
 
 test("a change continues from its cursor, and each step is audited", async () => {
   http.bulk.next = Buffer.of(1, 2);
-  const first = await change({ action: "cancel", command: "mail" });
+  const first = await change({ action: "cancel", queue: "mail" });
   assert.equal(first.body["changed"], 3);
   const cursor = String(first.body["cursor"]);
   http.bulk.next = null;
-  const last = await change({ action: "cancel", command: "mail", cursor });
+  const last = await change({ action: "cancel", queue: "mail", cursor });
   assert.deepEqual(last.body, { changed: 3 });
   const [one, two] = http.bulk.steps;
   assert.deepEqual(one?.filter.states, ["delayed", "ready", "leased"]);
@@ -49,7 +49,7 @@ test("a change continues from its cursor, and each step is audited", async () =>
     lines.map(({ action, queue, changed, cursor: reported }) => [action, queue, changed, reported]),
     Array(2).fill(["cancel tasks", "mail", 3, undefined]),
   );
-  const other = await change({ action: "cancel", command: "sms", cursor });
+  const other = await change({ action: "cancel", queue: "sms", cursor });
   assertRejected(other, 400, "invalid_argument", "cursor");
 });
 
@@ -73,7 +73,7 @@ test("each action requires its own fields and rejects those of other actions", a
     ["runAt", { action: "run-at" }],
     ["runAt", { action: "cancel", runAt }],
     ["runAt", { action: "run-at", runAt: "soon" }],
-    ["state", { action: "delete", command: "mail" }],
+    ["state", { action: "delete", queue: "mail" }],
     ["ids[0]", { action: "delete", ids: ["x"] }],
     ["limit", { action: "cancel", limit: 1001 }],
     ["priority", { action: "cancel", priority: 1 }],

@@ -28,15 +28,15 @@ test("codeQ's clients get 404 until a task has a result", async () => {
 });
 
 test("a batch that must be retried completely is rejected as a whole", async () => {
-  const item = { command: "q", payload: 1 };
+  const item = { queue: "q", payload: 1 };
   const reject = (code: "no_leader" | "not_found") => () => ({
     error: new QueueError(code, "t", { retryAfterSeconds: 1 }),
   });
   http.router.stubCreate = reject("no_leader");
   http.router.stubSettle = reject("no_leader");
-  const result = { taskId: id, status: "COMPLETED" };
+  const result = { taskId: id, state: "completed" };
   const batches: readonly [string, object][] = [
-    ["/v1/tasks/batch", { tasks: [item, item, { command: "no name" }] }],
+    ["/v1/tasks/batch", { tasks: [item, item, { queue: "no name" }] }],
     ["/v1/tasks/batch/results", { results: [result, result] }],
   ];
   for (const [path, body] of batches) {
@@ -61,27 +61,39 @@ test("an admin sees webhook deliveries as a queue, and reads one by its ID", asy
       : Promise.reject(new QueueError("not_found", "no such task"));
   assert.equal((await http.get(`/v1/tasks/${idText(1)}`)).status, 200);
   http.router.stubTask = stubTask;
-  assert.equal((await http.post("/v1/admin/queues/$webhook/pause", {})).status, 200);
+  assert.equal((await http.post("/v1/queues/$webhook/pause", {})).status, 200);
   assert.deepEqual(http.admin.calls.at(-1)?.slice(0, 3), ["pause", "$", "default"]);
-  const create = { command: "$webhook", payload: 1 };
+  const create = { queue: "$webhook", payload: 1 };
   assert.equal((await http.post("/v1/tasks", create)).status, 400);
 });
 
 test("a task is read by its idempotency key", async () => {
   const key = "order/7 é&";
-  const response = await http.get(`/v1/tasks/by-key?key=${encodeURIComponent(key)}`);
+  const response = await http.get(
+    `/v1/tasks/by-idempotency-key?idempotencyKey=${encodeURIComponent(key)}`,
+  );
   assert.equal(response.status, 200);
   const hex = keyedTaskId("default", key).toString("hex");
   assert.equal(http.router.reads.at(-1)?.id.replaceAll("-", ""), hex);
   await http.get("/v1/codeq/tasks/by-key?key=a&consistency=stale");
   assert.equal(http.router.reads.at(-1)?.consistency, "stale");
-  for (const query of ["", "?key=", "?key=a&key=b", `?key=${"x".repeat(257)}`]) {
-    assertRejected(await http.get(`/v1/tasks/by-key${query}`), 400, "invalid_argument", "key");
+  for (const query of [
+    "",
+    "?idempotencyKey=",
+    "?idempotencyKey=a&idempotencyKey=b",
+    `?idempotencyKey=${"x".repeat(257)}`,
+  ]) {
+    assertRejected(
+      await http.get(`/v1/tasks/by-idempotency-key${query}`),
+      400,
+      "invalid_argument",
+      "idempotencyKey",
+    );
   }
 });
 
 test("lists and queues accept a read consistency", async () => {
-  for (const path of ["/v1/tasks", "/v1/admin/queues", "/v1/admin/queues/q"]) {
+  for (const path of ["/v1/tasks", "/v1/queues", "/v1/queues/q/stats"]) {
     assert.equal((await http.get(`${path}?consistency=stale`)).status, 200);
     const wrong = await http.get(`${path}?consistency=best`);
     assertRejected(wrong, 400, "invalid_argument", "consistency");

@@ -16,18 +16,16 @@ after(closeAll);
 const lastCreated = () => http.router.created.at(-1);
 
 test("a create returns 202 with the task and its exact payload", async () => {
-  const text =
-    '{"command":"mail","payload":{"n": 1.0,"big":9007199254740993,"é":"ü"},"priority":3}';
+  const text = '{"queue":"mail","payload":{"n": 1.0,"big":9007199254740993,"é":"ü"},"priority":3}';
   const response = await http.post("/v1/tasks", text);
   assert.equal(response.status, 202);
   const id = String(response.body["id"]);
   assert.deepEqual(response.body, {
     id,
-    command: "mail",
+    queue: "mail",
     payload: { n: 1, big: Number("9007199254740993"), é: "ü" },
     priority: 3,
     state: "ready",
-    status: "PENDING",
     attempts: 0,
     maxAttempts: 5,
     tenantId: "default",
@@ -40,7 +38,7 @@ test("a create returns 202 with the task and its exact payload", async () => {
 
 test("all fields reach the router, in the router's units", async () => {
   await http.post("/v1/tasks", {
-    command: "q",
+    queue: "q",
     payload: "x",
     priority: 9,
     maxAttempts: 1000,
@@ -67,7 +65,7 @@ test("all fields reach the router, in the router's units", async () => {
 });
 
 test("tasks have the same fields in batches, in lists and alone", async () => {
-  const task = { command: "q", payload: 1, tags: ["a", "b"], timeLimitSeconds: 1.5 };
+  const task = { queue: "q", payload: 1, tags: ["a", "b"], timeLimitSeconds: 1.5 };
   const response = await http.post("/v1/tasks/batch", { tasks: [task] });
   assert.deepEqual(
     lastCreated()?.task.metadata,
@@ -79,7 +77,7 @@ test("tasks have the same fields in batches, in lists and alone", async () => {
 test("a delayed task is shown as delayed, with its time", async () => {
   http.router.stubCreate = () => ({ runAtMs: nowMs + 5000 });
   const runAt = new Date(Date.now() + 60_000).toISOString();
-  const response = await http.post("/v1/tasks", { command: "q", payload: 1, runAt });
+  const response = await http.post("/v1/tasks", { queue: "q", payload: 1, runAt });
   http.router.stubCreate = () => ({});
   assert.equal(lastCreated()?.task.runAtMs, Date.parse(runAt));
   assert.equal(response.body["state"], "delayed");
@@ -92,7 +90,7 @@ test("a repeated create returns 202 with the task's current state", async () => 
     Promise.resolve(taskView({ tenant, id, state: "completed", attempts: 2 }));
   const response = await http.post(
     "/v1/tasks",
-    { command: "q", payload: 1 },
+    { queue: "q", payload: 1 },
     { "idempotency-key": "k" },
   );
   http.router.stubCreate = () => ({});
@@ -100,11 +98,11 @@ test("a repeated create returns 202 with the task's current state", async () => 
   assert.equal(lastCreated()?.task.idempotencyKey, "k");
   assert.equal(response.body["duplicate"], true);
   assert.equal(response.body["state"], "completed");
-  assert.equal(response.body["status"], "COMPLETED");
+  assert.equal(response.body["state"], "completed");
 });
 
 test("the header and the field may carry the same key, but not different ones", async () => {
-  const body = { command: "q", payload: 1, idempotencyKey: "k" };
+  const body = { queue: "q", payload: 1, idempotencyKey: "k" };
   assert.equal((await http.post("/v1/tasks", body, { "idempotency-key": "k" })).status, 202);
   const differing = await http.post("/v1/tasks", body, { "idempotency-key": "l" });
   assertRejected(differing, 400, "invalid_argument", "idempotencyKey");
@@ -152,10 +150,10 @@ test("a batch reports each item in order: created, duplicate, invalid, rejected 
   http.router.stubTask = (tenant, id) => Promise.resolve(taskView({ tenant, id, state: "leased" }));
   const response = await http.post("/v1/tasks/batch", {
     tasks: [
-      { command: "q", payload: 1 },
-      { command: "q", payload: 2, idempotencyKey: "k" },
-      { command: "q", payload: 3, priority: 10 },
-      { command: "q", payload: 4 },
+      { queue: "q", payload: 1 },
+      { queue: "q", payload: 2, idempotencyKey: "k" },
+      { queue: "q", payload: 3, priority: 10 },
+      { queue: "q", payload: 4 },
       "no object",
     ],
   });
@@ -178,8 +176,8 @@ test("a batch reports each item in order: created, duplicate, invalid, rejected 
 test("one item with a payload over the limit does not affect the rest of the batch", async () => {
   const small = await startHttp({ payloadBytes: 100 });
   const tasks = [
-    { command: "q", payload: "x".repeat(200) },
-    { command: "q", payload: "y" },
+    { queue: "q", payload: "x".repeat(200) },
+    { queue: "q", payload: "y" },
   ];
   const response = await small.post("/v1/tasks/batch", { tasks });
   const results = response.body["results"] as Record<string, unknown>[];
@@ -189,7 +187,7 @@ test("one item with a payload over the limit does not affect the rest of the bat
 });
 
 test("ids are UUIDs in lower case", async () => {
-  const response = await http.post("/v1/tasks", { command: "q", payload: 1 });
+  const response = await http.post("/v1/tasks", { queue: "q", payload: 1 });
   assert.match(String(response.body["id"]), /^018f0000-0000-7000-8000-[0-9a-f]{12}$/u);
   assert.equal(idText(1).length, 36);
 });
@@ -197,7 +195,7 @@ test("ids are UUIDs in lower case", async () => {
 test("a task without its own trace context inherits the request's", async () => {
   const traceparent = `00-${"a".repeat(32)}-${"b".repeat(16)}-01`;
   const headers = { traceparent, tracestate: "k=v" };
-  const body = { command: "q", payload: 1 };
+  const body = { queue: "q", payload: 1 };
   const extrasAfter = async (task: object, sent: Record<string, string>) => {
     await http.post("/v1/tasks", task, sent);
     return lastCreated()?.task.metadata;

@@ -81,7 +81,7 @@ describe("GET /v1/identity", () => {
       tenantId: "acme",
       subject: "both",
       roles: ["producer", "worker"],
-      eventTypes: ["mail", "sms"],
+      queues: ["mail", "sms"],
     });
     assert.deepEqual((await send("boss"))["roles"], ["admin", "operator", "monitor"]);
     assert.deepEqual((await send("scraper"))["roles"], ["monitor"]);

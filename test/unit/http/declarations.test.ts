@@ -56,7 +56,7 @@ test("a path parameter needs a declaration, and a stored object needs its lookup
 test("a route that names no object must say what it does for a restricted token", () => {
   // @ts-expect-error `queues` is missing.
   assert.throws(() => routeFactory(routeTags.tasks)(base), /declares `queues`/u);
-  const optional = strictObject({ command: Type.Optional(apiField.queue("A queue")) });
+  const optional = strictObject({ queue: Type.Optional(apiField.queue("A queue")) });
   assert.throws(() => declare({ queues: "named", body: optional }), /declares `queues`/u);
 });
 
@@ -90,7 +90,8 @@ test("the documentation lists exactly the declared fields of each kind", () => {
     }
   }
   for (const [name, one] of Object.values(grpcFields).flatMap((all) => Object.entries(all))) {
-    add(typeof one === "string" ? one : one[0], name);
+    // The wire keeps codeQ's name for a queue.
+    add(typeof one === "string" ? one : one[0], name.replace("command", "queue"));
   }
   const page = new URL("../../../src/docs/operations/authentication.md", import.meta.url);
   const [, table = ""] = /\| Kind \| Fields \|(.*?)\n\n/su.exec(readFileSync(page, "utf8")) ?? [];

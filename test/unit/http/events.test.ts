@@ -31,8 +31,8 @@ test("a task's events carry its state, its progress and an ID to resume from", a
   assert.deepEqual([retry, gone], ["retry: 1000", "event: gone\nid: \ndata: {}"]);
   const [event, id, data = ""] = task.split("\n");
   assert.deepEqual([event, id], ["event: task", "id: 1.a"]);
-  const { progress, progressText, command, payload } = JSON.parse(data.slice(6));
-  assert.deepEqual([progress, progressText, command, payload], [0.5, "half", "mail", undefined]);
+  const { progress, progressText, queue, payload } = JSON.parse(data.slice(6));
+  assert.deepEqual([progress, progressText, queue, payload], [0.5, "half", "mail", undefined]);
   assert.equal(http.live.listeners.size, 0);
 });
 
@@ -41,13 +41,13 @@ test("queue events require an admin and can be filtered by queue", async () => {
     tell({ kind: "lost" }, "e-1");
     tell({ kind: "queue", queue: queueView(queue ?? "all") }, "e-2");
   };
-  const { text } = await http.get("/v1/admin/events?seconds=0&command=mail", headers);
+  const { text } = await http.get("/v1/admin/events?seconds=0&queue=mail", headers);
   assert.match(
     text,
-    /event: lost\nid: e-1\ndata: \{\}\n\nevent: queue\nid: e-2\ndata: \{"command":"mail"/u,
+    /event: lost\nid: e-1\ndata: \{\}\n\nevent: queue\nid: e-2\ndata: \{"queue":"mail"/u,
   );
   for (const [query, field] of [
-    ["command=a/b", "command"],
+    ["queue=a/b", "queue"],
     ["after=%0A", "after"],
     ["seconds=-1", "seconds"],
     ["colour=1", "colour"],
@@ -64,7 +64,7 @@ test("a link grants access to its task, or only to its progress, until it expire
     assert.equal(response.status, 201, response.text);
     return String(response.body["link"]);
   };
-  const [whole, progress] = [await linkTo({}), await linkTo({ seconds: 60, shows: "progress" })];
+  const [whole, progress] = [await linkTo({}), await linkTo({ seconds: 60, scope: "progress" })];
   const send = (route: string, link: string) => http.get(`/v1/tasks/${route}link=${link}`);
   const statuses = async (link: string) => [
     (await send(`${idText(1)}?`, link)).status,

@@ -25,7 +25,7 @@ const requests = [
   ["GET", path],
   ["GET", `${path}/result`],
   ["POST", `${path}/cancel`, {}],
-  ["POST", "/v1/tasks/unique", { command: "mail", payload: 1, uniqueKey: "u" }],
+  ["POST", "/v1/tasks/unique", { queue: "mail", payload: 1, uniqueKey: "u" }],
 ] as const;
 
 for (const [method, url, body] of requests) {

@@ -32,7 +32,7 @@ class Node {
   /** Starts the requests at the same instant. @param name - the value of any path parameter */
   async race(...requests: readonly Request[]): Promise<Reply[]> {
     const exchanges: Exchange[] = requests.map(([who, route, name = "", body = {}]) => {
-      const params = { command: name, name, key: name, id: name };
+      const params = { queue: name, name, id: name };
       return this.product.send({ route, params, body }, who);
     });
     await this.product.loop.runUntil(() => exchanges.every(({ response }) => response !== null));
@@ -50,8 +50,8 @@ class Node {
   }
 }
 
-const yearly = (command: string) => ({ command, payload: 1, cron: "0 0 1 1 *" });
-const step = (command: string) => ({ name: command, command, payload: 1 });
+const yearly = (queue: string) => ({ queue, payload: 1, cron: "0 0 1 1 *" });
+const step = (queue: string) => ({ name: queue, queue, payload: 1 });
 
 for (const shards of [1, 4]) {
   describe(`a restricted token, with ${shards} shards,`, () => {
@@ -96,13 +96,13 @@ for (const shards of [1, 4]) {
 
     for (const action of ["cancel", "redrive"]) {
       test(`cannot ${action} a workflow while it gains a task in another queue`, async () => {
-        await node.ok(guest, "POST /workflows", "", { key: action, tasks: [step("own")] });
+        await node.ok(guest, "POST /workflows", "", { id: action, tasks: [step("own")] });
         const [, attempt] = await node.race(
-          [owner, "POST /workflows/:key/tasks", action, { tasks: [step("other")] }],
-          [guest, `POST /workflows/:key/${action}`, action],
+          [owner, "POST /workflows/:id/tasks", action, { tasks: [step("other")] }],
+          [guest, `POST /workflows/:id/${action}`, action],
         );
         assert.equal(attempt?.status, 404);
-        assert.equal((await node.ok(owner, "GET /workflows/:key", action))["state"], "active");
+        assert.equal((await node.ok(owner, "GET /workflows/:id", action))["state"], "active");
       });
     }
 
@@ -110,15 +110,15 @@ for (const shards of [1, 4]) {
       await node.ok(guest, "PUT /schedules/:name", "mine", yearly("own"));
       await node.ok(guest, "POST /schedules/:name/run", "mine");
       await node.ok(guest, "DELETE /schedules/:name", "mine");
-      await node.ok(guest, "POST /workflows", "", { key: "mine", tasks: [step("own")] });
-      await node.ok(guest, "POST /workflows/:key/cancel", "mine");
-      const terms = { callbackUrl: "https://worker.example/", eventTypes: ["own-dead"] };
+      await node.ok(guest, "POST /workflows", "", { id: "mine", tasks: [step("own")] });
+      await node.ok(guest, "POST /workflows/:id/cancel", "mine");
+      const terms = { callbackUrl: "https://worker.example/", queues: ["own-dead"] };
       const { subscriptionId } = await node.ok(guest, "POST /workers/subscriptions", "", terms);
       await node.ok(guest, "DELETE /workers/subscriptions/:id", String(subscriptionId));
     });
 
     const fixed = { limits: ["shared"], copyTo: ["audit"], deadLetterQueue: "other" };
-    const setQueue = "PUT /queues/:command";
+    const setQueue = "PUT /queues/:queue";
 
     test("edits its queue, but keeps the limits and the other queues that an admin set", async () => {
       await node.ok(owner, setQueue, "own", fixed);
@@ -152,14 +152,14 @@ for (const shards of [1, 4]) {
     });
 
     test("reaches neither a shared limit nor another dead-letter queue through a topic", async () => {
-      const setTopic = "PUT /admin/topics/:command";
+      const setTopic = "PUT /admin/topics/:queue";
       const policy = { priorityTiers: [0], maxAttempts: 2, deadLetterTopicRef: "own-dead" };
       const attempts = async () => {
-        const params = { command: "own" };
+        const params = { queue: "own" };
         const query = { deletionPolicy: "Delete" };
         const { status } = await node.send(guest, setTopic, "own", { ...policy, maxConsumers: 1 });
         const removal = node.product.send(
-          { route: "DELETE /admin/topics/:command", params, query },
+          { route: "DELETE /admin/topics/:queue", params, query },
           guest,
         );
         await node.product.loop.runUntil(() => removal.response !== null);
@@ -189,20 +189,20 @@ for (const shards of [1, 4]) {
       });
       // No call is attempted while the queue of deliveries is paused.
       const deliveries = { ...owner, tenant: systemTenant };
-      await node.ok(owner, "POST /admin/queues/:command/pause", "$webhook");
+      await node.ok(owner, "POST /queues/:queue/pause", "$webhook");
       const task = {
-        command: "own-dead",
+        queue: "own-dead",
         payload: 1,
         maxAttempts: 1,
         webhook: "https://guest.example/",
       };
       await node.ok(guest, "POST /tasks", "", task);
       for (const queue of ["own-dead", "copies", "letters"]) {
-        const claim = { commands: [queue], waitSeconds: 5 };
+        const claim = { queues: [queue], waitSeconds: 5 };
         const { id } = await node.ok(owner, "POST /tasks/claim", "", claim);
         await node.ok(owner, "POST /tasks/:id/nack", String(id));
       }
-      const { count } = await node.ok(deliveries, "POST /admin/tasks/count", "", {});
+      const { count } = await node.ok(deliveries, "POST /tasks/count", "", {});
       assert.equal(count, 1);
     });
   });
@@ -219,12 +219,8 @@ test("below the feature level, another queue's schedule is still not found", asy
 test("the queue of webhook deliveries is called $webhook in responses", async () => {
   const node = new Node(1);
   await node.product.start();
-  for (const route of [
-    "PUT /queues/:command",
-    "GET /queues/:command",
-    "GET /admin/queues/:command",
-  ]) {
-    assert.equal((await node.ok(owner, route, "$webhook"))["command"], "$webhook", route);
+  for (const route of ["PUT /queues/:queue", "GET /queues/:queue", "GET /queues/:queue/stats"]) {
+    assert.equal((await node.ok(owner, route, "$webhook"))["queue"], "$webhook", route);
   }
 });
 

@@ -63,9 +63,9 @@ describe("limits", () => {
   test("accept an override for one key", async () => {
     const path = "/v1/limits/api/keys/ann%40example.org";
     const set = await harness.send("PUT", path, { concurrency: 0, forSeconds: 60 });
-    assert.equal(set.body["key"], "ann@example.org");
+    assert.equal(set.body["fairnessKey"], "ann@example.org");
     assert.equal(set.body["concurrency"], 0);
-    assert.ok(set.body["until"]);
-    assert.equal((await harness.send("DELETE", path)).body["until"], undefined);
+    assert.ok(set.body["expiresAt"]);
+    assert.equal((await harness.send("DELETE", path)).body["expiresAt"], undefined);
   });
 });

@@ -83,7 +83,7 @@ test("null for a required field is an error that names it", async () => {
   for (const { method, path, schema, example } of requests) {
     for (const [field, body] of withRequiredNull(schema, example)) {
       // A notification may have any payload.
-      if (field === "payload" && path.endsWith("/notices")) continue;
+      if (field === "payload" && path.endsWith("/notifications")) continue;
       const { text } = await http.send(method, `/v1${path}`, body);
       assert.ok(text.includes(`"error":"${field} is required`), `${path} ${field}: ${text}`);
     }
@@ -103,23 +103,23 @@ test("the document allows null for exactly the optional fields", () => {
 
 test("null is dropped from artifacts and from large batches", async () => {
   const artifacts = [{ name: "a", url: "https://example.org/a", contentBase64: null }];
-  const item = { taskId: taskView().id, status: "COMPLETED", result: null, error: null, artifacts };
+  const item = { taskId: taskView().id, state: "completed", result: null, error: null, artifacts };
   const { text } = await http.post("/v1/tasks/batch/results", { results: Array(200).fill(item) });
   const stored = '"artifacts":[{"name":"a","url":"https://example.org/a"}]';
   assert.equal(text.split(stored).length, 201, text.slice(0, 300));
 });
 
 test("null is a value for a result", async () => {
-  const body = { status: "COMPLETED", result: null, error: null };
+  const body = { state: "completed", result: null, error: null };
   assert.match((await http.post(`/v1/tasks/${taskView().id}/result`, body)).text, /"result":null/u);
 });
 
 test("null does not hide a repeated or an unknown field, and stands for an empty body", async () => {
-  const twice = '{"command":"q","payload":1,"priority":null,"priority":3}';
+  const twice = '{"queue":"q","payload":1,"priority":null,"priority":3}';
   assertRejected(await http.post("/v1/tasks", twice), 400, "invalid_argument", "priority");
-  const unknown = { command: "q", payload: 1, prio: null };
+  const unknown = { queue: "q", payload: 1, prio: null };
   assertRejected(await http.post("/v1/tasks", unknown), 400, "invalid_argument", "prio");
-  assert.equal((await http.post("/v1/admin/queues/q/pause", "null")).status, 200);
+  assert.equal((await http.post("/v1/queues/q/pause", "null")).status, 200);
 });
 
 test("the SDK ignores options that are null, and leaves payloads alone", async () => {

@@ -25,9 +25,9 @@ test("the overview reports problems, the backlog and the most failing queues", a
     dead: 6,
     createdPerSecond: 7.5,
     settledPerSecond: 8,
-    oldest: { command: "mail", ageMs: 9 },
-    failing: [{ command: "mail", failedPerMinute: 1.5 }],
-    unserved: [{ command: "mail", ready: 3, ageMs: 60_000 }],
+    oldest: { queue: "mail", ageMs: 9 },
+    failing: [{ queue: "mail", failedPerMinute: 1.5 }],
+    unserved: [{ queue: "mail", ready: 3, ageMs: 60_000 }],
     leader: "n1",
     disks: [{ node: "n1", freeBytes: 10, totalBytes: 20 }],
   });
@@ -37,16 +37,16 @@ test("the load history is returned in columns, for all queues or for one", async
   const all = await http.get("/v1/admin/history");
   assert.deepEqual((all.body["columns"] as string[]).slice(0, 2), ["atMs", "createdPerSecond"]);
   assert.deepEqual(all.body["samples"], [[1_000, 2, 2.35, 3, 4, 0, 0]]);
-  const one = await http.get("/v1/admin/history?command=mail");
+  const one = await http.get("/v1/admin/history?queue=mail");
   assert.deepEqual(one.body["samples"], [[1_000, 1, 2.35, 3, 4, 0, 0]]);
-  assertRejected(await http.get("/v1/admin/history?queue=mail"), 400, "invalid_argument", "queue");
+  assertRejected(await http.get("/v1/admin/history?name=mail"), 400, "invalid_argument", "name");
 });
 
 test("workers are listed with the tasks that they hold", async () => {
   const { body } = await http.get("/v1/admin/workers?limit=5");
   const task = {
     id: "1",
-    command: "mail",
+    queue: "mail",
     since: "2026-01-02T03:04:05.000Z",
     leaseUntil: "2026-01-02T03:04:06.000Z",
     attempts: 1,
@@ -60,12 +60,12 @@ test("workers are listed with the tasks that they hold", async () => {
 });
 
 test("a request with quorumq-forward is forwarded; any other may be redirected", async () => {
-  const path = "/v1/admin/queues/mail/pause";
+  const path = "/v1/queues/mail/pause";
   const calls = () => [http.admin.calls.length, http.forwardingAdmin.calls.length];
   assert.equal((await http.post(path)).status, 200);
   assert.deepEqual(calls(), [1, 0]);
   assert.equal((await http.post(path, undefined, { "quorumq-forward": "yes" })).status, 200);
-  await http.get("/v1/admin/queues", { "quorumq-forward": "yes" });
+  await http.get("/v1/queues", { "quorumq-forward": "yes" });
   assert.deepEqual(calls(), [1, 2]);
   const rejected = await http.post(path, undefined, { "quorumq-forward": "no" });
   assertRejected(rejected, 400, "invalid_argument", "quorumq-forward");

@@ -23,7 +23,7 @@ after(async () => {
 });
 
 function createOf(n: number, more = ""): string {
-  const body = JSON.stringify({ command: "q", payload: n });
+  const body = JSON.stringify({ queue: "q", payload: n });
   const head = `POST /v1/tasks HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\n`;
   return `${head}${more}Content-Length: ${body.length}\r\n\r\n${body}`;
 }

@@ -37,14 +37,14 @@ test("a task includes its history, and its log has a separate route", async () =
     log: { dropped: 3, lines: [{ atMs, text: "hello" }] },
   };
   const { body } = await http.get(path);
-  const { progress, progressText, progressAt, attemptList } = body;
+  const { progress, progressText, progressAt, attemptHistory } = body;
   assert.deepEqual([progress, progressText, progressAt], [0.5, "half", at]);
-  assert.deepEqual(attemptList, [
-    { number: 1, workerId: "w1", startedAt: at, endedAt: at, outcome: "nacked", error: "busy" },
+  assert.deepEqual(attemptHistory, [
+    { number: 1, workerId: "w1", startedAt: at, finishedAt: at, outcome: "nacked", error: "busy" },
   ]);
   const log = await http.get(`${path}/log`);
   assert.deepEqual(log.body, { lines: [{ at, text: "hello" }], dropped: 3 });
   http.taskHistory = null;
   assert.deepEqual((await http.get(`${path}/log`)).body, { lines: [], dropped: 0 });
-  assert.equal(Object.hasOwn((await http.get(path)).body, "attemptList"), false);
+  assert.equal(Object.hasOwn((await http.get(path)).body, "attemptHistory"), false);
 });

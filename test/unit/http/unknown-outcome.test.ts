@@ -18,8 +18,15 @@ const routes = [coreRoutes, ...features].flatMap(({ routes = [] }): readonly Htt
 /** Routes that submit no command. Membership changes are tested with their service. */
 const readOnly = /^GET |\/(link|count|watch|preview)$|\/admin\/(members|leader|compaction)/u;
 
-const names = { command: "mail", name: "n", key: "video-7", election: "reports", group: "outbox" };
-const task = { command: "mail", payload: 1 };
+const names = {
+  queue: "mail",
+  name: "n",
+  id: "video-7",
+  fairnessKey: "k",
+  election: "reports",
+  group: "outbox",
+};
+const task = { queue: "mail", payload: 1 };
 const noLeader = new QueueError("no_leader", "no leader");
 
 type Overrides = Pick<ApiRequest, "params" | "query" | "body">;
@@ -113,7 +120,7 @@ async function lease(node: Node, fields: object = {}) {
     await node.prepare("POST /tasks", { body: { ...task, maxAttempts: 1, ...fields } });
     const { id, leaseToken } = await node.prepare("POST /tasks/claim");
     leased.push({ params: { id: String(id) }, body: { leaseToken } });
-    if ("key" in fields) break;
+    if ("fairnessKey" in fields) break;
   }
   return leased;
 }
@@ -126,9 +133,9 @@ async function kill(node: Node, fields?: object): Promise<void> {
 async function elect(node: Node): Promise<unknown> {
   for (;;) {
     const { elections } = await node.prepare("POST /elections/campaign");
-    const { token, askAgainMs } = present((elections as Fields[])[0], "a result");
+    const { token, retryAfterMs } = present((elections as Fields[])[0], "a result");
     if (token !== undefined) return token;
-    await node.wait(Number(present(askAgainMs, "a delay")));
+    await node.wait(Number(present(retryAfterMs, "a delay")));
   }
 }
 
@@ -150,7 +157,7 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
       async (node) => {
         const results = (await lease(node)).map(({ params, body }) => ({
           taskId: params.id,
-          status: "COMPLETED",
+          state: "completed",
           ...body,
         }));
         return { body: { results } };
@@ -160,20 +167,20 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
       /\/tasks\/:id/u,
       async (node, route) => {
         const { params, body } = present((await lease(node))[0], "a lease");
-        const own = route.endsWith("result") ? { ...body, status: "COMPLETED" } : body;
+        const own = route.endsWith("result") ? { ...body, state: "completed" } : body;
         return { params, body: route.endsWith("cancel") ? {} : own };
       },
     ],
     [
       /\/skip$/u,
       async (node) => {
-        await node.prepare("PUT /queues/:command", { body: { ordered: true } });
-        await kill(node, { key: "customer-7" });
+        await node.prepare("PUT /queues/:queue", { body: { ordered: true } });
+        await kill(node, { fairnessKey: "customer-7" });
         return undefined;
       },
     ],
     [
-      /:command\/(redrive|purge|replay)|\/admin\/tasks/u,
+      /:queue\/(redrive|purge|replay)|\/tasks\/(cleanup|change)/u,
       async (node, route) => {
         await kill(node);
         const later = timeText(100 * 86_400_000);
@@ -187,7 +194,7 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
       /elections/u,
       async (node, route) => {
         const token = await elect(node);
-        return route.endsWith("settle") ? { body: { token, notices: [{ number: 1 }] } } : {};
+        return route.endsWith("settle") ? { body: { token, notifications: [{ number: 1 }] } } : {};
       },
     ],
     [/owners|groups/u, async (node) => void (await node.prepare("POST /owners/renew"))],
@@ -200,10 +207,10 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
     ],
     [/^DELETE \/schedules/u, async (node) => void (await node.prepare("PUT /schedules/:name"))],
     [
-      /workflows\/:key/u,
+      /workflows\/:id/u,
       async (node, route) => {
         await node.prepare("POST /workflows");
-        if (route.endsWith("redrive")) await node.prepare("POST /workflows/:key/cancel");
+        if (route.endsWith("redrive")) await node.prepare("POST /workflows/:id/cancel");
         return undefined;
       },
     ],
@@ -217,7 +224,7 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
     [
       /^DELETE \/admin\/topics/u,
       async (node) => {
-        await node.prepare("PUT /admin/topics/:command");
+        await node.prepare("PUT /admin/topics/:queue");
         return { query: { deletionPolicy: "Delete" } };
       },
     ],
@@ -273,16 +280,16 @@ test("POST /tasks/unique needs no read barrier on the node that has applied it",
 test("a command that changes nothing keeps its definite error", async () => {
   const node = await new Node().start();
   await node.prepare("PUT /schedules/:name");
-  await node.prepare("PUT /queues/:command", {
-    params: { command: "payments-events-dlq" },
+  await node.prepare("PUT /queues/:queue", {
+    params: { queue: "payments-events-dead" },
     body: { deadLetterQueue: "mail" },
   });
   const future = { ...range, to: timeText(86_400_000) };
   for (const [route, status, overrides] of [
-    ["POST /admin/elections/:election/depose", 404],
-    ["POST /admin/queues/:command/skip", 404],
+    ["POST /elections/:election/depose", 404],
+    ["POST /queues/:queue/skip", 404],
     ["POST /schedules/:name/backfill", 400, { body: future }],
-    ["PUT /admin/topics/:command", 400],
+    ["PUT /admin/topics/:queue", 400],
   ] as const) {
     assert.equal((await node.send(route, overrides)).status, status, route);
   }

@@ -64,12 +64,12 @@ test("a worker subscribes as with codeQ, and its numbers are clamped", async () 
 
 test("an unusable subscription is rejected", async () => {
   const http = await startHttp();
-  const good = { callbackUrl: "http://a.example/", eventTypes: ["mail"] };
+  const good = { callbackUrl: "http://a.example/", queues: ["mail"] };
   const wrong: readonly [object, string][] = [
     [{ callbackUrl: "ftp://a.example/" }, "callbackUrl"],
     [{ callbackUrl: "http://[/" }, "callbackUrl"],
-    [{ eventTypes: [] }, "eventTypes"],
-    [{ eventTypes: ["no name"] }, "eventTypes[0]"],
+    [{ queues: [] }, "queues"],
+    [{ queues: ["no name"] }, "queues[0]"],
     [{ deliveryMode: "group" }, "groupId"],
     [{ minIntervalSeconds: 0 }, "minIntervalSeconds"],
   ];

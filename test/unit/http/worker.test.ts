@@ -42,16 +42,15 @@ test("a claim without a body requests one task of any queue, with the defaults",
 
 test("a claimed task contains its lease", async () => {
   http.router.stubClaim = ({ workerId }) => granted(workerId, ['{"a":1}']);
-  const body = { commands: ["mail"], leaseSeconds: 60, workerId: 'w "1"' };
+  const body = { queues: ["mail"], leaseSeconds: 60, workerId: 'w "1"' };
   const response = await http.post("/v1/tasks/claim", body);
   assert.equal(response.status, 200);
   assert.deepEqual(response.body, {
     id,
-    command: "mail",
+    queue: "mail",
     payload: { a: 1 },
     priority: 3,
     state: "leased",
-    status: "IN_PROGRESS",
     attempts: 1,
     maxAttempts: 5,
     workerId: 'w "1"',
@@ -165,9 +164,9 @@ test("heartbeat, abandon and nack return the documented responses", async () => 
   });
   assert.equal((await settle("heartbeat")).status, 200);
   assert.equal(http.router.settled.at(-1)?.detail, 0);
-  assert.deepEqual((await settle("abandon")).body, { status: "requeued" });
-  assert.deepEqual((await settle("nack", { reason: "later" })).body, {
-    status: "requeued",
+  assert.deepEqual((await settle("abandon")).body, { state: "delayed" });
+  assert.deepEqual((await settle("nack", { error: "later" })).body, {
+    state: "delayed",
     delaySeconds: 1.25,
   });
   assert.deepEqual(
@@ -177,14 +176,14 @@ test("heartbeat, abandon and nack return the documented responses", async () => 
   await settle("nack", { delaySeconds: 0 });
   assert.equal(http.router.settled.at(-1)?.detail, 0);
   http.router.stubSettle = () => ({ dead: true });
-  assert.deepEqual((await settle("nack")).body, { status: "dlq", delaySeconds: 0 });
+  assert.deepEqual((await settle("nack")).body, { state: "dead", delaySeconds: 0 });
 });
 
 test("a nack with postpone delays the task and returns the delay", async () => {
   http.router.stubSettle = () => ({ timeMs: 30_000 });
   const settle = (body: unknown) => http.post(`/v1/tasks/${id}/nack`, body);
-  const put = await settle({ postpone: true, delaySeconds: 30, reason: "limited" });
-  assert.deepEqual(put.body, { status: "requeued", delaySeconds: 30 });
+  const put = await settle({ postpone: true, delaySeconds: 30, error: "limited" });
+  assert.deepEqual(put.body, { state: "delayed", delaySeconds: 30 });
   const { kind, detail, error } = http.router.settled.at(-1) ?? {};
   assert.deepEqual([kind, detail, error], ["postpone", 30_000, "limited"]);
   const rejected = await settle({ postpone: true });
@@ -197,15 +196,15 @@ test("a nack with postpone delays the task and returns the delay", async () => {
 test("a result returns its record; the token identifies the worker", async () => {
   const completed = await http.post(
     `/v1/tasks/${id}/result`,
-    '{"status":"COMPLETED","result":{"n": 1},"leaseToken":"4096","workerId":"w9"}',
+    '{"state":"completed","result":{"n": 1},"leaseToken":"4096","workerId":"w9"}',
   );
   assert.equal(completed.status, 200);
   assert.ok(completed.text.includes('"result":{"n": 1}'));
   assert.deepEqual(completed.body, {
     taskId: id,
-    status: "COMPLETED",
+    state: "completed",
     result: { n: 1 },
-    completedAt: time,
+    finishedAt: time,
   });
   assert.deepEqual(http.router.settled.at(-1), {
     tenant: "default",
@@ -215,8 +214,8 @@ test("a result returns its record; the token identifies the worker", async () =>
     leaseToken: 4096,
     detail: '{"n": 1}',
   });
-  const failed = await http.post(`/v1/tasks/${id}/result`, { status: "FAILED", error: "no é" });
-  assert.deepEqual(failed.body, { taskId: id, status: "FAILED", error: "no é", completedAt: time });
+  const failed = await http.post(`/v1/tasks/${id}/result`, { state: "failed", error: "no é" });
+  assert.deepEqual(failed.body, { taskId: id, state: "failed", error: "no é", finishedAt: time });
   assert.equal(http.router.settled.at(-1)?.error, "no é");
 });
 
@@ -237,25 +236,25 @@ test("a batch of results reports each item, from any worker", async () => {
   const response = await http.post("/v1/tasks/batch/results", {
     workerId: "w1",
     results: [
-      { taskId: id, status: "COMPLETED" },
-      { taskId: idText(2), status: "COMPLETED", workerId: "w2" },
-      { taskId: "nonsense", status: "COMPLETED" },
-      { taskId: idText(3), status: "FAILED" },
-      { taskId: id, status: "FAILED", error: "x" },
+      { taskId: id, state: "completed" },
+      { taskId: idText(2), state: "completed", workerId: "w2" },
+      { taskId: "nonsense", state: "completed" },
+      { taskId: idText(3), state: "failed" },
+      { taskId: id, state: "failed", error: "x" },
     ],
   });
   assert.equal(response.status, 200);
   assert.deepEqual(response.body["results"], [
-    { taskId: id, result: { taskId: id, status: "COMPLETED", completedAt: time } },
+    { taskId: id, result: { taskId: id, state: "completed", finishedAt: time } },
     { taskId: idText(2), error: "lease is over", code: "lease_lost" },
     { taskId: "nonsense", error: "no such task", code: "not_found" },
     {
       taskId: idText(3),
-      error: "results[3].error is required when status is FAILED",
+      error: "results[3].error is required when state is failed",
       code: "invalid_argument",
       field: "results[3].error",
     },
-    { taskId: id, result: { taskId: id, status: "FAILED", error: "x", completedAt: time } },
+    { taskId: id, result: { taskId: id, state: "failed", error: "x", finishedAt: time } },
   ]);
   const workers = http.router.settled.slice(-3).map((item) => item.workerId);
   assert.deepEqual(workers, ["w1", "w1", "w2"]);
@@ -271,6 +270,7 @@ test("a task and its result are read with the requested consistency", async () =
 
   const open = await http.get(`/v1/tasks/${id}/result`);
   assert.equal(open.body["result"], null);
+  http.router.stubTask = async (tenant) => taskView({ tenant, id, state: "completed" });
   http.router.stubResult = () =>
     Promise.resolve({
       status: "COMPLETED",
@@ -281,9 +281,9 @@ test("a task and its result are read with the requested consistency", async () =
   const done = await http.get(`/v1/tasks/${id}/result?waitSeconds=60&consistency=leader`);
   assert.deepEqual(done.body["result"], {
     taskId: id,
-    status: "COMPLETED",
+    state: "completed",
     result: [1],
-    completedAt: time,
+    finishedAt: time,
   });
   const read = http.router.reads.at(-1);
   assert.equal(read?.consistency, "leader");
@@ -310,7 +310,7 @@ test("cancel returns the task", async () => {
   http.router.stubTask = () => Promise.resolve(taskView({ state: "canceled" }));
   const response = await http.post(`/v1/tasks/${id}/cancel`);
   assert.equal(response.status, 200);
-  assert.deepEqual([response.body["state"], response.body["status"]], ["canceled", "FAILED"]);
+  assert.deepEqual(response.body["state"], "canceled");
   http.router.stubTask = () => Promise.reject(new QueueError("already_settled", "it is over"));
   assertRejected(await http.post(`/v1/tasks/${id}/cancel`, {}), 409, "already_settled");
 });
@@ -338,7 +338,7 @@ test("health shows the router's state, without a token", async () => {
     is_leader: false,
     uptime_seconds: body["uptime_seconds"],
     shards: [{ shard: 0, role: "follower", term: 3, leader_id: "", commit: 9, applied: 8, lag: 1 }],
-    findings: [],
+    warnings: [],
   });
   http.router.stubHealth = { ready: true, reason: "", isLeader: true, shards: [] };
 });

@@ -44,7 +44,7 @@ class Node {
   }
 
   create(fields: object = {}) {
-    return this.send("POST /tasks", {}, { command: "q", payload: 1, ...fields });
+    return this.send("POST /tasks", {}, { queue: "q", payload: 1, ...fields });
   }
 
   read({ id }: Record<string, string>) {
@@ -56,7 +56,7 @@ class Node {
   }
 
   schedule(fields: object = {}) {
-    const body = { command: "tick", payload: 1, everySeconds: 5, missed: "skip", ...fields };
+    const body = { queue: "tick", payload: 1, everySeconds: 5, missed: "skip", ...fields };
     return this.send("PUT /schedules/:name", { name: "s" }, body);
   }
 
@@ -141,16 +141,16 @@ describe("durations", () => {
   for (const byMs of [day, -day]) {
     test(`a step of ${byMs / day} day moves runAt, and no lease, delay or pause`, async () => {
       const node = await new Node().boot();
-      const leased = await node.create({ command: "held" });
-      await node.send("POST /tasks/claim", {}, { commands: ["held"], leaseSeconds: 120 });
+      const leased = await node.create({ queue: "held" });
+      await node.send("POST /tasks/claim", {}, { queues: ["held"], leaseSeconds: 120 });
       const delayed = await node.create({ delaySeconds: 120 });
       const timed = await node.create({ runAt: node.time(90 * second) });
-      await node.send("POST /admin/queues/:command/pause", { command: "p" }, { seconds: 120 });
+      await node.send("POST /queues/:queue/pause", { queue: "p" }, { seconds: 120 });
       node.setClock(byMs);
       await node.wait(minute);
       assertNear((await node.read(leased))["leaseUntil"], node.time(minute));
       assertNear((await node.read(delayed))["runAt"], node.time(minute));
-      const queue = await node.send("GET /admin/queues/:command", { command: "p" });
+      const queue = await node.send("GET /queues/:queue/stats", { queue: "p" });
       assertNear(queue["pausedUntil"], node.time(minute));
       const states = () => Promise.all([leased, delayed, timed].map((task) => node.read(task)));
       await node.wait(59 * second);
@@ -256,8 +256,8 @@ describe("a schedule", () => {
       node.setClock(errorMs);
       await node.wait(minute);
     }
-    const { id } = await node.send("POST /tasks/claim", {}, { commands: ["tick"] });
-    await node.send("POST /tasks/:id/result", { id }, { status: "COMPLETED", result: {} });
+    const { id } = await node.send("POST /tasks/claim", {}, { queues: ["tick"] });
+    await node.send("POST /tasks/:id/result", { id }, { state: "completed", result: {} });
     await node.wait(5 * second);
     const offsets = (await node.runs()).map((time) => Date.parse(time) - Date.parse(created));
     assert.deepEqual(offsets.map((ms) => Math.ceil(ms / (5 * second))).sort(), [1, 2]);

@@ -159,7 +159,7 @@ describe("a tenant that fills a pool", () => {
     );
   });
 
-  test("cannot grow it by resigning unknown candidates or by failing notices", async (t) => {
+  test("cannot grow it by resigning unknown candidates or by failing notifications", async (t) => {
     const { node, client, fill, guard } = await openNode(t, 1);
     const [tenant, election] = ["acme", "election-0"];
     const { outcomes } = await client.submit(0, {
@@ -167,7 +167,7 @@ describe("a tenant that fills a pool", () => {
       tenant,
       bids: [bidOf(election, "c")],
     });
-    const { count } = await fill(poolObjects.notices, tenant);
+    const { count } = await fill(poolObjects.notifications, tenant);
     const used = guard.used();
     const candidacies = Array.from({ length: 900 }, (_, i) => ({ election, candidate: `c${i}` }));
     await client.submit(0, { kind: "resign", tenant, candidacies });

@@ -100,7 +100,10 @@ describe("subscribers", () => {
     ready["t mail"] = 7;
     assert.equal(await advance(0), "a b");
     const body = JSON.parse(String(sent[0]?.body));
-    assert.deepEqual([body.eventType, body.queueDepth, body.available], ["mail", 7, true]);
+    assert.deepEqual(
+      [body.queue, body.eventType, body.queueDepth, body.available],
+      ["mail", "mail", 7, true],
+    );
     assert.equal(await advance(999), "");
     assert.equal(await advance(1), "b");
     assert.equal(await advance(4_000), "a b");

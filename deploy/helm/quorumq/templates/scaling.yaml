@@ -44,7 +44,7 @@ spec:
     - type: metrics-api
       metadata:
         # Returns zero counts for a queue that has not been used yet.
-        url: "{{ $scheme }}://{{ $name }}.{{ $.Release.Namespace }}:8080/v1/admin/queues/{{ urlquery . }}"
+        url: "{{ $scheme }}://{{ $name }}.{{ $.Release.Namespace }}:8080/v1/queues/{{ urlquery . }}/stats"
         # Includes leased tasks, so that busy workers are not removed.
         valueLocation: demand
         targetValue: {{ dig "tasksPerPod" 100 $entry | int | quote }}

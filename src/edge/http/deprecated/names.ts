@@ -109,10 +109,7 @@ const notifications = { notifications: { was: "notices" } };
 const election: OldNames = {
   ...notifications,
   deadNotifications: { was: "deadNotices" },
-  newNotifications: { was: "newNotices" },
-  retryAfterMs: { was: "askAgainMs" },
 };
-const elections = { elections: { fields: election } };
 
 /** Describes a route that was under /admin. */
 function admin(endpoint: string, names: OldRoute = {}): Record<string, OldRoute> {
@@ -208,12 +205,14 @@ export const oldRoutes: Readonly<Record<string, OldRoute>> = {
   "PUT /limits/:name/keys/:fairnessKey": limitKeyRoute,
   "DELETE /limits/:name/keys/:fairnessKey": limitKeyRoute,
 
-  "GET /elections": { response: elections },
+  "GET /elections": { response: { elections: { fields: election } } },
   "GET /elections/:election": { response: election },
-  "POST /elections/campaign": { response: elections },
+  "POST /elections/campaign": {
+    response: { elections: { fields: { retryAfterMs: { was: "askAgainMs" } } } },
+  },
   "POST /elections/watch": {
     body: { elections: { fields: { notificationsAfter: { was: "noticesAfter" } } } },
-    response: elections,
+    response: { elections: { fields: { ...election, newNotifications: { was: "newNotices" } } } },
   },
   "POST /elections/:election/notifications": { path: "/elections/:election/notices" },
   "GET /elections/:election/notifications": {

@@ -278,6 +278,7 @@ function bodyOf(
   const body = {
     type: "queue.ready",
     timestamp: time,
+    queue,
     eventType: queue,
     available: true,
     queueDepth: depth,
