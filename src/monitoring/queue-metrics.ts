@@ -29,7 +29,9 @@ const queuesMax = 1_000;
 /** Label for the queues without their own series. It is not a valid queue or tenant name. */
 const others = "(others)";
 
-const states = ["ready", "delayed", "leased", "dead"] as const;
+const storedStates = ["ready", "delayed", "leased", "dead"] as const;
+const retainedStates = ["completed", "failed"] as const;
+const states = [...storedStates, ...retainedStates];
 type Counts = Record<(typeof states)[number], number>;
 
 interface ShardQueue {
@@ -55,7 +57,12 @@ export function startQueueMetrics(effects: NodeEffects, shards: () => readonly S
   metrics.gaugeFrom(
     "quorumq_queue_tasks",
     "Tasks by queue and state; (others) is the sum of the queues without their own series",
-    () => sampler.tasks(),
+    () => sampler.tasks(storedStates),
+  );
+  metrics.gaugeFrom(
+    "quorumq_queue_retained_tasks",
+    "Completed and failed tasks whose retention has not ended, by queue and state",
+    () => sampler.tasks(retainedStates),
   );
   metrics.gaugeFrom(
     "quorumq_queue_claimable_tasks",
@@ -97,13 +104,13 @@ class QueueSampler {
     return this.scan().omitted;
   }
 
-  tasks(): GaugeSample[] {
+  tasks(of: readonly (keyof Counts)[]): GaugeSample[] {
     const { chosen, omitted, rest } = this.scan();
-    const samples = chosen.flatMap((entry) => samplesOf(labelsOf(entry), entry.counts));
+    const samples = chosen.flatMap((entry) => samplesOf(labelsOf(entry), entry.counts, of));
     if (omitted === 0) return samples;
     for (const [shard, counts] of rest) {
       const labels = { shard: String(shard.id), tenant: others, queue: others };
-      samples.push(...samplesOf(labels, counts));
+      samples.push(...samplesOf(labels, counts, of));
     }
     return samples;
   }
@@ -172,16 +179,18 @@ class QueueSampler {
     const scores = { dead: 0, readyAgeMs: 0, leaseAgeMs: 0, tasks: 0 };
     let scanned = 0;
     for (const shard of this.shards()) {
-      const total = { ready: 0, delayed: 0, leased: 0, dead: 0 };
+      const total = { ready: 0, delayed: 0, leased: 0, dead: 0, completed: 0, failed: 0 };
       rest.set(shard, total);
       const now = shard.now();
       const { activities } = shard.stats();
       for (const queue of shard.queues()) {
-        const { readyTotal: ready, delayed, leased, dead } = queue;
+        const { readyTotal: ready, delayed, leased, dead, completed, failed } = queue;
         total.ready += ready;
         total.delayed += delayed;
         total.leased += leased;
         total.dead += dead;
+        total.completed += completed;
+        total.failed += failed;
         const since =
           ready === 0 ? now : (oldestReadyInMemory(queue) ?? this.readySince.get(queue));
         const leasedSince = leased === 0 ? now : activities.oldestLeaseMs(queue, now);
@@ -198,7 +207,7 @@ class QueueSampler {
           entry ??= {
             shard,
             queue,
-            counts: { ready, delayed, leased, dead },
+            counts: { ready, delayed, leased, dead, completed, failed },
             leaseAgeMs: scores.leaseAgeMs,
           };
           ranking.offer(entry, scores);
@@ -273,6 +282,10 @@ function labelsOf({ shard, queue }: ShardQueue): Record<string, string> {
   return { shard: String(shard.id), tenant: queue.tenant.name, queue: queue.name };
 }
 
-function samplesOf(labels: Readonly<Record<string, string>>, counts: Counts): GaugeSample[] {
-  return states.map((state) => ({ value: counts[state], labels: { ...labels, state } }));
+function samplesOf(
+  labels: Readonly<Record<string, string>>,
+  counts: Counts,
+  of: readonly (keyof Counts)[],
+): GaugeSample[] {
+  return of.map((state) => ({ value: counts[state], labels: { ...labels, state } }));
 }

@@ -63,6 +63,7 @@ import { cpuMs } from "../platform/system.ts";
 import { createWebhookUrlCheck } from "../platform/webhook-addresses.ts";
 import type { Admin } from "../router/admin/admin.ts";
 import type { NodeDescription } from "../router/admin/cluster-status.ts";
+import { ConnectedWorkers } from "../router/admin/connected-workers.ts";
 import { type Lease, LeaseHolders } from "../router/admin/lease-holders.ts";
 import { OverviewRouter } from "../router/admin/overview.ts";
 import { LoadSampler } from "../router/admin/samples.ts";
@@ -414,7 +415,7 @@ export class QueueNode implements ManagedNode {
       timers,
       logger,
     };
-    const { overview, holders } = this.startPeerHandlers(router, ports.admin, warnings);
+    const { overview, holders, workers } = this.startPeerHandlers(router, ports.admin, warnings);
     const { routes } = router;
     const otherWork = others?.work.bind(others);
     const totals = (tenant: string) => overview.totals(tenant, null);
@@ -448,6 +449,7 @@ export class QueueNode implements ManagedNode {
       ...common,
       overview,
       holders,
+      workers,
       loadHistory: history,
       healthWarnings: warnings,
       isAlive,
@@ -497,17 +499,17 @@ export class QueueNode implements ManagedNode {
       disk: () => this.disk,
     });
     const ofStream = (lease: Lease) => this.grpc?.originOf(lease) ?? null;
-    const holders = new LeaseHolders({
-      ...deps,
-      peers: () => this.role?.link.peers() ?? peers(),
-      ofStream,
-    });
+    const ofProcesses = { ...deps, peers: () => this.role?.link.peers() ?? peers() };
+    const holders = new LeaseHolders({ ...ofProcesses, ofStream });
+    const streams = (tenant: string) => this.grpc?.workersOf(tenant) ?? [];
+    const workers = new ConnectedWorkers({ ...ofProcesses, streams });
+    this.peerHandlers.set(rpcKinds.workers, workers);
     this.peerHandlers.set(rpcKinds.node, overview).set(rpcKinds.holder, holders);
     if (this.config.raft.enabled) {
       this.leaderHealth = new LeaderHealth({ ...deps, cpuMs });
       this.peerHandlers.set(rpcKinds.warnings, this.leaderHealth);
     }
-    return { overview, holders };
+    return { overview, holders, workers };
   }
 
   async reloadTokens(): Promise<void> {

@@ -24,6 +24,7 @@ import type { Queue } from "./state/queue.ts";
 import { ReadyList, ReadyWindows } from "./state/ready-list.ts";
 import { resultKey, type State } from "./state/state.ts";
 import { historyKeys } from "./state/task-history.ts";
+import { diagnosticCountsOf, failureKeys } from "./state/time-indexes.ts";
 
 /** Rows by key, as latin1 strings. */
 export type Rows = ReadonlyMap<string, Uint8Array>;
@@ -37,6 +38,7 @@ const ownPrefixes: ReadonlySet<string> = new Set([
   prefixes.result,
   prefixes.dead,
   prefixes.history,
+  prefixes.failure,
 ]);
 
 /**
@@ -127,6 +129,8 @@ export function checkInvariants(state: State, rows: Rows, registry: ModuleRegist
   for (const module of registry.modules) module.check?.(state, rows);
 }
 
+const diagnosticCounts = ["completed", "failed", "unindexed"] as const;
+
 /** A queue's tasks by state, counted from its blocks. */
 class Counts {
   readonly ready = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -134,8 +138,13 @@ class Counts {
   leased = 0;
   dead = 0;
   ended = 0;
+  completed = 0;
+  failed = 0;
+  unindexed = 0;
 
   add(block: TaskBlock): void {
+    const more = diagnosticCountsOf(block);
+    for (const name of diagnosticCounts) this[name] += more[name];
     for (const [priority, ready] of readyByPriority(block)) {
       this.ready[priority] = (this.ready[priority] as number) + ready;
     }
@@ -150,7 +159,7 @@ class Counts {
 
 /** Adds the keys of all rows that the block's tasks require. */
 function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
-  if (block.inlineRecords === null) wanted.add(block.payloadKey);
+  if (block.hasPayloadRow) wanted.add(block.payloadKey);
   for (let i = 0; i < block.count; i++) {
     const current = block.get(col.STATE, i);
     if (current === taskState.removed) {
@@ -172,7 +181,7 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
     }
     if (current === taskState.dead)
       wanted.add(prefixes.dead + u32String(block.queue.id) + block.key);
-    for (const key of historyKeys(block, i)) wanted.add(key);
+    for (const key of [...historyKeys(block, i), ...failureKeys(block, i)]) wanted.add(key);
     const result = block.get(col.RESULT, i);
     if (result >= 256) wanted.add(resultKey(Math.floor(result / 256)));
   }
@@ -217,6 +226,9 @@ function checkQueue(queue: Queue, counts: Counts): void {
   assert(queue.leased === counts.leased, "leased", queue.name, queue.leased, counts.leased);
   assert(queue.dead === counts.dead, "dead", queue.name, queue.dead, counts.dead);
   assert(queue.ended === counts.ended, "ended", queue.name, queue.ended, counts.ended);
+  for (const name of diagnosticCounts) {
+    assert(queue[name] === counts[name], name, queue.name, queue[name], counts[name]);
+  }
 }
 
 /** Returns an unpacked copy of a packed list, and leaves the queue's list packed. */

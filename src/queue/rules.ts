@@ -19,7 +19,10 @@ export function secondsToMs(seconds: number): number {
 }
 
 /** Returns the backoff and retention settings for the block's tasks. */
-export function effectiveSettings(settings: Settings, { rules, queue }: TaskBlock): Settings {
+export function effectiveSettings(
+  settings: Settings,
+  { rules, queue }: Pick<TaskBlock, "rules" | "queue">,
+): Settings {
   const queues = queue.settings;
   if (rules === null && queues === null) return settings;
   // This runs for every finished task. Merging the two objects took 10% of the apply time.

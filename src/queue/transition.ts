@@ -15,6 +15,7 @@ import type { QueueEvent } from "./state/activity.ts";
 import {
   col,
   columnCount,
+  isFailure,
   isFinished,
   isPending,
   isQueued,
@@ -27,6 +28,7 @@ import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
 import type { State } from "./state/state.ts";
 import { dropHistory } from "./state/task-history.ts";
+import { indexFailure, isIndexedByCreation, unindexFailure } from "./state/time-indexes.ts";
 import { wallDueBase } from "./state/wall-time.ts";
 
 /** A reason for a task to change state, with the moves that it allows and their side effects. */
@@ -242,6 +244,7 @@ export class Transition {
     const needsHooks = block.queue.limiter !== null || operation.revokesLease;
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
+    if (isFailure(from)) unindexFailure(state, block, offset);
     if (to === removed) {
       this.remove(offset);
       return;
@@ -260,6 +263,7 @@ export class Transition {
       }
       this.indexStartDeadline(offset, 1);
     }
+    if (isFailure(to)) indexFailure(state, block, offset);
     if (isFinished(to)) onTaskFinished(state, block, offset);
   }
 
@@ -335,7 +339,7 @@ export class Transition {
 
   private remove(offset: number): void {
     const { block, state } = this;
-    block.live--;
+    if (--block.live === 0 && !isIndexedByCreation(block)) block.queue.addUnindexed(-1);
     dropHistory(state, block, offset);
     state.setResult(block, offset, 0);
     for (let c = 0; c < block.columns.length / block.count; c++) block.set(c, offset, 0);
@@ -430,6 +434,7 @@ export class Transition {
     this.addToCount(to, count);
     this.addToCount(from, -count);
     if (from === ready) state.leaveReady(block, this.priority, this.seq, count);
+    if (isFinished(to) && !isFailure(to)) state.recentFinishes.add(block, state.counters.timeMs);
     if (isFinished(to) || operation.countsAsFinish) this.hasFinished = true;
     // A task that returns to its queue may have to wait for its predecessors again.
     const hasRun = isFinished(from) || (from === leased && hasLevel(state, "rules"));
@@ -445,14 +450,18 @@ export class Transition {
     else if (of === leased) state.addLeased(block, count);
     else if (of === dead) this.deadChange += count;
     else if (isFinished(of)) queue.ended += count;
+    if (of === completed) queue.completed += count;
+    else if (of === failed) queue.failed += count;
   }
 
   private recordMetrics(count: number): void {
     const { block, state, from, to, sinceMs } = this;
-    const { event } = this.operation;
+    const { event, outcome } = this.operation;
     const { timeMs } = state.counters;
     if (from === removed) state.rates.addCreated(block.queue.id, count, timeMs);
     if (isFinished(to)) state.rates.addSettled(block.queue.id, count, timeMs);
+    if (outcome === "success") state.rates.addCompleted(block.queue.id, count, timeMs);
+    else if (outcome === "failure") state.rates.addFailed(block.queue.id, count, timeMs);
     if (event === null && from !== leased && to !== leased) return;
     const activity = state.activities.of(block.queue, timeMs);
     if (event !== null) activity.add(event, count);

@@ -4,17 +4,18 @@
  */
 import { assert } from "../base/assert.ts";
 import { ByteReader, ByteWriter, putLatin1 } from "../base/bytes.ts";
-import { featureLevels, newestFeatureLevel } from "../base/feature-level.ts";
+import { featureLevels, hasLevel, newestFeatureLevel } from "../base/feature-level.ts";
 import { ScratchBuffer } from "../base/scratch-buffer.ts";
 import { decodeQueueSettings, encodeQueueSettings } from "../base/task/queue-settings.ts";
 import { UnsupportedFormatError } from "../base/unsupported-format.ts";
 import { decodeSettings, encodeSettings } from "../queue/commands/settings.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
 import type { TaskBlock } from "../queue/state/block.ts";
-import { encodeBlock } from "../queue/state/block-codec.ts";
+import { decodeBlock, encodeBlock } from "../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes, u32String } from "../queue/state/keys.ts";
 import { Queue } from "../queue/state/queue.ts";
 import type { State } from "../queue/state/state.ts";
+import { diagnosticCountsOf } from "../queue/state/time-indexes.ts";
 import type { Kv, KvBatch } from "../storage/kv.ts";
 import { isBlockCopyKey, putBlockCopy } from "./retention-copies.ts";
 
@@ -80,7 +81,10 @@ export function putCheckpoint(
   for (const queue of state.dirtyQueues) {
     queue.dirty = false;
     state.trackEmpty(queue);
-    batch.put(keyBytes(prefixes.queue + u32String(queue.id)), encodeQueue(queue));
+    batch.put(
+      keyBytes(prefixes.queue + u32String(queue.id)),
+      encodeQueue(queue, state.counters.featureLevel),
+    );
   }
   state.dirtyQueues.clear();
   for (const tenant of state.dirtyTenants) {
@@ -128,7 +132,7 @@ function encodeStateRow(state: State, applied: AppliedPoint): Buffer {
   return out.finish();
 }
 
-export function encodeQueue(queue: Queue): Buffer {
+export function encodeQueue(queue: Queue, featureLevel: number): Buffer {
   const out = new ByteWriter(64);
   out.latin1(queue.tenant.name);
   out.latin1(queue.name);
@@ -143,11 +147,17 @@ export function encodeQueue(queue: Queue): Buffer {
     out.u8(queueRowFields.settings);
     out.sized(encodeQueueSettings(queue.settings));
   }
+  if (featureLevel >= featureLevels.diagnostics) {
+    const counts = new ByteWriter(24);
+    for (const count of [queue.completed, queue.failed, queue.unindexed]) counts.varint(count);
+    out.u8(queueRowFields.diagnosticCounts);
+    out.sized(counts.finish());
+  }
   return out.finish();
 }
 
 /** Optional fields after the counts in a queue row, written since the second release. */
-const queueRowFields = { settings: 1 } as const;
+const queueRowFields = { settings: 1, diagnosticCounts: 2 } as const;
 
 /**
  * Loads the counters, queues, tenant cursors and the modules' in-memory state. The backlog stays on
@@ -166,9 +176,12 @@ export async function readState(
   state.readStored = (key) => kv.getSync(scratchKey(key));
   if (!meta) return { state, applied: { index: first.compactedIndex, term: first.compactedTerm } };
   const applied = decodeStateRow(state, meta);
+  state.recentFinishes.horizonMs = state.counters.timeMs;
+  const uncounted = new Set<Queue>();
   await forEachRow(kv, prefixes.queue, (key, value) => {
-    state.provideQueue(decodeQueue(state, key.readUInt32BE(1), value));
+    state.provideQueue(decodeQueue(state, key.readUInt32BE(1), value, uncounted));
   });
+  if (uncounted.size > 0) await countFromBlocks(kv, state, uncounted);
   await forEachRow(kv, prefixes.tenant, (key, value) => {
     state.tenant(key.toString("latin1", 1)).cursor = value.readUInt32BE(0);
   });
@@ -180,8 +193,27 @@ export async function readState(
   return { state, applied };
 }
 
-/** @throws DecodeError */
-export function decodeQueue(state: State, id: number, row: Buffer): Queue {
+/**
+ * Derives the counts that queue rows lack below `featureLevels.diagnostics`. They never affect a
+ * command, so each replica can do so on its own.
+ */
+async function countFromBlocks(kv: Kv, state: State, queues: ReadonlySet<Queue>): Promise<void> {
+  await forEachRow(kv, prefixes.block, (key, row) => {
+    const queue = state.queues.get(row.readUInt32BE(0));
+    if (!queue || !queues.has(queue)) return;
+    const counts = diagnosticCountsOf(decodeBlock(key.toString("latin1", 1), row, () => queue));
+    queue.completed += counts.completed;
+    queue.failed += counts.failed;
+    queue.addUnindexed(counts.unindexed);
+  });
+  if (hasLevel(state, "diagnostics")) for (const queue of queues) state.touchQueue(queue);
+}
+
+/**
+ * @param uncounted - receives the queue if it has tasks and its row lacks the diagnostic counts
+ * @throws DecodeError
+ */
+export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: Set<Queue>): Queue {
   const input = new ByteReader(row);
   const tenant = state.tenant(input.latin1());
   const queue = new Queue(id, tenant, input.latin1());
@@ -191,13 +223,20 @@ export function decodeQueue(state: State, id: number, row: Buffer): Queue {
   queue.leased = input.varint();
   queue.dead = input.varint();
   queue.ended = input.varint();
+  let isCounted = queue.storedTasks + queue.ended === 0;
   while (input.left > 0) {
     const field = input.u8();
     const value = input.sized();
-    if (field !== queueRowFields.settings)
-      throw new UnsupportedFormatError(`queue with field ${field}`);
-    queue.settings = decodeQueueSettings(value);
+    if (field === queueRowFields.settings) queue.settings = decodeQueueSettings(value);
+    else if (field === queueRowFields.diagnosticCounts) {
+      const counts = new ByteReader(value);
+      queue.completed = counts.varint();
+      queue.failed = counts.varint();
+      queue.addUnindexed(counts.varint());
+      isCounted = true;
+    } else throw new UnsupportedFormatError(`queue with field ${field}`);
   }
+  if (!isCounted) uncounted?.add(queue);
   return queue;
 }
 

@@ -46,6 +46,8 @@ export interface KvRange {
   readonly limitBytes?: number;
   /** Whether to read in descending key order. */
   readonly reverse?: boolean;
+  /** Whether the caller needs no values. The rows may then have empty ones, and are not verified. */
+  readonly keysOnly?: boolean;
 }
 
 /**
@@ -104,7 +106,7 @@ export interface Kv {
   close(): Promise<void>;
 }
 
-export type KvKeyRange = Omit<KvRange, "limitBytes">;
+export type KvKeyRange = Omit<KvRange, "limitBytes" | "keysOnly">;
 
 /** A store that can have a filter (filtered-kv.ts). */
 export interface ScannableKv extends Kv {

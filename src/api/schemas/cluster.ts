@@ -235,7 +235,14 @@ export const workersSchema = namedObject("Workers", {
   workers: list(
     Type.Object({
       workerId: string("Name of the worker"),
-      tasks: count("Number of tasks that the worker holds"),
+      queues: Type.Optional(
+        list(Type.String(), "Queues from which it claims; absent if it claims from all"),
+      ),
+      lastSeenAt: Type.Optional(time("When it last sent something; absent if it is not connected")),
+      node: Type.Optional(string("ID of the node to which it is connected")),
+      address: Type.Optional(string("Source IP address of its connection, which may be a proxy's")),
+      client: Type.Optional(string("Its User-Agent; empty if it sends none")),
+      tasks: count("Number of tasks that the worker holds; 0 if it is idle"),
       oldest: list(
         Type.Object({
           id: string("ID of the task"),
@@ -247,7 +254,7 @@ export const workersSchema = namedObject("Workers", {
         "Up to ten tasks that the worker has held longest",
       ),
     }),
-    "Ordered by the age of each worker's oldest lease, oldest first",
+    "Ordered by the age of each worker's oldest lease, oldest first; then the idle ones by name",
   ),
   isComplete: boolean("False if the list was truncated"),
 });

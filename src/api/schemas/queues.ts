@@ -108,8 +108,12 @@ export const taskCountFields = {
   delayed: apiField.count("Number of tasks that become ready later"),
   leased: apiField.count("Number of tasks that workers hold"),
   dead: apiField.count("Number of tasks that exhausted their attempts"),
+  completed: apiField.count("Number of completed tasks that are still retained"),
+  failed: apiField.count("Number of permanently failed tasks that are still retained"),
   createdPerSecond: apiField.number("Tasks created per second, averaged over the last few seconds"),
   settledPerSecond: apiField.number("Tasks settled per second, averaged over the last few seconds"),
+  completedPerSecond: apiField.number("Tasks completed per second, averaged in the same way"),
+  failedPerSecond: apiField.number("Failed attempts per second, including those that are retried"),
 };
 
 export const queueStatsSchema = Type.Object({
@@ -134,11 +138,15 @@ const exampleQueue = {
   delayed: 0,
   leased: 3,
   dead: 1,
+  completed: 5120,
+  failed: 2,
   paused: false,
   closed: false,
   oldestReadyAgeMs: 140,
   createdPerSecond: 25.5,
   settledPerSecond: 24,
+  completedPerSecond: 24,
+  failedPerSecond: 0.1,
 };
 
 export const queueSchema = namedObject(
@@ -285,6 +293,15 @@ export const taskFilterBody = strictObject({
         constants.listTextChars,
         "Only tasks whose ID, queue, payload, fields or last error contain this string",
       ),
+    ),
+  ),
+  errorFingerprint: Optional(
+    plain(
+      Type.String({
+        pattern: "^[0-9a-f]{16}$",
+        description:
+          "Only tasks in this group of GET /tasks/errors; without a state, dead and failed ones",
+      }),
     ),
   ),
   from: Optional(apiField.timeInput("Only tasks created at or after this time")),

@@ -2,6 +2,7 @@
 
 import Type, { Optional } from "typebox";
 import { constants } from "../../base/constants/index.ts";
+import { exceptionBounds } from "../../base/task/exception.ts";
 import { type TaskField, type TaskFields, taskFieldList } from "../../base/task/fields.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { duplicateRules, uniqueScopes } from "../../base/task/unique.ts";
@@ -149,6 +150,29 @@ export const exampleResult = {
   finishedAt: exampleTime,
 };
 
+const errorTexts = {
+  type: Optional(plain(apiField.string("The error's class, such as TypeError"))),
+  message: Optional(plain(apiField.string("The error's message"))),
+  stack: Optional(plain(apiField.string("The stack trace, as the worker's runtime formats it"))),
+};
+
+const causesText = `The errors that led to this one, outermost first; ${exceptionBounds.causes} are kept`;
+
+export const exceptionBody = Type.Object(
+  { ...errorTexts, causes: Optional(apiField.list(strictObject(errorTexts), causesText)) },
+  { additionalProperties: false, description: "What the handler threw; long texts are truncated" },
+);
+
+export const exceptionSchema = namedObject(
+  "Exception",
+  { ...errorTexts, causes: Optional(apiField.list(Type.Object(errorTexts), causesText)) },
+  {
+    type: "TypeError",
+    message: "no such user",
+    stack: "TypeError: no such user\n    at greet (/app/mail.js:7:9)",
+  },
+);
+
 export const attemptSchema = Type.Object({
   number: apiField.count("Number of the attempt, starting at 1"),
   workerId: apiField.string("The worker that held the lease"),
@@ -159,6 +183,7 @@ export const attemptSchema = Type.Object({
     "How the attempt finished",
   ),
   error: Optional(apiField.string("The first 512 bytes of the attempt's error")),
+  exception: Optional(exceptionSchema),
 });
 
 export const taskSchema = namedObject(
@@ -180,6 +205,7 @@ export const taskSchema = namedObject(
     leaseToken: Optional(apiField.string("Identifies the claim; increases with every claim")),
     runAt: Optional(apiField.time("When a delayed task becomes ready")),
     error: Optional(apiField.string("The most recent error")),
+    exception: Optional(exceptionSchema),
     waitsFor: Optional(
       apiField.string(
         "Name of the limit that holds back a ready task, or `earlier task` in an ordered queue",
@@ -191,7 +217,10 @@ export const taskSchema = namedObject(
     progressText: Optional(apiField.string("The worker's description of its progress")),
     progressAt: Optional(apiField.time("When the worker last reported progress")),
     attemptHistory: Optional(
-      apiField.list(attemptSchema, "The last 20 attempts; absent if the first one succeeded"),
+      apiField.list(
+        attemptSchema,
+        "The last 20 attempts; absent if the first one succeeded, except in a workflow",
+      ),
     ),
     tenantId: apiField.string("The tenant that owns the task"),
     createdAt: apiField.time("When the task was created"),
@@ -245,10 +274,49 @@ export const createResultsSchema = namedObject(
 export const taskPageSchema = namedObject(
   "TaskPage",
   {
-    tasks: apiField.list(taskSchema, "Ordered by ID; may be empty even if more pages follow"),
+    tasks: apiField.list(taskSchema, "May be empty even if more pages follow"),
     cursor: nextCursorField,
+    isExact: Optional(
+      apiField.boolean("With order=newest: false if a bounded scan may have missed tasks"),
+    ),
   },
   { tasks: [exampleTask], cursor: "AVx1Yb0u4gx1AYkKXayWd0u8zrMCCZAAAA" },
+);
+
+export const errorGroupSchema = Type.Object({
+  fingerprint: apiField.string("Identifies the group; the value for the filter `errorFingerprint`"),
+  queue: apiField.string("Name of the queue"),
+  type: Optional(apiField.string("The error's class")),
+  message: apiField.string("The start of the last occurrence's message"),
+  location: Optional(apiField.string("The innermost application frame, as `function (file:line)`")),
+  count: apiField.count("Number of tasks whose last attempt failed with this error"),
+  firstAt: apiField.time("When the earliest of these attempts failed"),
+  lastAt: apiField.time("When the latest of these attempts failed"),
+  taskId: apiField.uuid("ID of the task that failed last"),
+});
+
+export const errorGroupsSchema = namedObject(
+  "ErrorGroups",
+  {
+    groups: apiField.list(errorGroupSchema, "The group that occurred last is first"),
+    isExact: apiField.boolean("False if older groups may be missing, and counts may be too low"),
+  },
+  {
+    groups: [
+      {
+        fingerprint: "9c1185a5c5e9fc54",
+        queue: "mail",
+        type: "TypeError",
+        message: "no such user",
+        location: "greet (/app/mail.js:7)",
+        count: 300,
+        firstAt: exampleTime,
+        lastAt: exampleTime,
+        taskId: exampleTask.id,
+      },
+    ],
+    isExact: true,
+  },
 );
 
 export const taskResultSchema = namedObject(

@@ -11,7 +11,7 @@ import {
   plain,
   strictObject,
 } from "./common.ts";
-import { exampleResult, exampleTask, resultSchema, taskSchema } from "./tasks.ts";
+import { exampleResult, exampleTask, exceptionBody, resultSchema, taskSchema } from "./tasks.ts";
 
 const workerId = Optional(
   plain(
@@ -79,6 +79,7 @@ export const nackBody = strictObject({
   error: Optional(
     plain(Type.String({ maxLength: constants.reasonBytes, description: "Why the attempt failed" })),
   ),
+  exception: Optional(exceptionBody),
   postpone: Optional(
     apiField.boolean("Delay the task without counting the attempt; requires delaySeconds"),
   ),
@@ -101,6 +102,7 @@ export const settleTaskBody = strictObject({
   error: Optional(
     plain(Type.String({ minLength: 1, description: "The error; required with the state failed" })),
   ),
+  exception: Optional(exceptionBody),
   artifacts: Optional(
     Type.Array(artifact, { maxItems: constants.artifacts, description: "Files to attach" }),
   ),

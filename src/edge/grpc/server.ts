@@ -15,6 +15,7 @@ import { certificateNameOf, tokenOfName } from "../../auth/client-certificate.ts
 import { constants, messageBytesFor } from "../../base/constants/index.ts";
 import { type Acceptor, fallbackHost } from "../../base/listener.ts";
 import type { WebhookUrlCheck } from "../../base/webhooks.ts";
+import type { WorkerConnection } from "../../router/admin/connected-workers.ts";
 import type { Lease, WorkerOrigin } from "../../router/admin/lease-holders.ts";
 import type { ConnectionTable } from "../../router/connection-table.ts";
 import type { LeaseCancellation } from "../../router/router.ts";
@@ -60,6 +61,8 @@ export interface GrpcServer {
    * Returns the origin of the stream that holds a lease, or null if no stream on this node does.
    */
   originOf(lease: Lease): WorkerOrigin | null;
+  /** Returns the tenant's open worker streams. */
+  workersOf(tenant: string): WorkerConnection[];
   /** @returns the bound addresses, host:port, in the order of the options */
   listen(): Promise<readonly string[]>;
   /** Serves a connection that another process has accepted. Call `listen` first. */
@@ -133,6 +136,10 @@ class StreamServer implements GrpcServer {
 
   originOf(lease: Lease): WorkerOrigin | null {
     return this.streams.holderOf(lease)?.core.origin ?? null;
+  }
+
+  workersOf(tenant: string): WorkerConnection[] {
+    return this.streams.workersOf(tenant).map((stream) => stream.connection);
   }
 
   async listen(): Promise<readonly string[]> {

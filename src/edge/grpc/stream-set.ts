@@ -73,6 +73,11 @@ export class StreamSet {
     );
   }
 
+  workersOf(tenant: string): WorkerHandler[] {
+    const streams = [...this.workers.values()].flatMap((same) => [...same]);
+    return streams.filter((stream) => stream.tenant === tenant && stream.core.isOpen);
+  }
+
   notifyCancel(notice: LeaseCancellation): void {
     for (const stream of this.workers.get(workerKey(notice)) ?? []) stream.notifyCancel(notice);
   }

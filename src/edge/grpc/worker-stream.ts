@@ -23,6 +23,7 @@ import { errorCodes, QueueError } from "../../base/errors.ts";
 import { payloadBytesOf } from "../../base/task/grant.ts";
 import { parseTaskId } from "../../base/task/id.ts";
 import { firstLeaseMs, provisionalMs } from "../../base/task/provisional-lease.ts";
+import type { WorkerConnection } from "../../router/admin/connected-workers.ts";
 import type { Lease } from "../../router/admin/lease-holders.ts";
 import type {
   ClaimHandle,
@@ -65,6 +66,9 @@ export class WorkerHandler {
   /** Readys without a claim, in order. Invariant: empty unless `defersClaims`. */
   private deferred: PendingReady[] = [];
   private settles: SettleQueue | null = null;
+  /** The queues of the last Ready, and the monotonic time of the last message. */
+  private lastQueues: readonly string[] | null = [];
+  private seenMs = 0;
   private releasesOnClose = false;
   private confirmsLastAttempt = false;
   /**
@@ -127,6 +131,14 @@ export class WorkerHandler {
     this.endIfDrained();
   }
 
+  get connection(): WorkerConnection {
+    const lists = [
+      ...new Set([this.lastQueues, ...[...this.pending].map(({ request }) => request.queues)]),
+    ];
+    const queues = lists.includes(null) ? null : [...new Set((lists as string[][]).flat())];
+    return { workerId: this.workerId, queues, seenMs: this.seenMs, origin: this.core.origin };
+  }
+
   holds({ id, leaseToken }: Lease): boolean {
     return parseTaskId(id, this.scratch) && this.held.token(this.scratch, 0) === leaseToken;
   }
@@ -177,6 +189,7 @@ export class WorkerHandler {
         maxPayloadBytes: this.deps.rules.payloadBytes,
       }),
     );
+    this.seenMs = this.core.nowMs();
     this.onOpen(this);
   }
 
@@ -205,6 +218,7 @@ export class WorkerHandler {
   }
 
   private handle(event: WorkerClientEvent): void {
+    this.seenMs = this.core.nowMs();
     switch (event.kind) {
       case "hello":
         this.core.refreshToken(event.token);
@@ -249,6 +263,7 @@ export class WorkerHandler {
       return;
     }
     const entry: PendingReady = { request: { ...request, queues }, lease, handle: null };
+    this.lastQueues = queues;
     this.pending.add(entry);
     if (this.defersClaims) this.deferred.push(entry);
     else this.claim(entry);

@@ -20,6 +20,7 @@ import type { RequestBudget } from "../../base/request-budget.ts";
 import type { WebhookUrlCheck } from "../../base/webhooks.ts";
 import type { Admin } from "../../router/admin/admin.ts";
 import type { BulkActions } from "../../router/admin/bulk-actions.ts";
+import type { ConnectedWorkers } from "../../router/admin/connected-workers.ts";
 import {
   type LeaseHolders,
   originOf,
@@ -60,6 +61,7 @@ export interface HttpDeps extends RoutedServices, Effects {
   readonly forwarding: RoutedServices;
   readonly overview: OverviewReader;
   readonly holders: Pick<LeaseHolders, "record" | "find">;
+  readonly workers: Pick<ConnectedWorkers, "claimStarted" | "list">;
   readonly loadHistory: LoadHistory;
   readonly taskHistory: TaskHistories;
   readonly live: LiveEvents;

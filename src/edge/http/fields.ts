@@ -230,3 +230,15 @@ export function wholeBatchError(
   }
   return first;
 }
+
+/** Parses a query parameter with fixed values; null if it is absent. @throws QueueError invalid_argument */
+export function choiceOf<const T extends string>(
+  field: string,
+  text: string | undefined,
+  values: readonly T[],
+): T | null {
+  const value = values.find((one) => one === text) ?? null;
+  if (value === null && text !== undefined)
+    throw fieldError(field, `must be one of ${values.join()}`);
+  return value;
+}

@@ -48,11 +48,14 @@ export class TaskSerializer {
 
   /** Serializes a task with its progress and attempt history. */
   withHistory(task: TaskView, history: TaskHistoryView | null): string {
-    return this.write(
-      task,
-      this.payload(task.payload),
-      history === null ? "" : historyMembers(history),
-    );
+    const more = history === null ? "" : exceptionMember(task, history) + historyMembers(history);
+    return this.write(task, this.payload(task.payload), more);
+  }
+
+  /** Serializes a task with the exception of its last failed attempt. */
+  withException(task: TaskView, history: TaskHistoryView | null): string {
+    const more = history === null ? "" : exceptionMember(task, history);
+    return this.write(task, this.payload(task.payload), more);
   }
 
   private write(task: TaskView, payload: string, more: string): string {
@@ -143,20 +146,32 @@ export class TaskSerializer {
   }
 }
 
+/** Like the task's `error`, the exception disappears when the task completes or is redriven. */
+function exceptionMember(task: TaskView, { attempts }: TaskHistoryView): string {
+  const last = attempts.findLast(({ outcome }) => outcome !== "canceled");
+  const pastAttempts = task.attempts - (task.state === "leased" ? 1 : 0);
+  return last && pastAttempts > 0 && last.number <= pastAttempts
+    ? membersOf({ exception: last.exception })
+    : "";
+}
+
 function historyMembers({ progress, attempts }: TaskHistoryView): string {
   const report = progress && {
     progress: progress.share,
     ...(progress.text !== "" && { progressText: progress.text }),
     progressAt: formatTime(progress.atMs),
   };
-  const attemptHistory = attempts.map(({ number, outcome, startedMs, endedMs, worker, error }) => ({
-    number,
-    workerId: worker,
-    startedAt: formatTime(startedMs),
-    finishedAt: formatTime(endedMs),
-    outcome,
-    ...(error !== "" && { error }),
-  }));
+  const attemptHistory = attempts.map(
+    ({ number, outcome, startedMs, endedMs, worker, error, exception }) => ({
+      number,
+      workerId: worker,
+      startedAt: formatTime(startedMs),
+      finishedAt: formatTime(endedMs),
+      outcome,
+      ...(error !== "" && { error }),
+      exception,
+    }),
+  );
   return membersOf({ ...report, ...(attemptHistory.length > 0 && { attemptHistory }) });
 }
 

@@ -3,12 +3,13 @@ import { workflowModule } from "./commands.ts";
 import { registerWorkflowMetrics } from "./metrics.ts";
 import { withResults, workflowsQuery } from "./queries.ts";
 import { workflowRoutes } from "./routes.ts";
+import { findWorkflowsQuery } from "./search.ts";
 import { WorkflowService } from "./service.ts";
 
 export const workflowsFeature: Feature<WorkflowService> = {
   name: "workflows",
   modules: [workflowModule],
-  queries: [workflowsQuery],
+  queries: [workflowsQuery, findWorkflowsQuery],
   createService: ({ shards, config }) => new WorkflowService(shards, config.limits.payloadBytes),
   routes: workflowRoutes,
   registerMetrics: registerWorkflowMetrics,

@@ -15,8 +15,18 @@ import { formatTaskId } from "../../base/task/id.ts";
 import { internalItems, withItem } from "../../base/task/metadata.ts";
 import { type TaskState, taskStates } from "../../base/task/state.ts";
 import type { ClaimedTasks } from "../../queue/command.ts";
-import { col, never, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import {
+  cancelReasonOf,
+  col,
+  isFailure,
+  isFinished,
+  never,
+  type TaskBlock,
+  taskState,
+} from "../../queue/state/block.ts";
 import { keyBytes } from "../../queue/state/keys.ts";
+import { FailureReader, type TaskFailure } from "../../shard/queries/failures.ts";
+import { FirstKeys, readRange } from "../../shard/queries/listing.ts";
 import { pagePart, type Query, type ShardData } from "../../shard/queries/query.ts";
 import { taskIdOf } from "../../shard/queries/retained.ts";
 import { findBlock, readOutcome } from "../../shard/queries/task-reads.ts";
@@ -37,6 +47,8 @@ import {
 export interface WorkflowsArgs {
   readonly tenant: string;
   readonly key?: string;
+  /** Whether the tasks get their times and errors. Older nodes ignore it. */
+  readonly withDetails?: boolean;
   readonly after: string;
   readonly limit: number;
 }
@@ -53,10 +65,21 @@ export interface WorkflowView {
   readonly completed: number;
   /** The number of tasks that finished without completing. */
   readonly failed: number;
+  /** The name and error of the first of its tasks that is failed or dead. */
+  readonly error?: string;
   readonly list?: readonly WorkflowTask[];
 }
 
-export interface WorkflowTask {
+/** Times are in ms since the epoch, or 0 if absent. */
+export interface TaskDetails {
+  readonly attempts: number;
+  /** When the current or last attempt started. */
+  readonly startedMs: number;
+  readonly finishedMs: number;
+  readonly error: string;
+}
+
+export interface WorkflowTask extends Partial<TaskDetails> {
   readonly name: string;
   readonly taskId: string;
   readonly queue: string;
@@ -72,20 +95,30 @@ export const workflowsQuery: Query<WorkflowsArgs, readonly WorkflowView[]> = {
 
 async function readWorkflows(
   shard: ShardData,
-  { tenant, key, after, limit }: WorkflowsArgs,
+  { tenant, key, withDetails = false, after, limit }: WorkflowsArgs,
 ): Promise<WorkflowView[]> {
-  if (key !== undefined) return shard.inSteps(tenant, readWorkflow(shard, workflowId(tenant, key)));
+  if (key !== undefined)
+    return shard.inSteps(tenant, readWorkflow(shard, workflowId(tenant, key), withDetails));
+  const { rows } = await progressAfter(shard, workflowId(tenant, after), limit);
+  return readSummaries(shard, tenant, [...rows.keys()]);
+}
+
+/** Reads workflows without their tasks, until they fill a page. */
+export async function readSummaries(
+  shard: ShardData,
+  tenant: string,
+  ids: readonly string[],
+): Promise<WorkflowView[]> {
   const view = (id: string) => {
     const workflow = findWorkflow(shard, id);
     return workflow ? [viewOf(shard, workflow)] : [];
   };
-  const ids = await idsAfter(shard, workflowId(tenant, after), limit);
   const part = pagePart(ids, view, ([one]) => (one ? workflowViewBytes(one) : 0));
   return (await shard.inSteps(tenant, part)).flat();
 }
 
 /** Copies the states in one step, so that they are consistent, and formats the tasks afterwards. */
-function* readWorkflow(shard: ShardData, id: string): Steps<WorkflowView[]> {
+function* readWorkflow(shard: ShardData, id: string, withDetails: boolean): Steps<WorkflowView[]> {
   const workflow = findWorkflow(shard, id);
   if (!workflow) return [];
   const view = viewOf(shard, workflow);
@@ -94,11 +127,17 @@ function* readWorkflow(shard: ShardData, id: string): Steps<WorkflowView[]> {
     const state = stateOf(blocks[member.blockIndex] ?? null, member.offset);
     return { member, state, after: member.after };
   });
+  const failures = new FailureReader(shard);
+  const detailsOf = ({ blockIndex, offset }: WorkflowMember) => {
+    const block = withDetails && blocks[blockIndex];
+    return block ? readDetails(shard, failures, block, offset) : {};
+  };
   const list = yield* mapInSteps(members, ({ member, state, after }) => ({
     name: member.name,
     taskId: idOf(shard, workflow, member),
     queue: workflow.blocks[member.blockIndex]?.queue ?? "",
     state,
+    ...detailsOf(member),
     after: after.map(({ before, onFailure }) => {
       return { name: workflow.members[before]?.name ?? "", onFailure };
     }),
@@ -106,32 +145,58 @@ function* readWorkflow(shard: ShardData, id: string): Steps<WorkflowView[]> {
   return [{ ...view, list }];
 }
 
+function readDetails(
+  { state: { wall } }: ShardData,
+  failures: FailureReader,
+  block: TaskBlock,
+  offset: number,
+): TaskDetails {
+  const [state, attempts] = [block.get(col.STATE, offset), block.get(col.ATTEMPTS, offset)];
+  const updatedMs = wall.of(block.get(col.UPDATED, offset));
+  const last = attempts > 0 ? failures.lastAttempt(block, offset) : null;
+  const startedMs = state === taskState.leased ? updatedMs : wall.of(last?.startedMs ?? 0);
+  const error =
+    cancelReasonOf(block.get(col.RESULT, offset)) ?? errorOf(failures.read(block, offset));
+  return { attempts, startedMs, finishedMs: isFinished(state) ? updatedMs : 0, error };
+}
+
+function errorOf(failure: TaskFailure | null): string {
+  return failure ? failure.error || failure.message : "";
+}
+
+function firstError(shard: ShardData, { members, blocks }: Workflow): Pick<WorkflowView, "error"> {
+  const member = members.find(({ outcome }) => isFailure(outcome));
+  const block = member && findBlock(shard, blocks[member.blockIndex]?.key ?? "");
+  const error = block ? errorOf(new FailureReader(shard).read(block, member.offset)) : "";
+  return error === "" ? {} : { error: `${member?.name}: ${error}` };
+}
+
 /** Returns the size of the part of a listed workflow that can be large. */
 export function workflowViewBytes({ queues }: WorkflowView): number {
   return queues.reduce((bytes, queue) => bytes + queue.length, 0);
 }
 
-/** Returns the next workflow ids of the same tenant, in order. */
-async function idsAfter(shard: ShardData, id: string, limit: number): Promise<string[]> {
+/** Returns the progress rows of the tenant's next workflows by id, in order. */
+export function progressAfter(shard: ShardData, id: string, limit: number) {
   const { overlay } = shard.state;
   const tenant = id.slice(0, id.indexOf("\0"));
   const [gte, lt] = [`${progressPrefix}${id}\0`, `${progressPrefix}${tenant}\x01`];
-  const changes = new Map<string, boolean>();
-  const readOverlay = () => overlay.forRange(gte, lt, (key, row) => changes.set(key, row !== null));
-  // Read the overlay before and after the store: a checkpoint may become durable in between.
-  readOverlay();
-  const removed = [...changes.values()].filter((isThere) => !isThere).length;
+  let removed = 0;
+  overlay.forRange(gte, lt, (_, row) => {
+    if (row === null) removed++;
+  });
   const range = { gte: keyBytes(gte), lt: keyBytes(lt), limit: limit + removed };
-  const keys = new Set((await shard.kv.range(range)).map(({ key }) => key.toString("latin1")));
-  readOverlay();
-  for (const [key, isThere] of changes) {
-    if (isThere) keys.add(key);
-    else keys.delete(key);
-  }
-  return [...keys]
-    .sort()
-    .slice(0, limit)
-    .map((key) => key.slice(1));
+  return readRange(shard, range, (stored) => {
+    const all = new Map<string, Uint8Array | null>(
+      stored.map(({ key, value }) => [key.toString("latin1"), value]),
+    );
+    const end = stored.length < range.limit ? lt : `${stored.at(-1)?.key.toString("latin1")}\0`;
+    overlay.forRange(gte, end, (key, row) => all.set(key, row));
+    const first = new FirstKeys(limit, "ascending");
+    for (const [key, row] of all) if (row !== null) first.add(key);
+    const rows = new Map(first.sorted().map((key) => [key.slice(1), all.get(key) as Uint8Array]));
+    return { rows, isAll: end === lt && rows.size < limit };
+  });
 }
 
 /** Returns a workflow from memory, or decodes both of its rows synchronously without caching it. */
@@ -149,7 +214,8 @@ function findWorkflow(shard: ShardData, id: string): Workflow | null {
   return workflow;
 }
 
-function viewOf({ state: { wall } }: ShardData, workflow: Workflow): WorkflowView {
+function viewOf(shard: ShardData, workflow: Workflow): WorkflowView {
+  const { wall } = shard.state;
   const { key, state, createdMs, endedMs, deadlineMs, members, blocks } = workflow;
   const queues = [...new Set(blocks.map(({ queue }) => queue))];
   const completed = members.filter(({ outcome }) => outcome === taskState.completed).length;
@@ -163,6 +229,7 @@ function viewOf({ state: { wall } }: ShardData, workflow: Workflow): WorkflowVie
     deadlineMs: wall.of(deadlineMs),
     queues,
     ...counts,
+    ...firstError(shard, workflow),
   };
 }
 

@@ -1,6 +1,7 @@
 /** HTTP routes of workflows: sets of tasks with dependencies. */
 import type Type from "typebox";
-import { apiField, emptyBody, naming } from "../../api/schemas/common.ts";
+import { apiField, emptyBody, naming, plain } from "../../api/schemas/common.ts";
+import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
@@ -9,6 +10,7 @@ import { formatTaskId, parseTaskId } from "../../base/task/id.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
 import {
+  choiceOf,
   delayMsOf,
   leaseTokenOf,
   maxAttemptsOf,
@@ -31,17 +33,36 @@ import {
   workflowSchema,
   workflowTaskBody,
 } from "./schema.ts";
-import type { NewEdge, WorkflowService, WorkflowTaskInput, WorkflowView } from "./service.ts";
+import { workflowOrders } from "./search.ts";
+import type {
+  NewEdge,
+  WorkflowPage,
+  WorkflowService,
+  WorkflowTaskInput,
+  WorkflowView,
+} from "./service.ts";
+import { workflowStates } from "./state.ts";
 
 type WorkflowCall<Body = unknown> = HttpCall<WorkflowService, Body>;
 
 const tag = { name: "workflows", description: "Run tasks that depend on other tasks" };
 const schema = naming("workflow", apiField.string("ID of the workflow"));
 
-const route = routeFactory<WorkflowService>(tag, { id: { schema, lookup: readWorkflow } });
+const route = routeFactory<WorkflowService>(tag, {
+  id: { schema, lookup: (call) => readWorkflow(call) },
+});
 const extendingRoute = routeFactory<WorkflowService>(tag, {
   id: { schema, lookup: readExtensible },
 });
+
+const listQuery = {
+  state: apiField.oneOf(workflowStates, "Only workflows in this state"),
+  text: plain(
+    apiField.nonEmpty(constants.listTextChars, "Only workflows whose ID contains this string"),
+  ),
+  order: apiField.oneOf(workflowOrders, "id (default), or by creation time"),
+  ...pageQuery(100),
+};
 
 const exampleTasks = [
   { name: "cut", queue: "cut", payload: { video: 7 } },
@@ -74,7 +95,7 @@ export const workflowRoutes = [
       };
       const tasks = await inSteps(call, toItems(call, key));
       const duplicate = await service.create(tenant, { key, options, tasks });
-      const view = await service.get(tenant, key);
+      const view = await service.get(tenant, key, duplicate);
       if (!isVisible(call, view)) {
         throw new QueueError("idempotency_conflict", "another workflow has this ID");
       }
@@ -85,19 +106,12 @@ export const workflowRoutes = [
   route({
     id: "listWorkflows",
     endpoint: "GET /workflows",
-    summary: "List workflows, ordered by ID",
+    summary: "List workflows, ordered by ID or by creation time",
     role: "any",
     queues: "allowed",
-    query: pageQuery(100),
+    query: listQuery,
     response: [200, workflowPageSchema, "A page of workflows"],
-    async handle(call) {
-      const { service, tenant } = call;
-      const [page, cursor] = await paginate(call, "workflows", (range) =>
-        service.list(tenant, range),
-      );
-      const visible = page.workflows.filter((view) => isVisible(call, view));
-      return { workflows: visible.map(summaryOf), ...cursor };
-    },
+    handle: listWorkflows,
   }),
   route({
     id: "getWorkflow",
@@ -105,7 +119,7 @@ export const workflowRoutes = [
     summary: "Get a workflow with all its tasks",
     role: "any",
     response: [200, workflowSchema, "The workflow"],
-    handle: async (call) => workflowResponse(call, await readWorkflow(call)),
+    handle: async (call) => workflowResponse(call, await readWorkflow(call, true)),
   }),
   extendingRoute({
     id: "extendWorkflow",
@@ -145,6 +159,31 @@ export const workflowRoutes = [
   actionRoute("redrive", "Rerun all tasks of a workflow that did not complete"),
 ];
 
+async function listWorkflows(call: HttpCall<WorkflowService, unknown, keyof typeof listQuery>) {
+  const { service, tenant, query } = call;
+  const { text = null } = query;
+  if (text !== null && (text === "" || text.length > constants.listTextChars)) {
+    throw fieldError("text", `must have 1 to ${constants.listTextChars} characters`);
+  }
+  const state = choiceOf("state", query.state, workflowStates);
+  const filter = { state, text, order: choiceOf("order", query.order, workflowOrders) ?? "id" };
+  const isPlain = state === null && text === null && filter.order === "id";
+  const list = isPlain ? "workflows" : `workflows ${JSON.stringify(filter)}`;
+  const [page, cursor] = await paginate(
+    call,
+    list,
+    (range): Promise<WorkflowPage> =>
+      isPlain ? service.list(tenant, range) : service.find(tenant, filter, range),
+  );
+  const { workflows, isExact } = page;
+  const visible = workflows.filter((view) => isVisible(call, view));
+  return {
+    workflows: visible.map(summaryOf),
+    ...cursor,
+    ...(isExact !== undefined && { isExact }),
+  };
+}
+
 function actionRoute(action: "cancel" | "redrive", summary: string) {
   return route({
     id: `${action}Workflow`,
@@ -155,7 +194,7 @@ function actionRoute(action: "cancel" | "redrive", summary: string) {
     response: [200, workflowSchema, "The workflow"],
     async handle(call) {
       await call.service.change(call.tenant, pathParameter(call, "id"), action);
-      return workflowResponse(call, await readWorkflow(call));
+      return workflowResponse(call, await readWorkflow(call, true));
     },
   });
 }
@@ -200,8 +239,8 @@ function isVisible({ identity }: HttpCall, { queues }: WorkflowView): boolean {
 }
 
 /** @throws QueueError not_found, also if the workflow is not visible to the token */
-async function readWorkflow(call: WorkflowCall): Promise<WorkflowView> {
-  const view = await call.service.get(call.tenant, pathParameter(call, "id"));
+async function readWorkflow(call: WorkflowCall, withDetails = false): Promise<WorkflowView> {
+  const view = await call.service.get(call.tenant, pathParameter(call, "id"), withDetails);
   if (isVisible(call, view)) return view;
   throw workflowNotFound();
 }
@@ -254,6 +293,7 @@ function summaryOf(view: WorkflowView) {
     createdAt: formatTime(createdMs),
     ...(endedMs > 0 && { finishedAt: formatTime(endedMs) }),
     ...(deadlineMs > 0 && { deadline: formatTime(deadlineMs) }),
+    ...(view.error !== undefined && { error: view.error }),
     counts: { tasks, completed, failed },
   };
 }
@@ -262,11 +302,32 @@ async function workflowResponse(
   call: HttpCall,
   view: WorkflowView,
 ): Promise<ResponseOf<typeof workflowSchema>> {
-  const tasks = mapInSteps(view.list ?? [], ({ name, taskId, queue, state, after }) => {
+  const tasks = mapInSteps(view.list ?? [], (task) => {
+    const {
+      name,
+      taskId,
+      queue,
+      state,
+      after,
+      attempts = 0,
+      startedMs = 0,
+      finishedMs = 0,
+      error = "",
+    } = task;
     const dependencies = after.map((edge) =>
       edge.onFailure === "cancel" ? edge.name : `${edge.name}=${edge.onFailure}`,
     );
-    return { name, taskId, queue, state, after: dependencies };
+    return {
+      name,
+      taskId,
+      queue,
+      state,
+      after: dependencies,
+      ...(attempts > 0 && { attempts }),
+      ...(startedMs > 0 && { startedAt: formatTime(startedMs) }),
+      ...(finishedMs > 0 && { finishedAt: formatTime(finishedMs) }),
+      ...(error !== "" && { error }),
+    };
   });
   return { ...summaryOf(view), tasks: await inSteps(call, tasks) };
 }

@@ -71,6 +71,7 @@ export const workflowSummarySchema = Type.Object({
   createdAt: time("When the workflow was created"),
   finishedAt: Optional(time("When its last task finished")),
   deadline: Optional(time("When unfinished tasks are canceled")),
+  error: Optional(string("The name and error of its first task that is failed or dead")),
   counts: Type.Object({
     tasks: count("Number of tasks"),
     completed: count("Number of completed tasks"),
@@ -90,14 +91,23 @@ export const workflowSchema = namedObject("Workflow", {
         "State of the task; waiting: its dependencies are unfinished; removed: it was purged",
       ),
       after: list(Type.String(), "The task's dependencies, in the format of the request"),
+      attempts: Optional(count("Number of attempts so far; absent before the first")),
+      startedAt: Optional(time("When the current or last attempt started")),
+      finishedAt: Optional(time("When the task finished")),
+      error: Optional(
+        string("The first 512 bytes of the last error, or why the task was canceled"),
+      ),
     }),
   ),
   duplicate: Optional(boolean("True if a workflow with this ID already existed")),
 });
 
 export const workflowPageSchema = namedObject("WorkflowPage", {
-  workflows: list(workflowSummarySchema, "Ordered by ID"),
+  workflows: list(workflowSummarySchema, "Ordered by ID, unless the request has an order"),
   cursor: nextCursorField,
+  isExact: Optional(
+    boolean("With a filter or an order: false if a bounded scan may have missed workflows"),
+  ),
 });
 
 export const workflowExtendedSchema = namedObject("WorkflowExtended", {

@@ -19,6 +19,7 @@ import type { WorkflowAccess } from "./access.ts";
 import type { WorkflowResult } from "./commands.ts";
 import { encodedTaskBytes, type NewEdge, type NewWorkflowTask, tooManyEdges } from "./new-tasks.ts";
 import { type WorkflowView, workflowsQuery, workflowViewBytes } from "./queries.ts";
+import { findWorkflowsQuery, type WorkflowFilter } from "./search.ts";
 import { type WorkflowSettings, waitsForOthers } from "./state.ts";
 
 export type { WorkflowView } from "./queries.ts";
@@ -36,6 +37,13 @@ export interface NewWorkflow {
   readonly key: string;
   readonly options: WorkflowSettings;
   readonly tasks: readonly WorkflowTaskInput[];
+}
+
+export interface WorkflowPage {
+  readonly workflows: readonly WorkflowView[];
+  readonly next: string | null;
+  /** See `FoundWorkflows`. */
+  readonly isExact?: boolean;
 }
 
 export interface WorkflowWaiter {
@@ -97,8 +105,9 @@ export class WorkflowService {
     return (await this.submit(tenant, key, sent, encodedTaskBytes(tasks))).flag;
   }
 
-  async get(tenant: string, key: string): Promise<WorkflowView> {
-    const args = { tenant, key, after: "", limit: 1 };
+  /** @param withDetails - whether to read the times and errors of its tasks */
+  async get(tenant: string, key: string, withDetails = false): Promise<WorkflowView> {
+    const args = { tenant, key, withDetails, after: "", limit: 1 };
     const [view] = await this.shards.query(this.shardOf(tenant, key), workflowsQuery, args);
     if (!view) throw new QueueError("not_found", "no such workflow");
     return view;
@@ -108,6 +117,25 @@ export class WorkflowService {
     const parts = await this.shards.queryAll(workflowsQuery, pageArgs(tenant, page));
     const { items, next } = mergePage(parts, page, ({ key }) => key, workflowViewBytes);
     return { workflows: items, next };
+  }
+
+  /** Like `list`, with a filter or an order. @throws QueueError upgrading if a shard's node is older */
+  async find(tenant: string, filter: WorkflowFilter, page: PageBounds) {
+    const parts = await this.shards.queryAll(findWorkflowsQuery, {
+      ...pageArgs(tenant, page),
+      ...filter,
+    });
+    const { items, next } = mergePage(
+      parts.map(({ found }) => found),
+      page,
+      ({ position }) => position,
+      ({ view }) => workflowViewBytes(view),
+    );
+    return {
+      workflows: items.map(({ view }) => view),
+      next,
+      isExact: parts.every(({ isExact }) => isExact),
+    };
   }
 
   async change(tenant: string, key: string, action: "cancel" | "redrive"): Promise<void> {

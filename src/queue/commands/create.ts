@@ -27,6 +27,7 @@ import { col, TaskBlock } from "../state/block.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
 import { readRules } from "../state/task-rules.ts";
+import { isIndexedByCreation } from "../state/time-indexes.ts";
 import { operations, Transition } from "../transition.ts";
 import { checkQueueAccepts } from "./closed-queues.ts";
 
@@ -34,6 +35,7 @@ import { checkQueueAccepts } from "./closed-queues.ts";
 const inlineBytesMax = 1024;
 /** The same for a block with a random key, whose row compactions rewrite many times. */
 const randomInlineBytesMax = 128;
+const noRecords = Buffer.alloc(0);
 
 /** Requests the block with this key for a module's command that calls `create`. */
 export function prefetchCreate(state: State, key: string): Prefetch[] | null {
@@ -143,12 +145,14 @@ export function create(
     rules,
     columns: state.columns.allocate(command.count),
     inlineRecords: inline ? state.kept.copy(command.records) : null,
-    hasTimedPayload: isRandom && !inline,
+    hasTimedPayload: isRandom && (!inline || hasLevel(state, "diagnostics")),
     hasSequentialLayout: hasLevel(state, "sequential"),
     recordBytes: command.records.length,
   });
   state.addBlock(block);
-  if (!inline) state.overlay.put(block.payloadKey, command.records);
+  if (block.hasPayloadRow)
+    state.overlay.put(block.payloadKey, inline ? noRecords : command.records);
+  if (!isIndexedByCreation(block)) queue.addUnindexed(1);
   const runAt = enqueue(state, block, command.records, at === null);
   if (at !== null && queue.settings?.copyTo) createCopies(state, block, command, at);
   return { kind: "created", code: 0, duplicate: false, createdAt: state.wallMs, runAt };

@@ -8,7 +8,7 @@
 import { assert, unreachable } from "../../base/assert.ts";
 import { asBuffer, DecodeError } from "../../base/bytes.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
 import { type SettleBody, type SettleResult, settleOps } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
@@ -177,12 +177,14 @@ class GroupSettler {
     this.transition.commit();
   }
 
-  /** A successful attempt is recorded only if an earlier one was recorded too. */
+  /** A successful attempt is recorded only after an earlier one, or for a workflow's durations. */
   private recordHistory(exception: Buffer | undefined): void {
     const { block, reader, state } = this;
     const { op, offset, bytes, errorFrom, errorTo } = reader;
     if (op === settleOps.complete) {
-      if (block.hasOptionalColumns && hasAttempts(block, offset)) {
+      const isTimed =
+        block.rules !== null && block.rules.workflow !== null && hasLevel(state, "diagnostics");
+      if (isTimed || (block.hasOptionalColumns && hasAttempts(block, offset))) {
         recordAttempt(state, block, offset, "completed", noError);
       }
     } else if (op === settleOps.fail || op === settleOps.nack) {

@@ -36,15 +36,21 @@ export interface Durations {
   readonly sumMs: number;
 }
 
+export interface RecentAttempts {
+  readonly failures: number;
+  readonly successes: number;
+}
+
 export class QueueActivity {
   readonly queue: Queue;
   readonly leases = new LeaseAges();
   /** The queue time of the last update, in ms. */
   usedMs = 0;
   private readonly counters = new Float64Array(workingFrom + histogramSize);
-  /** The exponentially decaying count of failed attempts, as of `failedMs`. */
+  /** The exponentially decaying counts of failed and successful attempts, as of `decayedMs`. */
   private failures = 0;
-  private failedMs = 0;
+  private successes = 0;
+  private decayedMs = 0;
 
   constructor(queue: Queue) {
     this.queue = queue;
@@ -52,19 +58,30 @@ export class QueueActivity {
 
   add(event: QueueEvent, count: number): void {
     (this.counters[queueEvents.indexOf(event)] as number) += count;
-    const isFailure = event === "failed" || event === "nacked" || event === "lease_expired";
-    if (!isFailure || count === 0) return;
-    this.failures = this.failuresAt(this.usedMs) + count;
-    this.failedMs = this.usedMs;
+    if (event === "created" || event === "dead") return;
+    if (this.usedMs > this.decayedMs) {
+      const weight = this.weightAt(this.usedMs);
+      this.failures *= weight;
+      this.successes *= weight;
+      this.decayedMs = this.usedMs;
+    }
+    if (event === "completed") this.successes += count;
+    else this.failures += count;
   }
 
-  private failuresAt(nowMs: number): number {
-    return this.failures * Math.exp(Math.min(0, this.failedMs - nowMs) / failureDecayMs);
+  private weightAt(nowMs: number): number {
+    return Math.exp(Math.min(0, this.decayedMs - nowMs) / failureDecayMs);
+  }
+
+  /** Returns the failed and successful attempts of about the last ten minutes, as fractions. */
+  recentAttempts(nowMs: number): RecentAttempts {
+    const weight = this.weightAt(nowMs);
+    return { failures: this.failures * weight, successes: this.successes * weight };
   }
 
   /** Returns the rate of failed, nacked and expired attempts, averaged over about ten minutes. */
   failedPerMinute(nowMs: number): number {
-    return (this.failuresAt(nowMs) * 60_000) / failureDecayMs;
+    return (this.failures * this.weightAt(nowMs) * 60_000) / failureDecayMs;
   }
 
   count(event: QueueEvent): number {

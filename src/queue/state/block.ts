@@ -121,7 +121,8 @@ export class TaskBlock {
   inlineRecords: Buffer | null;
   /**
    * Whether the key of its payload row starts with its creation time. A version 8 id is random, and
-   * compactions would rewrite payloads under random keys again and again.
+   * compactions would rewrite payloads under random keys again and again. With inline records, the
+   * row is empty and only serves as an index (time-indexes.ts).
    */
   readonly hasTimedPayload: boolean;
   /**
@@ -172,6 +173,10 @@ export class TaskBlock {
   get payloadKey(): string {
     const prefix = this.hasSequentialLayout ? prefixes.payload : prefixes.legacyPayload;
     return prefix + (this.hasTimedPayload ? u48String(this.createdAt) : "") + this.key;
+  }
+
+  get hasPayloadRow(): boolean {
+    return this.inlineRecords === null || this.hasTimedPayload;
   }
 
   get hasOptionalColumns(): boolean {
@@ -379,6 +384,11 @@ export function isQueued(state: number): boolean {
 /** Returns whether the state is delayed or leased, which both end at a due time. */
 export function isPending(state: number): boolean {
   return state === taskState.delayed || state === taskState.leased;
+}
+
+/** Returns whether the state is failed or dead. */
+export function isFailure(state: number): boolean {
+  return state === taskState.failed || state === taskState.dead;
 }
 
 /** Returns whether the state is completed, failed, dead, canceled or expired. */

@@ -17,6 +17,7 @@
  * | X      | sequence u64                                | results and errors of a settle group |
  * | B      | queue id u32, block key                     | empty: the block has dead tasks      |
  * | j      | block key, offset u8, slot u8               | task history (task-history.ts)       |
+ * | f      | tenant, 0, queue id u32, state u8, time u48… | empty: failures (time-indexes.ts)   |
  *
  * The ready rows of tasks with a key have the id of their key queue in place of the queue id.
  * Modules declare their own prefixes.
@@ -41,6 +42,7 @@ export const prefixes = {
   result: "X",
   dead: "B",
   history: "j",
+  failure: "f",
 } as const;
 
 export const payloadPrefixes = [prefixes.legacyPayload, prefixes.payload] as const;

@@ -21,6 +21,8 @@ export class Tenant {
   tasks = 0;
   /** The sum of its queues' `leased`. */
   leased = 0;
+  /** The sum of its queues' `unindexed`. */
+  unindexed = 0;
   dirty = false;
 
   constructor(name: string) {
@@ -83,6 +85,11 @@ export class Queue {
   revoked = 0;
   /** The number of retained tasks that are completed, failed, canceled or expired. */
   ended = 0;
+  /** Those of them that are completed, and those that are failed. */
+  completed = 0;
+  failed = 0;
+  /** The number of its blocks and failures that the indexes by time lack (time-indexes.ts). */
+  unindexed = 0;
   /** The ready lists that are in memory, linked by `next`. */
   lists: ReadyList | null = null;
   /** A short list that was not used recently (`ReadyList.pack`); "" = none. */
@@ -152,6 +159,11 @@ export class Queue {
   /** The number of concurrency permits that its tasks hold: current and revoked leases. */
   get occupied(): number {
     return this.leased + this.revoked;
+  }
+
+  addUnindexed(count: number): void {
+    this.unindexed += count;
+    this.tenant.unindexed += count;
   }
 
   /** Sets the ready count of a priority, and returns the previous one. */

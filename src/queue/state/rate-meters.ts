@@ -1,23 +1,28 @@
 /**
- * Exponentially decaying rates of created and finished tasks per queue, in queue time. They are not
- * replicated. There may be a million queues, so each takes just three numbers in a typed array.
+ * Exponentially decaying rates of created and finished tasks and of attempts per queue, in queue time. They are not
+ * replicated. There may be a million queues, so each takes just five numbers in a typed array.
  */
 
 /** The time constant in ms. A change of rate shows within seconds. */
 const decayMs = 10_000;
 /** The queues per array. Queue ids are consecutive. */
 const queuesPerChunk = 512;
-const valuesPerQueue = 3;
+const valuesPerQueue = 5;
 
-/** The indexes of a queue's numbers: both counts, and the time of their last update. */
+/** The indexes of a queue's numbers: the counts, and the time of their last update. */
 const created = 0;
 const settled = 1;
-const at = 2;
+const completed = 2;
+const failed = 3;
+const at = 4;
 
 export interface QueueRates {
   /** Rounded to two decimals. */
   readonly createdPerSecond: number;
   readonly settledPerSecond: number;
+  readonly completedPerSecond: number;
+  /** Failed attempts, including those that are retried. */
+  readonly failedPerSecond: number;
 }
 
 export class RateMeters {
@@ -31,6 +36,14 @@ export class RateMeters {
     this.add(queueId, settled, count, nowMs);
   }
 
+  addCompleted(queueId: number, count: number, nowMs: number): void {
+    this.add(queueId, completed, count, nowMs);
+  }
+
+  addFailed(queueId: number, count: number, nowMs: number): void {
+    this.add(queueId, failed, count, nowMs);
+  }
+
   of(queueId: number, nowMs: number): QueueRates {
     const chunk = this.chunks[Math.floor(queueId / queuesPerChunk)];
     const from = (queueId % queuesPerChunk) * valuesPerQueue;
@@ -39,7 +52,12 @@ export class RateMeters {
       const count = (chunk[from + which] as number) * weightAt(chunk[from + at] as number, nowMs);
       return Math.round((count * 100_000) / decayMs) / 100;
     };
-    return { createdPerSecond: perSecond(created), settledPerSecond: perSecond(settled) };
+    return {
+      createdPerSecond: perSecond(created),
+      settledPerSecond: perSecond(settled),
+      completedPerSecond: perSecond(completed),
+      failedPerSecond: perSecond(failed),
+    };
   }
 
   private add(queueId: number, which: number, count: number, nowMs: number): void {
@@ -48,8 +66,7 @@ export class RateMeters {
     const chunk = this.chunks[index];
     const from = (queueId % queuesPerChunk) * valuesPerQueue;
     const weight = weightAt(chunk[from + at] as number, nowMs);
-    (chunk[from + created] as number) *= weight;
-    (chunk[from + settled] as number) *= weight;
+    if (weight < 1) for (let i = 0; i < at; i++) (chunk[from + i] as number) *= weight;
     chunk[from + at] = Math.max(chunk[from + at] as number, nowMs);
     (chunk[from + which] as number) += count;
   }

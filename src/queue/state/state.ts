@@ -42,6 +42,7 @@ import { addOverridden } from "./priority-overrides.ts";
 import { clearClaimable, Queue, queueBytes, setClaimable, Tenant, tenantBytes } from "./queue.ts";
 import { RateMeters } from "./rate-meters.ts";
 import { ReadyList, ReadyWindows } from "./ready-list.ts";
+import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
 import { WallTime, wallDueBase } from "./wall-time.ts";
 
@@ -170,6 +171,8 @@ export class State {
   readonly rates = new RateMeters();
   /** Not replicated. */
   readonly activities = new Activities(constants.activeQueues, this.memory);
+  /** Not replicated. */
+  readonly recentFinishes = new RecentFinishes();
   /** Event counts since this replica started, for metrics. Not replicated. */
   readonly tallies = new Map<string, number>();
   blockBytes = 0;
@@ -324,7 +327,7 @@ export class State {
     // A block that was never saved has no row. The next checkpoint skips it because it has no
     // tasks.
     if (block.saved) this.overlay.remove(prefixes.block + block.key);
-    if (block.inlineRecords === null) this.overlay.remove(block.payloadKey);
+    if (block.hasPayloadRow) this.overlay.remove(block.payloadKey);
   }
 
   findQueue(tenant: string, name: string): Queue | undefined {

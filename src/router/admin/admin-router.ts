@@ -29,6 +29,13 @@ import {
   tasksQuery,
 } from "../../shard/queries/core-queries.ts";
 import {
+  addToGroups,
+  type ErrorGroups,
+  type ErrorGroupView,
+  errorGroupsQuery,
+} from "../../shard/queries/error-groups.ts";
+import {
+  failureStates,
   formatRef,
   hasText,
   isCreatedWithin,
@@ -36,10 +43,12 @@ import {
   type Scan,
   type TaskRef,
 } from "../../shard/queries/listing.ts";
+import { type NewestScan, newestQuery } from "../../shard/queries/newest.ts";
 import type { ShardReads } from "../../shard/queries/query.ts";
 import {
   type QueueSummary,
   type QueueSuspension,
+  sumOutcomes,
   suspendedKeysShown,
 } from "../../shard/queries/queue-counts.ts";
 import type { Retained } from "../../shard/queries/retained.ts";
@@ -59,6 +68,7 @@ import type {
   Admin,
   CleanupSelection,
   ClusterNodesView,
+  ErrorGroupQuery,
   ListQuery,
   PurgeSelection,
   QueuePageQuery,
@@ -73,7 +83,7 @@ import type {
   TaskSelection,
   TaskViewPage,
 } from "./admin.ts";
-import { countOf, submitStep } from "./bulk-actions.ts";
+import { assertFilterSupported, countOf, submitStep } from "./bulk-actions.ts";
 import {
   groupOf,
   type NodeDescription,
@@ -139,13 +149,45 @@ export class AdminRouter implements Admin {
     const { queue, tag, allowed = null, more = {} } = query;
     const states = maskOf(query.state && [query.state]);
     const filter = { tenant, queue, allowed, states, tag, more };
+    assertFilterSupported(this.routes, more);
     const after = query.after?.toString("latin1") ?? "";
     // One extra row reveals whether another page follows.
     const bounds = { after, limit: query.limit + 1, rows: rowsPerShard(readers.length) };
+    if (query.order === "newest" && more.shortId === undefined) {
+      const args = { ...filter, allowed: allowed && [...allowed], ...bounds };
+      const scans: NewestScan[] = [];
+      for (const source of readers) scans.push(await source.query(newestQuery, args));
+      const { found, end } = mergeScans(scans, query.limit, (a, b) => a > b);
+      const page = await this.readPage(tenant, query, found, end);
+      return { ...page, isExact: scans.every(({ isExact }) => isExact) };
+    }
     const scans: Scan[] = [];
     for (const source of readers) scans.push(await source.query(scanQuery, { filter, bounds }));
-    const { found, end } = mergeScans(scans, query.limit);
-    return this.readPage(tenant, query, found, end);
+    const { found, end } = mergeScans(scans, query.limit, (a, b) => a < b);
+    const page = await this.readPage(tenant, query, found, end);
+    if (query.order !== "newest") return page;
+    // Only the scan in id order is fast enough for a short id, which rarely has two tasks.
+    const tasks = page.tasks.toSorted((a, b) => b.createdAtMs - a.createdAtMs);
+    return { ...page, tasks, isExact: true };
+  }
+
+  errorGroups(tenant: string, query: ErrorGroupQuery): Promise<ErrorGroups> {
+    return this.lists.run(tenant, async () => {
+      const readers = await this.readersAt(query.consistency);
+      const { queue, state, allowed, limit } = query;
+      const states = state === null ? failureStates : maskOf([state]);
+      const filter = { tenant, queue, states, tag: null, allowed: allowed ? [...allowed] : null };
+      const args = { ...filter, rows: rowsPerShard(readers.length) };
+      const merged = new Map<string, ErrorGroupView>();
+      let isExact = true;
+      for (const source of readers) {
+        const part = await source.query(errorGroupsQuery, args);
+        for (const group of part.groups) addToGroups(merged, group);
+        isExact &&= part.isExact;
+      }
+      const groups = [...merged.values()].sort((a, b) => b.lastMs - a.lastMs);
+      return { groups: groups.slice(0, limit), isExact: isExact && groups.length <= limit };
+    });
   }
 
   /** Reads the matching tasks until the page reaches its maximum size. */
@@ -175,7 +217,7 @@ export class AdminRouter implements Admin {
         bytes += task.payload.length + task.error.length;
         const isLast = end === null && one === found.at(-1)?.ref;
         if (bytes > constants.listBytes && !isLast) {
-          return { tasks, next: Buffer.from(one.id, "latin1") };
+          return { tasks, next: Buffer.from(positionOf(one), "latin1") };
         }
       }
       from += reads.length;
@@ -222,7 +264,8 @@ export class AdminRouter implements Admin {
   }
 
   private countsOf(tenant: string, queue: string): Promise<(QueueSummary | null)[]> {
-    return Promise.all(this.readers().map((one) => one.query(queueCountsQuery, { tenant, queue })));
+    const args = { tenant, queue, withOutcomes: true } as const;
+    return Promise.all(this.readers().map((one) => one.query(queueCountsQuery, args)));
   }
 
   private viewOf(tenant: string, name: string, all: readonly (QueueSummary | null)[]): QueueView {
@@ -243,7 +286,16 @@ export class AdminRouter implements Admin {
     const suspensions = all.flatMap((counts) => counts?.suspension ?? []);
     const held = suspensions.length > 0 && { suspension: mergeSuspensions(suspensions) };
     const closed = this.routes.any()?.isClosed(tenant, name) ?? false;
-    return { queue: name, ...view, closed, createdPerSecond, settledPerSecond, ...held };
+    const { failures, successes, ...outcomes } = sumOutcomes(all.map((counts) => counts?.outcomes));
+    return {
+      queue: name,
+      ...view,
+      ...outcomes,
+      closed,
+      createdPerSecond,
+      settledPerSecond,
+      ...held,
+    };
   }
 
   raftStatus(): RaftStatusView {
@@ -579,21 +631,25 @@ interface ScanMatch {
   readonly ref: TaskRef;
 }
 
-/** Merges the scans of all shards, up to the id that every shard has examined. */
+const positionOf = ({ id, position = id }: TaskRef): string => position;
+
+/** Merges the scans of all shards, up to the position that every shard has examined. */
 function mergeScans(
   scans: readonly Scan[],
   limit: number,
+  isBefore: (a: string, b: string) => boolean,
 ): { readonly found: readonly ScanMatch[]; readonly end: string | null } {
   let end: string | null = null;
   for (const scan of scans) {
-    if (scan.end !== null && (end === null || scan.end < end)) end = scan.end;
+    if (scan.end !== null && (end === null || isBefore(scan.end, end))) end = scan.end;
   }
   const found: ScanMatch[] = [];
   for (const [shard, { refs }] of scans.entries()) {
-    for (const ref of refs) if (end === null || ref.id <= end) found.push({ shard, ref });
+    for (const ref of refs)
+      if (end === null || !isBefore(end, positionOf(ref))) found.push({ shard, ref });
   }
-  found.sort((a, b) => (a.ref.id < b.ref.id ? -1 : 1));
+  found.sort((a, b) => (isBefore(positionOf(a.ref), positionOf(b.ref)) ? -1 : 1));
   if (found.length <= limit) return { found, end };
   const shown = found.slice(0, limit);
-  return { found: shown, end: shown.at(-1)?.ref.id ?? end };
+  return { found: shown, end: positionOf((shown.at(-1) as ScanMatch).ref) };
 }

@@ -5,9 +5,11 @@
 
 import type { Precondition } from "../../base/settings-etag.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
+import type { RecentAttempts } from "../../queue/state/activity.ts";
 import type { StoreCompaction } from "../../shard/queries/core-queries.ts";
+import type { ErrorGroups } from "../../shard/queries/error-groups.ts";
 import type { SearchFilter } from "../../shard/queries/listing.ts";
-import type { QueueSuspension } from "../../shard/queries/queue-counts.ts";
+import type { QueueOutcomes, QueueSuspension } from "../../shard/queries/queue-counts.ts";
 import type { ReadConsistency, TaskState, TaskView } from "../router.ts";
 
 export interface ListQuery {
@@ -18,6 +20,8 @@ export interface ListQuery {
   /** If not null, only tasks with this tag match. */
   readonly tag: string | null;
   readonly more?: SearchFilter;
+  /** Defaults to id order. See shard/queries/newest.ts. */
+  readonly order?: "oldest" | "newest";
   /** From 1 to `constants.listPage`. */
   readonly limit: number;
   /** The `next` of the previous page, or null for the first page. */
@@ -27,14 +31,22 @@ export interface ListQuery {
 }
 
 export interface TaskViewPage {
-  /** Ordered by id. A page may be short or empty even if more pages follow. */
+  /** A page may be short or empty even if more pages follow. */
   readonly tasks: readonly TaskView[];
-  /** The 16-byte cursor of the next page, or null on the last page. */
+  /** The cursor of the next page, or null on the last page. */
   readonly next: Buffer | null;
+  /** Only in a list of the newest tasks: false if a bounded scan may have missed some. */
+  readonly isExact?: boolean;
+}
+
+export interface ErrorGroupQuery
+  extends Pick<ListQuery, "queue" | "allowed" | "limit" | "consistency"> {
+  /** Null means failed and dead. */
+  readonly state: TaskState | null;
 }
 
 /** One queue, summed over all shards. */
-export interface QueueView {
+export interface QueueView extends Omit<QueueOutcomes, keyof RecentAttempts> {
   readonly queue: string;
   readonly ready: number;
   readonly delayed: number;
@@ -179,6 +191,8 @@ export interface ClusterNodesView {
  */
 export interface Admin {
   list(tenant: string, query: ListQuery): Promise<TaskViewPage>;
+  /** Groups the newest tasks by their errors. The group that occurred last is first. */
+  errorGroups(tenant: string, query: ErrorGroupQuery): Promise<ErrorGroups>;
   queues(tenant: string, page: QueuePageQuery): Promise<QueueViewPage>;
   /** Returns a queue's counts, which are zero if it is unused. */
   queue(tenant: string, queue: string, consistency?: ReadConsistency): Promise<QueueView>;

@@ -6,6 +6,7 @@
 import { constants } from "../../base/constants/index.ts";
 import type { Effects } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import type { TaskState } from "../../base/task/state.ts";
 import type { Command, CommandResult } from "../../queue/registry.ts";
 import { scanQuery, tasksQuery } from "../../shard/queries/core-queries.ts";
@@ -133,6 +134,7 @@ export class BulkRouter {
     after: string,
     limit: number,
   ): Promise<Scan> {
+    assertFilterSupported(this.routes, more);
     const filter = { tenant, queue, allowed, states: maskOf(states), tag, more };
     const bounds = { after, limit, rows: constants.listRowsExamined };
     return this.routes.reads(shard).query(scanQuery, { filter, bounds });
@@ -217,6 +219,17 @@ export class BulkRouter {
       }
     }
   }
+}
+
+/** @throws QueueError upgrading if an older node might ignore part of the filter, and match all tasks */
+export function assertFilterSupported(routes: ShardRoutes, more: SearchFilter): void {
+  if (more.shortId === undefined && more.errorFingerprint === undefined) return;
+  const isLocal = routes.replicas().length === routes.shardCount;
+  if (isLocal || routes.featureLevel >= featureLevels.diagnostics) return;
+  throw new QueueError(
+    "upgrading",
+    "shortId and errorFingerprint require that all nodes are upgraded",
+  );
 }
 
 /** Submits a step. The action spans all shards, so only a node that leads none redirects. */

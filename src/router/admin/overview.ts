@@ -15,10 +15,13 @@ import type { Timers } from "../../base/effects.ts";
 import { scanInSteps } from "../../base/fair-scheduler.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { type HealthWarning, isWarningVisible } from "../../base/health-warning.ts";
-import { totalsQuery, workersQuery } from "../../shard/queries/core-queries.ts";
+import { queueCountsQuery, totalsQuery, workersQuery } from "../../shard/queries/core-queries.ts";
+import { whatMostlyFails } from "../../shard/queries/failing-queues.ts";
+import { type QueueOutcomes, sumOutcomes } from "../../shard/queries/queue-counts.ts";
 import {
   longestHeld,
   longestWaiting,
+  maxListedQueues,
   mostFailing,
   type TenantTotals,
   type WaitingQueue,
@@ -34,7 +37,7 @@ import type { RouterHealth } from "../router.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import type { Admin, ClusterNodesView, ClusterNodeView, RaftGroupView } from "./admin.ts";
 
-export type { TenantTotals, Workers };
+export type { TenantTotals, Workers, WorkerTasks };
 
 /** The queues that a caller may see. Null means all. */
 export type AllowedQueues = ReadonlySet<string> | null;
@@ -98,9 +101,22 @@ export class OverviewRouter {
         reports.flatMap(({ findings }) => findings.filter(mayKnow).map(({ text }) => text)),
       ),
       ...totals.unserved.map(unservedText),
+      ...(await this.failingProblems(tenant, totals.mostlyFailing ?? [])),
     ];
     const disks = reports.flatMap(({ id, disk }) => (disk ? [{ node: id, ...disk }] : []));
     return { problems, nodes, leader, groups, disks, totals };
+  }
+
+  /** Judges the queues that fail in some shard by their outcomes in all shards. */
+  private async failingProblems(tenant: string, queues: readonly string[]): Promise<string[]> {
+    const problems: string[] = [];
+    for (const queue of queues) {
+      const args = { tenant, queue, withOutcomes: true } as const;
+      const all = await Promise.all(this.readers().map((one) => one.query(queueCountsQuery, args)));
+      const text = failingText(queue, sumOutcomes(all.map((counts) => counts?.outcomes)));
+      if (text !== null && problems.push(text) === maxListedQueues) break;
+    }
+    return problems;
   }
 
   /** Returns up to `limit` workers that hold tasks of the tenant, oldest lease first. */
@@ -200,6 +216,17 @@ function unservedText({ queue, ready, ageMs }: WaitingQueue): string {
   return `queue ${queue}: ${waits} for ${formatAge(ageMs)}, and no worker is claiming: start a worker (quorumq work ${queue})`;
 }
 
+function failingText(queue: string, outcomes: QueueOutcomes): string | null {
+  const kind = whatMostlyFails(outcomes);
+  if (kind === null) return null;
+  const { failed, completed, failures, successes } = outcomes;
+  const fact =
+    kind === "tasks"
+      ? `${failed} of ${failed + completed} finished tasks have failed`
+      : `${Math.round((100 * failures) / (failures + successes))}% of the recent attempts have failed`;
+  return `queue ${queue}: ${fact}: check their errors (quorumq task errors --queue ${queue})`;
+}
+
 function joinWorkers(a: WorkerTasks, b: WorkerTasks): WorkerTasks {
   return { ...a, tasks: a.tasks + b.tasks, oldest: longestHeld([...a.oldest, ...b.oldest]) };
 }
@@ -214,7 +241,14 @@ function joinTotals(all: readonly TenantTotals[], queues: number): TenantTotals 
     failed.set(queue, (failed.get(queue) ?? 0) + failedPerMinute);
   }
   const [oldest = null] = longestWaiting(all.flatMap((one) => one.oldest ?? []));
+  const { completed, failed: failedTasks, completedPerSecond, failedPerSecond } = sumOutcomes(all);
+  const mostlyFailing = [...new Set(all.flatMap((one) => one.mostlyFailing ?? []))];
   return {
+    completed,
+    failed: failedTasks,
+    completedPerSecond,
+    failedPerSecond,
+    mostlyFailing: mostlyFailing.slice(0, 4 * maxListedQueues),
     queues: Math.max(queues, ...all.map((one) => one.queues)),
     paused: Math.max(0, ...all.map((one) => one.paused)),
     ready: sum(({ ready }) => ready),

@@ -127,12 +127,14 @@ export class QueueFeed {
   }
 }
 
-function digestOf({ readyTotal, openTotal, delayed, leased, dead, paused }: QueueState): number {
-  return mixed([readyTotal, openTotal, delayed, leased, dead, paused ? 1 : 0]);
+function digestOf(queue: QueueState): number {
+  const { readyTotal, openTotal, delayed, leased, dead, completed, failed, paused } = queue;
+  return mixed([readyTotal, openTotal, delayed, leased, dead, completed, failed, paused ? 1 : 0]);
 }
 
-function digestOfView({ ready, delayed, leased, dead, paused, closed }: QueueView): number {
-  return mixed([ready, delayed, leased, dead, paused ? 1 : 0, closed ? 1 : 0]);
+function digestOfView(view: QueueView): number {
+  const { ready, delayed, leased, dead, completed, failed, paused, closed } = view;
+  return mixed([ready, delayed, leased, dead, completed, failed, paused ? 1 : 0, closed ? 1 : 0]);
 }
 
 /** Hashes the counts with FNV-1a. */

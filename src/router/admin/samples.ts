@@ -10,7 +10,7 @@ import type { QueueActivity } from "../../shard/shard-port.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import type { TenantTotals } from "./overview.ts";
 
-/** The values of a sample, in order. For a single queue the last two are always 0. */
+/** The values of a sample, in order. For a single queue, `dead` and the age are always 0. */
 export const historyNumbers = [
   "createdPerSecond",
   "settledPerSecond",
@@ -18,6 +18,8 @@ export const historyNumbers = [
   "leased",
   "dead",
   "oldestReadyAgeMs",
+  "completedPerSecond",
+  "failedPerSecond",
 ] as const;
 
 export interface HistorySample {
@@ -31,7 +33,7 @@ export type LoadHistory = Pick<LoadSampler, "read">;
 const stepMs = 10_000;
 /** One hour of samples. */
 const steps = 360;
-/** The maximum numbers of sampled tenants and queues, which use about 400 KB together. */
+/** The maximum numbers of sampled tenants and queues, which use about 600 KB together. */
 const maxTenants = 10;
 const maxQueues = 40;
 /** A pause lasts at least this many times as long as taking the sample before it. */
@@ -50,6 +52,9 @@ export interface QueueWork {
   readonly queue: string;
   created: number;
   settled: number;
+  completed: number;
+  /** Failed attempts. */
+  failed: number;
   ready: number;
   leased: number;
 }
@@ -67,7 +72,10 @@ export class LoadSampler {
   private readonly tenants = new Map<string, Series>();
   private readonly queues = new Map<string, Series>();
   /** The counters at the previous sample. */
-  private readonly counted = new WeakMap<QueueActivity, { created: number; settled: number }>();
+  private readonly counted = new WeakMap<
+    QueueActivity,
+    Record<"created" | "settled" | "completed" | "failed", number>
+  >();
   private step = 0;
   /** Monotonic, because setting back the wall clock would cause a spike. */
   private lastMs = 0;
@@ -138,7 +146,16 @@ export class LoadSampler {
     }
     for (const one of await this.selectQueues(work)) {
       const name = nameOf(one);
-      const values = [perSecond(one.created), perSecond(one.settled), one.ready, one.leased, 0, 0];
+      const values = [
+        perSecond(one.created),
+        perSecond(one.settled),
+        one.ready,
+        one.leased,
+        0,
+        0,
+        perSecond(one.completed),
+        perSecond(one.failed),
+      ];
       this.put(this.queues, maxQueues, { name, step, values, isUsed: eventsOf(one) > 0 });
     }
   }
@@ -156,14 +173,24 @@ export class LoadSampler {
           await new Promise<void>((resolve) => this.deps.timers.soon(resolve));
         }
         const created = activity.count("created");
-        const settled = activity.count("completed") + activity.count("failed");
-        const before = this.counted.get(activity) ?? { created: 0, settled: 0 };
-        this.counted.set(activity, { created, settled });
+        const completed = activity.count("completed");
+        const settled = completed + activity.count("failed");
+        const failed =
+          activity.count("failed") + activity.count("nacked") + activity.count("lease_expired");
+        const before = this.counted.get(activity) ?? {
+          created: 0,
+          settled: 0,
+          completed: 0,
+          failed: 0,
+        };
+        this.counted.set(activity, { created, settled, completed, failed });
         addWork(found, {
           tenant: tenant.name,
           queue,
           created: created - before.created,
           settled: settled - before.settled,
+          completed: completed - before.completed,
+          failed: failed - before.failed,
           ready: readyTotal,
           leased,
         });
@@ -222,11 +249,12 @@ function addWork(all: Map<string, QueueWork>, work: QueueWork): void {
   const known = all.get(nameOf(work));
   if (known === undefined) all.set(nameOf(work), work);
   else
-    for (const name of ["created", "settled", "ready", "leased"] as const)
+    for (const name of ["created", "settled", "completed", "failed", "ready", "leased"] as const)
       known[name] += work[name];
 }
 
-const eventsOf = ({ created, settled }: QueueWork): number => created + settled;
+const eventsOf = ({ created, completed, failed }: QueueWork): number =>
+  created + completed + failed;
 const nameOf = ({ tenant, queue }: QueueWork): string => `${tenant}\0${queue}`;
 
 function busiestOf(work: readonly QueueWork[]): QueueWork[] {
@@ -243,5 +271,15 @@ function dropIdle(all: Map<string, Series>, step: number): boolean {
 
 function numbersOf(totals: TenantTotals): readonly number[] {
   const { createdPerSecond, settledPerSecond, ready, leased, dead, oldest } = totals;
-  return [createdPerSecond, settledPerSecond, ready, leased, dead, oldest?.ageMs ?? 0];
+  const { completedPerSecond = 0, failedPerSecond = 0 } = totals;
+  return [
+    createdPerSecond,
+    settledPerSecond,
+    ready,
+    leased,
+    dead,
+    oldest?.ageMs ?? 0,
+    completedPerSecond,
+    failedPerSecond,
+  ];
 }

@@ -9,7 +9,7 @@ import {
   readTaskTails,
   taskReadCodec,
   type WaitsForOption,
-  withWaitsForOption,
+  withOption,
   writeTaskTails,
 } from "../../shard/queries/core-queries.ts";
 import {
@@ -97,7 +97,8 @@ export interface TaskReadArgs extends WaitsForOption {
   readonly waitMs: number;
 }
 
-const taskRequestCodec = withWaitsForOption(
+const taskRequestCodec = withOption(
+  "withWaitsFor",
   wire.struct<Omit<TaskReadArgs, "withWaitsFor">>({
     tenant: wire.latin1,
     id: wire.taskId,

@@ -31,6 +31,8 @@ export const rpcKinds = {
   demand: 13,
   /** The tenants' usage of an unreplicated shard (router/usage-exchange.ts). */
   usage: 14,
+  /** The workers that are connected to the node (router/admin/connected-workers.ts). */
+  workers: 15,
   /** The node is low on memory (monitoring/memory-monitor.ts). */
   memory: 34,
 } as const;
@@ -42,6 +44,7 @@ export const nodeRpcKinds: readonly number[] = [
   rpcKinds.clock,
   rpcKinds.warnings,
   rpcKinds.holder,
+  rpcKinds.workers,
   rpcKinds.memory,
 ];
 

@@ -5,6 +5,7 @@ import { constants } from "../../base/constants/index.ts";
 import { firstByName } from "../../base/fair-scheduler.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
+import { errorGroupsQuery } from "./error-groups.ts";
 import {
   readTasks,
   type Scan,
@@ -20,8 +21,14 @@ import {
   writeMetadataHead,
   writeMetadataTails,
 } from "./metadata-codec.ts";
+import { newestQuery } from "./newest.ts";
 import { type PageArgs, type Query, subtypedQueryNumber } from "./query.ts";
-import { type QueueSummary, type QueueSuspension, summarizeQueue } from "./queue-counts.ts";
+import {
+  type QueueCountsArgs,
+  type QueueSummary,
+  type QueueSuspension,
+  summarizeQueue,
+} from "./queue-counts.ts";
 import { findRetained, type Retained, type RetainedArgs } from "./retained.ts";
 import {
   readTaskHistory,
@@ -128,16 +135,20 @@ export interface WaitsForOption {
   readonly withWaitsFor?: true;
 }
 
-/** Extends a request by a byte for `withWaitsFor`, which older nodes ignore. */
-export function withWaitsForOption<T>(codec: WireCodec<T>): WireCodec<T & WaitsForOption> {
+/** Extends a request by a byte for an option, which older nodes ignore. */
+export function withOption<Name extends string, T>(
+  name: Name,
+  codec: WireCodec<T>,
+): WireCodec<T & { readonly [Key in Name]?: true }> {
   return {
     write(out, args) {
       codec.write(out, args);
-      if (args.withWaitsFor) out.u8(1);
+      if (args[name]) out.u8(1);
     },
     read(input) {
       const args = codec.read(input);
-      return { ...args, ...(input.left > 0 && input.u8() === 1 && { withWaitsFor: true }) };
+      const option = input.left > 0 && input.u8() === 1 ? { [name]: true } : {};
+      return { ...args, ...option } as T & { readonly [Key in Name]?: true };
     },
   };
 }
@@ -159,7 +170,7 @@ export const tasksQuery: Query<
   readonly (TaskRead | null)[]
 > = {
   number: 1,
-  args: withWaitsForOption(struct({ tenant: latin1, refs: refsCodec })),
+  args: withOption("withWaitsFor", struct({ tenant: latin1, refs: refsCodec })),
   result: {
     write(out, tasks) {
       out.u16(0);
@@ -195,7 +206,7 @@ export const queueNamesQuery: Query<PageArgs, readonly string[]> = {
     firstByName(state.tenants.get(page.tenant)?.queues.keys() ?? [], String, page),
 };
 
-const countsCodec = struct<Omit<QueueSummary, "suspension">>({
+const countsCodec = struct<Omit<QueueSummary, "suspension" | "outcomes">>({
   ready: varint,
   delayed: varint,
   leased: varint,
@@ -206,24 +217,28 @@ const countsCodec = struct<Omit<QueueSummary, "suspension">>({
   createdPerSecond: wire.rounded(1000),
   settledPerSecond: wire.rounded(1000),
 });
-const suspensionCodec = wire.json<QueueSuspension>();
+const countsTailCodec = wire.json<Partial<QueueSuspension> & Pick<QueueSummary, "outcomes">>();
 
 /** Counts a queue's tasks. The result is null if the shard does not know the queue. */
-export const queueCountsQuery: Query<{ tenant: string; queue: string }, QueueSummary | null> = {
+export const queueCountsQuery: Query<QueueCountsArgs, QueueSummary | null> = {
   number: 3,
-  args: struct({ tenant: latin1, queue: latin1 }),
+  args: withOption("withOutcomes", struct({ tenant: latin1, queue: latin1 })),
   result: nullable<QueueSummary>({
     write(out, counts) {
       countsCodec.write(out, counts);
       // Older nodes ignore this tail.
-      if (counts.suspension) suspensionCodec.write(out, counts.suspension);
+      const { suspension, outcomes } = counts;
+      if (outcomes) countsTailCodec.write(out, { ...suspension, outcomes });
+      else if (suspension) countsTailCodec.write(out, suspension);
     },
     read(input) {
       const counts = countsCodec.read(input);
-      return input.left > 0 ? { ...counts, suspension: suspensionCodec.read(input) } : counts;
+      const { outcomes, ...rest } = input.left > 0 ? countsTailCodec.read(input) : {};
+      const suspension = "pausedUntilMs" in rest && (rest as QueueSuspension);
+      return { ...counts, ...(suspension && { suspension }), ...(outcomes && { outcomes }) };
     },
   }),
-  run: (shard, { tenant, queue }) => summarizeQueue(shard, tenant, queue),
+  run: summarizeQueue,
 };
 
 const retainedCodec = struct({
@@ -335,5 +350,7 @@ export const coreQueries: readonly Query[] = [
   taskHistoryQuery,
   versionTagQuery,
   existingBlocksQuery,
+  newestQuery,
+  errorGroupsQuery,
   compactionQuery,
 ];

@@ -11,18 +11,21 @@ import { QueueError } from "../../base/errors.ts";
 import { oneStep, type Steps } from "../../base/fair-scheduler.ts";
 import { blockKeyBytes, formatTaskId, taskIdBytes } from "../../base/task/id.ts";
 import { hasTag } from "../../base/task/metadata.ts";
-import { col, type TaskBlock } from "../../queue/state/block.ts";
+import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { decodeBlock, statesInRow } from "../../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes } from "../../queue/state/keys.ts";
-import type { Queue } from "../../queue/state/queue.ts";
+import type { Queue, Tenant } from "../../queue/state/queue.ts";
 import type { State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
+import type { KvRange, KvRow } from "../../storage/kv.ts";
+import { FailureReader } from "./failures.ts";
 import type { ShardData } from "./query.ts";
 import { taskIdOf } from "./retained.ts";
 import {
   completeRead,
   findBlock,
   headOf,
+  maskOf,
   readOutcome,
   readTask,
   type TaskRead,
@@ -30,6 +33,8 @@ import {
 
 /** The rows per window, which blocks other requests for at most about 1 ms. */
 const windowRows = 128;
+/** A search for a short id reads only keys, so its windows are larger and each row counts less. */
+const shortIdWindow = { rows: 2048, rowCost: 0.01 };
 /** The cost of reading an error message, as the bytes of records that take as long. */
 const outcomeBytes = 4096;
 /** A window is reread if a checkpoint became durable meanwhile, which rarely happens twice. */
@@ -59,6 +64,13 @@ export interface SearchFilter {
   readonly fromMs?: number;
   /** The latest creation time, exclusive. */
   readonly beforeMs?: number;
+  /** The last 8 to 12 digits of the id, in lower case (`shortTaskId`). Older nodes ignore it. */
+  readonly shortId?: string;
+  /**
+   * The fingerprint of the task's error (failures.ts). Unless states are selected, only failed and
+   * dead tasks match. Older nodes ignore it.
+   */
+  readonly errorFingerprint?: string;
 }
 
 /** The location of a task in its shard. */
@@ -67,6 +79,8 @@ export interface TaskRef {
   readonly id: string;
   readonly blockKey: string;
   readonly offset: number;
+  /** Its position in a list that is not in id order. */
+  readonly position?: string;
 }
 
 export interface ScanBounds {
@@ -89,40 +103,41 @@ export async function scanTasks(
   filter: ScanFilter,
   bounds: ScanBounds,
 ): Promise<Scan> {
-  const { state } = shard;
-  const tenant = state.tenants.get(filter.tenant);
-  const queue = filter.queue === null ? null : tenant?.queues.get(filter.queue);
-  if (!tenant || queue === undefined) return { refs: [], end: null };
-  const { states, allowed = null, more = {} } = filter;
-  const wanted: BlockFilter = {
-    states,
-    mayHold: (owner) =>
-      owner.tenant === tenant && (queue ?? owner) === owner && allowed?.has(owner.name) !== false,
-  };
+  const wanted = blockFilterOf(shard.state, filter);
+  if (!wanted) return { refs: [], end: null };
   const refs: TaskRef[] = [];
-  const isPlain = filter.tag === null && more.text === undefined;
-  const tagged = isPlain ? null : new RecordFilter(shard, filter.tag, more.text ?? null);
+  const matcher = TaskMatcher.of(shard, filter);
+  const { shortId } = filter.more ?? {};
   let after = bounds.after;
   let rows = bounds.rows;
   while (rows > 0) {
-    const window = await readWindow(shard, after, Math.min(rows, windowRows));
+    const window = shortId
+      ? await readWindow(shard, after, shortIdWindow.rows, true)
+      : await readWindow(shard, after, Math.min(rows, windowRows), false);
     // The blocks are opened at once, because a checkpoint may make the window's rows stale.
-    const blocks = window.keys.flatMap((key) => {
-      const block = openBlock(state, key, window.rows.get(key), wanted);
-      return block && isCreatedWithin(state.wall.of(block.createdAt), more) ? block : [];
-    });
+    const blocks = shortId
+      ? keysWithShortId(window.keys, shortId).flatMap((key) => readBlock(shard, key, wanted) ?? [])
+      : window.keys.flatMap(
+          (key) => openBlock(shard.state, key, window.rows.get(key), wanted) ?? [],
+        );
     for (const block of blocks) {
-      const candidates = () => refsOf(shard, block, states, after);
-      for (const ref of tagged ? await tagged.select(block, candidates) : candidates()) {
+      const candidates = () => refsOf(shard, block, wanted.states, after);
+      for (const ref of matcher ? await matcher.select(block, candidates) : candidates()) {
         if (refs.push(ref) === bounds.limit) return { refs, end: ref.id };
       }
-      if (tagged?.isSpent) return { refs, end: positionAfter(block.key) };
+      if (matcher?.isSpent) return { refs, end: positionAfter(block.key) };
     }
     if (window.end === null) return { refs, end: null };
     after = window.end;
-    rows -= window.keys.length;
+    rows -= window.keys.length * (shortId ? shortIdWindow.rowCost : 1);
   }
   return { refs, end: after };
+}
+
+/** Returns the block keys whose bytes 12 and 13 are those of the short id. */
+function keysWithShortId(keys: readonly string[], shortId: string): string[] {
+  const bytes = Buffer.from(shortId.slice(-8, -4), "hex").toString("latin1");
+  return keys.filter((key) => key.startsWith(bytes, 12));
 }
 
 export function isCreatedWithin(
@@ -143,17 +158,27 @@ function refsOf(shard: ShardData, block: TaskBlock, states: number, after: strin
   return refs;
 }
 
-/** Filters tasks by tag or text, which requires their records. */
-class RecordFilter {
+/** Applies the part of a filter that needs more than a block's row. */
+export class TaskMatcher {
   private readonly shard: ShardData;
   private readonly tag: string | null;
   private readonly text: string | null;
+  private readonly more: SearchFilter;
+  private readonly failures: FailureReader;
   private bytesLeft = constants.listTagBytes;
 
-  constructor(shard: ShardData, tag: string | null, text: string | null) {
+  private constructor(shard: ShardData, tag: string | null, more: SearchFilter) {
     this.shard = shard;
     this.tag = tag;
-    this.text = text;
+    this.text = more.text ?? null;
+    this.more = more;
+    this.failures = new FailureReader(shard);
+  }
+
+  /** Returns null if the filter has no such part. */
+  static of(shard: ShardData, { tag, more = {} }: ScanFilter): TaskMatcher | null {
+    const isPlain = (tag ?? more.text ?? more.shortId ?? more.errorFingerprint) === undefined;
+    return isPlain ? null : new TaskMatcher(shard, tag, more);
   }
 
   /** Whether the page has read as many bytes as it may. */
@@ -161,16 +186,31 @@ class RecordFilter {
     return this.bytesLeft <= 0;
   }
 
-  /** Returns the candidates of a block that match. */
+  /** Returns the candidates of a block that match. Their offsets must ascend. */
   async select(block: TaskBlock, candidates: () => TaskRef[]): Promise<TaskRef[]> {
     const { shard, text } = this;
     const tenant = block.queue.tenant.name;
-    const refs = await shard.inSteps(tenant, oneStep(candidates));
+    const refs = await shard.inSteps(tenant, this.matchIdAndError(block, candidates));
+    if (this.tag === null && text === null) return refs;
     const records = refs.length > 0 ? await this.recordsOf(block) : undefined;
     if (!records) return [];
     const matches: TaskRef[] = [];
     for (const { ref, isFound } of await shard.inSteps(tenant, this.search(block, records, refs))) {
       if (isFound || (await this.hasError(block, ref, text ?? ""))) matches.push(ref);
+    }
+    return matches;
+  }
+
+  private *matchIdAndError(block: TaskBlock, candidates: () => TaskRef[]): Steps<TaskRef[]> {
+    const { shortId, errorFingerprint } = this.more;
+    const refs = candidates().filter((ref) => !shortId || formatRef(ref).endsWith(shortId));
+    if (errorFingerprint === undefined) return refs;
+    const matches: TaskRef[] = [];
+    for (const ref of refs) {
+      this.bytesLeft -= outcomeBytes;
+      if (this.failures.read(block, ref.offset)?.fingerprint === errorFingerprint)
+        matches.push(ref);
+      yield;
     }
     return matches;
   }
@@ -224,20 +264,35 @@ interface Window {
   readonly end: string | null;
 }
 
-async function readWindow(shard: ShardData, after: string, limit: number): Promise<Window> {
+async function readWindow(
+  shard: ShardData,
+  after: string,
+  limit: number,
+  keysOnly: boolean,
+): Promise<Window> {
   const from = firstKey(after);
   const range = {
     gte: keyBytes(prefixes.block + from),
     lt: keyBytes(endOfPrefix(prefixes.block)),
     limit,
+    keysOnly,
   };
+  return readRange(shard, range, (found) => mergeWindow(shard.state, from, found, limit));
+}
+
+/** Reads a range of the store, and calls `merge` while the unsaved changes still complement it. */
+export async function readRange<T>(
+  shard: ShardData,
+  range: KvRange,
+  merge: (found: readonly KvRow[]) => T,
+): Promise<T> {
   for (let i = 0; i < windowAttempts; i++) {
     const { overlay } = shard.state;
     const thaws = overlay.thaws;
     const found = await shard.kv.range(range);
     // A checkpoint saved meanwhile moved rows from the overlay to the store, so the two reads would
     // be inconsistent.
-    if (overlay.thaws === thaws) return mergeWindow(shard.state, from, found, limit);
+    if (overlay.thaws === thaws) return merge(found);
   }
   throw new QueueError("overloaded", "the shard is changing too fast for a consistent read", {
     retryAfterSeconds: 1,
@@ -255,7 +310,7 @@ function mergeWindow(
   let isAll = found.length < limit;
   const last = isAll ? null : ([...rows.keys()].at(-1) as string);
   // One extra key reveals whether another window follows.
-  const unsaved = new SmallestKeys(limit + 1);
+  const unsaved = new FirstKeys(limit + 1, "ascending");
   // Visit only unsaved blocks: memory may hold 100,000 blocks, and a list has 80 windows.
   for (const blocks of [state.savingBlocks, state.dirtyBlocks]) {
     for (const { key } of blocks) {
@@ -271,18 +326,20 @@ function mergeWindow(
   return { keys, rows, end: isAll || end === undefined ? null : positionAfter(end) };
 }
 
-/** Keeps the smallest keys, with occasional small sorts instead of one large one. */
-class SmallestKeys {
+/** Keeps the first keys of an order, with occasional small sorts instead of one large one. */
+export class FirstKeys {
   private readonly limit: number;
+  private readonly isAscending: boolean;
   private keys: string[] = [];
   private bound: string | null = null;
 
-  constructor(limit: number) {
+  constructor(limit: number, order: "ascending" | "descending") {
     this.limit = limit;
+    this.isAscending = order === "ascending";
   }
 
   add(key: string): void {
-    if (this.bound !== null && key > this.bound) return;
+    if (this.bound !== null && (this.isAscending ? key > this.bound : key < this.bound)) return;
     this.keys.push(key);
     if (this.keys.length >= 4 * this.limit) this.cut();
   }
@@ -293,14 +350,34 @@ class SmallestKeys {
   }
 
   private cut(): void {
-    this.keys = [...new Set(this.keys)].sort().slice(0, this.limit);
+    const keys = [...new Set(this.keys)].sort();
+    this.keys = (this.isAscending ? keys : keys.reverse()).slice(0, this.limit);
     if (this.keys.length === this.limit) this.bound = this.keys.at(-1) ?? null;
   }
 }
 
-interface BlockFilter {
+/** The part of a filter that a block's row decides. */
+export interface BlockFilter {
+  readonly tenant: Tenant;
+  /** Null means all of the tenant's queues. */
+  readonly queue: Queue | null;
   readonly states: number;
+  readonly more: SearchFilter;
   readonly mayHold: (queue: Queue) => boolean;
+}
+
+export const failureStates = (1 << taskState.failed) | (1 << taskState.dead);
+
+/** Returns null if the shard does not know the tenant or the queue. */
+export function blockFilterOf(state: State, filter: ScanFilter): BlockFilter | null {
+  const tenant = state.tenants.get(filter.tenant);
+  const queue = filter.queue === null ? null : tenant?.queues.get(filter.queue);
+  if (!tenant || queue === undefined) return null;
+  const { allowed = null, more = {} } = filter;
+  const isFailuresOnly = more.errorFingerprint !== undefined && filter.states === maskOf(null);
+  const mayHold = (owner: Queue) =>
+    owner.tenant === tenant && (queue ?? owner) === owner && allowed?.has(owner.name) !== false;
+  return { tenant, queue, states: isFailuresOnly ? failureStates : filter.states, more, mayHold };
 }
 
 /** Returns the current block for `key`, or undefined if it is gone or cannot contain a match. */
@@ -308,15 +385,28 @@ function openBlock(
   state: State,
   key: string,
   row: Buffer | undefined,
-  { states, mayHold }: BlockFilter,
+  { states, more, mayHold }: BlockFilter,
 ): TaskBlock | undefined {
-  const block = state.block(key);
-  if (block) return block.live > 0 && mayHold(block.queue) ? block : undefined;
-  if (row === undefined || state.overlay.get(prefixes.block + key) === null) return undefined;
-  // The row starts with its queue id, so rows of other queues are skipped without decoding.
-  const queue = state.queues.get(row.readUInt32BE(0));
-  if (!queue || !mayHold(queue) || (statesInRow(row) & states) === 0) return undefined;
-  return decodeBlock(key, row, (id) => state.queues.get(id));
+  let block = state.block(key);
+  if (!block) {
+    if (row === undefined || state.overlay.get(prefixes.block + key) === null) return undefined;
+    // The row starts with its queue id, so rows of other queues are skipped without decoding.
+    const queue = state.queues.get(row.readUInt32BE(0));
+    if (!queue || !mayHold(queue) || (statesInRow(row) & states) === 0) return undefined;
+    block = decodeBlock(key, row, () => queue);
+  }
+  const isWanted = block.live > 0 && mayHold(block.queue);
+  return isWanted && isCreatedWithin(state.wall.of(block.createdAt), more) ? block : undefined;
+}
+
+/** Like `openBlock`, for a block whose row has not been read. */
+export function readBlock(
+  { state, kv }: ShardData,
+  key: string,
+  wanted: BlockFilter,
+): TaskBlock | undefined {
+  const row = state.block(key) ? undefined : kv.getSync(keyBytes(prefixes.block + key));
+  return openBlock(state, key, row, wanted);
 }
 
 /** Returns whether a position is a version 7 id, whose block key has 14 bytes instead of 16. */

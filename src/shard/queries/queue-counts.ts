@@ -2,6 +2,7 @@
 import { finishSteps, firstByName } from "../../base/fair-scheduler.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
 import { pauseEndOf } from "../../queue/commands/timed-pause.ts";
+import type { RecentAttempts } from "../../queue/state/activity.ts";
 import { keyBytes, readU48, readyPrefix } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import type { ShardData } from "./query.ts";
@@ -27,6 +28,8 @@ export interface QueueState {
   readonly delayed: number;
   readonly leased: number;
   readonly dead: number;
+  readonly completed: number;
+  readonly failed: number;
   /**
    * Returns when the first task of a priority became ready, or undefined if that is not in memory.
    */
@@ -103,14 +106,15 @@ function suspensionOf(
 const firstRows = 64;
 
 export async function countsOf(shard: ShardData, queue: Queue): Promise<QueueCounts> {
-  const now = shard.now();
+  const { createdPerSecond, settledPerSecond } = shard.state.rates.of(queue.id, shard.now());
   return {
     ready: queue.readyTotal,
     delayed: queue.delayed,
     leased: queue.leased,
     dead: queue.dead,
     paused: queue.paused,
-    ...shard.state.rates.of(queue.id, now),
+    createdPerSecond,
+    settledPerSecond,
     ...suspensionOf(shard, queue),
     oldestReadyMs: oldestReadyInMemory(queue) ?? (await readOldestReady(shard, queue)),
   };
@@ -162,24 +166,63 @@ function readyAt(row: Uint8Array): number {
   return readU48(Buffer.from(row.buffer, row.byteOffset, row.length).toString("latin1", 0, 6), 0);
 }
 
+/** How a queue's tasks end. The property names are wire names. */
+export interface QueueOutcomes extends RecentAttempts {
+  /** The retained tasks in these states. */
+  readonly completed: number;
+  readonly failed: number;
+  readonly completedPerSecond: number;
+  /** Failed attempts, including those that are retried. */
+  readonly failedPerSecond: number;
+}
+
+export function outcomesOf({ state }: ShardData, queue: Queue, nowMs: number): QueueOutcomes {
+  const { completed, failed } = queue;
+  const { completedPerSecond, failedPerSecond } = state.rates.of(queue.id, nowMs);
+  const { failures = 0, successes = 0 } = state.activities.find(queue)?.recentAttempts(nowMs) ?? {};
+  return { completed, failed, completedPerSecond, failedPerSecond, failures, successes };
+}
+
+export function sumOutcomes(all: readonly (Partial<QueueOutcomes> | undefined)[]): QueueOutcomes {
+  const sum = (name: keyof QueueOutcomes) =>
+    all.reduce((total, one) => total + (one?.[name] ?? 0), 0);
+  return {
+    completed: sum("completed"),
+    failed: sum("failed"),
+    completedPerSecond: sum("completedPerSecond"),
+    failedPerSecond: sum("failedPerSecond"),
+    failures: sum("failures"),
+    successes: sum("successes"),
+  };
+}
+
 /** A queue's counts in one shard, as reported to callers. */
 export interface QueueSummary extends Omit<QueueCounts, "oldestReadyMs"> {
   /** 0 if no task is ready. */
   readonly oldestReadyAgeMs: number;
   /** The number of tasks in any state. */
   readonly tasks: number;
+  /** Present if it was requested. Older nodes omit it. */
+  readonly outcomes?: QueueOutcomes;
+}
+
+export interface QueueCountsArgs {
+  readonly tenant: string;
+  readonly queue: string;
+  /** Older nodes would mistake `outcomes` for a suspension, and do not set it. */
+  readonly withOutcomes?: true;
 }
 
 /** Returns null if the shard does not know the queue. */
 export async function summarizeQueue(
   shard: ShardData,
-  tenant: string,
-  name: string,
+  { tenant, queue: name, withOutcomes }: QueueCountsArgs,
 ): Promise<QueueSummary | null> {
   const queue = shard.state.findQueue(tenant, name);
   if (!queue) return null;
   const { oldestReadyMs, ...counts } = await countsOf(shard, queue);
   const oldestReadyAgeMs = oldestReadyMs === 0 ? 0 : Math.max(0, shard.now() - oldestReadyMs);
   const tasks = queue.readyTotal + queue.delayed + queue.leased + queue.dead + queue.ended;
-  return { ...counts, oldestReadyAgeMs, tasks };
+  const summary = { ...counts, oldestReadyAgeMs, tasks };
+  return withOutcomes ? { ...summary, outcomes: outcomesOf(shard, queue, shard.now()) } : summary;
 }

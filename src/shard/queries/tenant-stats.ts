@@ -8,8 +8,9 @@ import { formatTaskId } from "../../base/task/id.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { prefixes, readU48, u48String } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
+import { failingRank } from "./failing-queues.ts";
 import type { ShardData } from "./query.ts";
-import { oldestReadyInMemory } from "./queue-counts.ts";
+import { oldestReadyInMemory, outcomesOf } from "./queue-counts.ts";
 import { readKeys, taskIdOf } from "./retained.ts";
 import { findBlock } from "./task-reads.ts";
 
@@ -42,6 +43,13 @@ export interface TenantTotals {
   readonly dead: number;
   readonly createdPerSecond: number;
   readonly settledPerSecond: number;
+  /** As in `QueueOutcomes`. Older nodes omit these four. */
+  readonly completed?: number;
+  readonly failed?: number;
+  readonly completedPerSecond?: number;
+  readonly failedPerSecond?: number;
+  /** Up to ten queues whose tasks mostly fail in the shard (failing-queues.ts). */
+  readonly mostlyFailing?: readonly string[];
   /** The queue with the oldest ready task, or null if none is known. */
   readonly oldest: WaitingQueue | null;
   /** The ten queues with the most failures. */
@@ -111,6 +119,13 @@ class Sums {
   private readonly shard: ShardData;
   private readonly nowMs: number;
   private readonly sums = { queues: 0, paused: 0, ready: 0, delayed: 0, leased: 0, dead: 0 };
+  private readonly outcomes = {
+    completed: 0,
+    failed: 0,
+    completedPerSecond: 0,
+    failedPerSecond: 0,
+  };
+  private mostlyFailing: (readonly [queue: string, rank: number])[] = [];
   private created = 0;
   private settled = 0;
   private oldest: WaitingQueue | null = null;
@@ -140,6 +155,23 @@ class Sums {
       if (this.failing.length > 4 * maxListedQueues) this.failing = mostFailing(this.failing);
     }
     if (queue.readyTotal > 0) this.addWaiting(queue, settledPerSecond);
+    if (queue.ended > 0 || failed > 0 || settledPerSecond > 0) this.addOutcomes(queue);
+  }
+
+  private addOutcomes(queue: Queue): void {
+    const { outcomes } = this;
+    const own = outcomesOf(this.shard, queue, this.nowMs);
+    outcomes.completed += own.completed;
+    outcomes.failed += own.failed;
+    outcomes.completedPerSecond += own.completedPerSecond;
+    outcomes.failedPerSecond += own.failedPerSecond;
+    const rank = failingRank(own);
+    if (rank <= 0) return;
+    if (this.mostlyFailing.push([queue.name, rank]) > 4 * maxListedQueues) this.keepWorst();
+  }
+
+  private keepWorst(): void {
+    this.mostlyFailing = this.mostlyFailing.sort((a, b) => b[1] - a[1]).slice(0, maxListedQueues);
   }
 
   private addWaiting(queue: Queue, settledPerSecond: number): void {
@@ -155,8 +187,11 @@ class Sums {
   }
 
   totals(): TenantTotals {
+    this.keepWorst();
     return {
       ...this.sums,
+      ...this.outcomes,
+      mostlyFailing: this.mostlyFailing.map(([queue]) => queue),
       createdPerSecond: this.created,
       settledPerSecond: this.settled,
       oldest: this.oldest,

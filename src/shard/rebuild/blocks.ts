@@ -4,6 +4,7 @@
  */
 import { ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
 import { UnsupportedFormatError } from "../../base/unsupported-format.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
@@ -35,6 +36,7 @@ import type { Queue } from "../../queue/state/queue.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
+import { failureKeys } from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
 import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
 import { putBlockCopy } from "../retention-copies.ts";
@@ -73,7 +75,13 @@ export interface BlocksReport {
 /** A block row starts with the queue id, priority and count. */
 const rowHeaderBytes = 7;
 const noValue = Buffer.alloc(0);
-const indexPrefixes = [prefixes.ready, prefixes.due, prefixes.retention, prefixes.dead] as const;
+const indexPrefixes = [
+  prefixes.ready,
+  prefixes.due,
+  prefixes.retention,
+  prefixes.dead,
+  prefixes.failure,
+] as const;
 
 export async function rebuildBlocks(
   source: Kv,
@@ -187,7 +195,8 @@ class BlocksRebuild {
       report.withoutPayload += block.live;
       return;
     }
-    if (block.inlineRecords === null) this.writer.put(keyBytes(block.payloadKey), records);
+    if (block.hasPayloadRow)
+      this.writer.put(keyBytes(block.payloadKey), block.inlineRecords ? noValue : records);
     await this.keepResults(block);
     await this.keepHistory(block);
     await this.putIndexes(block);
@@ -244,6 +253,7 @@ class BlocksRebuild {
         keys.add(prefixes.due + u48String(block.getOptional(col.START_BY, i)) + block.key);
       }
       if (state === taskState.dead) keys.add(prefixes.dead + u32String(block.queue.id) + block.key);
+      for (const key of failureKeys(block, i)) keys.add(key);
     }
     for (const key of keys) await this.putIndex(key, noValue);
     this.keyQueues.count(block);
@@ -292,7 +302,8 @@ class BlocksRebuild {
   async findOrphans(): Promise<void> {
     for (const prefix of payloadPrefixes) {
       for await (const { key, value } of rowsOf(this.source, prefix)) {
-        if (await this.hasBlock(key.toString("latin1"))) continue;
+        // An empty row is only an index.
+        if (value.length === 0 || (await this.hasBlock(key.toString("latin1")))) continue;
         this.quarantine("payloads of a missing block", key, value);
         this.report.withoutState += countOfRecords(value);
       }
@@ -313,7 +324,9 @@ class BlocksRebuild {
     for (const rebuilder of this.rebuilders) rebuilder.finish();
     this.keyQueues.write((key, row) => this.writer.put(keyBytes(key), row));
     for (const queue of this.queues.values()) {
-      this.writer.put(keyBytes(prefixes.queue + u32String(queue.id)), encodeQueue(queue));
+      // The feature level may be lost, so the counts that depend on it are left to the next start.
+      const row = encodeQueue(queue, featureLevels.first);
+      this.writer.put(keyBytes(prefixes.queue + u32String(queue.id)), row);
     }
   }
 

@@ -178,6 +178,11 @@ export class LevelKv implements ScannableKv, CompactableStore {
   async range(range: KvRange): Promise<KvRow[]> {
     this.assertUsable();
     assert(range.limit >= 1, "rows of a range", range.limit);
+    if (range.keysOnly) {
+      const { gte, lt, limit, reverse = false } = range;
+      const value = Buffer.alloc(0);
+      return (await this.rangeKeys({ gte, lt, limit, reverse })).map((key) => ({ key, value }));
+    }
     const bytesMax = range.limitBytes ?? Number.POSITIVE_INFINITY;
     // The iterator's snapshot is taken now, not when the first row is read.
     const iterator = this.#level.iterator<Buffer, Buffer>({

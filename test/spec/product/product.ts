@@ -127,7 +127,8 @@ export class Product {
     for (const feature of features) feature.startJobs?.(context);
     const taskHistory = new TaskHistoryRouter(router.routes);
     const authenticator = { authenticate: () => specIdentity };
-    const http = { ...effects, ...ports, authenticator, taskHistory, holders: { record: ignore } };
+    const ofWorkers = { holders: { record: ignore }, workers: { claimStarted: () => ignore } };
+    const http = { ...effects, ...ports, authenticator, taskHistory, ...ofWorkers };
     this.context = createHttpContext(http as unknown as HttpDeps, httpOptions, "");
     this.shards = shards;
     this.lists = [];

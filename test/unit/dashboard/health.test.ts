@@ -14,6 +14,10 @@ const queue: QueueJson = {
   oldestReadyAgeMs: 0,
   createdPerSecond: 0,
   settledPerSecond: 0,
+  completed: 0,
+  failed: 0,
+  completedPerSecond: 0,
+  failedPerSecond: 0,
 };
 
 function titles(seen: Partial<HealthInput>): string[] {

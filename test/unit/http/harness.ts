@@ -115,6 +115,10 @@ export class Harness {
         tracking: () => ports,
         forwarding: { ...forwarded, tracking: () => forwarded },
         overview: fakeOverview,
+        workers: {
+          claimStarted: () => () => undefined,
+          list: async () => ({ workers: new Map(), isAll: true }),
+        },
         holders: { record: () => undefined, find: async () => null },
         loadHistory: fakeHistory,
         taskHistory: {

@@ -274,6 +274,7 @@ test("writes settles that protobufjs reads", () => {
         error: one.error,
         lease_token: one.leaseToken,
         cost: one.cost,
+        exception: null,
       }));
       const batch = theirs(name, encodeResultBatch(inputs), "result_batch");
       assert.deepEqual(plain(batch["results"]), plain(expected));
@@ -288,6 +289,7 @@ test("writes settles that protobufjs reads", () => {
         lease_token: leaseToken,
         immediate: false,
         postpone: false,
+        exception: null,
       });
       const atOnce = encodeNack(id, leaseToken, { delaySeconds: -1, reason: "", postpone: true });
       assert.equal(theirs(name, atOnce, "nack")["immediate"], true);

@@ -188,10 +188,13 @@ function changeTasks(call: HttpCall<unknown, ChangeBody>) {
   const { tenant, body } = call;
   const { action } = body;
   const ids = taskIdsOf(body.ids);
-  if (action === "delete" && ids === null && body.state === undefined) {
+  if (action === "delete" && ids === null && (body.state ?? body.errorFingerprint) === undefined) {
     throw fieldError("state", selectionRule);
   }
-  const filter = filterOf(call, defaultStates[action]);
+  // By default, a group of errors has the dead and failed tasks, and not the canceled ones.
+  const isGroup =
+    body.errorFingerprint !== undefined && (action === "redrive" || action === "delete");
+  const filter = filterOf(call, isGroup ? ["dead", "failed"] : defaultStates[action]);
   const scope = [tenant, "change", JSON.stringify([action, filter, [...(filter.allowed ?? [])]])];
   const after = cursorPosition(call, scope, body.cursor);
   const limit = clampOrDefault(body.limit, constants.stepTasks, constants.stepTasks);

@@ -79,20 +79,26 @@ function claim(
     workerId: body.workerId ?? identity.subject,
     waitMs,
   };
+  const ended = call.deps.workers.claimStarted(claimRequest, () => originOfRequest(request));
   let isDone = false;
   const handle = call.deps.router.claim(claimRequest, (outcome) => {
     isDone = true;
+    ended(false);
     if (outcome.kind === "failed") sendError(context, call, outcome.error);
     else if (outcome.kind === "granted") sendTasks(call, outcome.grants, isBatch);
     else reply.code(204).send();
   });
   if (waitMs === 0) return;
   request.waitMs = waitMs;
-  // `close` also follows every response, when there is nothing left to cancel.
-  reply.raw.once("close", () => {
-    if (!isDone) handle.cancel();
-  });
-  if (isDisconnected(reply)) handle.cancel();
+  const cancel = () => {
+    // `close` also follows every response, when there is nothing left to cancel.
+    if (isDone) return;
+    isDone = true;
+    handle.cancel();
+    ended(true);
+  };
+  reply.raw.once("close", cancel);
+  if (isDisconnected(reply)) cancel();
 }
 
 /** @throws QueueError permission_denied */

@@ -7,11 +7,14 @@ import {
   workersSchema,
 } from "../../../api/schemas/cluster.ts";
 import { apiField } from "../../../api/schemas/common.ts";
+import { constants } from "../../../base/constants/index.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
+import type { ConnectedWorker } from "../../../router/admin/connected-workers.ts";
+import type { WorkerTasks } from "../../../router/admin/overview.ts";
 import { historyNumbers } from "../../../router/admin/samples.ts";
 import { requestedId } from "../fields.ts";
 import { limitOf, limitParameter } from "../handler-tools.ts";
-import { routeFactory, routeTags } from "../route.ts";
+import { type HttpCall, routeFactory, routeTags } from "../route.ts";
 import { nodeResponse, raftGroupResponse } from "./cluster.ts";
 import { readVisibleTask, taskParameter } from "./read.ts";
 
@@ -28,14 +31,18 @@ export const overviewRoutes = [
     async handle({ context, deps, tenant, identity }) {
       const overview = await deps.overview.overview(tenant, identity.queues);
       const { problems, nodes, leader, groups, disks } = overview;
-      const { failing, unserved, oldest, ...sums } = overview.totals;
+      const { failing, mostlyFailing: _, unserved, oldest, ...sums } = overview.totals;
       return {
         node: context.options.nodeId,
         ok: problems.length === 0,
         problems,
         ...sums,
+        completed: sums.completed ?? 0,
+        failed: sums.failed ?? 0,
         createdPerSecond: roundRate(sums.createdPerSecond),
         settledPerSecond: roundRate(sums.settledPerSecond),
+        completedPerSecond: roundRate(sums.completedPerSecond ?? 0),
+        failedPerSecond: roundRate(sums.failedPerSecond ?? 0),
         oldest: oldest && { queue: oldest.queue, ageMs: oldest.ageMs },
         failing: failing.map(({ queue, failedPerMinute }) => ({ queue, failedPerMinute })),
         unserved: unserved.map(({ queue, ready, ageMs }) => ({ queue, ready, ageMs })),
@@ -79,29 +86,57 @@ export const overviewRoutes = [
   route({
     id: "listWorkers",
     endpoint: "GET /admin/workers",
-    summary: "List the workers that hold tasks, with their oldest leases",
+    summary: "List the busy and idle workers, with their queues and oldest leases",
     role: "admin",
     queues: "allowed",
     query: { limit: limitParameter(100) },
     response: [200, workersSchema, "The workers"],
-    async handle(call) {
-      const { deps, tenant, identity } = call;
-      const found = await deps.overview.workers(tenant, identity.queues, limitOf(call));
-      const workers = found.workers.map(({ worker, tasks, oldest }) => ({
-        workerId: worker,
-        tasks,
-        oldest: oldest.map(({ id, queue, sinceMs, leaseUntilMs, attempts }) => ({
-          id,
-          queue,
-          since: formatTime(sinceMs),
-          leaseUntil: formatTime(leaseUntilMs),
-          attempts,
-        })),
-      }));
-      return { workers, isComplete: found.isAll };
-    },
+    handle: listWorkers,
   }),
 ];
+
+async function listWorkers(call: HttpCall<unknown, unknown, "limit">) {
+  const { deps, tenant, identity } = call;
+  const limit = limitOf(call);
+  const [busy, connected] = await Promise.all([
+    deps.overview.workers(tenant, identity.queues, constants.listPage),
+    deps.workers.list(tenant, identity.queues),
+  ]);
+  const holding = new Set(busy.workers.map(({ worker }) => worker));
+  const idle = [...connected.workers.keys()].filter((name) => !holding.has(name)).sort();
+  const all = [...busy.workers, ...idle.map((worker) => ({ worker, tasks: 0, oldest: [] }))];
+  return {
+    workers: all
+      .slice(0, limit)
+      .map((one) => workerResponse(one, connected.workers.get(one.worker))),
+    isComplete: busy.isAll && connected.isAll && all.length <= limit,
+  };
+}
+
+function workerResponse(
+  { worker, tasks, oldest }: WorkerTasks,
+  connected: ConnectedWorker | undefined,
+) {
+  const queues = connected ? connected.queues : [...new Set(oldest.map(({ queue }) => queue))];
+  return {
+    workerId: worker,
+    ...(queues && { queues: [...queues].sort() }),
+    ...(connected && {
+      lastSeenAt: formatTime(connected.lastSeenMs),
+      node: connected.node,
+      address: connected.address,
+      client: connected.client,
+    }),
+    tasks,
+    oldest: oldest.map(({ id, queue, sinceMs, leaseUntilMs, attempts }) => ({
+      id,
+      queue,
+      since: formatTime(sinceMs),
+      leaseUntil: formatTime(leaseUntilMs),
+      attempts,
+    })),
+  };
+}
 
 function roundRate(rate: number): number {
   return Math.round(rate * 100) / 100;

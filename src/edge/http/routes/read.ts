@@ -3,6 +3,7 @@ import type Type from "typebox";
 import { apiField, emptyBody, naming, plain } from "../../../api/schemas/common.ts";
 import { taskFilterBody } from "../../../api/schemas/queues.ts";
 import {
+  errorGroupsSchema,
   taskLogSchema,
   taskPageSchema,
   taskResultSchema,
@@ -13,16 +14,18 @@ import { QueueError } from "../../../base/errors.ts";
 import { mapInSteps } from "../../../base/fair-scheduler.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
 import { findInvalidField, taskFields } from "../../../base/task/fields.ts";
-import { keyedIdIn, shardOfTaskId } from "../../../base/task/id.ts";
+import { keyedIdIn, shardOfTaskId, shortIdDigits } from "../../../base/task/id.ts";
 import { taskStates } from "../../../base/task/state.ts";
 import { systemTenant } from "../../../base/webhooks.ts";
 import { keyedTaskId } from "../../../router/request-hash.ts";
 import type { ReadConsistency, TaskView } from "../../../router/router.ts";
 import { isTenantAdmin } from "../authorize.ts";
 import {
+  choiceOf,
   consistencyOf,
   consistencyQuery,
   isNotFoundError,
+  publicQueueName,
   queueRestriction,
   requestedId,
   taskNotFound,
@@ -35,6 +38,7 @@ import {
   holdResponse,
   inSteps,
   limitOf,
+  limitParameter,
   longPoll,
   pageQuery,
   serializeBody,
@@ -55,19 +59,36 @@ export const taskParameter = {
 
 const route = routeFactory(routeTags.tasks, taskParameter);
 
-const { state, queue, tag, text } = taskFilterBody.properties;
+const { state, queue, tag, text, errorFingerprint } = taskFilterBody.properties;
 
 const listQuery = {
   state,
   queue,
   tag,
   text,
+  errorFingerprint,
+  shortId: plain(
+    apiField.string(`Only tasks whose ID ends with these 8 to ${shortIdDigits} digits`),
+  ),
+  order: apiField.oneOf(
+    ["oldest", "newest"],
+    "oldest (default): by ID; newest: by finish time for a finished state, otherwise by creation time",
+  ),
   from: plain(apiField.time("Only tasks created at or after this time")),
   to: plain(apiField.time("Only tasks created before this time")),
   payloadBytes: apiField.count("Omit payloads larger than this; `payloadBytes` reports their size"),
   ...pageQuery(100),
   ...consistencyQuery,
 };
+
+const errorsQuery = {
+  queue,
+  state: apiField.oneOf(taskStates, "Only tasks in this state; default: dead and failed ones"),
+  limit: limitParameter(100),
+  ...consistencyQuery,
+};
+
+const shortIdPattern = new RegExp(`^[0-9a-f]{8,${shortIdDigits}}$`, "u");
 
 const resultQuery = {
   waitSeconds: {
@@ -85,12 +106,22 @@ export const readRoutes = [
   route({
     id: "listTasks",
     endpoint: "GET /tasks",
-    summary: "List tasks, ordered by ID",
+    summary: "List tasks, ordered by ID or starting with the newest",
     role: "any",
     queues: "allowed",
     query: listQuery,
     response: [200, taskPageSchema, "A page of tasks"],
     handle: listTasks,
+  }),
+  route({
+    id: "listTaskErrors",
+    endpoint: "GET /tasks/errors",
+    summary: "Group tasks by their last error, starting with the most recent",
+    role: "any",
+    queues: "allowed",
+    query: errorsQuery,
+    response: [200, errorGroupsSchema, "The groups of equal errors"],
+    handle: listTaskErrors,
   }),
   route({
     id: "getTaskByIdempotencyKey",
@@ -215,8 +246,15 @@ async function taskByKey(call: HttpCall, consistency: ReadConsistency, baseId: B
 async function taskWithHistory(call: HttpCall, consistency: ReadConsistency, id: Buffer) {
   const task = await readVisibleTask(call, id, consistency);
   holdResponse(call, task.payload.length);
-  const history = await call.deps.taskHistory.read(task.tenant, id, "rest");
+  const history = await readHistory(call, task, id);
   return heldJson(call, task.payload.length, () => call.json.withHistory(task, history));
+}
+
+/** A link gets no exceptions: it is meant for end users, and stacks reveal the application's code. */
+async function readHistory(call: HttpCall, { tenant }: TaskView, id: Buffer) {
+  const history = await call.deps.taskHistory.read(tenant, id, "rest");
+  if (history === null || call.request.linkUntilMs === 0) return history;
+  return { ...history, attempts: history.attempts.map(({ exception: _, ...attempt }) => attempt) };
 }
 
 async function getResult(call: HttpCall<unknown, unknown, keyof typeof resultQuery>) {
@@ -255,24 +293,25 @@ async function getResult(call: HttpCall<unknown, unknown, keyof typeof resultQue
   if (result === null && dialect === "codeq") {
     throw new QueueError("not_found", "the task has no result yet");
   }
+  const hasFailed = result !== null && task.state !== "completed" && dialect === "v1";
+  const history = hasFailed ? await readHistory(call, task, id) : null;
   return heldJson(call, task.payload.length + (result?.result?.length ?? 0), () => {
     const resultJson = result === null ? "null" : json.result(task.id, task.state, result);
-    return `{"task":${json.task(task)},"result":${resultJson}}`;
+    return `{"task":${json.withException(task, history)},"result":${resultJson}}`;
   });
 }
 
 async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery>) {
   const { query, tenant, deps } = call;
   const limit = limitOf(call);
-  const state = taskStates.find((one) => one === query.state) ?? null;
-  if (state === null && query.state !== undefined) {
-    throw fieldError("state", `must be one of ${taskStates.join()}`);
-  }
+  const state = choiceOf("state", query.state, taskStates);
+  const order = choiceOf("order", query.order, ["oldest", "newest"]);
   const { queue, tag, more } = parseTaskFilter(query);
   const hasMore = Object.keys(more).length > 0;
   const scope = [tenant, "tasks", state ?? "", queue ?? ""];
   if (tag !== null) scope.push(tag);
   if (hasMore) scope.push(JSON.stringify(more));
+  if (order === "newest") scope[1] = "newest tasks";
   const { payloadBytes = String(constants.payloadBytesMax) } = query;
   if (!/^\d{1,9}$/u.test(payloadBytes))
     throw fieldError("payloadBytes", "must be a number of bytes");
@@ -280,6 +319,7 @@ async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery
   const filter = { state, queue, tag, ...(hasMore && { more }), ...queueRestriction(call) };
   const page = await deps.admin.list(tenant, {
     ...filter,
+    ...(order && { order }),
     limit,
     after,
     consistency: consistencyOf(call),
@@ -288,7 +328,30 @@ async function listTasks(call: HttpCall<unknown, unknown, keyof typeof listQuery
   const toJson = (task: TaskView) => new JsonText(call.json.listed(task, Number(payloadBytes)));
   const tasks = await inSteps(call, mapInSteps(page.tasks, toJson));
   const cursor = page.next ? call.context.cursors.encode(scope, page.next) : undefined;
-  return inSteps(call, serializeBody({ tasks, cursor }));
+  return inSteps(call, serializeBody({ tasks, cursor, isExact: page.isExact }));
+}
+
+async function listTaskErrors(call: HttpCall<unknown, unknown, keyof typeof errorsQuery>) {
+  const { query, tenant, deps } = call;
+  const found = await deps.admin.errorGroups(tenant, {
+    queue: query.queue ?? null,
+    state: choiceOf("state", query.state, taskStates),
+    ...queueRestriction(call),
+    limit: limitOf(call),
+    consistency: consistencyOf(call),
+  });
+  const groups = found.groups.map((group) => ({
+    fingerprint: group.fingerprint,
+    queue: publicQueueName(call, group.queue),
+    ...(group.type !== "" && { type: group.type }),
+    message: group.message,
+    ...(group.location !== "" && { location: group.location }),
+    count: group.count,
+    firstAt: formatTime(group.firstMs),
+    lastAt: formatTime(group.lastMs),
+    taskId: group.taskId,
+  }));
+  return { groups, isExact: found.isExact };
 }
 
 /** Parses a task filter, except for its state. @throws QueueError invalid_argument */
@@ -296,9 +359,11 @@ export function parseTaskFilter({
   queue,
   tag,
   text,
+  errorFingerprint,
+  shortId,
   from,
   to,
-}: Omit<Type.Static<typeof taskFilterBody>, "state">) {
+}: Omit<Type.Static<typeof taskFilterBody>, "state"> & { readonly shortId?: string }) {
   if (tag !== undefined && findInvalidField({ tags: [tag] })) {
     const { kind, charsMax } = taskFields.tags;
     throw fieldError("tag", `must be ${kind}, at most ${charsMax} characters`);
@@ -306,8 +371,22 @@ export function parseTaskFilter({
   if (text !== undefined && (text === "" || text.length > constants.listTextChars)) {
     throw fieldError("text", `must have 1 to ${constants.listTextChars} characters`);
   }
+  if (errorFingerprint !== undefined && !/^[0-9a-f]{16}$/u.test(errorFingerprint)) {
+    throw fieldError(
+      "errorFingerprint",
+      "must be the `fingerprint` of a group of GET /tasks/errors",
+    );
+  }
+  if (shortId !== undefined && !shortIdPattern.test(shortId.toLowerCase())) {
+    throw fieldError(
+      "shortId",
+      `must be the last 8 to ${shortIdDigits} hexadecimal digits of a task ID`,
+    );
+  }
   const more = {
     ...(text !== undefined && { text }),
+    ...(errorFingerprint !== undefined && { errorFingerprint }),
+    ...(shortId !== undefined && { shortId: shortId.toLowerCase() }),
     ...(from !== undefined && { fromMs: timeFieldMs("from", from) }),
     ...(to !== undefined && { beforeMs: timeFieldMs("to", to) }),
   };

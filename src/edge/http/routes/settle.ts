@@ -48,6 +48,9 @@ const heartbeatBytes =
   constants.taskLogLines * constants.taskLogLineChars * constants.jsonCharBytes +
   constants.httpEnvelopeBytes;
 
+/** Far above what is kept of an exception, so that a long one is truncated rather than rejected. */
+const nackBytes = constants.errorBytes + constants.httpEnvelopeBytes;
+
 const leaseToken = "4096";
 const completed = { state: "completed", result: { sent: true }, leaseToken };
 
@@ -89,6 +92,7 @@ export const settleRoutes = [
     scope: "codeq:nack",
     body: nackBody,
     example: { delaySeconds: 2.5, error: "busy", leaseToken },
+    bodyBytes: nackBytes,
     response: [200, nackedSchema, "Whether and when the task is retried"],
     respond: (call) => settleOne(call, addNack, nackJson),
   }),
@@ -184,6 +188,11 @@ function addNack(batch: SettleBatch, id: Uint8Array, body: Type.Static<typeof na
   }
   const token = leaseTokenOf(body.leaseToken);
   const delayMs = body.delaySeconds === undefined ? -1 : delayMsOf(body.delaySeconds);
+  if (body.exception !== undefined) {
+    if (body.postpone)
+      throw fieldError("exception", "must be absent with postpone, which records no attempt");
+    batch.nextException(body.exception);
+  }
   if (body.postpone !== true) batch.nack(id, 0, token, delayMs, reason);
   else if (delayMs >= 0) batch.postpone(id, 0, token, delayMs, reason);
   else throw fieldError("delaySeconds", "is required to postpone a task");
@@ -205,7 +214,7 @@ function addResult(
   call: HttpCall,
   path = "",
 ) {
-  const { state, error, result } = body;
+  const { state, error, exception, result } = body;
   const { payloadBytes } = call.context.options;
   if (result !== undefined && result.to - result.from > payloadBytes) {
     throw fieldTooLarge(fieldPath(path, "result"), payloadBytes);
@@ -220,6 +229,9 @@ function addResult(
     if (error !== undefined && call.dialect === "v1") {
       throw fieldError(fieldPath(path, "error"), "must be absent when state is completed");
     }
+    if (exception !== undefined) {
+      throw fieldError(fieldPath(path, "exception"), "must be absent when state is completed");
+    }
     batch.complete(id, 0, token, bytes);
     return;
   }
@@ -227,6 +239,7 @@ function addResult(
   if (error === undefined) throw fieldError(field, "is required when state is failed");
   const text = Buffer.from(error);
   if (text.length > constants.errorBytes) throw fieldTooLarge(field, constants.errorBytes);
+  if (exception !== undefined) batch.nextException(exception);
   batch.fail(id, 0, token, text, bytes);
 }
 

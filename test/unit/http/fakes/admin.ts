@@ -31,6 +31,8 @@ export class FakeAdmin implements Admin {
     return this.stubList(query);
   }
 
+  errorGroups = async () => ({ groups: [], isExact: true });
+
   queues(tenant: string, page: { readonly after: string; readonly limit: number }) {
     this.calls.push(["queues", tenant, page]);
     return Promise.resolve(this.stubQueues());
@@ -116,6 +118,10 @@ export function queueView(queue: string, more: Partial<QueueView> = {}): QueueVi
     oldestReadyAgeMs: 5,
     createdPerSecond: 0.5,
     settledPerSecond: 0.25,
+    completed: 6,
+    failed: 7,
+    completedPerSecond: 0.25,
+    failedPerSecond: 0,
     ...more,
   };
 }

@@ -38,6 +38,10 @@ export class FakeWorkflows implements Pick<WorkflowService, keyof WorkflowServic
     return Promise.resolve({ workflows: [view("w1")], next: null });
   }
 
+  find() {
+    return Promise.resolve({ workflows: [view("w1")], next: null, isExact: true });
+  }
+
   change(): Promise<void> {
     return Promise.resolve();
   }

@@ -1,0 +1,73 @@
+/**
+ * The indexes from which lists start with the newest task (shard/queries/newest.ts).
+ *
+ * - By creation: the key of a block with a version 7 id starts with its time, and so does the key of
+ *   a keyed task's payload row.
+ * - By failure: a failed or dead task has two rows, one for its queue and one for its tenant.
+ *
+ * Both are complete for what happens from `featureLevels.diagnostics` on. `Queue.unindexed` counts
+ * the rest, so that a list knows whether it must scan for it.
+ */
+import { hasLevel } from "../../base/feature-level.ts";
+import { taskIdBytes } from "../../base/task/id.ts";
+import { col, isFailure, type TaskBlock, taskState } from "./block.ts";
+import { prefixes, readU48, u32String, u48String } from "./keys.ts";
+import type { State } from "./state.ts";
+import { isInFailureIndex, markInFailureIndex } from "./task-history.ts";
+
+/** How far the time in an id that a client chose may be ahead for its block to count as indexed. */
+export const idTimeAheadMs = 366 * 86_400_000;
+
+const noValue = Buffer.alloc(0);
+
+export function isIndexedByCreation(block: TaskBlock): boolean {
+  if (block.key.length === taskIdBytes) return block.hasTimedPayload && block.hasSequentialLayout;
+  return readU48(block.key, 0) <= block.createdAt + idTimeAheadMs;
+}
+
+/**
+ * Returns the start of the keys of failures. The finish time u48, block key and offset u8 follow.
+ * @param queueId - 0 for the rows of all queues
+ */
+export function failurePrefix(tenant: string, queueId: number, state: number): string {
+  return `${prefixes.failure}${tenant}\0${u32String(queueId)}${String.fromCharCode(state)}`;
+}
+
+/** Returns the keys of a task's rows in the index of failures. */
+export function failureKeys(block: TaskBlock, offset: number): string[] {
+  if (!isInFailureIndex(block, offset)) return [];
+  const { tenant, id } = block.queue;
+  const task = u48String(block.get(col.UPDATED, offset)) + block.key + String.fromCharCode(offset);
+  const state = block.get(col.STATE, offset);
+  return [0, id].map((queueId) => failurePrefix(tenant.name, queueId, state) + task);
+}
+
+/** Call it when a task has become failed or dead, after its columns are updated. */
+export function indexFailure(state: State, block: TaskBlock, offset: number): void {
+  if (!hasLevel(state, "diagnostics")) {
+    block.queue.addUnindexed(1);
+    return;
+  }
+  markInFailureIndex(state, block, offset, true);
+  for (const key of failureKeys(block, offset)) state.overlay.put(key, noValue);
+}
+
+/** Call it when a task stops being failed or dead, before its columns change. */
+export function unindexFailure(state: State, block: TaskBlock, offset: number): void {
+  if (!isInFailureIndex(block, offset)) block.queue.addUnindexed(-1);
+  for (const key of failureKeys(block, offset)) state.overlay.remove(key);
+  markInFailureIndex(state, block, offset, false);
+}
+
+/** Returns what a block adds to the counts that queue rows have from `featureLevels.diagnostics` on. */
+export function diagnosticCountsOf(block: TaskBlock) {
+  let unindexed = isIndexedByCreation(block) ? 0 : 1;
+  for (let i = 0; i < block.count; i++) {
+    if (isFailure(block.get(col.STATE, i)) && !isInFailureIndex(block, i)) unindexed++;
+  }
+  const [completed, failed] = [
+    block.countState(taskState.completed),
+    block.countState(taskState.failed),
+  ];
+  return { completed, failed, unindexed };
+}

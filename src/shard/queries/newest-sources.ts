@@ -1,0 +1,172 @@
+/**
+ * The sources from which a list finds the newest tasks (queue/state/time-indexes.ts).
+ *
+ * A position is a latin1 string that sorts like the list in reverse: a time u48, the block key, the
+ * offset and the shard. A source returns blocks in descending order of their tasks' positions.
+ */
+
+import { taskIdBytes } from "../../base/task/id.ts";
+import { effectiveSettings } from "../../queue/rules.ts";
+import { taskState } from "../../queue/state/block.ts";
+import { blockKeyFrom } from "../../queue/state/due-index.ts";
+import { endOfPrefix, keyBytes, prefixes, readU48, u48String } from "../../queue/state/keys.ts";
+import { failurePrefix } from "../../queue/state/time-indexes.ts";
+import { type BlockFilter, FirstKeys, readRange } from "./listing.ts";
+import type { ShardData } from "./query.ts";
+
+/** The keys per read of the store. */
+const windowRows = 256;
+export const timeChars = 6;
+/** Retention ends are rounded up by at most this much (`State.retentionEnd`). */
+const retentionStepMs = 60_000;
+
+/** The floor of a source that is exhausted, and that of one that is read only after all others. */
+export const exhausted = "";
+const lastResort = "\0";
+
+export interface Lead {
+  /** Null for a row that leads to no task. */
+  readonly blockKey: string | null;
+  /** Set if the row stands for one task, and not for all of the block. */
+  readonly offset?: number;
+  /** The source's floor after this lead. */
+  readonly floor: string;
+}
+
+export interface Source {
+  /** All tasks that it has yet to return have lower positions. */
+  floor: string;
+  readonly leads: AsyncIterator<Lead>;
+  /** Whether its leads are unordered, so that it must be read to the end or given up. */
+  readonly isUnordered?: true;
+}
+
+/** Returns the sources of a list by creation time. */
+export function creationSources(shard: ShardData, wanted: BlockFilter, before: string): Source[] {
+  const [time, rest] = [before.slice(0, timeChars), before.slice(timeChars)];
+  // A version 7 key starts with the time of its position.
+  const keyEnd = rest.startsWith(time) ? rest : rest < time ? time : `${time}\xff`;
+  const blocks = leadsOf(shard, prefixes.block, keyEnd, (key) => {
+    return {
+      blockKey: key.length === taskIdBytes ? null : key,
+      floor: key.slice(0, timeChars) + key,
+    };
+  });
+  const keyed = leadsOf(shard, prefixes.payload, before, (key) => {
+    return { blockKey: key.length > taskIdBytes ? key.slice(timeChars) : null, floor: key };
+  });
+  const sources: Source[] = [blocks, keyed].map((leads) => ({ floor: before, leads }));
+  if ((wanted.queue ?? wanted.tenant).unindexed === 0) return sources;
+  const all = leadsOf(shard, prefixes.block, null, (blockKey) => ({ blockKey, floor: before }));
+  return [...sources, { floor: before, leads: all, isUnordered: true }];
+}
+
+/** Returns the sources of a list of failed or dead tasks by finish time. */
+export function failureSources(shard: ShardData, wanted: BlockFilter, before: string): Source[] {
+  const { tenant, queue, states } = wanted;
+  const sources = [taskState.failed, taskState.dead]
+    .filter((state) => (states >> state) & 1)
+    .map((state): Source => {
+      const leads = leadsOf(
+        shard,
+        failurePrefix(tenant.name, queue?.id ?? 0, state),
+        before,
+        (key) => {
+          return {
+            blockKey: key.slice(timeChars, -1),
+            offset: key.charCodeAt(key.length - 1),
+            floor: key,
+          };
+        },
+      );
+      return { floor: before, leads };
+    });
+  if ((queue ?? tenant).unindexed === 0) return sources;
+  return [...sources, retainedSource(shard, wanted, before, lastResort)];
+}
+
+/** Returns the sources of a list of completed, canceled or expired tasks by finish time. */
+export function finishSources(shard: ShardData, wanted: BlockFilter, before: string): Source[] {
+  const { recentFinishes, queues } = shard.state;
+  const recent = recentFinishes.upTo(readU48(before, 0), (id) => {
+    const queue = queues.get(id);
+    return queue !== undefined && wanted.mayHold(queue);
+  });
+  async function* leads(): AsyncIterator<Lead> {
+    for (const { blockKey, timeMs } of recent) yield { blockKey, floor: u48String(timeMs + 1) };
+  }
+  const source: Source = { floor: before, leads: leads() };
+  const { horizonMs } = recentFinishes;
+  if (horizonMs === 0) return [source];
+  return [source, retainedSource(shard, wanted, before, u48String(horizonMs + 1))];
+}
+
+/**
+ * Returns all finished tasks from the retention index. It starts with those that finished just
+ * before the position if they have the usual retention, in case it is given up.
+ */
+function retainedSource(
+  shard: ShardData,
+  wanted: BlockFilter,
+  before: string,
+  floor: string,
+): Source {
+  const { settings, counters } = shard.state;
+  const { queue, states } = wanted;
+  const usual = queue ? effectiveSettings(settings, { rules: null, queue }) : settings;
+  const retentionMs =
+    (states >> taskState.dead) & 1 ? usual.deadRetentionMs : usual.doneRetentionMs;
+  const finishedMs = Math.min(readU48(before, 0), counters.timeMs);
+  const middle = prefixes.retention + u48String(finishedMs + retentionMs + retentionStepMs + 1);
+  async function* leads(): AsyncIterator<Lead> {
+    for (const [gte, lt] of [
+      [prefixes.retention, middle],
+      [middle, endOfPrefix(prefixes.retention)],
+    ] as const) {
+      for await (const key of keysDescending(shard, gte, lt))
+        yield { blockKey: key.slice(blockKeyFrom), floor };
+    }
+  }
+  return { floor, leads: leads(), isUnordered: true };
+}
+
+/** @param end - the rest of the first key that is not wanted; null for all keys */
+async function* leadsOf(
+  shard: ShardData,
+  prefix: string,
+  end: string | null,
+  leadOf: (restOfKey: string) => Lead,
+): AsyncIterator<Lead> {
+  const lt = end === null ? endOfPrefix(prefix) : prefix + end;
+  for await (const key of keysDescending(shard, prefix, lt)) yield leadOf(key.slice(prefix.length));
+}
+
+/** Yields the keys of a range within one prefix, from the store and the unsaved changes. */
+async function* keysDescending(shard: ShardData, gte: string, end: string): AsyncIterable<string> {
+  const { state } = shard;
+  for (let lt = end; lt > gte; ) {
+    const range = {
+      gte: keyBytes(gte),
+      lt: keyBytes(lt),
+      limit: windowRows,
+      reverse: true,
+      keysOnly: true,
+    };
+    const window = await readRange(shard, range, (rows) => {
+      const stored = rows.map(({ key }) => key.toString("latin1"));
+      const from = stored.length < windowRows ? gte : (stored.at(-1) as string);
+      const first = new FirstKeys(windowRows, "descending");
+      for (const key of stored) if (state.overlay.get(key) !== null) first.add(key);
+      state.overlay.forRange(from, lt, (key, value) => value !== null && first.add(key));
+      for (const blocks of gte === prefixes.block ? [state.savingBlocks, state.dirtyBlocks] : []) {
+        const [low, high] = [from.slice(1), lt.startsWith(gte) ? lt.slice(1) : null];
+        for (const { key } of blocks)
+          if (key >= low && (high === null || key < high)) first.add(gte + key);
+      }
+      const keys = first.sorted();
+      return { keys, lt: keys.length === windowRows ? (keys.at(-1) as string) : from };
+    });
+    yield* window.keys;
+    lt = window.lt;
+  }
+}
