@@ -43,6 +43,8 @@ export interface BodyShape {
   readonly fields: ReadonlySet<string>;
   /** The field whose value is returned as RawJson, or null. */
   readonly rawField: string | null;
+  /** The fields whose value is an object, in the body and in the items of its lists. */
+  readonly objectFields?: ReadonlySet<string>;
   /**
    * Whether unknown fields are kept with the value null, for the schema to reject, rather than
    * dropped.
@@ -68,8 +70,8 @@ export class JsonReader extends JsonScanner {
   private pauseAt = 0;
 
   /**
-   * Parses a body into an object whose values are scalars, lists of scalars or of such objects, and
-   * RawJson for the raw field.
+   * Parses a body into an object whose values are scalars, lists of scalars or of such objects,
+   * objects for the object fields, and RawJson for the raw field.
    * @throws QueueError invalid_argument, with the field's path if there is one
    */
   parse(bytes: Buffer, shape: BodyShape): Record<string, unknown> {
@@ -154,7 +156,8 @@ export class JsonReader extends JsonScanner {
     return isUtf8(bytes.subarray(from, to));
   }
 
-  private *buildObject(): Building<Record<string, unknown>> {
+  /** @param isField - whether it is the value of an object field */
+  private *buildObject(isField = false): Building<Record<string, unknown>> {
     const built: Record<string, unknown> = {};
     let count = 0;
     let nulls: string[] | null = null;
@@ -175,8 +178,14 @@ export class JsonReader extends JsonScanner {
         this.depthMax = depthMax;
         if (isKnown) built[name] = { bytes, from, to: this.at } satisfies RawJson;
         else if (this.shape.keepUnknown) built[name] = null;
-      } else if (this.startsList()) {
+      } else if (this.peek() === openBracket && (isField || this.mayNest())) {
         built[name] = yield* this.buildList();
+      } else if (
+        this.peek() === openBrace &&
+        this.mayNest() &&
+        this.shape.objectFields?.has(name)
+      ) {
+        built[name] = yield* this.buildObject(true);
       } else {
         const value = this.buildScalar();
         const isDuration = typeof value === "string" && isDurationName(name);
@@ -190,12 +199,12 @@ export class JsonReader extends JsonScanner {
     return this.leave(built);
   }
 
-  /** Lists are allowed in the body itself and in the objects of those lists. */
-  private startsList(): boolean {
-    return this.peek() === openBracket && (this.depth === 1 || this.depth === 3);
+  /** Lists and object fields are allowed in the body itself and in the objects of its lists. */
+  private mayNest(): boolean {
+    return this.depth === 1 || this.depth === 3;
   }
 
-  /** The only objects in the list of a batch item are artifacts, which bounds their number. */
+  /** Deeper lists hold artifacts, which bounds their number, or causes, of which fewer are kept. */
   private startsItem(index: number): boolean {
     return this.peek() === openBrace && (this.depth === 2 || index < constants.artifacts);
   }

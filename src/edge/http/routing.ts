@@ -226,9 +226,12 @@ interface SchemaNode {
   readonly required?: readonly string[];
 }
 
-/** Returns the field names of an object schema and of the items of its lists. */
-function fieldNamesOf({ properties = {} }: SchemaNode = {}): string[] {
-  return Object.entries(properties).flatMap(([name, { items }]) => [name, ...fieldNamesOf(items)]);
+/** Returns the fields of an object schema, of its objects, and of the items of its lists. */
+function fieldsOf({ properties = {} }: SchemaNode = {}): [string, SchemaNode][] {
+  return Object.entries(properties).flatMap(([name, node]) => [
+    [name, node],
+    ...fieldsOf(node.items ?? node),
+  ]);
 }
 
 /** Returns the hook that replaces the bytes of a body by the parsed object. */
@@ -242,13 +245,13 @@ function bodyParser(
   const { required = [], properties } = schema;
   const requiresBody = route.requiresBody ?? required.length > 0;
   const isBatch = route.item || required.some((name) => properties?.[name]?.items?.properties);
-  const fields = new Set([
-    ...fieldNamesOf(schema),
-    ...fieldNamesOf(route.item),
-    ...oldFieldsOf(route),
-  ]);
+  const declared = [...fieldsOf(schema), ...fieldsOf(route.item)];
+  const fields = new Set([...declared.map(([name]) => name), ...oldFieldsOf(route)]);
+  const objectFields = new Set(
+    declared.filter(([, node]) => node.properties).map(([name]) => name),
+  );
   const rawField = ["payload", "result"].find((name) => fields.has(name)) ?? null;
-  const shape: BodyShape = { fields, rawField, keepUnknown: dialect === "v1" };
+  const shape: BodyShape = { fields, rawField, objectFields, keepUnknown: dialect === "v1" };
   const isSized = route.item !== undefined && typeof route.bodyBytes === "string";
   const accept = (request: FastifyRequest, body: Record<string, unknown>): void => {
     if (isSized) checkBatchSize(body, (request.body as Buffer).length, context.options);

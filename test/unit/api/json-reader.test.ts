@@ -290,3 +290,13 @@ test("a large body is parsed in steps of the given size, interleaved with other 
     assert.ok(count > text.length / 1100, `${count} steps for ${text.length} bytes`);
   }
 });
+
+test("an object field is built in the body and in the items of its lists, but no deeper", () => {
+  const withObject = { ...shape, objectFields: new Set(["flag"]) };
+  const flag = { name: "a", tasks: [{ name: "b" }] };
+  for (const body of [{ flag }, { tasks: [{ flag }] }]) {
+    assert.deepEqual(parse(JSON.stringify(body), withObject), body);
+  }
+  const deeper = JSON.stringify({ flag: { flag, tasks: [{ flag }] } });
+  assert.deepEqual(parse(deeper, withObject), { flag: { flag: {}, tasks: [{ flag: {} }] } });
+});
