@@ -265,6 +265,32 @@ tests:
             exp_annotations: { summary: "acme/payouts: tasks ran out of attempts" }
       - { eval_time: 30m, alertname: QuorumQDeadTasks }
 
+  - name: queues whose attempts mostly fail, and one with failures among successes
+    interval: 1m
+    input_series:
+      - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="invoices",event="failed"}'
+        values: "_x15 300x30"
+      - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="invoices",event="completed"}'
+        values: "_x15 0x30"
+      - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="sync",event="nacked"}'
+        values: "0x15 0+10x5 50x25"
+      - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="sync",event="completed"}'
+        values: "9x45"
+      - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="mail",event="nacked"}'
+        values: "0+10x45"
+      - series: 'quorumq_queue_events_total{instance="n1",shard="0",tenant="acme",queue="mail",event="completed"}'
+        values: "0+100x45"
+    alert_rule_test:
+      - { eval_time: 14m, alertname: QuorumQTasksFail }
+      - eval_time: 21m
+        alertname: QuorumQTasksFail
+        exp_alerts:
+          - exp_labels: { severity: warning, tenant: acme, queue: invoices }
+            exp_annotations: { summary: "acme/invoices: most attempts fail" }
+          - exp_labels: { severity: warning, tenant: acme, queue: sync }
+            exp_annotations: { summary: "acme/sync: most attempts fail" }
+      - { eval_time: 40m, alertname: QuorumQTasksFail }
+
   - name: server errors and client errors
     interval: 1m
     input_series:

@@ -118,6 +118,24 @@ groups:
         annotations:
           summary: "{{ $labels.tenant }}/{{ $labels.queue }}: tasks ran out of attempts"
 
+      - alert: QuorumQTasksFail
+        # Every replica counts each event, hence the max. A series that is under ten minutes old
+        # counts in full, because its first sample may already include the failures.
+        expr: >-
+          sum by (tenant, queue) (max by (shard, tenant, queue, event) (
+            quorumq_queue_events_total{event=~"failed|nacked|lease_expired"}
+              unless quorumq_queue_events_total offset 10m
+            or increase(quorumq_queue_events_total{event=~"failed|nacked|lease_expired"}[10m])
+          )) >= 5
+          > 4 * sum by (tenant, queue) (max by (shard, tenant, queue) (
+            quorumq_queue_events_total{event="completed"} unless quorumq_queue_events_total offset 10m
+            or increase(quorumq_queue_events_total{event="completed"}[10m])
+          ))
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.tenant }}/{{ $labels.queue }}: most attempts fail"
+
       - alert: QuorumQServerErrors
         expr: sum by (instance) (rate(quorumq_http_requests_total{class="5xx"}[5m])) > 1
         for: 5m

@@ -15,7 +15,7 @@ import type { QueueEvent } from "./state/activity.ts";
 import {
   col,
   columnCount,
-  isFailure,
+  isFailedOrDead,
   isFinished,
   isPending,
   isQueued,
@@ -244,7 +244,7 @@ export class Transition {
     const needsHooks = block.queue.limiter !== null || operation.revokesLease;
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
-    if (isFailure(from)) unindexFailure(state, block, offset);
+    if (isFailedOrDead(from)) unindexFailure(state, block, offset);
     if (to === removed) {
       this.remove(offset);
       return;
@@ -263,7 +263,7 @@ export class Transition {
       }
       this.indexStartDeadline(offset, 1);
     }
-    if (isFailure(to)) indexFailure(state, block, offset);
+    if (isFailedOrDead(to)) indexFailure(state, block, offset);
     if (isFinished(to)) onTaskFinished(state, block, offset);
   }
 
@@ -434,7 +434,8 @@ export class Transition {
     this.addToCount(to, count);
     this.addToCount(from, -count);
     if (from === ready) state.leaveReady(block, this.priority, this.seq, count);
-    if (isFinished(to) && !isFailure(to)) state.recentFinishes.add(block, state.counters.timeMs);
+    if (isFinished(to) && !isFailedOrDead(to))
+      state.recentFinishes.add(block, state.counters.timeMs);
     if (isFinished(to) || operation.countsAsFinish) this.hasFinished = true;
     // A task that returns to its queue may have to wait for its predecessors again.
     const hasRun = isFinished(from) || (from === leased && hasLevel(state, "rules"));

@@ -15,7 +15,7 @@ import { decodeBlock, encodeBlock } from "../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes, u32String } from "../queue/state/keys.ts";
 import { Queue } from "../queue/state/queue.ts";
 import type { State } from "../queue/state/state.ts";
-import { diagnosticCountsOf } from "../queue/state/time-indexes.ts";
+import { addDiagnosticCounts } from "../queue/state/time-indexes.ts";
 import type { Kv, KvBatch } from "../storage/kv.ts";
 import { isBlockCopyKey, putBlockCopy } from "./retention-copies.ts";
 
@@ -201,10 +201,7 @@ async function countFromBlocks(kv: Kv, state: State, queues: ReadonlySet<Queue>)
   await forEachRow(kv, prefixes.block, (key, row) => {
     const queue = state.queues.get(row.readUInt32BE(0));
     if (!queue || !queues.has(queue)) return;
-    const counts = diagnosticCountsOf(decodeBlock(key.toString("latin1", 1), row, () => queue));
-    queue.completed += counts.completed;
-    queue.failed += counts.failed;
-    queue.addUnindexed(counts.unindexed);
+    addDiagnosticCounts(decodeBlock(key.toString("latin1", 1), row, () => queue));
   });
   if (hasLevel(state, "diagnostics")) for (const queue of queues) state.touchQueue(queue);
 }

@@ -19,6 +19,7 @@ import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { cachedName } from "../../base/name-cache.ts";
 import { isDurationName, parseDuration } from "../../base/task/duration.ts";
+import { exceptionBounds } from "../../base/task/exception.ts";
 import {
   closeBrace,
   closeBracket,
@@ -68,6 +69,8 @@ export class JsonReader extends JsonScanner {
   private shape: BodyShape = noShape;
   /** The offset at which the current step pauses. */
   private pauseAt = 0;
+  /** Whether an exception is being built. What a handler threw must not get its settle rejected. */
+  private isInException = false;
 
   /**
    * Parses a body into an object whose values are scalars, lists of scalars or of such objects,
@@ -105,6 +108,7 @@ export class JsonReader extends JsonScanner {
     if (!isUtf8(bytes)) throw new QueueError("invalid_argument", "the body is not valid UTF-8");
     this.start(bytes, 0, bytes.length, true);
     this.shape = shape;
+    this.isInException = false;
     const building = this.buildBody();
     return () => {
       this.pauseAt = this.at + stepBytes;
@@ -185,7 +189,9 @@ export class JsonReader extends JsonScanner {
         this.mayNest() &&
         this.shape.objectFields?.has(name)
       ) {
+        this.isInException = name === "exception";
         built[name] = yield* this.buildObject(true);
+        this.isInException = false;
       } else {
         const value = this.buildScalar();
         const isDuration = typeof value === "string" && isDurationName(name);
@@ -233,7 +239,10 @@ export class JsonReader extends JsonScanner {
         this.depth--;
         this.reject(`must have at most ${itemsMax} items`);
       }
-      built.push(this.startsItem(built.length) ? yield* this.buildObject() : this.buildScalar());
+      const isDropped = this.isInException && built.length === exceptionBounds.causes;
+      if (isDropped) this.skip();
+      else if (this.startsItem(built.length)) built.push(yield* this.buildObject());
+      else built.push(this.buildScalar());
       if (this.separator(closeBracket)) return this.leave(built);
       if (this.at >= this.pauseAt) yield;
     }
@@ -262,7 +271,7 @@ export class JsonReader extends JsonScanner {
   private decode(from: number, to: number, isEscaped: boolean): string {
     if (!isEscaped) return this.bytes.toString("utf8", from, to);
     const text = JSON.parse(this.bytes.toString("utf8", from - 1, to + 1)) as string;
-    if (surrogate.test(text)) this.reject("contains an unpaired surrogate");
+    if (!this.isInException && surrogate.test(text)) this.reject("contains an unpaired surrogate");
     return text;
   }
 

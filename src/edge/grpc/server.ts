@@ -15,7 +15,7 @@ import { certificateNameOf, tokenOfName } from "../../auth/client-certificate.ts
 import { constants, messageBytesFor } from "../../base/constants/index.ts";
 import { type Acceptor, fallbackHost } from "../../base/listener.ts";
 import type { WebhookUrlCheck } from "../../base/webhooks.ts";
-import type { WorkerConnection } from "../../router/admin/connected-workers.ts";
+import type { WorkerSession } from "../../router/admin/connected-workers.ts";
 import type { Lease, WorkerOrigin } from "../../router/admin/lease-holders.ts";
 import type { ConnectionTable } from "../../router/connection-table.ts";
 import type { LeaseCancellation } from "../../router/router.ts";
@@ -62,7 +62,7 @@ export interface GrpcServer {
    */
   originOf(lease: Lease): WorkerOrigin | null;
   /** Returns the tenant's open worker streams. */
-  workersOf(tenant: string): WorkerConnection[];
+  workersOf(tenant: string): WorkerSession[];
   /** @returns the bound addresses, host:port, in the order of the options */
   listen(): Promise<readonly string[]>;
   /** Serves a connection that another process has accepted. Call `listen` first. */
@@ -138,7 +138,7 @@ class StreamServer implements GrpcServer {
     return this.streams.holderOf(lease)?.core.origin ?? null;
   }
 
-  workersOf(tenant: string): WorkerConnection[] {
+  workersOf(tenant: string): WorkerSession[] {
     return this.streams.workersOf(tenant).map((stream) => stream.connection);
   }
 

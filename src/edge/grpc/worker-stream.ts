@@ -23,7 +23,7 @@ import { errorCodes, QueueError } from "../../base/errors.ts";
 import { payloadBytesOf } from "../../base/task/grant.ts";
 import { parseTaskId } from "../../base/task/id.ts";
 import { firstLeaseMs, provisionalMs } from "../../base/task/provisional-lease.ts";
-import type { WorkerConnection } from "../../router/admin/connected-workers.ts";
+import type { WorkerSession } from "../../router/admin/connected-workers.ts";
 import type { Lease } from "../../router/admin/lease-holders.ts";
 import type {
   ClaimHandle,
@@ -131,7 +131,7 @@ export class WorkerHandler {
     this.endIfDrained();
   }
 
-  get connection(): WorkerConnection {
+  get connection(): WorkerSession {
     const lists = [
       ...new Set([this.lastQueues, ...[...this.pending].map(({ request }) => request.queues)]),
     ];

@@ -18,7 +18,7 @@ import type { ClaimedTasks } from "../../queue/command.ts";
 import {
   cancelReasonOf,
   col,
-  isFailure,
+  isFailedOrDead,
   isFinished,
   never,
   type TaskBlock,
@@ -165,7 +165,7 @@ function errorOf(failure: TaskFailure | null): string {
 }
 
 function firstError(shard: ShardData, { members, blocks }: Workflow): Pick<WorkflowView, "error"> {
-  const member = members.find(({ outcome }) => isFailure(outcome));
+  const member = members.find(({ outcome }) => isFailedOrDead(outcome));
   const block = member && findBlock(shard, blocks[member.blockIndex]?.key ?? "");
   const error = block ? errorOf(new FailureReader(shard).read(block, member.offset)) : "";
   return error === "" ? {} : { error: `${member?.name}: ${error}` };

@@ -36,10 +36,10 @@ import {
 import { workflowOrders } from "./search.ts";
 import type {
   NewEdge,
-  WorkflowPage,
   WorkflowService,
   WorkflowTaskInput,
   WorkflowView,
+  WorkflowViewPage,
 } from "./service.ts";
 import { workflowStates } from "./state.ts";
 
@@ -172,7 +172,7 @@ async function listWorkflows(call: HttpCall<WorkflowService, unknown, keyof type
   const [page, cursor] = await paginate(
     call,
     list,
-    (range): Promise<WorkflowPage> =>
+    (range): Promise<WorkflowViewPage> =>
       isPlain ? service.list(tenant, range) : service.find(tenant, filter, range),
   );
   const { workflows, isExact } = page;

@@ -39,7 +39,7 @@ export interface NewWorkflow {
   readonly tasks: readonly WorkflowTaskInput[];
 }
 
-export interface WorkflowPage {
+export interface WorkflowViewPage {
   readonly workflows: readonly WorkflowView[];
   readonly next: string | null;
   /** See `FoundWorkflows`. */

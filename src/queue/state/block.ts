@@ -387,7 +387,7 @@ export function isPending(state: number): boolean {
 }
 
 /** Returns whether the state is failed or dead. */
-export function isFailure(state: number): boolean {
+export function isFailedOrDead(state: number): boolean {
   return state === taskState.failed || state === taskState.dead;
 }
 

@@ -10,7 +10,7 @@
  */
 import { hasLevel } from "../../base/feature-level.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
-import { col, isFailure, type TaskBlock, taskState } from "./block.ts";
+import { col, isFailedOrDead, type TaskBlock, taskState } from "./block.ts";
 import { prefixes, readU48, u32String, u48String } from "./keys.ts";
 import type { State } from "./state.ts";
 import { isInFailureIndex, markInFailureIndex } from "./task-history.ts";
@@ -63,11 +63,20 @@ export function unindexFailure(state: State, block: TaskBlock, offset: number): 
 export function diagnosticCountsOf(block: TaskBlock) {
   let unindexed = isIndexedByCreation(block) ? 0 : 1;
   for (let i = 0; i < block.count; i++) {
-    if (isFailure(block.get(col.STATE, i)) && !isInFailureIndex(block, i)) unindexed++;
+    if (isFailedOrDead(block.get(col.STATE, i)) && !isInFailureIndex(block, i)) unindexed++;
   }
   const [completed, failed] = [
     block.countState(taskState.completed),
     block.countState(taskState.failed),
   ];
   return { completed, failed, unindexed };
+}
+
+/** Adds a block that was read from the store to the diagnostic counts of its queue. */
+export function addDiagnosticCounts(block: TaskBlock): void {
+  const { queue } = block;
+  const { completed, failed, unindexed } = diagnosticCountsOf(block);
+  queue.completed += completed;
+  queue.failed += failed;
+  queue.addUnindexed(unindexed);
 }

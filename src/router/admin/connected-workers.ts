@@ -14,7 +14,7 @@ import type { ShardRoutes } from "../shard-routes.ts";
 import type { HolderInfo, WorkerOrigin } from "./lease-holders.ts";
 
 /** A gRPC stream, or the claims of one worker for the same queues over HTTP. */
-export interface WorkerConnection {
+export interface WorkerSession {
   readonly workerId: string;
   /** Null means all queues. */
   readonly queues: readonly string[] | null;
@@ -24,7 +24,7 @@ export interface WorkerConnection {
 }
 
 /** Sent between nodes as JSON, so the property names are wire names. */
-export interface ConnectedWorker extends HolderInfo, Pick<WorkerConnection, "workerId" | "queues"> {
+export interface ConnectedWorker extends HolderInfo, Pick<WorkerSession, "workerId" | "queues"> {
   /** In ms since the epoch. */
   readonly lastSeenMs: number;
 }
@@ -44,7 +44,7 @@ export interface ConnectedWorkersDeps extends BroadcastDeps {
   readonly clock: Clock;
   readonly routes: Pick<ShardRoutes, "callNode" | "featureLevel">;
   /** Returns the tenant's worker streams in this process. */
-  readonly streams: (tenant: string) => Iterable<WorkerConnection>;
+  readonly streams: (tenant: string) => Iterable<WorkerSession>;
 }
 
 /** How long a worker counts as connected after its last HTTP claim has ended. */
@@ -55,7 +55,7 @@ const reportedMax = 1_000;
 /** The queues that are kept of one connection. */
 const queuesMax = 32;
 
-interface Poller extends WorkerConnection {
+interface Poller extends WorkerSession {
   readonly tenant: string;
   seenMs: number;
   untilMs: number;

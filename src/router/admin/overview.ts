@@ -113,7 +113,11 @@ export class OverviewRouter {
     for (const queue of queues) {
       const args = { tenant, queue, withOutcomes: true } as const;
       const all = await Promise.all(this.readers().map((one) => one.query(queueCountsQuery, args)));
-      const text = failingText(queue, sumOutcomes(all.map((counts) => counts?.outcomes)));
+      const outcomes = sumOutcomes(all.map((counts) => counts?.outcomes));
+      // Nothing is left to fix if the tasks that failed have since completed, or were deleted.
+      if (all.reduce((sum, counts) => sum + (counts?.tasks ?? 0), 0) === outcomes.completed)
+        continue;
+      const text = failingText(queue, outcomes);
       if (text !== null && problems.push(text) === maxListedQueues) break;
     }
     return problems;

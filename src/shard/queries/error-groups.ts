@@ -5,7 +5,7 @@ import { formatTaskId } from "../../base/task/id.ts";
 import { FailureReader } from "./failures.ts";
 import type { ErrorSummary } from "./fingerprint.ts";
 import { blockFilterOf } from "./listing.ts";
-import { type Candidate, NewestWalk, type WireFilter } from "./newest.ts";
+import { NewestWalk, type PositionedTask, type WireFilter } from "./newest.ts";
 import { type Query, type ShardData, subtypedQueryNumber } from "./query.ts";
 import { taskIdOf } from "./retained.ts";
 
@@ -45,7 +45,7 @@ async function readErrorGroups(
   const failures = new FailureReader(shard);
   const groups = new Map<string, ErrorGroupView>();
   let isExact = true;
-  function* add(tasks: readonly Candidate[]): Steps<void> {
+  function* add(tasks: readonly PositionedTask[]): Steps<void> {
     for (const { block, offset } of tasks) {
       yield;
       const failure = failures.read(block, offset);

@@ -20,9 +20,10 @@ export const timeChars = 6;
 /** Retention ends are rounded up by at most this much (`State.retentionEnd`). */
 const retentionStepMs = 60_000;
 
-/** The floor of a source that is exhausted, and that of one that is read only after all others. */
-export const exhausted = "";
-const lastResort = "\0";
+/** The floor of a source that has no more leads. */
+export const endOfList = "";
+/** The floor of a source whose tasks are older than those of all others, at an unknown position. */
+export const belowOthers = "\0";
 
 export interface Lead {
   /** Null for a row that leads to no task. */
@@ -82,7 +83,7 @@ export function failureSources(shard: ShardData, wanted: BlockFilter, before: st
       return { floor: before, leads };
     });
   if ((queue ?? tenant).unindexed === 0) return sources;
-  return [...sources, retainedSource(shard, wanted, before, lastResort)];
+  return [...sources, retainedSource(shard, wanted, before, belowOthers)];
 }
 
 /** Returns the sources of a list of completed, canceled or expired tasks by finish time. */

@@ -21,8 +21,9 @@ import {
   type TaskRef,
 } from "./listing.ts";
 import {
+  belowOthers,
   creationSources,
-  exhausted,
+  endOfList,
   failureSources,
   finishSources,
   type Lead,
@@ -64,12 +65,12 @@ async function scanNewest(shard: ShardData, args: WireFilter & ScanBounds): Prom
     limit: matcher ? filteredTasks : args.limit,
   });
   const refs: TaskRef[] = [];
-  const refOf = ({ block: { key: blockKey }, offset, position }: Candidate): TaskRef => {
+  const refOf = ({ block: { key: blockKey }, offset, position }: PositionedTask): TaskRef => {
     return { id: taskIdOf(shard, blockKey, offset).toString("latin1"), blockKey, offset, position };
   };
   for (let tasks = await walk.next(); tasks !== null; tasks = await walk.next()) {
     for (const run of runsOf(tasks)) {
-      const { block, position } = run.at(-1) as Candidate;
+      const { block, position } = run.at(-1) as PositionedTask;
       const ascending = () => run.map(refOf).reverse();
       const matches = matcher ? await matcher.select(block, ascending) : ascending();
       for (const ref of matches.reverse()) {
@@ -83,7 +84,7 @@ async function scanNewest(shard: ShardData, args: WireFilter & ScanBounds): Prom
 }
 
 /** Splits tasks into runs of one block with descending offsets. */
-function* runsOf(tasks: readonly Candidate[]): Iterable<readonly Candidate[]> {
+function* runsOf(tasks: readonly PositionedTask[]): Iterable<readonly PositionedTask[]> {
   let from = 0;
   for (const [i, { block, offset }] of tasks.entries()) {
     const next = tasks[i + 1];
@@ -93,7 +94,7 @@ function* runsOf(tasks: readonly Candidate[]): Iterable<readonly Candidate[]> {
   }
 }
 
-export interface Candidate {
+export interface PositionedTask {
   readonly block: TaskBlock;
   readonly offset: number;
   readonly position: string;
@@ -110,10 +111,10 @@ export class NewestWalk {
   /** All tasks from this position on have been returned. */
   private before: string;
   /** The tasks that were found, but may be older than some that are not found yet. */
-  private pending = new Map<string, Candidate>();
+  private pending = new Map<string, PositionedTask>();
   private readonly pendingMax: number;
   /** Tasks below this position have been dropped from `pending`, so the walk ends there. */
-  private cutoff = exhausted;
+  private cutoff = endOfList;
   private cutoffMs = 0;
   private rowsLeft: number;
   private readonly unorderedRows: number;
@@ -139,18 +140,18 @@ export class NewestWalk {
 
   /** The position at which another walk continues, or null if no tasks are left. */
   get end(): string | null {
-    return this.before === exhausted ? null : this.before;
+    return this.before === endOfList ? null : this.before;
   }
 
   /** Returns the next tasks, possibly none; null at the end of the tasks or of the bounds. */
-  async next(): Promise<Candidate[] | null> {
+  async next(): Promise<PositionedTask[] | null> {
     if (this.before <= this.cutoff || (this.rowsLeft <= 0 && this.before < this.start)) return null;
     const source = this.highestSource();
     if (source?.isUnordered) await this.readUnordered(source);
     else if (source) this.rowsLeft -= await this.read(source);
-    let reached = this.highestSource()?.floor ?? exhausted;
+    let reached = this.highestSource()?.floor ?? endOfList;
     if (reached < this.cutoff) reached = this.cutoff;
-    if (reached >= this.before) return [];
+    if (reached >= this.before || reached === belowOthers) return [];
     this.before = reached;
     const tasks = [...this.pending.values()].filter(({ position }) => position >= reached);
     for (const { position } of tasks) this.pending.delete(position);
@@ -160,15 +161,15 @@ export class NewestWalk {
   private highestSource(): Source | undefined {
     let highest: Source | undefined;
     for (const source of this.sources)
-      if (source.floor > (highest?.floor ?? exhausted)) highest = source;
+      if (source.floor > (highest?.floor ?? endOfList)) highest = source;
     return highest;
   }
 
   private async readUnordered(source: Source): Promise<void> {
-    for (let rows = 0; source.floor !== exhausted; rows += await this.read(source)) {
+    for (let rows = 0; source.floor !== endOfList; rows += await this.read(source)) {
       if (rows < this.unorderedRows) continue;
       this.isExact = false;
-      source.floor = exhausted;
+      source.floor = endOfList;
       return;
     }
   }
@@ -176,9 +177,9 @@ export class NewestWalk {
   /** Adds the tasks of a source's next leads, and returns the number of leads. */
   private async read(source: Source): Promise<number> {
     const leads: Lead[] = [];
-    while (leads.length < roundLeads && source.floor !== exhausted) {
+    while (leads.length < roundLeads && source.floor !== endOfList) {
       const { done, value } = await source.leads.next();
-      source.floor = done ? exhausted : value.floor;
+      source.floor = done ? endOfList : value.floor;
       if (!done) leads.push(value);
     }
     await this.shard.inSteps(this.wanted.tenant.name, this.add(leads));
@@ -210,12 +211,12 @@ export class NewestWalk {
   private dropOldest(): void {
     const kept = [...this.pending.values()].sort(newestFirst).slice(0, this.pendingMax);
     this.pending = new Map(kept.map((task) => [task.position, task]));
-    this.cutoff = (kept.at(-1) as Candidate).position;
+    this.cutoff = (kept.at(-1) as PositionedTask).position;
     this.cutoffMs = readU48(this.cutoff, 0);
   }
 }
 
-function newestFirst(a: Candidate, b: Candidate): number {
+function newestFirst(a: PositionedTask, b: PositionedTask): number {
   return a.position < b.position ? 1 : -1;
 }
 

@@ -36,9 +36,9 @@ import type { Queue } from "../../queue/state/queue.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
-import { failureKeys } from "../../queue/state/time-indexes.ts";
+import { addDiagnosticCounts, failureKeys } from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
-import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
+import { decodeQueue, decodeStateRow, encodeQueue, forEachRow, stateKey } from "../checkpoint.ts";
 import { putBlockCopy } from "../retention-copies.ts";
 
 /** The destination of the rebuilt rows. */
@@ -93,9 +93,16 @@ export async function rebuildBlocks(
   await work.readQueues();
   await work.keepBlocks();
   await work.findOrphans();
-  work.putQueues();
+  work.putQueues(await readFeatureLevel(source, registry));
   await work.compareIndexes();
   return work.report;
+}
+
+/** If the level is lost, queue rows get no diagnostic counts, and the next start derives them. */
+async function readFeatureLevel(source: Kv, registry: ModuleRegistry): Promise<number> {
+  const [state, row] = [registry.createState(false), await source.get(stateKey)];
+  const isRead = row && tryDecode(() => decodeStateRow(state, row));
+  return isRead ? state.counters.featureLevel : featureLevels.first;
 }
 
 class BlocksRebuild {
@@ -289,6 +296,7 @@ class BlocksRebuild {
     for (const ended of doneStates) {
       queue.ended += block.countState(ended);
     }
+    addDiagnosticCounts(block);
     report.tasks += block.live;
     for (let i = 0; i < block.count; i++) {
       report.maxSeq = Math.max(report.maxSeq, block.get(col.SEQ, i));
@@ -320,12 +328,11 @@ class BlocksRebuild {
     return !block || block.payloadKey === payloadKey;
   }
 
-  putQueues(): void {
+  putQueues(featureLevel: number): void {
     for (const rebuilder of this.rebuilders) rebuilder.finish();
     this.keyQueues.write((key, row) => this.writer.put(keyBytes(key), row));
     for (const queue of this.queues.values()) {
-      // The feature level may be lost, so the counts that depend on it are left to the next start.
-      const row = encodeQueue(queue, featureLevels.first);
+      const row = encodeQueue(queue, featureLevel);
       this.writer.put(keyBytes(prefixes.queue + u32String(queue.id)), row);
     }
   }
@@ -347,6 +354,9 @@ function resetCounts(queue: Queue): Queue {
   queue.leased = 0;
   queue.dead = 0;
   queue.ended = 0;
+  queue.completed = 0;
+  queue.failed = 0;
+  queue.addUnindexed(-queue.unindexed);
   return queue;
 }
 

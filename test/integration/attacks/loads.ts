@@ -360,7 +360,10 @@ let largeFrame: Buffer | undefined;
 export const coreLoads: Readonly<Record<string, Load>> = {
   lists: {
     setUp: (attacker) => sendFrame(attacker, newQueues("listed", attacker.scaled(20_000))),
-    actions: { empty: ({ tenant }) => tenant.send("GET /tasks?state=dead&limit=1000") },
+    actions: {
+      empty: ({ tenant }) => tenant.send("GET /tasks?state=dead&limit=1000"),
+      newest: ({ tenant }) => tenant.send("GET /tasks?state=delayed&order=newest&limit=1000"),
+    },
   },
   batches: {
     actions: { create: ({ tenant }) => tenant.create(batchItems, () => ({ queue: "attacked" })) },

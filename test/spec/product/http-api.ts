@@ -53,7 +53,12 @@ const allFields = { has: () => true } as unknown as ReadonlySet<string>;
 function parseBody({ reader }: HttpContext, route: HttpRoute, body: object = {}): unknown {
   if (!route.body) return undefined;
   const rawField = route.endpoint.includes("/result") ? "result" : "payload";
-  const shape = { fields: allFields, rawField, keepUnknown: true };
+  const shape = {
+    fields: allFields,
+    rawField,
+    objectFields: new Set(["exception"]),
+    keepUnknown: true,
+  };
   const parsed = reader.parse(Buffer.from(JSON.stringify(body)), shape);
   const validate = validatorOf(route.body);
   if (validate(parsed)) return parsed;

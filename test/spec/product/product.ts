@@ -21,6 +21,7 @@ import {
 } from "../../../src/node/features.ts";
 import { createPorts } from "../../../src/node/ports.ts";
 import { defaultSettings } from "../../../src/queue/state/state.ts";
+import type { Admin } from "../../../src/router/admin/admin.ts";
 import { TaskHistoryRouter } from "../../../src/router/admin/task-history.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
 import { ShardRouter } from "../../../src/router/shard-router.ts";
@@ -91,6 +92,7 @@ export class Product {
   private readonly lister = new TaskLister();
   private readonly shardCount: number;
   shards: LiveShard[] = [];
+  private router: ShardRouter | null = null;
   private context: HttpContext | null = null;
   /** By shard: its tasks, and the applied index at which they were read. */
   private lists: { readonly applied: number; readonly tasks: readonly ListedTask[] }[] = [];
@@ -131,6 +133,7 @@ export class Product {
     const http = { ...effects, ...ports, authenticator, taskHistory, ...ofWorkers };
     this.context = createHttpContext(http as unknown as HttpDeps, httpOptions, "");
     this.shards = shards;
+    this.router = router;
     this.lists = [];
     this.lister.forget();
   }
@@ -173,6 +176,13 @@ export class Product {
 
   get replicas(): readonly LiveShard[] {
     return this.shards;
+  }
+
+  get services(): { readonly admin: Admin; readonly router: ShardRouter } {
+    return {
+      admin: present(this.context, "the product runs").deps.admin,
+      router: present(this.router, "a router"),
+    };
   }
 
   /** Cuts the power. */

@@ -2,6 +2,13 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { RateMeters } from "../../../src/queue/state/rate-meters.ts";
 
+const idle = {
+  createdPerSecond: 0,
+  settledPerSecond: 0,
+  completedPerSecond: 0,
+  failedPerSecond: 0,
+};
+
 test("a steady rate is reported per second, and decays when it stops", () => {
   const rates = new RateMeters();
   let now = 1_700_000_000_000;
@@ -14,7 +21,7 @@ test("a steady rate is reported per second, and decays when it stops", () => {
   assert.ok(Math.abs(settledPerSecond - 10) < 1.5, `${settledPerSecond}`);
   const later = rates.of(7, now + 10_000);
   assert.ok(Math.abs(later.createdPerSecond - createdPerSecond / Math.E) < 0.1);
-  assert.deepEqual(rates.of(7, now + 1e6), { createdPerSecond: 0, settledPerSecond: 0 });
+  assert.deepEqual(rates.of(7, now + 1e6), idle);
 });
 
 test("each queue has its own rates, whatever its id", () => {
@@ -22,8 +29,8 @@ test("each queue has its own rates, whatever its id", () => {
   const ids = [1, 2, 511, 512, 513, 1_000_000];
   for (const [i, id] of ids.entries()) rates.addCreated(id, (i + 1) * 10, 5);
   for (const [i, id] of ids.entries()) assert.equal(rates.of(id, 5).createdPerSecond, i + 1);
-  assert.deepEqual(rates.of(3, 5), { createdPerSecond: 0, settledPerSecond: 0 });
-  assert.deepEqual(rates.of(999, 5), { createdPerSecond: 0, settledPerSecond: 0 });
+  assert.deepEqual(rates.of(3, 5), idle);
+  assert.deepEqual(rates.of(999, 5), idle);
 });
 
 test("nothing is lost when the time goes back", () => {

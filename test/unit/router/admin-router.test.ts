@@ -264,8 +264,12 @@ describe("queues", () => {
       dead: 0,
       paused: false,
       oldestReadyAgeMs: 0,
+      completed: 0,
+      failed: 0,
       createdPerSecond: 0,
       settledPerSecond: 0,
+      completedPerSecond: 0,
+      failedPerSecond: 0,
     });
   });
 

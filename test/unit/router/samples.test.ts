@@ -51,9 +51,9 @@ test("a queue's rates cover the time since the previous sample", async () => {
   await look();
   await look();
   const [first, second] = history.read("t", "mail");
-  assert.deepEqual(first, { atMs: nowMs - 10_000, values: [5, 0, 50, 0, 0, 0] });
-  assert.deepEqual(second?.values, [0, 0, 50, 0, 0, 0]);
-  assert.deepEqual(history.read("t", null)[0]?.values, [1, 2, 5, 0, 1, 0]);
+  assert.deepEqual(first, { atMs: nowMs - 10_000, values: [5, 0, 50, 0, 0, 0, 0, 0] });
+  assert.deepEqual(second?.values, [0, 0, 50, 0, 0, 0, 0, 0]);
+  assert.deepEqual(history.read("t", null)[0]?.values, [1, 2, 5, 0, 1, 0, 0, 0]);
   assert.deepEqual(history.read("other", null), []);
 });
 

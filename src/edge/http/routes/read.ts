@@ -253,7 +253,8 @@ async function taskWithHistory(call: HttpCall, consistency: ReadConsistency, id:
 /** A link gets no exceptions: it is meant for end users, and stacks reveal the application's code. */
 async function readHistory(call: HttpCall, { tenant }: TaskView, id: Buffer) {
   const history = await call.deps.taskHistory.read(tenant, id, "rest");
-  if (history === null || call.request.linkUntilMs === 0) return history;
+  const isLink = call.request.linkUntilMs > 0;
+  if (history === null || !isLink) return history;
   return { ...history, attempts: history.attempts.map(({ exception: _, ...attempt }) => attempt) };
 }
 

@@ -1,0 +1,59 @@
+/** The workers that a node knows, whether or not they hold tasks. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import {
+  ConnectedWorkers,
+  type WorkerSession,
+} from "../../../src/router/admin/connected-workers.ts";
+import { EventLoop } from "../../spec/product/event-loop.ts";
+
+const origin = { address: "10.0.0.1", client: "curl" };
+
+function setUp(streams: readonly WorkerSession[] = []) {
+  const time = { nowMs: 0 };
+  const clock = { wallMs: () => 1e12 + time.nowMs, monotonicMs: () => time.nowMs };
+  const routes = { featureLevel: 9, callNode: () => undefined };
+  const deps = { nodeId: "n1", clock, routes, peers: () => [], timers: new EventLoop() };
+  const workers = new ConnectedWorkers({
+    ...deps,
+    streams: (tenant) => (tenant === "t" ? streams : []),
+  });
+  return {
+    time,
+    claim: (workerId: string, queues: string[] | null, tenant = "t") =>
+      workers.claimStarted({ tenant, workerId, queues }, () => origin),
+    async list(allowed?: string[]) {
+      const found = await workers.list("t", allowed ? new Set(allowed) : null);
+      return [...found.workers.values()].map(({ workerId, queues }) => `${workerId}:${queues}`);
+    },
+  };
+}
+
+test("an HTTP worker is listed while it waits and between claims, but not after it has left", async () => {
+  const { time, claim, list } = setUp();
+  const [waiting, polling, leaving] = [claim("a", ["q"]), claim("b", null), claim("c", ["q"])];
+  claim("d", null, "other");
+  polling(false);
+  leaving(true);
+  assert.deepEqual(await list(), ["a:q", "b:null"]);
+  time.nowMs += 31_000;
+  assert.deepEqual(await list(), ["a:q"]);
+  waiting(true);
+  assert.deepEqual(await list(), []);
+});
+
+test("a restricted caller sees only the workers of its queues, without their other queues", async () => {
+  const { claim, list } = setUp([{ workerId: "a", queues: ["mail", "pay"], seenMs: 0, origin }]);
+  claim("a", ["sms"]);
+  claim("b", ["pay"]);
+  claim("c", null);
+  assert.deepEqual(await list(), ["a:mail,pay,sms", "b:pay", "c:null"]);
+  assert.deepEqual(await list(["mail"]), ["a:mail", "c:null"]);
+});
+
+test("a flood of worker names is bounded", async () => {
+  const { claim, list } = setUp();
+  for (let i = 0; i < 6_000; i++) claim(`w${i}`, null);
+  const listed = await list();
+  assert.deepEqual([listed.length, listed.includes("w0:null")], [1_000, false]);
+});

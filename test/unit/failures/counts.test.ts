@@ -1,0 +1,86 @@
+/** The counts of completed and failed tasks, and the problem of a queue whose tasks mostly fail. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { featureLevels } from "../../../src/base/feature-level.ts";
+import { OverviewRouter } from "../../../src/router/admin/overview.ts";
+import { specTenant } from "../../spec/product/http-api.ts";
+import { Api } from "./api.ts";
+
+const failed = { state: "failed", error: "no" };
+const completed = { state: "completed" };
+
+async function problemsOf({ product }: Api, allowed: string[] | null = null) {
+  const { admin, router } = product.services;
+  const node = { nodeId: "n1", warnings: () => [], peers: () => [], disk: () => null };
+  const deps = {
+    ...node,
+    admin,
+    routes: router.routes,
+    health: () => ({ reason: "" }),
+    timers: product.loop,
+  };
+  const reading = new OverviewRouter(deps).overview(specTenant, allowed && new Set(allowed));
+  return (await product.loop.finish(reading)).problems.filter((text) => text.includes("failed"));
+}
+
+test("the counts are right after an upgrade, a redrive, a purge and the end of retention", async () => {
+  const api = await Api.start(4, featureLevels.sequential);
+  await api.createMany("q", 20, (i) => ({ idempotencyKey: `k${i}`, doneRetentionSeconds: 60 }));
+  await api.settleMany("q", 12, completed);
+  await api.settleMany("q", 8, failed);
+  for (const level of [featureLevels.sequential, 9, 9, 9]) {
+    await api.restart("clean", level);
+    assert.deepEqual(await api.counts("q"), [12, 8]);
+  }
+  const params = { queue: "q" };
+  await api.call("POST /queues/:queue/redrive", { params, body: { states: ["failed"], limit: 3 } });
+  await api.call("POST /queues/:queue/purge", {
+    params,
+    body: { states: ["completed"], limit: 2 },
+  });
+  await api.restart("crash");
+  assert.deepEqual(await api.counts("q"), [10, 5]);
+  await api.advance(62_000);
+  assert.deepEqual(await api.counts("q"), [0, 0]);
+});
+
+test("a queue whose tasks have failed stays a problem until they are redriven", async () => {
+  const api = await Api.start(4);
+  await api.createMany("invoices", 30, (i) => ({ idempotencyKey: `k${i}` }));
+  await api.settleMany("invoices", 30, failed);
+  await api.restart("clean");
+  assert.match(
+    (await problemsOf(api)).join(),
+    /^queue invoices: 30 of 30 finished tasks have failed/u,
+  );
+  assert.deepEqual(await problemsOf(api, ["mail"]), []);
+  await api.call("POST /tasks/change", { body: { action: "redrive" } });
+  assert.deepEqual(await problemsOf(api), []);
+});
+
+test("tasks that keep failing and retrying are a problem, until they are deleted", async () => {
+  const api = await Api.start();
+  await api.createMany("q", 3);
+  for (let i = 0; i < 4; i++) await api.nack("q");
+  assert.deepEqual(await problemsOf(api), []);
+  await api.nack("q");
+  assert.match(
+    (await problemsOf(api)).join(),
+    /^queue q: 100% of the recent attempts have failed/u,
+  );
+  await api.call("POST /tasks/change", { body: { action: "delete", state: "ready" } });
+  assert.deepEqual(await problemsOf(api), []);
+});
+
+test("failures among more successes are no problem, even if one shard has only failures", async () => {
+  const api = await Api.start(4);
+  await api.createMany("q", 6);
+  await api.settleMany("q", 6, failed);
+  await api.createMany("q", 12);
+  await api.settleMany("q", 12, completed);
+  assert.deepEqual(await problemsOf(api), []);
+  const stats = await api.call<Record<string, number>>("GET /queues/:queue/stats", {
+    params: { queue: "q" },
+  });
+  assert.deepEqual([stats["completedPerSecond"], stats["failedPerSecond"]], [1.2, 0.6]);
+});
