@@ -8,7 +8,7 @@
  * at a time, and one filled in batches.
  */
 import type { createProducerStream } from "../../src/client/producer/producer-stream.ts";
-import type { createWorker } from "../../src/client/worker/worker.ts";
+import type { createWorker } from "../../src/client/deprecated/worker.ts";
 import { UsageSampler } from "../measure/process-usage.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";

@@ -2,8 +2,8 @@
  * Measures the cost of strict order per key. The same queue is alternately ordered and unordered. In
  * each slice it is filled with tasks of 1,000 keys, and then drained by an SDK worker.
  */
-import type { createProducer } from "../../src/client/producer/producer.ts";
-import type { createWorker } from "../../src/client/worker/worker.ts";
+import type { createProducer } from "../../src/client/deprecated/producer.ts";
+import type { createWorker } from "../../src/client/deprecated/worker.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";
 import { distFolder } from "../paths.ts";

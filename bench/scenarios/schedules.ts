@@ -1,5 +1,5 @@
 /** Measures bursts of many schedules that are due at the same time. */
-import type { createProducer } from "../../src/client/producer/producer.ts";
+import type { createProducer } from "../../src/client/deprecated/producer.ts";
 import { sleep } from "../measure/sleep.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";

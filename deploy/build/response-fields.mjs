@@ -22,9 +22,8 @@ const tablePath = join(root, "src/client/http/response-fields.json");
 /** Wire names of record fields, besides the same name in camelCase or snake_case. */
 const wireNames = {
   count: ["redriven", "replayed", "purged", "deleted"],
-  isLeftOut: ["leftOut"],
+  isLeftOut: ["omitted"],
   leaderHttp: ["leaderHTTPAddr"],
-  queue: ["command"],
   shard: ["shardIdx"],
   tenant: ["tenantId"],
 };
@@ -33,7 +32,6 @@ const wireNames = {
 const missingInOlderServers = new Set([
   "clusterId",
   "featureLevel",
-  "findings",
   "heldBackBy",
   "leader",
   "timeZones",
@@ -42,15 +40,7 @@ const missingInOlderServers = new Set([
 ]);
 
 /** Fields that are optional in the shared task schema but present whenever a record needs them. */
-const alwaysSent = new Set(["leaseToken", "leaseUntil", "outcome"]);
-
-/** Task fields that the public type of a schedule inherits but that no schedule has. */
-const neverSent = new Set([
-  "schedule.workflow",
-  "schedule.step",
-  "schedules.workflow",
-  "schedules.step",
-]);
+const alwaysSent = new Set(["leaseToken", "leaseUntil"]);
 
 /** Fields that the SDK adds itself, and the wire field after which each one is placed. */
 const addedBySdk = { payloadText: "payload", resultText: "result", cluster: null };
@@ -65,7 +55,9 @@ const schemaOverrides = {
   changedMember: schemas.changedMembersSchema.properties.members.items,
   claimedTask: schemas.taskSchema,
   createdTask: schemas.taskSchema,
-  uniqueTask: schemas.taskSchema,
+  history: schemas.loadHistorySchema,
+  taskUpdate: schemas.taskSchema,
+  workerList: schemas.workersSchema,
 };
 
 const { checker, responses } = loadResponseTypes();
@@ -130,7 +122,6 @@ function rulesOf(type, schema, path) {
   const order = Object.keys(schema.properties ?? {});
   const rules = type.getProperties().flatMap((symbol) => {
     const { name } = symbol;
-    if (neverSent.has(`${path.split(".").at(-1)}.${name}`)) return [];
     if (!Object.hasOwn(addedBySdk, name)) return [ruleOf(symbol, schema, `${path}.${name}`)];
     return addedBySdk[name] === null ? [] : [{ name, type: "string", absent: "undefined" }];
   });
@@ -201,7 +192,8 @@ function shapeOf(declared, schema, path) {
   if (checker.isArrayType(type)) {
     expect("array");
     const [item] = checker.getTypeArguments(type);
-    return { type: shapeOf(item, schema.items, path).type, container: "array" };
+    const inner = shapeOf(item, schema.items, path);
+    return { type: inner.container ? "any" : inner.type, container: "array" };
   }
   expect("object");
   const value = type.getStringIndexType();

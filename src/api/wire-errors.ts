@@ -10,6 +10,9 @@ const retryAfterSeconds = 1;
 /** The gRPC trailer with the code of the error that ended a stream. Several share a status. */
 export const errorCodeTrailer = "quorumq-code";
 
+/** The response header of gRPC's health check that names the node's cluster. */
+export const clusterIdHeader = "quorumq-cluster-id";
+
 export interface HttpErrorContext {
   /** The request's ID in the log. */
   readonly requestId: string;

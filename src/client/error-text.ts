@@ -3,7 +3,7 @@
  * does not say which address refused the connection, and `[object Object]` says nothing.
  */
 
-import { inspect, types } from "node:util";
+import { inspectValue, isNativeError } from "./host.ts";
 
 type Thrown = Partial<Record<"message" | "cause" | "errors", unknown>>;
 
@@ -11,11 +11,6 @@ type Thrown = Partial<Record<"message" | "cause" | "errors", unknown>>;
 const causesMax = 4;
 /** Maximum number, and maximum nesting depth, of the errors listed for an aggregate error. */
 const nestedMax = 5;
-const inspectOptions = {
-  breakLength: Number.POSITIVE_INFINITY,
-  depth: 3,
-  maxArrayLength: 20,
-} as const;
 
 /**
  * Returns an error's message followed by those of its causes, such as `fetch failed: connect
@@ -50,6 +45,6 @@ function ownMessage(thrown: unknown, depth: number): string {
     return [...new Set(texts)].join("; ");
   }
   // Some frameworks use an object as the message, with a status and a list of invalid fields.
-  if (typeof message === "object" && message !== null) return inspect(message, inspectOptions);
-  return types.isNativeError(thrown) ? String(thrown.name) : inspect(thrown, inspectOptions);
+  if (typeof message === "object" && message !== null) return inspectValue(message);
+  return isNativeError(thrown) ? String(thrown.name) : inspectValue(thrown);
 }

@@ -1,4 +1,6 @@
 /** The SDK's error class, and the errors that a handler throws to control how its task ends. */
+import type { TaskException } from "../base/task/exception.ts";
+import type { TaskState } from "../base/task/state.ts";
 import { type ErrorCode, errorCodes, type LeaderHint } from "../base/errors.ts";
 
 /**
@@ -33,7 +35,7 @@ function markOf(prototype: object): unknown {
 /**
  * An error code of the server, or one of the SDK's own:
  *
- * - `closed`: the producer or worker was closed.
+ * - `closed`: the client or worker was closed.
  * - `canceled`: the task was canceled while its handler was running.
  * - `paused`: the queues that a worker is waiting on are paused.
  */
@@ -54,7 +56,7 @@ export interface QuorumQErrorDetail {
  *
  * @example
  * try {
- *   await producer.enqueue("mail", { to: "a@b.c" });
+ *   await client.tasks.enqueue("mail", { to: "a@b.c" });
  * } catch (error) {
  *   if (error instanceof QuorumQError && error.code === "unknown_outcome") await retryWithKey();
  *   else throw error;
@@ -74,6 +76,39 @@ export class QuorumQError extends SharedError {
     this.leader = detail.leader;
     this.field = detail.field;
     this.requestId = detail.requestId;
+  }
+}
+
+/** What `TaskFailedError` reads of a task's record. */
+export interface FailedTask {
+  readonly id: string;
+  readonly queue: string;
+  readonly state: TaskState;
+  readonly error: string | undefined;
+  readonly exception?: TaskException;
+}
+
+/** Thrown by `TaskHandle.result` if the task has finished without completing. */
+export class TaskFailedError extends SharedError {
+  static override readonly mark = Symbol.for("quorumq.TaskFailedError");
+  override readonly name = "TaskFailedError";
+  readonly taskId: string;
+  readonly queue: string;
+  /** `dead` means that no attempts are left, and `failed` that the handler ruled out a retry. */
+  readonly state: "failed" | "dead" | "canceled" | "expired";
+  /** The class, message, stack and causes of the last attempt's error, if the worker sent them. */
+  readonly exception: TaskException | undefined;
+  /** The result that the handler passed to `FailTask`, if any. */
+  readonly result: unknown;
+
+  constructor({ id, queue, state, error, exception }: FailedTask, result?: unknown) {
+    const outcome = state === "dead" ? "is dead" : state === "canceled" ? "was canceled" : state;
+    super(`the task ${id} of the queue ${queue} ${outcome}${error ? `: ${error}` : ""}`);
+    this.taskId = id;
+    this.queue = queue;
+    this.state = state as TaskFailedError["state"];
+    this.exception = exception;
+    this.result = result;
   }
 }
 
@@ -168,6 +203,16 @@ export class PostponeTask extends SharedError {
 
 export function invalidArgument(message: string): QuorumQError {
   return new QuorumQError("invalid_argument", message);
+}
+
+/** Creates the error for `endpoints` that belong to more than one cluster. */
+export function mixedClustersError(one: string | undefined, other: string | undefined) {
+  const text = `endpoints: ${one} and ${other} belong to different clusters`;
+  return invalidArgument(`${text}; pass them as "clusters"`);
+}
+
+export function clientClosed(): QuorumQError {
+  return new QuorumQError("closed", "the client is closed");
 }
 
 export function producerClosed(): QuorumQError {

@@ -3,8 +3,8 @@
  * `{}`. A missing `await` on a payload would otherwise create a task without its data.
  */
 
-import { types } from "node:util";
 import { invalidArgument, QuorumQError } from "./errors.ts";
+import { isBoxedPrimitive } from "./host.ts";
 import { warnOnce } from "./logger.ts";
 
 /**
@@ -57,7 +57,7 @@ function findLost(value: object, path: string, search: { left: number }): LostPa
   const names = Object.keys(value);
   if (names.length === 0) {
     // Boxed primitives have a JSON form, and a typed array without keys is empty.
-    if (types.isBoxedPrimitive(value) || types.isTypedArray(value)) return null;
+    if (isBoxedPrimitive(value) || (ArrayBuffer.isView(value) && "length" in value)) return null;
     const kind = kindOf(value);
     return kind === "Object" || kind === "Array" ? null : { path, kind };
   }

@@ -1,5 +1,7 @@
 /** The logger interface that an application can supply. */
 
+import { emitWarning, writeErrorLine } from "./host.ts";
+
 /** Writes one log line, with structured fields and a message. */
 export type LogLine = (fields: object, text: string) => void;
 
@@ -30,7 +32,7 @@ export const silentLogger: ClientLogger = {
  */
 export function warnVisibly(logger: ClientLogger, text: string, hasListener: boolean): void {
   logger.warn({}, text);
-  if (logger === silentLogger && !hasListener) process.stderr.write(`quorumq: ${text}\n`);
+  if (logger === silentLogger && !hasListener) writeErrorLine(`quorumq: ${text}`);
 }
 
 const warned = new Set<string>();
@@ -43,5 +45,5 @@ const warnedMax = 100;
 export function warnOnce(subject: string, text: string): void {
   if (warned.has(subject) || warned.size >= warnedMax) return;
   warned.add(subject);
-  process.emitWarning(text, "QuorumQWarning");
+  emitWarning(text);
 }

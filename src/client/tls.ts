@@ -4,6 +4,7 @@ import { readFileSync } from "node:fs";
 import { createSecureContext } from "node:tls";
 import { constants } from "../base/constants/index.ts";
 import { explainError } from "../base/system-errors.ts";
+import { checkOptions, namesOf } from "./check-options.ts";
 import { invalidArgument } from "./errors.ts";
 import { createClientEffects } from "./system.ts";
 
@@ -32,6 +33,7 @@ export interface ClientTls {
  */
 export type TlsSource = ClientTls | (() => ClientTls | Promise<ClientTls>);
 
+const tlsNames = namesOf<ClientTls>()(["ca", "cert", "key", "caFile", "certFile", "keyFile", "serverName"]);
 const parts = ["ca", "cert", "key"] as const;
 
 /** How Node and grpc-js report a connection that is closed after the TLS handshake. */
@@ -56,6 +58,7 @@ export class TlsLoader {
     this.source = source;
     this.isFixed = typeof source !== "function" && !parts.some((part) => source[`${part}File`]);
     if (typeof source === "function") return;
+    checkOptions(source, tlsNames, "tls");
     if (this.isFixed) this.current = source;
     const twice = parts.find((part) => source[part] && source[`${part}File`]);
     if (twice !== undefined) throw invalidArgument(`tls: set ${twice} or ${twice}File, not both`);
@@ -111,7 +114,7 @@ export class TlsLoader {
     const { source, current } = this;
     try {
       const given = typeof source === "function" ? await withinTimeout(source()) : source;
-      const next = withFilesRead(given);
+      const next = withFilesRead(checkOptions(given, tlsNames, "tls"));
       const isSame = (name: (typeof parts)[number] | "serverName") =>
         String(next[name]) === String(current?.[name]);
       if (current === null || !parts.every(isSame) || !isSame("serverName")) {

@@ -2,6 +2,7 @@
 
 import { constants } from "../base/constants/index.ts";
 import type { Clock } from "../base/effects.ts";
+import { invalidArgument } from "./errors.ts";
 
 /**
  * A token, or a function that returns one. The function is called when the first token is needed,
@@ -23,6 +24,7 @@ export class TokenCache {
   private fetching: Promise<string> | null = null;
 
   constructor(source: TokenSource, clock: Clock) {
+    if (typeof source !== "function") checkToken(source);
     this.source = source;
     this.clock = clock;
     this.token = typeof source === "string" ? source : null;
@@ -64,6 +66,7 @@ export class TokenCache {
       return this.token;
     }
     if (typeof token !== "string") throw new Error("the token function did not return a string");
+    checkToken(token);
     const nowMs = this.clock.monotonicMs();
     this.token = token;
     this.fetchedMs = nowMs;
@@ -74,12 +77,20 @@ export class TokenCache {
   }
 }
 
+/** No header can carry such a token, so no retry would help. @throws QuorumQError invalid_argument */
+function checkToken(token: unknown): void {
+  if (typeof token !== "string") throw invalidArgument("token: must be a string or a function");
+  if (!/[^\x20-\x7e\x80-\xff]/u.test(token)) return;
+  throw invalidArgument(
+    "token: has a line break or another character that no header can carry; trim a file's contents",
+  );
+}
+
 /** Returns a JWT's expiry as Unix time in ms, or infinity for any other token. */
 function expiryOf(token: string): number {
   try {
-    const claims: unknown = JSON.parse(
-      Buffer.from(token.split(".")[1] ?? "", "base64url").toString("utf8"),
-    );
+    const base64 = (token.split(".")[1] ?? "").replaceAll("-", "+").replaceAll("_", "/");
+    const claims: unknown = JSON.parse(atob(base64));
     const { exp } = claims as { readonly exp?: unknown };
     return typeof exp === "number" ? exp * 1000 : Number.POSITIVE_INFINITY;
   } catch {

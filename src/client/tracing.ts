@@ -11,7 +11,9 @@ import {
   parseTraceParent,
   type SpanIdentity,
 } from "../base/trace-context.ts";
-import { sdkVersion } from "./worker/worker-name.ts";
+import { checkOptions, namesOf } from "./check-options.ts";
+import { invalidArgument } from "./errors.ts";
+import { sdkVersion } from "./version.ts";
 
 /** The subset of OpenTelemetry's `Span` that the SDK uses. */
 export interface OpenTelemetrySpan {
@@ -94,12 +96,24 @@ export interface SpanStart {
   readonly attributes?: Readonly<Record<string, string | number>> | undefined;
 }
 
+const tracingNames = namesOf<TracingOptions>()(["api", "tracerProvider", "attempts"]);
+
+/** @throws QuorumQError invalid_argument */
+export function checkTracingOptions(given: TracingOptions): TracingOptions {
+  const options = checkOptions(given, tracingNames, "tracing");
+  const { api, attempts = "link" } = options;
+  if (!api?.trace) throw invalidArgument("tracing.api: must be the module @opentelemetry/api");
+  if (attempts === "link" || attempts === "child") return options;
+  throw invalidArgument("tracing.attempts: must be link or child");
+}
+
 export class ClientTracer {
   readonly api: OpenTelemetryApi;
   readonly isChild: boolean;
   private readonly provider: OpenTelemetryProvider;
 
-  constructor({ api, tracerProvider, attempts }: TracingOptions) {
+  constructor(options: TracingOptions) {
+    const { api, tracerProvider, attempts } = checkTracingOptions(options);
     this.api = api;
     this.isChild = attempts === "child";
     this.provider = tracerProvider ?? api.trace;

@@ -60,6 +60,10 @@ export const clientConstants = {
   clientClusters: 64,
   /** How long a client waits at startup for endpoints whose cluster is not yet known. */
   clientIdentifyMs: 500,
+  /** How long a discovered gRPC address may take to accept a connection before HTTP is used. */
+  clientReachMs: 1_000,
+  /** The maximum number of HTTP batches of new tasks that one client has in flight. */
+  clientHttpFrames: 8,
   /**
    * With several clusters: the time without a response after which tasks fail over to the others,
    * and the delay before the skipped cluster is probed with a task. The delay doubles up to

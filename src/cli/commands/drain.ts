@@ -1,5 +1,5 @@
 /** `quorumq drain`: closes queues to new tasks and shows the remaining work. */
-import type { HttpClient } from "../../client/http/types/client.ts";
+import type { HttpClient } from "../../client/deprecated/http-client.ts";
 import type { QueueRecord } from "../../client/http/types/queues.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseQueue, parseSeconds } from "../flags.ts";

@@ -5,7 +5,7 @@
 import { constants } from "../../base/constants/index.ts";
 import { type ClientErrorCode, QuorumQError } from "../../client/errors.ts";
 import type { EnqueueOutcome } from "../../client/producer/create-call.ts";
-import type { EnqueueOptions, Producer } from "../../client/producer/options.ts";
+import type { EnqueueOptions, Producer } from "../../client/deprecated/producer.ts";
 import { CliError, dataError } from "../exit-codes.ts";
 import { jsonBytes } from "../inputs.ts";
 import type { CliSession } from "../session.ts";

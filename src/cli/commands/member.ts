@@ -1,5 +1,5 @@
 /** `quorumq member`, `leader` and `clock`: the operator's changes to a cluster. */
-import type { HttpClient } from "../../client/http/types/client.ts";
+import type { HttpClient } from "../../client/deprecated/http-client.ts";
 import type { Membership } from "../../client/http/types/cluster.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount } from "../flags.ts";

@@ -5,7 +5,7 @@
  */
 import type { TaskState } from "../../base/task/state.ts";
 import { QuorumQError } from "../../client/errors.ts";
-import type { HttpClient } from "../../client/http/types/client.ts";
+import type { HttpClient } from "../../client/deprecated/http-client.ts";
 import type { TaskRecord } from "../../client/http/types/records.ts";
 
 /** States from which `redrive` makes a task ready again. */

@@ -3,7 +3,7 @@
 import { taskFieldList } from "../../base/task/fields.ts";
 import { type TaskState, taskStates } from "../../base/task/state.ts";
 import { compactJson } from "../../client/http/json-source.ts";
-import type { HttpClient } from "../../client/http/types/client.ts";
+import type { HttpClient } from "../../client/deprecated/http-client.ts";
 import type { TaskRecord, TaskWorker } from "../../client/http/types/records.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";

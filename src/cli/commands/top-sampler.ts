@@ -3,7 +3,7 @@
 import { TopQueues } from "../../base/top-queues.ts";
 import { QuorumQError } from "../../client/errors.ts";
 import { fetchText } from "../../client/http/direct-fetch.ts";
-import type { HttpClient } from "../../client/http/types/client.ts";
+import type { HttpClient } from "../../client/deprecated/http-client.ts";
 import type { ClusterNode } from "../../client/http/types/cluster.ts";
 import type { QueueRecord } from "../../client/http/types/queues.ts";
 import type { ClientTls } from "../../client/tls.ts";

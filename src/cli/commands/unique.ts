@@ -1,6 +1,6 @@
 /** `quorumq unique`: creates a task unless one with the same unique key exists. */
 import { constants } from "../../base/constants/index.ts";
-import type { UniqueOptions } from "../../client/http/types/unique.ts";
+import type { UniqueOptions } from "../../client/deprecated/http-types.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseChoice, parseQueue, parseSeconds } from "../flags.ts";
 import { jsonBytes } from "../inputs.ts";

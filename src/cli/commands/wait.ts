@@ -1,7 +1,7 @@
 /** Waits for a task to finish, for `enqueue --wait` and `task result`. */
 
 import { compactJson } from "../../client/http/json-source.ts";
-import type { HttpClient } from "../../client/http/types/client.ts";
+import type { HttpClient } from "../../client/deprecated/http-client.ts";
 import type { ResultRecord, TaskRecord } from "../../client/http/types/records.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";

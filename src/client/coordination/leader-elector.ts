@@ -1,13 +1,15 @@
 /** Leader election among the instances of an application, without a database. */
 
 import { constants } from "../../base/constants/index.ts";
-import { withoutNulls } from "../check-options.ts";
+import { checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
-import { createHttpClient } from "../http/client.ts";
+import { createElectionAdmin } from "../namespaces/elections.ts";
 import { decodeResponse } from "../http/decode.ts";
 import type { HandledNotification } from "../http/types/elections.ts";
 import { createClientEffects } from "../system.ts";
 import {
+  apiOf,
+  leaseOptionNames,
   checkLeaseOptions,
   LeaseHolder,
   type LeaseOptions,
@@ -87,6 +89,10 @@ export interface LeaderElector {
   leftMs(): number;
 }
 
+const optionNames = namesOf<LeaderElectorOptions>()([...leaseOptionNames, "lock", "channels", "onLeadershipChange", "value"]);
+
+const channelNames = namesOf<NotificationChannel>()(["channel", "onNotification"]);
+
 const routes: LeaseRoutes = {
   list: "elections",
   name: "election",
@@ -110,17 +116,16 @@ const routes: LeaseRoutes = {
  * @throws QuorumQError invalid_argument: an option is missing or wrong
  */
 export function createLeaderElector(given: LeaderElectorOptions): LeaderElector {
-  const options = withoutNulls(given);
+  const options = checkOptions(given, optionNames);
   checkElectorOptions(options);
-  const { endpoints, token, tls, lock, effects = createClientEffects() } = options;
+  const elections = createElectionAdmin(apiOf(options));
   const restartable = new Restartable(() => new Candidacy(options));
   return {
     start: () => restartable.start(),
     stop: () => restartable.stop(),
     async notify(payload, channel, delivery = {}) {
       if (!channel) throw invalidArgument("channel is required");
-      const http = createHttpClient({ endpoints, token, tls, effects });
-      await http.notifyHolder(String(lock), channel, payload, delivery);
+      await elections.notify(String(options.lock), channel, payload, delivery);
     },
     isLeader: () => restartable.current?.isLeader() ?? false,
     leftMs: () => restartable.current?.leftMs ?? 0,
@@ -137,7 +142,8 @@ function checkElectorOptions(options: LeaderElectorOptions): void {
   if (channels !== undefined && !Array.isArray(channels)) {
     throw invalidArgument("channels must be an array");
   }
-  for (const { channel, onNotification } of channels ?? []) {
+  for (const given of channels ?? []) {
+    const { channel, onNotification } = checkOptions(given, channelNames, "channels");
     if (!channel) throw invalidArgument("channel is required for each notification channel");
     if (typeof onNotification !== "function") {
       throw invalidArgument("onNotification is required for each notification channel");
@@ -189,7 +195,7 @@ class Candidacy extends LeaseHolder {
   watchItem(): object {
     const { subject, version, inbox } = this;
     this.isFull = inbox?.hasCapacity === false;
-    return { ...subject, version, noticesAfter: inbox?.hasCapacity ? inbox.last : undefined };
+    return { ...subject, version, notificationsAfter: inbox?.hasCapacity ? inbox.last : undefined };
   }
 
   leaveItem(): object {
@@ -198,7 +204,7 @@ class Candidacy extends LeaseHolder {
 
   protected applyResponse(response: unknown, sent: ClockReading): void {
     this.isValueSent = true;
-    const { version, token, isHolder, isDeposed, askAgainMs } = decodeResponse(
+    const { version, token, isHolder, isDeposed, retryAfterMs } = decodeResponse(
       "campaignResult",
       response,
     );
@@ -218,7 +224,7 @@ class Candidacy extends LeaseHolder {
 
     const { leftMs } = this.lease;
     const notified = this.endTerm(isDeposed ? "deposed" : "lost");
-    const retryMs = askAgainMs || constants.candidateMs / 3;
+    const retryMs = retryAfterMs || constants.candidateMs / 3;
     this.dueMs = isStale ? nowMs : nowMs + retryMs;
     if (!isDeposed) return;
     void this.releaseAfter(notified, leftMs).then(() => {
@@ -231,11 +237,11 @@ class Candidacy extends LeaseHolder {
       version = 0,
       holder,
       isDeposed,
-      newNotices,
+      newNotifications,
     } = decodeResponse("changedElection", record);
     const isNew = version > this.version;
     this.version = version === 0 ? 0 : Math.max(this.version, version);
-    if (this.token !== 0) this.inbox?.take(newNotices);
+    if (this.token !== 0) this.inbox?.take(newNotifications);
     const isMine = holder === this.id;
     // The election is vacant, or an admin has ended our term.
     const shouldCampaign = holder === undefined || (isMine && isNew && isDeposed);
@@ -284,8 +290,7 @@ class Candidacy extends LeaseHolder {
 
   private createInbox(token: number, channels: readonly NotificationChannel[]): NotificationInbox {
     const { effects, subject, log, options } = this;
-    const { endpoints, token: secret, tls } = options;
-    const http = createHttpClient({ endpoints, token: secret, tls, effects });
+    const elections = createElectionAdmin(apiOf(options));
     return new NotificationInbox({
       effects,
       channels,
@@ -297,7 +302,7 @@ class Candidacy extends LeaseHolder {
         log.warn({ err: error, ...subject, channel }, message);
       },
       settle: async (items: readonly HandledNotification[]) => {
-        await http.settleNotices(subject.election, token, items, { timeoutMs: this.leaseMs });
+        await elections.settleNotifications(subject.election, token, items, { timeoutMs: this.leaseMs });
         if (this.isFull && this.inbox?.hasCapacity) this.session.restartWatch();
       },
     });

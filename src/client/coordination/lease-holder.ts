@@ -2,6 +2,10 @@
 
 import { hostname } from "node:os";
 import { constants } from "../../base/constants/index.ts";
+import type { Duration } from "../../base/task/duration.ts";
+import { secondsOfDuration } from "../check-options.ts";
+import { Api } from "../http/api.ts";
+import { HttpRequester } from "../http/request.ts";
 import { invalidArgument, type QuorumQError } from "../errors.ts";
 import type { HttpClientOptions } from "../http/types/client.ts";
 import { type ClientLogger, silentLogger } from "../logger.ts";
@@ -22,7 +26,7 @@ export interface ElectorLogger extends Omit<ClientLogger, "child"> {}
 /** The options that `createLeaderElector` and `createOwner` share. */
 export interface LeaseOptions extends Omit<HttpClientOptions, "timeoutMs"> {
   /** How many seconds after this process dies others take over, 1..3600. Defaults to 5. */
-  readonly ttlSeconds?: number | undefined;
+  readonly ttlSeconds?: Duration | undefined;
   /**
    * The name shown in lists, followed by a random suffix. Defaults to the host name and process id.
    */
@@ -31,14 +35,19 @@ export interface LeaseOptions extends Omit<HttpClientOptions, "timeoutMs"> {
   readonly log?: ElectorLogger | undefined;
 }
 
+export const leaseOptionNames = ["endpoints", "token", "tls", "effects", "discover", "ttlSeconds", "name", "log"] as const;
+
+/** Returns the means to make the calls that are not part of the lease session. */
+export function apiOf({ endpoints, token, tls, effects, discover }: LeaseOptions): Api {
+  return new Api(new HttpRequester({ endpoints, token, tls, effects, discover }));
+}
+
 /** The pattern for names of elections, groups and resources. */
 export const leaseNamePattern = /^[A-Za-z0-9._:-]{1,128}$/u;
 
 /** @throws QuorumQError invalid_argument */
-export function checkLeaseOptions({
-  endpoints,
-  ttlSeconds = constants.holdSeconds,
-}: LeaseOptions): void {
+export function checkLeaseOptions({ endpoints, ttlSeconds: ttl }: LeaseOptions): void {
+  const ttlSeconds = secondsOfDuration("ttlSeconds", ttl ?? constants.holdSeconds);
   if (!endpoints) throw invalidArgument("endpoints is required");
   if (!(ttlSeconds >= constants.holdSecondsMin && ttlSeconds <= constants.holdSecondsMax)) {
     throw invalidArgument(
@@ -76,7 +85,7 @@ export abstract class LeaseHolder implements SessionLease {
     const effects = options.effects ?? createClientEffects();
     this.effects = effects;
     this.log = options.log ?? silentLogger;
-    this.leaseMs = ttlSeconds * 1000;
+    this.leaseMs = secondsOfDuration("ttlSeconds", ttlSeconds) * 1000;
     this.lease = new LocalLease(effects.clock);
     this.displayName = (name ?? `${hostname()}:${process.pid}`).slice(
       0,
@@ -86,7 +95,7 @@ export abstract class LeaseHolder implements SessionLease {
     this.started = new Promise((resolve) => {
       this.resolveStarted = resolve;
     });
-    const session = { effects, endpoints, token, tls: options.tls, routes };
+    const session = { effects, endpoints, token, tls: options.tls, discover: options.discover, routes };
     // A holder with injected effects does not share its session.
     this.session = options.effects ? new LeaseSession(session) : sharedSession(session);
   }

@@ -56,6 +56,7 @@ export interface LeaseSessionOptions {
   readonly endpoints: string | readonly string[];
   readonly token: TokenSource;
   readonly tls?: TlsSource | undefined;
+  readonly discover?: boolean | undefined;
   readonly routes: LeaseRoutes;
 }
 
@@ -82,10 +83,10 @@ export class LeaseSession {
   /** Whether a holder is missing from the watch. It is included after its first renewal. */
   private isWatchStale = false;
 
-  constructor({ effects, endpoints, token, tls, routes }: LeaseSessionOptions) {
+  constructor({ effects, endpoints, token, tls, discover, routes }: LeaseSessionOptions) {
     this.effects = effects;
     this.routes = routes;
-    this.sender = new HttpSender(effects, parseUrls(endpoints), token, tls);
+    this.sender = new HttpSender(effects, parseUrls(endpoints), token, tls, discover);
     this.endpointIndex = Math.floor(effects.random.unit() * this.sender.endpoints.length);
   }
 
@@ -280,7 +281,10 @@ export class LeaseSession {
     const endMs = this.effects.clock.monotonicMs() + timeoutMs;
     const request = { method: "POST", path, body: JSON.stringify(body), endMs, signal } as const;
     const result = await this.sender.attempt(base, request);
-    if (result.kind === "responded" && result.status === 200) return result;
+    if (result.kind === "responded" && result.status === 200) {
+      void this.sender.discoverAt(result.base);
+      return result;
+    }
     const error = errorOfAttempt(result);
     // Both requests notice a dead node, but only one of them advances to the next endpoint.
     if (signal?.aborted !== true && endpointIndex === this.endpointIndex) {
@@ -311,7 +315,7 @@ const sessions = new Map<string, LeaseSession[]>();
 export function sharedSession(options: LeaseSessionOptions): LeaseSession {
   const { endpoints, token, tls, routes } = options;
   const tlsKey = typeof tls === "function" ? keyOfSource(tls) : tls;
-  const key = JSON.stringify([endpoints, keyOfSource(token), tlsKey, routes.renew]);
+  const key = JSON.stringify([endpoints, keyOfSource(token), tlsKey, options.discover, routes.renew]);
   const open = (sessions.get(key) ?? []).filter(({ size }) => size > 0);
   const found = open.find(({ size }) => size < constants.electionItems);
   if (found) return found;

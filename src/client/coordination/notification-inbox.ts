@@ -6,7 +6,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { describeThrown } from "../error-text.ts";
-import type { HandledNotification, NoticeRecord } from "../http/types/elections.ts";
+import type { HandledNotification, NotificationRecord } from "../http/types/elections.ts";
 import { abortableSleep, backoffMs } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
 
@@ -49,7 +49,7 @@ export class NotificationInbox {
     return this.open < constants.notificationsPerResponse;
   }
 
-  take(notifications: readonly NoticeRecord[]): void {
+  take(notifications: readonly NotificationRecord[]): void {
     for (const { number: id, channel: name, payload } of notifications) {
       if (id <= this.last) continue;
       this.last = id;

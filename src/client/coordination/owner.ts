@@ -1,13 +1,14 @@
 /** Divides named resources evenly among the instances of an application. */
 
 import { constants } from "../../base/constants/index.ts";
-import { withoutNulls } from "../check-options.ts";
+import { checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
-import { createHttpClient } from "../http/client.ts";
 import { type AssignedResource, decodeResponse } from "../http/decode.ts";
-import type { HttpClient } from "../http/types/client.ts";
+import { createGroupAdmin, type GroupAdmin } from "../namespaces/groups.ts";
 import { abortableSleep, backoffMs } from "../retry.ts";
 import {
+  apiOf,
+  leaseOptionNames,
   checkLeaseOptions,
   LeaseHolder,
   type LeaseOptions,
@@ -63,6 +64,8 @@ export interface Owner {
   owned(): readonly string[];
 }
 
+const optionNames = namesOf<OwnerOptions>()([...leaseOptionNames, "group", "resources", "onAcquire", "onRelease", "weight", "cap", "standby"]);
+
 const routes: LeaseRoutes = {
   list: "members",
   name: "member",
@@ -91,7 +94,7 @@ const offersOf = new WeakMap<LeaseSession, ResourceOffers>();
  * @throws QuorumQError invalid_argument if an option is missing or invalid
  */
 export function createOwner(given: OwnerOptions): Owner {
-  const options = withoutNulls(given);
+  const options = checkOptions(given, optionNames);
   checkOwnerOptions(options);
   const restartable = new Restartable(() => new GroupMembership(options));
   return {
@@ -136,7 +139,7 @@ interface Released {
 class GroupMembership extends LeaseHolder {
   protected readonly subject: { readonly group: string };
   private readonly options: OwnerOptions;
-  private readonly http: HttpClient;
+  private readonly groups: GroupAdmin;
   private readonly held = new Map<string, OwnedResource>();
   private released: Released[] = [];
   /**
@@ -161,7 +164,7 @@ class GroupMembership extends LeaseHolder {
     const { endpoints, token, tls, group } = options;
     this.options = options;
     this.subject = { group };
-    this.http = createHttpClient({ endpoints, token, tls, effects: this.effects });
+    this.groups = createGroupAdmin(apiOf(options));
     this.offers = offersOf.get(this.session) ?? new ResourceOffers();
     offersOf.set(this.session, this.offers);
     this.offers.add(group, options.resources ?? []);
@@ -319,7 +322,7 @@ class GroupMembership extends LeaseHolder {
     if (released !== this.released) return;
     const items = released.slice(0, constants.electionItems);
     try {
-      await this.http.releaseResources(this.options.group, this.id, items, {
+      await this.groups.releaseResources(this.options.group, this.id, items, {
         timeoutMs: this.leaseMs,
       });
     } catch (error) {

@@ -32,6 +32,8 @@ interface Layers {
   };
 }
 
+const foregroundCalls = new WeakMap<object, number>();
+
 export class DirectCall {
   private readonly lowest: SubchannelCall;
   private unsent: Buffer[] = [];
@@ -40,6 +42,24 @@ export class DirectCall {
   constructor(call: object) {
     const { underlyingCalls } = (call as Layers).call.call.child;
     this.lowest = underlyingCalls.at(-1)?.call.child as SubchannelCall;
+  }
+
+  /**
+   * Makes the call's connection keep the process alive only while it has calls that are not in the
+   * background. By itself, grpc-js does so while it has any.
+   * @returns a function to call when the call has ended
+   */
+  holdProcess(isBackground: boolean): () => void {
+    const { session } = this.lowest.http2Stream;
+    const count = (change: number): void => {
+      if (session === undefined || session.destroyed) return;
+      const calls = (foregroundCalls.get(session) ?? 0) + (isBackground ? 0 : change);
+      foregroundCalls.set(session, calls);
+      if (calls > 0) session.ref();
+      else session.unref();
+    };
+    count(1);
+    return () => count(-1);
   }
 
   /** Sends a message, batched with the others written in the same tick. */

@@ -5,8 +5,7 @@
 
 import type { WireCluster } from "../../api/protobuf/events.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { QuorumQError } from "../errors.ts";
-import { mixedClustersError } from "../multi-cluster/clusters.ts";
+import { mixedClustersError, type QuorumQError } from "../errors.ts";
 import type { GrpcSessionDeps } from "./connect.ts";
 
 export class ClusterCheck {

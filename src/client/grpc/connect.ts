@@ -1,5 +1,6 @@
 /** The connection options of producers and workers. */
 
+import { checkOptions, namesOf } from "../check-options.ts";
 import { type ClientLogger, silentLogger } from "../logger.ts";
 import { type ClientEffects, createClientEffects } from "../system.ts";
 import { TlsLoader, type TlsSource } from "../tls.ts";
@@ -7,6 +8,7 @@ import { TokenCache, type TokenSource } from "../token.ts";
 import { ClientTracer, type TracingOptions } from "../tracing.ts";
 import { Endpoints, parseEndpoints } from "./endpoints.ts";
 import type { StreamOpener } from "./stream.ts";
+import type { GrpcDiscovery } from "./verified-opener.ts";
 
 export interface ConnectOptions {
   /**
@@ -29,12 +31,23 @@ export interface ConnectOptions {
   /**
    * Creates OpenTelemetry spans for enqueued and processed tasks, and links them across the queue.
    * Defaults to no tracing.
-   * @example import * as api from "@opentelemetry/api"; createProducer({ endpoints, tracing: { api
-   *   } });
    */
   readonly tracing?: TracingOptions | undefined;
   /** Overrides the clock, timers and random numbers, for tests. Defaults to the real ones. */
   readonly effects?: ClientEffects | undefined;
+  /** @internal Set by a client that has discovered the endpoints. */
+  readonly discovery?: GrpcDiscovery | undefined;
+}
+
+const connectNames = ["endpoints", "token", "tls", "logger", "tracing", "effects", "discovery"] as const;
+const knownNames = namesOf<ConnectOptions>()(connectNames);
+
+/**
+ * @param more - the names that a stream has besides those of `ConnectOptions`
+ * @throws QuorumQError invalid_argument
+ */
+export function checkConnectOptions<Options extends object>(options: Options, ...more: (keyof Options & string)[]): Options {
+  return checkOptions(options, new Set([...knownNames, ...more])) as Options;
 }
 
 export interface ResolvedConnectOptions {
@@ -44,14 +57,18 @@ export interface ResolvedConnectOptions {
   readonly effects: ClientEffects;
   readonly logger: ClientLogger;
   readonly tracer: ClientTracer | null;
+  readonly discovery?: GrpcDiscovery | undefined;
 }
 
 /** @throws QuorumQError invalid_argument */
 export function resolveConnect(options: ConnectOptions): ResolvedConnectOptions {
   const effects = options.effects ?? createClientEffects();
   const configured = parseEndpoints(options.endpoints);
+  const { discovery } = options;
+  const discovered = () => discovery?.addresses() ?? [];
   return {
-    endpoints: new Endpoints(configured, effects.random.unit(), effects.clock),
+    discovery,
+    endpoints: new Endpoints(configured, effects.random.unit(), effects.clock, discovered),
     tokens: new TokenCache(options.token ?? "", effects.clock),
     tls: TlsLoader.of(options.tls),
     effects,

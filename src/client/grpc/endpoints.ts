@@ -13,8 +13,11 @@ const hostAndPort = /^(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):(\d{1,5})$/u;
  * Parses "host:port" addresses from an array or a comma-separated string.
  * @throws QuorumQError invalid_argument
  */
-export function parseEndpoints(endpoints: string | readonly string[]): readonly string[] {
-  return [...new Set(splitEndpoints(endpoints, "host:port").map(parseEndpoint))];
+export function parseEndpoints(endpoints: string | readonly string[], name = "endpoints"): readonly string[] {
+  const texts = splitEndpoints(endpoints, "host:port", name);
+  const invalid = texts.find((text) => !isEndpoint(text));
+  if (invalid !== undefined) throw invalidArgument(`${name}: "${invalid}" is not host:port`);
+  return [...new Set(texts)];
 }
 
 /**
@@ -22,25 +25,20 @@ export function parseEndpoints(endpoints: string | readonly string[]): readonly 
  * @param format - the format of one endpoint, for the error message
  * @throws QuorumQError invalid_argument if it is neither, which plain JavaScript allows
  */
-export function splitEndpoints(endpoints: unknown, format: string): readonly string[] {
+export function splitEndpoints(endpoints: unknown, format: string, name: string): readonly string[] {
   const texts: unknown = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
   if (!Array.isArray(texts)) {
-    throw invalidArgument(`endpoints: missing; expected "${format}" or an array of them`);
+    throw invalidArgument(`${name}: missing; expected "${format}" or an array of them`);
   }
   if (texts.length === 0 || texts.length > constants.shards) {
-    throw invalidArgument(`endpoints: must have 1 to ${constants.shards} entries`);
+    throw invalidArgument(`${name}: must have 1 to ${constants.shards} entries`);
   }
   return texts.map((text) => String(text).trim());
 }
 
-function isEndpoint(text: string): boolean {
+export function isEndpoint(text: string): boolean {
   const port = Number(hostAndPort.exec(text)?.[1] ?? 0);
   return port >= 1 && port <= 65_535;
-}
-
-function parseEndpoint(text: string): string {
-  if (!isEndpoint(text)) throw invalidArgument(`endpoints: "${text}" is not host:port`);
-  return text;
 }
 
 /** A node as advertised by the cluster. */
@@ -57,6 +55,7 @@ interface AdvertisedNode {
 export class Endpoints {
   private readonly configured: readonly string[];
   private readonly clock: Pick<Clock, "monotonicMs">;
+  private readonly discovered: () => readonly string[];
   private learned: readonly string[] = [];
   /** Number of nodes that the cluster reports. */
   private nodes = 0;
@@ -70,7 +69,8 @@ export class Endpoints {
   private following: string;
 
   /** @param start - where in the list to begin, 0 ≤ start < 1, so that clients spread out */
-  constructor(configured: readonly string[], start: number, clock: Pick<Clock, "monotonicMs">) {
+  constructor(configured: readonly string[], start: number, clock: Pick<Clock, "monotonicMs">, discovered: () => readonly string[] = () => []) {
+    this.discovered = discovered;
     this.configured = configured;
     this.clock = clock;
     this.following = configured[Math.floor(start * configured.length)] ?? "";
@@ -126,9 +126,10 @@ export class Endpoints {
     this.nodes = nodes.length;
     const addresses = nodes.map(({ grpcAddr }) => grpcAddr);
     this.learned = addresses.filter(isEndpoint).slice(0, constants.shards);
+    const all = [...this.configured, ...this.learned, ...this.discovered()];
     for (const map of [this.dead, this.nodeOf]) {
       for (const one of map.keys()) {
-        if (!this.learned.includes(one) && !this.configured.includes(one)) map.delete(one);
+        if (!all.includes(one)) map.delete(one);
       }
     }
   }
@@ -155,7 +156,7 @@ export class Endpoints {
 
   private known(): readonly string[] {
     const cutoffMs = this.clock.monotonicMs() - constants.clientMembersMs;
-    const live = this.learned.filter((one) => (this.dead.get(one) ?? cutoffMs) <= cutoffMs);
+    const live = [...this.learned, ...this.discovered()].filter((one) => (this.dead.get(one) ?? cutoffMs) <= cutoffMs);
     return [...new Set([...this.configured, ...live])];
   }
 }

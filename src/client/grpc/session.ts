@@ -24,6 +24,7 @@ import { LeaderProbe } from "./leader-probe.ts";
 import { Outage } from "./outage.ts";
 import { diagnoseEndpoint } from "./probe.ts";
 import type { OpenStream, ServerEvent } from "./stream.ts";
+import { verifiedOpener } from "./verified-opener.ts";
 
 export interface GrpcSessionEvents {
   /** A new stream is open. Frames sent on earlier streams will not get a response. */
@@ -77,7 +78,9 @@ export class GrpcSession {
   /** Called when the stream that `close` is ending has closed. */
   private closed: (() => void) | null = null;
 
-  constructor(deps: GrpcSessionDeps, events: GrpcSessionEvents) {
+  constructor(given: GrpcSessionDeps, events: GrpcSessionEvents) {
+    const { open, discovery } = given;
+    const deps = discovery ? { ...given, open: verifiedOpener(open, discovery) } : given;
     this.deps = deps;
     this.events = events;
     const { effects } = deps;

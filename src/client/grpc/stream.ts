@@ -10,7 +10,7 @@ import { describeThrown } from "../error-text.ts";
 import { isErrorCode, QuorumQError } from "../errors.ts";
 import { createClientEffects } from "../system.ts";
 import type { ClientTls, TlsLoader } from "../tls.ts";
-import { userAgent } from "../worker/worker-name.ts";
+import { userAgent } from "../version.ts";
 import { DirectCall, hookConnections } from "./call-adapter.ts";
 import { watchConnection } from "./connection-monitor.ts";
 
@@ -94,15 +94,27 @@ function listen(peer: string, quiet: () => void): () => void {
   };
 }
 
+/** Starts what lasts as long as an established call, and returns a function that ends it. */
+function watchCall(call: DirectCall, peer: string, events: GrpcStreamEvents, isBackground: boolean) {
+  const stopListening = events.quiet && listen(peer, () => events.quiet?.());
+  const releaseProcess = call.holdProcess(isBackground);
+  return (): void => {
+    stopListening?.();
+    releaseProcess();
+  };
+}
+
 /**
  * @param path - the method, as "/package.Service/Method"
  * @param read - decodes an event; may throw DecodeError, which closes the stream
  * @param tls - undefined for plaintext. It must have been loaded before a stream is opened.
+ * @param isBackground - whether the process may exit while the stream is open
  */
 export function createGrpcOpener(
   path: string,
   read: (bytes: Buffer) => ServerEvent,
   tls?: TlsLoader,
+  isBackground = false,
 ): StreamOpener {
   // Fixed settings that are malformed fail here, and not in a timer.
   if (tls?.current) credentialsOf(tls);
@@ -122,11 +134,11 @@ export function createGrpcOpener(
     const call = client.makeBidiStreamRequest(path, (frame: Buffer) => frame, read, new Metadata());
     let isClosed = false;
     let direct: DirectCall | null = null;
-    let unlisten = (): void => undefined;
+    let release = (): void => undefined;
     const destroy = (): void => {
       if (isClosed) return;
       isClosed = true;
-      unlisten();
+      release();
       lost++;
       call.cancel();
       client.close();
@@ -145,8 +157,8 @@ export function createGrpcOpener(
     };
     call.on("data", (event: ServerEvent) => {
       if (direct === null) {
-        if (events.quiet) unlisten = listen(call.getPeer(), () => events.quiet?.());
         direct = new DirectCall(call);
+        release = watchCall(direct, call.getPeer(), events, isBackground);
         // Messages that arrived together with this one leave grpc-js before the next immediate.
         setImmediate(() => direct?.receive(read, deliver));
       }
@@ -157,7 +169,7 @@ export function createGrpcOpener(
     call.on("status", ({ code, details, metadata }) => {
       if (isClosed) return;
       isClosed = true;
-      unlisten();
+      release();
       if (code === status.UNAVAILABLE) lost++;
       client.close();
       const message = `${endpoint}: ${reasonOf(code, details)}`;

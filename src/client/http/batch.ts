@@ -3,7 +3,7 @@
 import { QuorumQError } from "../errors.ts";
 import { backoffMs, decideRetry, errorAfterDoubt, isAmbiguous } from "../retry.ts";
 import { jsonField, requiredArray } from "./decode.ts";
-import { errorOfBody, type HttpRequester, type RequestSpec } from "./request.ts";
+import { errorOfBody, type HttpRequester, type RequestObserver, type RequestSpec } from "./request.ts";
 import type { CallOptions } from "./types/common.ts";
 
 export interface BatchRequest<T> {
@@ -15,6 +15,7 @@ export interface BatchRequest<T> {
   /** Decodes the result of a successful item. */
   read(item: unknown): T;
   isRepeatable(index: number): boolean;
+  readonly observer?: RequestObserver;
 }
 
 /** An item's result, or its error. */
@@ -38,6 +39,7 @@ export async function requestBatch<T>(
     const part = { ...batch, bodies, isRepeatable: (i: number) => batch.isRepeatable(from + i) };
     try {
       outcomes.push(...(await requestPart(requester, options, part, deadlineMs)));
+      if (outcomes.length < batch.bodies.length) batch.observer?.onFailure(timeoutError(null), true);
     } catch (error) {
       if (!(error instanceof QuorumQError)) throw error;
       const isTooLarge = error.code === "payload_too_large";
@@ -84,6 +86,8 @@ async function requestPart<T>(
     }
     const pauseMs = backoffMs(round, random);
     const isUntouched = pending.length === batch.bodies.length && !outcomes.some(isInDoubt);
+    const retried = outcomes[pending[0] ?? -1];
+    if (retried instanceof QuorumQError) batch.observer?.onFailure(retried, !isUntouched);
     if (isUntouched && clock.monotonicMs() + pauseMs >= retryDeadlineMs)
       throw timeoutError(outcomes[0]);
     if (pending.length === 0 || clock.monotonicMs() + pauseMs >= deadlineMs) break;
@@ -100,6 +104,7 @@ function requestOf<T>(batch: BatchRequest<T>, indexes: readonly number[]): Reque
     body: `{"${batch.name}":[${items}]}`,
     isRepeatable: indexes.every((index) => batch.isRepeatable(index)),
     changes: true,
+    observer: batch.observer,
   };
 }
 

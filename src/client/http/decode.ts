@@ -14,35 +14,37 @@ import type {
   NodeHealth,
   RaftStatus,
 } from "./types/cluster.ts";
-import type { ElectionPage, ElectionRecord, NoticeRecord } from "./types/elections.ts";
-import type { LimitKeyRecord, LimitPage, LimitRecord } from "./types/limits.ts";
-import type { GroupPage, GroupRecord } from "./types/ownership.ts";
+import type { ElectionRecord, NotificationRecord } from "./types/elections.ts";
+import type { LimitKeyRecord, LimitRecord } from "./types/limits.ts";
+import type { GroupRecord, GroupSummary } from "./types/ownership.ts";
 import type {
   ActionResult,
-  BlockedKeyPage,
-  QueuePage,
+  BlockedKeyRecord,
   QueueRecord,
   RerunResult,
 } from "./types/queues.ts";
 import type * as Records from "./types/records.ts";
-import type { RequestedRunRecord, SchedulePage, ScheduleRecord } from "./types/schedules.ts";
-import type { TaskPage } from "./types/tasks.ts";
-import type { UniqueRecord } from "./types/unique.ts";
+import type { RequestedRunRecord, ScheduleRecord } from "./types/schedules.ts";
+import type { ErrorGroupRecord } from "./types/tasks.ts";
+import type { NackRecord } from "./types/work.ts";
+import type * as Monitoring from "./types/monitoring.ts";
 import type { SubscriptionRecord, WebhookSecret } from "./types/webhooks.ts";
-import type { WorkflowPage, WorkflowRecord } from "./types/workflows.ts";
+import type { WorkflowRecord, WorkflowSummary } from "./types/workflows.ts";
+
+type PageOf<Key extends string, Item> = Record<Key, readonly Item[]> & { cursor: string | undefined };
 
 /** The record for each response. A key such as `task` refers to the server's `taskSchema`. */
 export interface Responses {
   assignment: { version: number; resources: readonly AssignedResource[] | undefined };
   backfilled: { runs: readonly RequestedRunRecord[]; next: string | undefined };
-  blockedKeyPage: BlockedKeyPage;
+  blockedKeyPage: PageOf<"keys", BlockedKeyRecord>;
   campaignResult: Pick<ElectionRecord, "token" | "version" | "isDeposed"> & {
     isHolder: boolean;
-    askAgainMs: number;
+    retryAfterMs: number;
   };
   changedElection: Pick<ElectionRecord, "holder" | "isDeposed"> & {
     version: number | undefined;
-    newNotices: readonly NoticeRecord[];
+    newNotifications: readonly NotificationRecord[];
   };
   changedMember: { version: number | undefined };
   claimedTask: Records.ClaimedRecord;
@@ -52,24 +54,24 @@ export interface Responses {
   createdTask: Records.CreatedRecord;
   editedResources: { changed: number };
   election: ElectionRecord;
-  electionPage: ElectionPage;
+  electionPage: PageOf<"elections", ElectionRecord>;
   compaction: Compaction;
   clockRepair: { rescheduled: number };
   group: GroupRecord;
-  groupPage: GroupPage;
+  groupPage: PageOf<"groups", GroupSummary>;
   health: Omit<NodeHealth, "isReady"> & { status: string };
   heartbeat: { leaseUntil: string };
   limit: LimitRecord;
   limitKey: LimitKeyRecord;
-  limitPage: LimitPage;
+  limitPage: PageOf<"limits", LimitRecord>;
   membership: Membership;
-  nacked: { status: "requeued" | "dlq"; delaySeconds: number };
-  notificationList: { notices: readonly NoticeRecord[] };
+  nacked: NackRecord;
+  notificationList: { notifications: readonly NotificationRecord[] };
   notified: { kept: boolean };
   paused: { paused: boolean };
   purged: ActionResult;
   queue: QueueRecord;
-  queuePage: QueuePage;
+  queuePage: PageOf<"queues", QueueRecord>;
   raftStatus: RaftStatus;
   redriven: RerunResult;
   redrivenNotifications: { redriven: number };
@@ -78,19 +80,27 @@ export interface Responses {
   result: Records.ResultRecord;
   runTimes: { times: readonly string[] };
   schedule: ScheduleRecord;
-  schedulePage: SchedulePage;
+  schedulePage: PageOf<"schedules", ScheduleRecord>;
   subscription: SubscriptionRecord;
   skipped: { taskId: string };
   task: Records.TaskRecord;
   taskList: { tasks: readonly Records.ClaimedRecord[] };
   taskLog: Records.TaskLog;
-  taskPage: TaskPage;
+  taskPage: PageOf<"tasks", Records.TaskRecord>;
   taskResult: { task: Records.TaskRecord; result: Records.ResultRecord | null };
   taskWorker: { worker: Records.TaskWorker | null };
-  uniqueTask: UniqueRecord;
+  taskCount: { count: number; isExact: boolean };
+  changedTasks: { changed: number; cursor: string | undefined; more: boolean };
+  taskLink: { link: string; expiresAt: string };
+  taskUpdate: Records.TaskUpdate;
+  errorGroups: { groups: readonly ErrorGroupRecord[]; isExact: boolean };
+  overview: Monitoring.OverviewRecord;
+  history: Monitoring.HistoryRecord;
+  identity: Monitoring.IdentityRecord;
+  workerList: { workers: readonly Monitoring.WorkerRecord[]; isComplete: boolean };
   webhookSecret: WebhookSecret;
   workflow: WorkflowRecord;
-  workflowPage: WorkflowPage;
+  workflowPage: PageOf<"workflows", WorkflowSummary>;
 }
 
 /** A resource in the assignment of a group member. */

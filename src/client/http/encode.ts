@@ -1,8 +1,8 @@
 /** Builds the bodies and paths of HTTP requests. */
 
-import { isUtf8 } from "node:buffer";
-import { types } from "node:util";
+import type { Random } from "../../base/effects.ts";
 import { invalidArgument } from "../errors.ts";
+import { isDate, isUint8Array } from "../host.ts";
 import { rejectDataLoss, toJson, warnDataLoss } from "../json-loss.ts";
 import { rejectUnixSeconds } from "../producer/create-input.ts";
 import type { TimeInput } from "./types/common.ts";
@@ -19,26 +19,47 @@ export function withJsonField(fields: object, name: string, json: string | undef
  * @throws QuorumQError invalid_argument if JSON cannot represent the value
  */
 export function withValue(fields: object, name: "payload" | "result", value: unknown): string {
-  return withJsonField(fields, name, value === undefined ? undefined : jsonOf(name, value));
+  return withJsonField(fields, name, value === undefined ? undefined : jsonOfValue(name, value));
 }
 
-function jsonOf(name: string, value: unknown): string {
-  if (!types.isUint8Array(value)) {
+/** Returns the JSON of a payload or result. See `withValue`. */
+export function jsonOfValue(name: "payload" | "result", value: unknown): string {
+  if (!isUint8Array(value)) {
     return toJson(`${name}:`, value, name === "result" ? warnDataLoss : rejectDataLoss);
   }
-  const json = Buffer.from(value.buffer, value.byteOffset, value.byteLength).toString("utf8");
+  const json = jsonOfBytes(value);
+  if (json === null) throw invalidArgument(`${name}: over HTTP bytes must be JSON`);
+  return json;
+}
+
+const strictUtf8 = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** Returns the text of the bytes, or null if it is not JSON. */
+export function jsonOfBytes(bytes: Uint8Array): string | null {
   try {
+    const json = strictUtf8.decode(bytes);
     // Bytes that parse as a single value cannot inject fields into the enclosing object.
     JSON.parse(json);
-    if (isUtf8(value)) return json;
+    return json;
   } catch {
-    // Reported below.
+    return null;
   }
-  throw invalidArgument(`${name}: over HTTP bytes must be JSON`);
+}
+
+/** Returns a random id of `size` bytes. */
+export function randomHex(random: Random, size: number): string {
+  const bytes = new Uint8Array(size);
+  random.fill(bytes);
+  return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
 /** A template tag that URL-encodes the parameters of a path. */
 export function encodePath(parts: TemplateStringsArray, ...parameters: string[]): string {
+  for (const one of parameters as unknown[]) {
+    const isName = typeof one === "number" || (typeof one === "string" && !/^\.{0,2}$/u.test(one));
+    // Such a request would reach another route.
+    if (!isName) throw invalidArgument(`${parts[0]}: needs an id or name, not ${JSON.stringify(one)}`);
+  }
   return String.raw(parts, ...parameters.map(encodeURIComponent));
 }
 
@@ -51,7 +72,8 @@ export function withQuery(path: string, query: object): string {
 /** Formats a time as RFC 3339. @throws QuorumQError invalid_argument if it is not a valid time */
 export function formatTimeInput(name: string, time: TimeInput): string {
   rejectUnixSeconds(name, time);
-  const ms = typeof time === "number" ? time : time.getTime();
+  const ms = isDate(time) ? time.getTime() : time;
+  if (typeof ms !== "number") throw invalidArgument(`${name}: must be a Date or ms since 1970`);
   if (!(Math.abs(ms) <= 8.64e15)) throw invalidArgument(`${name}: is not a valid time`);
   // biome-ignore lint/style/noRestrictedGlobals: formats a time and reads no clock
   return new Date(Math.ceil(ms)).toISOString();

@@ -58,7 +58,7 @@ class SourceScanner {
 
   private object(parsed: Envelope): void {
     // Only in a result record is `result` the worker's value. Elsewhere it holds such a record.
-    const isRecord = typeof parsed["completedAt"] === "string";
+    const isRecord = typeof parsed["finishedAt"] === "string";
     this.at++;
     this.space();
     while (this.text[this.at] === '"') {

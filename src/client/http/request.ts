@@ -1,8 +1,7 @@
 /** Sends an HTTP request with retries: endpoints in round robin, backoff, and one deadline. */
 
 import { constants } from "../../base/constants/index.ts";
-import { errorOfAck, isErrorCode, QuorumQError } from "../errors.ts";
-import { mixedClustersError } from "../multi-cluster/clusters.ts";
+import { errorOfAck, isErrorCode, mixedClustersError, QuorumQError } from "../errors.ts";
 import {
   abortableSleep,
   backoffMs,
@@ -13,7 +12,6 @@ import {
 } from "../retry.ts";
 import { type ClientEffects, createClientEffects } from "../system.ts";
 import { decodeResponse, jsonField, optionalString, type Responses } from "./decode.ts";
-import { withQuery } from "./encode.ts";
 import {
   type AttemptRequest,
   type HttpAttempt,
@@ -22,7 +20,7 @@ import {
   type RequestMethod,
 } from "./send.ts";
 import type { HttpClientOptions } from "./types/client.ts";
-import type { CallOptions, PageOptions } from "./types/common.ts";
+import type { CallOptions } from "./types/common.ts";
 
 export interface RequestSpec {
   readonly method: RequestMethod;
@@ -42,16 +40,25 @@ export interface RequestSpec {
   readonly keepsLeaseLost?: boolean | undefined;
   /** How long the server may wait or work before it responds, in ms. Defaults to 0. */
   readonly serverMs?: number | undefined;
+  readonly isStream?: boolean | undefined;
+  readonly observer?: RequestObserver | undefined;
 }
 
-type RequestOverrides = Partial<
+/** Follows the attempts of a request, for a caller that may abandon it at any time. */
+export interface RequestObserver {
+  onAttempt(): void;
+  /** @param isInDoubt - whether any attempt so far may have taken effect */
+  onFailure(error: QuorumQError, isInDoubt: boolean): void;
+}
+
+export type RequestOverrides = Partial<
   Pick<RequestSpec, "isRepeatable" | "changes" | "keepsLeaseLost" | "serverMs">
 > & {
-  readonly body?: string | object;
+  readonly body?: string | object | undefined;
 };
 
 /** What a call can return: a record, the parsed body (`raw`), or nothing (`none`). */
-type Results = Responses & { raw: unknown; none: undefined };
+export type ResponseValues = Responses & { raw: unknown; none: undefined };
 
 /** Sends the requests of one client, preferring the node that responded last. */
 export class HttpRequester {
@@ -76,7 +83,7 @@ export class HttpRequester {
   constructor(options: HttpClientOptions, retryMs?: number) {
     const urls = parseUrls(options?.endpoints);
     this.effects = options.effects ?? createClientEffects();
-    this.sender = new HttpSender(this.effects, urls, options.token ?? "", options.tls);
+    this.sender = new HttpSender(this.effects, urls, options.token ?? "", options.tls, options.discover);
     this.timeoutMs = options.timeoutMs ?? defaultCallTimeoutMs;
     this.retryMs = retryMs;
   }
@@ -90,24 +97,47 @@ export class HttpRequester {
    * to repeat, and changes state unless it is a GET. An object body is serialized as JSON.
    */
   private caller(method: RequestMethod) {
-    return async <Name extends keyof Results>(
+    return async <Name extends keyof ResponseValues>(
       response: Name,
       path: string,
       options: CallOptions = {},
       { body, ...flags }: RequestOverrides = {},
-    ): Promise<Results[Name]> => {
+    ): Promise<ResponseValues[Name]> => {
       const json = typeof body === "object" ? JSON.stringify(body) : body;
       const spec = { method, path, body: json, isRepeatable: true, changes: method !== "GET" };
       const raw = await this.request({ ...spec, ...flags }, options);
-      if (response === "none") return undefined as Results[Name];
-      return (response === "raw" ? raw : decodeResponse(response, raw)) as Results[Name];
+      if (response === "none") return undefined as ResponseValues[Name];
+      return (response === "raw" ? raw : decodeResponse(response, raw)) as ResponseValues[Name];
     };
   }
 
-  /** Returns a function that fetches one page of a list. */
-  lister<Name extends keyof Responses>(page: Name, path: string) {
-    return async (options: PageOptions = {}) =>
-      this.get(page, withQuery(path, { limit: options.limit, cursor: options.cursor }), options);
+  get directory(): HttpSender["directory"] {
+    return this.sender.directory;
+  }
+
+  /** The configured base URLs, followed by the discovered ones. */
+  get endpoints(): readonly string[] {
+    return this.sender.endpoints;
+  }
+
+  /** Brings `directory` up to date. @throws QuorumQError if no node responds */
+  async readNodes(): Promise<void> {
+    const { sender } = this;
+    this.mismatch ??= this.checkEndpoints();
+    // Without a list, calls use HTTP and fail with the mismatch.
+    if ((await this.mismatch) !== null) return;
+    if (this.directory.ageMs < constants.clientReachMs || (await this.directory.refresh())) return;
+    throw errorOfAttempt(sender.nodesFailure ?? { kind: "unsent", cause: "no node responded" });
+  }
+
+  /**
+   * Sends a GET with retries, and returns the body as a stream.
+   * @param isSlow - whether the node may take the call's whole time limit to respond
+   */
+  async open(path: string, options: CallOptions, { isSlow = false } = {}) {
+    const request = { method: "GET", path, changes: false, isStream: true } as const;
+    const body = await this.request({ ...request, isRepeatable: !isSlow }, options);
+    return body as ReadableStream<Uint8Array>;
   }
 
   /** Returns the deadline of a call that starts now, in monotonic ms. */
@@ -176,14 +206,18 @@ export class HttpRequester {
     let last: QuorumQError | undefined;
     let isInDoubt = false;
     for (let attempts = 0; this.clock.monotonicMs() < deadlineMs; attempts++) {
+      request.observer?.onAttempt();
       const result = await this.attempt(attempts, request, { deadlineMs, signal: options.signal });
       options.signal?.throwIfAborted();
       if (result.kind === "responded" && result.status >= 200 && result.status < 300) {
         if (result.base !== "") this.preferred = result.base;
+        const discovery = this.sender.discoverAt(result.base);
+        if (discovery !== undefined) await discovery;
         return { ...result, isInDoubt };
       }
       last = errorOfAttempt(result);
       isInDoubt ||= request.changes && isAmbiguous(last.code);
+      request.observer?.onFailure(last, isInDoubt);
       const { isRepeatable } = request;
       const next = decideRetry({ code: last.code, attempts: attempts + 1, isRepeatable });
       if (next === "give up") {
@@ -233,7 +267,7 @@ export class HttpRequester {
    * @returns an error if they belong to different clusters
    */
   private async checkEndpoints(): Promise<QuorumQError | null> {
-    const { endpoints } = this.sender;
+    const endpoints = this.sender.configured;
     if (endpoints.length < 2) return null;
     const endMs = this.clock.monotonicMs() + constants.clientIdentifyMs;
     const request = { method: "GET", path: "/v1/cluster/nodes", endMs } as const;
@@ -265,7 +299,7 @@ export class HttpRequester {
     const endMs = request.isRepeatable
       ? Math.min(bounds.deadlineMs, this.clock.monotonicMs() + attemptMs)
       : bounds.deadlineMs;
-    const { method, path, body, headers } = request;
+    const { method, path, body, headers, isStream } = request;
     return sender.attempt(base, {
       method,
       path,
@@ -273,6 +307,7 @@ export class HttpRequester {
       headers,
       endMs,
       probeAfterMs,
+      isStream,
       signal: bounds.signal,
     });
   }
@@ -336,17 +371,3 @@ const statusCodes: Readonly<Record<number, string>> = {
   502: "unknown_outcome",
   504: "unknown_outcome",
 };
-
-/** Yields the items under `key` of every page of a list, fetching each page when it is needed. */
-export async function* iteratePages<Key extends string, Item, Options extends object>(
-  key: Key,
-  fetchPage: (options: Options) => Promise<Record<Key, readonly Item[]> & { cursor: unknown }>,
-  options = {} as NoInfer<Options>,
-): AsyncGenerator<Item> {
-  let page = await fetchPage(options);
-  yield* page[key];
-  while (page.cursor !== undefined) {
-    page = await fetchPage({ ...options, cursor: page.cursor });
-    yield* page[key];
-  }
-}

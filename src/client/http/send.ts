@@ -9,15 +9,16 @@
 import { constants } from "../../base/constants/index.ts";
 import { parseRetryAfter } from "../../base/retry-after.ts";
 import { describeThrown } from "../error-text.ts";
-import { invalidArgument } from "../errors.ts";
+import { invalidArgument, QuorumQError } from "../errors.ts";
 import { splitEndpoints } from "../grpc/endpoints.ts";
 import type { ClientEffects } from "../system.ts";
 import { type ClientTls, TlsLoader, type TlsSource } from "../tls.ts";
 import { TokenCache, type TokenSource } from "../token.ts";
-import { userAgent } from "../worker/worker-name.ts";
+import { userAgent } from "../version.ts";
 import { jsonField } from "./decode.ts";
-import { fetchText } from "./direct-fetch.ts";
+import { fetchNode, fetchText, type NodeFetchInit } from "./direct-fetch.ts";
 import { parseResponse } from "./json-source.ts";
+import { isUrl, NodeDirectory } from "./node-directory.ts";
 import { UnresponsiveNodes } from "./unresponsive-nodes.ts";
 
 export type RequestMethod = "GET" | "POST" | "PUT" | "DELETE";
@@ -29,7 +30,7 @@ export type HttpAttempt =
       readonly status: number;
       readonly retryAfterMs: number;
       readonly etag: string | null;
-      /** The parsed body, or null if it was not JSON. */
+      /** The parsed body, or null if it was not JSON; or the stream that `isStream` asks for. */
       readonly body: unknown;
       /** The base URL that responded if it is an endpoint or a member, otherwise "". */
       readonly base: string;
@@ -54,6 +55,8 @@ export interface AttemptRequest {
    * fails. Absent if the request must not be sent twice or there is no other node.
    */
   readonly probeAfterMs?: number | undefined;
+  /** Whether the body of a 200 response is returned as a stream, to which no deadline applies. */
+  readonly isStream?: boolean | undefined;
   /** Aborts the attempt. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -66,7 +69,9 @@ interface Members {
 /** Sends to the endpoints of one client and follows redirects to cluster members. */
 export class HttpSender {
   /** One or more base URLs, without a trailing slash. */
-  readonly endpoints: readonly string[];
+  readonly configured: readonly string[];
+  readonly directory: NodeDirectory;
+  private readonly discovers: boolean;
   private readonly effects: ClientEffects;
   private readonly tokens: TokenCache;
   private readonly tls: TlsLoader | undefined;
@@ -80,9 +85,14 @@ export class HttpSender {
     endpoints: readonly string[],
     token: TokenSource,
     tls?: TlsSource,
+    discovers = false,
   ) {
     this.effects = effects;
-    this.endpoints = endpoints;
+    this.configured = endpoints;
+    this.discovers = discovers;
+    this.directory = new NodeDirectory(effects.clock, endpoints, (base, withinMs) =>
+      this.readNodes(base, withinMs),
+    );
     this.tokens = new TokenCache(token, effects.clock);
     this.tls = TlsLoader.of(tls);
     this.unresponsive = new UnresponsiveNodes(effects, (origin) =>
@@ -90,11 +100,38 @@ export class HttpSender {
     );
   }
 
+  /** The configured base URLs, followed by the discovered ones. */
+  get endpoints(): readonly string[] {
+    const found = this.discovers ? this.directory.urls : [];
+    return found.length === 0 ? this.configured : [...this.configured, ...found];
+  }
+
+  /** Why the list of nodes could last not be read. */
+  nodesFailure: HttpAttempt | null = null;
+
+  private async readNodes(base: string, withinMs: number) {
+    const endMs = this.effects.clock.monotonicMs() + withinMs;
+    const url = new URL(`${base}/v1/cluster/nodes`);
+    const isConfigured = this.configured.includes(base);
+    const result = await this.send(url, { method: "GET", path: "", endMs }, isConfigured);
+    // A proxy responds with a 5xx in place of a node that is down.
+    if (result.kind === "responded" && result.status < 500) return result;
+    if (isConfigured) this.nodesFailure = result.kind === "responded" ? { ...result, base } : result;
+    return undefined;
+  }
+
+  /** Keeps the list of nodes current after a success. Only its first reading must be awaited. */
+  discoverAt(base: string): Promise<unknown> | undefined {
+    const { ageMs } = this.directory;
+    if (!this.discovers || base === "" || ageMs < constants.clientMembersMs) return undefined;
+    const reading = this.directory.refresh(base);
+    return ageMs === Number.POSITIVE_INFINITY ? reading : undefined;
+  }
+
   /** Picks an endpoint in round robin, skipping recently unresponsive ones if there are others. */
   endpointOf(attempts: number): string {
-    const rotated = this.endpoints.map(
-      (_, i) => this.endpoints[(attempts + i) % this.endpoints.length],
-    );
+    const { endpoints } = this;
+    const rotated = endpoints.map((_, i) => endpoints[(attempts + i) % endpoints.length]);
     const found =
       rotated.find((one) => one && !this.unresponsive.has(new URL(one).origin)) ?? rotated[0];
     return found ?? "";
@@ -112,20 +149,26 @@ export class HttpSender {
    * unreachable from here, the redirect itself is returned, so that another endpoint can be tried.
    */
   async attempt(base: string, request: AttemptRequest): Promise<HttpAttempt> {
+    if (this.discovers && !this.configured.includes(base) && !(await this.canReach(base, request))) {
+      return { kind: "unsent", cause: new Error(`${base} did not respond as a node of the cluster`) };
+    }
     let url = new URL(`${base}${request.path}`);
     let current = base;
     for (let hops = 0; ; hops++) {
       const result = await this.send(url, request, current !== "");
-      if (result.kind !== "responded") return result;
+      if (result.kind !== "responded") {
+        this.directory.distrust(current);
+        return result;
+      }
       const { status, location } = result;
       if (status !== 307 || location === null || hops === constants.clientRedirects) {
         return { ...result, base: current };
       }
-      if (!URL.canParse(location, url.href)) return { ...result, base: current };
+      if (!isUrl(location, url.href)) return { ...result, base: current };
       const to = new URL(location, url);
       const next = await this.trustedBaseOf(to, base, request);
       if (next === "") return { ...result, body: foreignRedirectBody(url, to), base: current };
-      if (!this.endpoints.includes(next) && !(await this.canReach(to.origin, request))) {
+      if (!this.configured.includes(next) && !(await this.canReach(to.origin, request))) {
         return { ...result, base: current };
       }
       url = to;
@@ -149,7 +192,7 @@ export class HttpSender {
 
   /** Returns the endpoint or member that the URL points to, or "" for any other host. */
   private async trustedBaseOf(url: URL, base: string, request: AttemptRequest): Promise<string> {
-    const endpoint = this.endpoints.find((one) => new URL(one).origin === url.origin);
+    const endpoint = this.configured.find((one) => new URL(one).origin === url.origin);
     if (endpoint !== undefined) return endpoint;
     const nowMs = this.effects.clock.monotonicMs();
     const isFresh =
@@ -165,6 +208,10 @@ export class HttpSender {
    */
   private async canReach(origin: string, { endMs, signal }: AttemptRequest): Promise<boolean> {
     const nowMs = this.effects.clock.monotonicMs();
+    if (this.discovers && this.directory.view === null) await this.directory.refresh();
+    if (this.discovers && this.directory.view !== null) {
+      return this.directory.isMember(origin, Math.min(endMs - nowMs, constants.clientConnectMs));
+    }
     const known = this.reached.get(origin);
     if (known !== undefined && nowMs - known.sinceMs < constants.clientMembersMs)
       return known.isReachable;
@@ -184,7 +231,7 @@ export class HttpSender {
     const nodes = result.kind === "responded" ? jsonField(result.body, "nodes") : [];
     for (const node of Array.isArray(nodes) ? nodes : []) {
       const http = jsonField(node, "http");
-      if (typeof http === "string" && URL.canParse(http)) origins.add(new URL(http).origin);
+      if (typeof http === "string" && isUrl(http)) origins.add(new URL(http).origin);
     }
     return origins;
   }
@@ -211,7 +258,12 @@ export class HttpSender {
       }
       return loader ? explained(result, (text) => loader.explain(text, clock.wallMs())) : result;
     } catch (cause) {
-      return { kind: "unsent", cause };
+      const reason = (cause as Error).cause;
+      if (!(reason instanceof QuorumQError && reason.message.startsWith("token:"))) {
+        return { kind: "unsent", cause };
+      }
+      const body = { code: reason.code, error: reason.message };
+      return { kind: "responded", status: 400, body, location: null, etag: null, retryAfterMs: 0 };
     }
   }
 
@@ -238,7 +290,7 @@ export class HttpSender {
     if (body !== undefined) headers["content-type"] = "application/json";
     const init = { method, headers, body, timers, tls, signal: abort.signal };
     try {
-      const response = await fetchText(url, init);
+      const response = await (request.isStream ? fetchStream(url, init) : fetchText(url, init));
       const { text } = response;
       const header = (name: string) => response.headers[name]?.toString() ?? null;
       return {
@@ -248,7 +300,7 @@ export class HttpSender {
         location: header("location"),
         etag: header("etag"),
         retryAfterMs: parseRetryAfter(header("retry-after"), header("date"), clock.wallMs()) ?? 0,
-        body: text === null ? oversizedBody(url) : parseResponse(text),
+        body: text === null ? oversizedBody(url) : ("stream" in response ? response.stream : parseResponse(text)),
       };
     } catch (thrown) {
       const cause = new Error(`${url.origin} did not respond${rootCauseOf(thrown)}`, {
@@ -261,6 +313,14 @@ export class HttpSender {
       signal?.removeEventListener("abort", cancel);
     }
   }
+}
+
+/** Like `fetchText`, but returns the body of a 200 response as a stream. */
+async function fetchStream(url: URL, init: NodeFetchInit) {
+  const response = await fetchNode(url, init);
+  const head = { status: response.status, headers: Object.fromEntries(response.headers) };
+  if (response.status === 200) return { ...head, text: "", stream: response.body };
+  return { ...head, text: await response.text() };
 }
 
 type Sent =
@@ -327,14 +387,14 @@ function neverConnected(thrown: unknown): boolean {
  * @returns one or more base URLs without a trailing slash
  * @throws QuorumQError invalid_argument
  */
-export function parseUrls(endpoints: string | readonly string[]): readonly string[] {
-  return splitEndpoints(endpoints, "http://host:port").map((trimmed) => {
-    if (!/^https?:\/\//u.test(trimmed) || !URL.canParse(trimmed)) {
-      throw invalidArgument(`endpoints: "${trimmed}" is not an http URL`);
+export function parseUrls(endpoints: string | readonly string[], name = "endpoints"): readonly string[] {
+  return splitEndpoints(endpoints, "http://host:port", name).map((trimmed) => {
+    if (!/^https?:\/\//u.test(trimmed) || !isUrl(trimmed)) {
+      throw invalidArgument(`${name}: "${trimmed}" is not an http URL`);
     }
     const { username, password } = new URL(trimmed);
     if (username !== "" || password !== "") {
-      throw invalidArgument("endpoints: a URL must not contain credentials; use the token option");
+      throw invalidArgument(`${name}: a URL must not contain credentials; use the token option`);
     }
     return trimmed.replace(/\/+$/u, "");
   });

@@ -1,9 +1,9 @@
 /** Options for using several independent clusters through one producer, worker or HTTP client. */
 
-import { constants } from "../../base/constants/index.ts";
-import { withoutNulls } from "../check-options.ts";
+import { checkList, checkOptions, namesOf } from "../check-options.ts";
+import { checkClusterNames } from "../client-options.ts";
 import { invalidArgument } from "../errors.ts";
-import type { ConnectOptions } from "../grpc/connect.ts";
+import { type ConnectOptions, checkConnectOptions } from "../grpc/connect.ts";
 import type { TlsSource } from "../tls.ts";
 import type { TokenSource } from "../token.ts";
 
@@ -44,6 +44,20 @@ export function hasClusters<Options extends { readonly clusters: readonly Cluste
   return "clusters" in options && options.clusters !== undefined;
 }
 
+/**
+ * Checks the first argument of `createProducer` or `createWorker`.
+ * @param second - the names that belong in the second argument
+ * @throws QuorumQError invalid_argument
+ */
+export function checkTarget(target: ConnectOptions | ClustersOptions, second: ReadonlySet<string>) {
+  hasClusters(target);
+  const misplaced = Object.entries(target).find(([name, value]) => second.has(name) && value !== undefined);
+  if (misplaced) throw invalidArgument(`${misplaced[0]}: unknown option; it belongs in the second argument`);
+  return checkConnectOptions(target as ClustersOptions, "clusters") as typeof target;
+}
+
+const addressNames = namesOf<ClusterAddress>()(["name", "endpoints", "token", "tls"]);
+
 /** Returns the options for each cluster, by name. @throws QuorumQError invalid_argument */
 export function connectionsOf<Options extends { readonly clusters: readonly ClusterAddress[] }>(
   options: Options,
@@ -51,22 +65,8 @@ export function connectionsOf<Options extends { readonly clusters: readonly Clus
   const { clusters, ...shared } = options;
   if ("endpoints" in options && options.endpoints !== undefined)
     throw invalidArgument("clusters: set endpoints or clusters, not both");
-  const byName = new Map<string, Omit<Options, "clusters"> & Omit<ClusterAddress, "name">>();
-  for (const { name, endpoints, token, tls } of clusters.map(withoutNulls)) {
-    if (typeof name !== "string" || name === "")
-      throw invalidArgument("clusters: each cluster needs a name");
-    if (byName.has(name)) throw invalidArgument(`clusters: duplicate name ${name}`);
-    const own = { ...(token !== undefined && { token }), ...(tls !== undefined && { tls }) };
-    byName.set(name, { ...shared, endpoints, ...own });
-  }
-  if (byName.size === 0 || byName.size > constants.clientClusters) {
-    throw invalidArgument(`clusters: must have 1 to ${constants.clientClusters} entries`);
-  }
-  return byName;
-}
-
-/** Creates the error for `endpoints` that belong to more than one cluster. */
-export function mixedClustersError(one: string | undefined, other: string | undefined) {
-  const text = `endpoints: ${one} and ${other} belong to different clusters`;
-  return invalidArgument(`${text}; pass them as "clusters"`);
+  checkList("clusters", clusters);
+  const all = clusters.map((one, i) => checkOptions(one, addressNames, `clusters[${i}]`));
+  checkClusterNames(all.map(({ name }) => name));
+  return new Map(all.map(({ name, ...own }) => [name, { ...shared, ...own }]));
 }

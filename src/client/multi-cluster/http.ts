@@ -1,87 +1,76 @@
-/** A multi-cluster HTTP client: one client per cluster, and a cache of where each task is. */
+/** The HTTP calls of a multi-cluster client, and a cache of where each task is. */
 import { constants } from "../../base/constants/index.ts";
+import { checkList } from "../check-options.ts";
 import { QuorumQError } from "../errors.ts";
-import { createHttpCalls } from "../http/calls.ts";
-import { parseUrls } from "../http/send.ts";
-import type * as Http from "../http/types/client.ts";
+import { Api, callOf, inputOf, OpenCalls } from "../http/api.ts";
+import type { HttpRequester } from "../http/request.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { TaskRecord } from "../http/types/records.ts";
-import type { CreateItem, CreateOptions, ReadOptions } from "../http/types/tasks.ts";
-import type { ClaimOptions, ResultBatchItem, SettleOutcome } from "../http/types/work.ts";
+import type { ReadOptions } from "../http/types/tasks.ts";
+import type { ClaimOptions, SettleItem, SettleResult } from "../http/types/work.ts";
+import { createClusterCalls } from "../namespaces/cluster.ts";
+import { createTaskAccess, type TaskAccess } from "../namespaces/task-access.ts";
+import { claimInputOf, createWorkerCalls, type LeaseCalls } from "../namespaces/workers.ts";
 import { abortableSleep, backoffMs, defaultCallTimeoutMs, isAmbiguous } from "../retry.ts";
-import { type ClientEffects, createClientEffects } from "../system.ts";
-import { connectionsOf } from "./clusters.ts";
-import { homeKeyOf, onlyCreated, placeTasks } from "./placement.ts";
+import type { ClientEffects } from "../system.ts";
 import type { NamedCluster } from "./selection.ts";
 
-export class MultiClusterHttpClient implements Http.HttpClustersClient {
-  readonly clusters: ReadonlyMap<string, Http.HttpClient>;
-  readonly getTaskWorker = this.byTask((http) => http.getTaskWorker);
-  readonly getTaskLog = this.byTask((http) => http.getTaskLog);
-  readonly getResult = this.byTask((http) => http.getResult);
-  readonly cancel = this.byTask((http) => http.cancel);
-  readonly heartbeat = this.byTask((http) => http.heartbeat);
-  readonly abandon = this.byTask((http) => http.abandon);
-  readonly nack = this.byTask((http) => http.nack);
-  readonly complete = this.byTask((http) => http.complete);
-  readonly fail = this.byTask((http) => http.fail);
-  private readonly effects: ClientEffects;
-  private readonly members: readonly HttpMember[];
+/** Sends each call for a task to the cluster that holds it, and claims from all clusters. */
+export class ClusterRouter {
+  readonly members: readonly HttpMember[];
+  readonly calls = new OpenCalls();
+  readonly tasks: TaskAccess = {
+    get: (id, options) => this.getTask(id, options),
+    getByIdempotencyKey: (key, options) =>
+      this.search((tasks, own) => tasks.getByIdempotencyKey(key, own), options),
+    getResult: this.byTask(({ tasks }) => tasks.getResult),
+    getLog: this.byTask(({ tasks }) => tasks.getLog),
+    getWorker: this.byTask(({ tasks }) => tasks.getWorker),
+    cancel: this.byTask(({ tasks }) => tasks.cancel),
+    createLink: this.byTask(({ tasks }) => tasks.createLink),
+    events: (id, options) => this.events(id, options),
+  };
+  readonly workers: LeaseCalls = {
+    claim: async (options) => (await this.claimMany({ ...options, count: 1 }))[0] ?? null,
+    claimMany: (options) => this.claimMany(options),
+    heartbeat: this.byTask(({ workers }) => workers.heartbeat),
+    complete: this.byTask(({ workers }) => workers.complete),
+    fail: this.byTask(({ workers }) => workers.fail),
+    nack: this.byTask(({ workers }) => workers.nack),
+    abandon: this.byTask(({ workers }) => workers.abandon),
+    settleMany: (items, options) => this.settleMany(items, options),
+  };
+  readonly effects: ClientEffects;
   private readonly timeoutMs: number;
   /** The cluster of each task that this client has seen, least recently seen first. */
   private readonly locations = new Map<string, HttpMember>();
-  private rotation: number;
+  private rotation: number | undefined;
 
-  constructor(options: Http.HttpClustersOptions) {
-    this.effects = options.effects ?? createClientEffects();
-    this.timeoutMs = options.timeoutMs ?? defaultCallTimeoutMs;
-    const connections = [...connectionsOf(options)];
-    this.members = connections.map(([name, own]) => new HttpMember(name, own, this.effects));
-    this.clusters = new Map(this.members.map(({ health, http }) => [health.name, http]));
-    this.rotation = Math.floor(this.effects.random.unit() * this.members.length);
+  /** @param clusters - by name, a function that takes the second argument of `HttpRequester` */
+  constructor(
+    clusters: ReadonlyMap<string, (retryMs?: number) => HttpRequester>,
+    effects: ClientEffects,
+    timeoutMs = defaultCallTimeoutMs,
+  ) {
+    this.effects = effects;
+    this.timeoutMs = timeoutMs;
+    this.members = [...clusters].map(([name, create]) => new HttpMember(name, create, this.calls));
   }
 
-  async create(queue: string, payload: unknown, options: CreateOptions = {}) {
-    const { timeoutMs, signal, ...task } = options;
-    const items = [{ ...task, queue, payload }];
-    return onlyCreated(await this.createBatch(items, { timeoutMs, signal })).task;
-  }
-
-  createBatch(items: readonly CreateItem[], { signal, ...options }: CallOptions = {}) {
-    const endMs = this.deadlineOf(options);
-    return placeTasks({
-      members: this.members,
-      clock: this.effects.clock,
-      endMs,
-      items,
-      keyOf: (item) => homeKeyOf(item),
-      choose: async (among) => (await this.available(among, endMs, signal))[0],
-      send: async (member, some, timeoutMs, isKeyed) => {
-        const http = isKeyed ? member.http : member.failFast;
-        const outcomes = await member.track(http.createBatch(some, { timeoutMs, signal }));
-        return outcomes.map((one) =>
-          one.kind === "created" ? { ...one, task: this.remember(member, one.task) } : one,
-        );
-      },
-    });
-  }
-
-  async getTask(id: string, options: ReadOptions = {}) {
+  private async getTask(id: string, options: ReadOptions | undefined) {
     const member = this.locations.get(id);
-    if (member === undefined) return this.search((http, own) => http.getTask(id, own), options);
-    return this.remember(member, await member.http.getTask(id, options));
+    if (member === undefined) return this.search((tasks, own) => tasks.get(id, own), options);
+    return this.remember(member, await member.tasks.get(id, options));
   }
 
-  getTaskByKey(key: string, options: ReadOptions = {}) {
-    return this.search((http, own) => http.getTaskByKey(key, own), options);
-  }
-
-  async claim(options?: ClaimOptions) {
-    return (await this.claimBatch({ ...options, count: 1 }))[0] ?? null;
+  private async *events(id: string, options: CallOptions | undefined) {
+    yield* (await this.locate(id, options)).tasks.events(id, options);
   }
 
   /** Claims from one cluster, chosen in round robin so that all are drained evenly. */
-  async claimBatch(options: ClaimOptions & { readonly count?: number } = {}) {
+  private async claimMany(given: Parameters<LeaseCalls["claimMany"]>[0]) {
+    const { fields, call } = claimInputOf(given);
+    const options = { ...fields, ...call };
     const { waitSeconds = 0, signal } = options;
     const { clock } = this.effects;
     const waitEndMs = clock.monotonicMs() + waitSeconds * 1000;
@@ -104,49 +93,52 @@ export class MultiClusterHttpClient implements Http.HttpClustersClient {
     }
   }
 
-  async resultBatch(items: readonly ResultBatchItem[], options: CallOptions = {}) {
-    const outcomes = new Array<SettleOutcome>(items.length);
-    const byCluster = new Map<Http.HttpClient, number[]>();
+  private async settleMany(items: readonly SettleItem[], given: CallOptions | undefined) {
+    checkList("items", items);
+    const options = callOf(given).call;
+    const outcomes = new Array<SettleResult>(items.length);
+    const byCluster = new Map<HttpMember, number[]>();
     const rejectAll = (indexes: readonly number[]) => (error: unknown) => {
       if (!(error instanceof QuorumQError)) throw error;
       for (const i of indexes)
-        outcomes[i] = { kind: "refused", taskId: items[i]?.taskId ?? "", error };
+        outcomes[i] = { kind: "rejected", taskId: items[i]?.taskId ?? "", error };
     };
     const assign = async (id: string, index: number) => {
-      const http = await this.locate(id, options);
-      byCluster.set(http, [...(byCluster.get(http) ?? []), index]);
+      const member = await this.locate(id, options);
+      byCluster.set(member, [...(byCluster.get(member) ?? []), index]);
     };
-    const settle = async (http: Http.HttpClient, indexes: readonly number[]) => {
-      const some = indexes.map((index) => items[index] as ResultBatchItem);
-      const results = await http.resultBatch(some, options);
-      for (const [i, index] of indexes.entries()) outcomes[index] = results[i] as SettleOutcome;
+    const settle = async ({ workers }: HttpMember, indexes: readonly number[]) => {
+      const some = indexes.map((index) => items[index] as SettleItem);
+      const results = await workers.settleMany(some, options);
+      for (const [i, index] of indexes.entries()) outcomes[index] = results[i] as SettleResult;
     };
     await Promise.all(items.map(({ taskId }, i) => assign(taskId, i).catch(rejectAll([i]))));
-    await Promise.all([...byCluster].map(([http, all]) => settle(http, all).catch(rejectAll(all))));
+    await Promise.all([...byCluster].map(([one, all]) => settle(one, all).catch(rejectAll(all))));
     return outcomes;
   }
 
   /** Wraps a call for one task, so that it goes to the cluster that holds the task. */
   private byTask<Rest extends [options?: CallOptions | undefined], Result>(
-    callOf: (http: Http.HttpClient) => (id: string, ...rest: Rest) => Promise<Result>,
+    select: (member: HttpMember) => (id: string, ...rest: Rest) => Promise<Result>,
   ) {
-    return async (id: string, ...rest: Rest) => callOf(await this.locate(id, rest[0]))(id, ...rest);
+    return async (id: string, ...rest: Rest) => select(await this.locate(id, rest[0]))(id, ...rest);
   }
 
-  private deadlineOf({ timeoutMs = this.timeoutMs }: CallOptions): number {
-    return this.effects.clock.monotonicMs() + timeoutMs;
+  deadlineOf({ timeoutMs }: CallOptions): number {
+    return this.effects.clock.monotonicMs() + (timeoutMs ?? this.timeoutMs);
   }
 
   /**
    * Returns the responsive clusters, rotated by one on each call. Waits while there is none.
    * @throws QuorumQError timeout, or the signal's reason
    */
-  private async available(among: readonly HttpMember[], endMs: number, signal?: AbortSignal) {
+  async available(among: readonly HttpMember[], endMs: number, signal?: AbortSignal) {
     const { clock, timers, random } = this.effects;
     for (let round = 0; among.length > 0; round++) {
       const states = await Promise.all(among.map((member) => member.isUp()));
       const up = among.filter((_, i) => states[i]);
       if (up.length > 0) {
+        this.rotation ??= Math.floor(random.unit() * this.members.length);
         const first = this.rotation++ % up.length;
         return [...up.slice(first), ...up.slice(0, first)];
       }
@@ -163,7 +155,7 @@ export class MultiClusterHttpClient implements Http.HttpClustersClient {
   /** Returns null if the cluster did not respond. */
   private async claimAt(member: HttpMember, options: ClaimOptions) {
     try {
-      const tasks = await member.track(member.failFast.claimBatch(options));
+      const tasks = await member.track(member.claimMany(options));
       return tasks.map((task) => this.remember(member, task));
     } catch (error) {
       if (error instanceof QuorumQError && error.code === "timeout") return null;
@@ -188,26 +180,28 @@ export class MultiClusterHttpClient implements Http.HttpClustersClient {
       const surplus = poll.then((tasks) => (tasks === first ? [] : tasks));
       surplus
         .then((tasks) =>
-          Promise.all(tasks.map(({ id, leaseToken }) => this.abandon(id, { leaseToken }))),
+          Promise.all(tasks.map(({ id, leaseToken }) => this.workers.abandon(id, { leaseToken }))),
         )
         .catch(() => undefined);
     }
     return first;
   }
 
-  private async locate(id: string, { timeoutMs, signal }: CallOptions = {}) {
+  private async locate(id: string, options: CallOptions | undefined) {
+    const { timeoutMs, signal } = options ?? {};
     if (!this.locations.has(id)) await this.getTask(id, { timeoutMs, signal });
-    return (this.locations.get(id) as HttpMember).http;
+    return this.locations.get(id) as HttpMember;
   }
 
   /** Queries all clusters in parallel. @throws QuorumQError not_found if all of them report it */
   private async search(
-    read: (http: Http.HttpClient, options: ReadOptions) => Promise<TaskRecord>,
-    options: ReadOptions,
+    read: (tasks: TaskAccess, options: ReadOptions) => Promise<TaskRecord>,
+    options: ReadOptions | undefined,
   ): Promise<TaskRecord> {
-    const { stop, signal } = stoppable(options);
-    const own = { ...options, signal };
-    const reads = this.members.map(async (one) => this.remember(one, await read(one.http, own)));
+    const { fields, call } = inputOf(options, ["consistency"]);
+    const { stop, signal } = stoppable(call);
+    const own = { ...fields, ...call, signal };
+    const reads = this.members.map(async (one) => this.remember(one, await read(one.tasks, own)));
     try {
       return await Promise.any(reads);
     } catch (thrown) {
@@ -220,7 +214,7 @@ export class MultiClusterHttpClient implements Http.HttpClustersClient {
   }
 
   /** Records a task's cluster, and returns the task with its `cluster` set. */
-  private remember<T extends TaskRecord>(member: HttpMember, task: T): T {
+  remember<T extends TaskRecord>(member: HttpMember, task: T): T {
     this.locations.delete(task.id);
     this.locations.set(task.id, member);
     if (this.locations.size > constants.clientTaskLocations) {
@@ -233,29 +227,37 @@ export class MultiClusterHttpClient implements Http.HttpClustersClient {
 /** Returns a signal that is aborted by either the caller's signal or `stop`. */
 function stoppable({ signal }: CallOptions) {
   const stop = new AbortController();
-  return { stop, signal: AbortSignal.any(signal ? [signal, stop.signal] : [stop.signal]) };
+  const abort = () => stop.abort(signal?.reason);
+  if (signal?.aborted) abort();
+  else signal?.addEventListener("abort", abort);
+  stop.signal.addEventListener("abort", () => signal?.removeEventListener("abort", abort));
+  return { stop, signal: stop.signal };
 }
 
 /** One cluster of a multi-cluster client, and whether it responds. */
-class HttpMember implements NamedCluster {
+export class HttpMember implements NamedCluster {
   readonly health: NamedCluster["health"];
   /** For calls that only this cluster can serve. They are retried until their deadline. */
-  readonly http: Http.HttpClient;
+  readonly api: Api;
+  readonly tasks: TaskAccess;
+  readonly workers: LeaseCalls;
   /** For calls that can fail over. They fail early with `timeout` if they had no effect. */
-  readonly failFast: Http.HttpClient;
+  readonly failFast: Api;
+  readonly claimMany: LeaseCalls["claimMany"];
   private readonly clock: ClientEffects["clock"];
-  private readonly endpoints: readonly string[];
   /** When the cluster was last probed or last finished a call, in monotonic ms. */
   private checkedMs = Number.NEGATIVE_INFINITY;
   private lastCheck: Promise<boolean> = Promise.resolve(true);
   private isDown = false;
 
-  constructor(name: string, options: Http.HttpClientOptions, effects: ClientEffects) {
+  constructor(name: string, create: (retryMs?: number) => HttpRequester, calls: OpenCalls) {
     this.health = { name };
-    this.clock = effects.clock;
-    this.endpoints = parseUrls(options.endpoints);
-    this.http = createHttpCalls({ ...options, effects });
-    this.failFast = createHttpCalls({ ...options, effects }, constants.clientFailoverMs);
+    this.api = new Api(create(), calls);
+    this.failFast = new Api(create(constants.clientFailoverMs), calls);
+    this.clock = this.api.http.clock;
+    this.tasks = createTaskAccess(this.api);
+    this.workers = createWorkerCalls(this.api);
+    this.claimMany = createWorkerCalls(this.failFast).claimMany;
   }
 
   /**
@@ -291,13 +293,14 @@ class HttpMember implements NamedCluster {
   }
 
   private async probe(): Promise<boolean> {
-    const probes = this.endpoints.map(async (endpoint) => {
-      const isReady = await this.http.ready({ endpoint, timeoutMs: constants.clientProbeMs }).then(
+    const { getReadiness } = createClusterCalls(this.failFast);
+    const probes = this.failFast.http.endpoints.map(async (url) => {
+      const isReady = await getReadiness({ url, timeoutMs: constants.clientProbeMs }).then(
         (report) => report.isReady,
         // A proxy may respond in place of the nodes, so any error but "unavailable" counts as up.
         ({ code }) => code !== "timeout" && code !== "draining" && code !== "unknown_outcome",
       );
-      if (!isReady) throw new Error(endpoint);
+      if (!isReady) throw new Error(url);
       return true;
     });
     this.isDown = !(await Promise.any(probes).catch(() => false));

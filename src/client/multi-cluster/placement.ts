@@ -64,7 +64,8 @@ export async function placeTasks<Member extends NamedCluster, Item, Result exten
   const groups = new Map<string, TaskGroup<Member>>();
   for (let index = 0; index < items.length; index++) {
     const key = placement.keyOf(items[index] as Item);
-    const homes = key === undefined ? null : homesOf(members, key);
+    const found = key === undefined ? null : homesOf(members, key);
+    const homes = found instanceof Promise ? await found : found;
     const name = homes === null ? "" : homes.map(({ health }) => health.name).join("\0");
     const group = groups.get(name) ?? { indexes: [], homes };
     group.indexes.push(index);

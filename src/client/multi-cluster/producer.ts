@@ -9,12 +9,10 @@ import type { ConnectionEvents } from "../events.ts";
 import { silentLogger, warnVisibly } from "../logger.ts";
 import type { Enqueued, EnqueueOutcome } from "../producer/create-call.ts";
 import type { EnqueueItem } from "../producer/create-input.ts";
-import { enqueueStream } from "../producer/enqueue-stream.ts";
-import type { EnqueueOptions, Producer, ProducerOptions } from "../producer/options.ts";
-import { StreamProducer } from "../producer/stream-producer.ts";
+import type { EnqueueCallOptions, ProducerDeps, TaskProducer } from "../producer/options.ts";
+import type { StreamProducer } from "../producer/stream-producer.ts";
 import { defaultCallTimeoutMs } from "../retry.ts";
-import { type ClientEffects, createClientEffects } from "../system.ts";
-import { type ClustersOptions, connectionsOf } from "./clusters.ts";
+import type { ClientEffects } from "../system.ts";
 import { homeKeyOf, onlyCreated, placeTasks } from "./placement.ts";
 import { ClusterAvailability, chooseCluster } from "./selection.ts";
 
@@ -23,13 +21,7 @@ interface Member {
   readonly producer: StreamProducer;
 }
 
-/** How the items of one call are keyed and sent to one cluster. */
-interface BatchSender<Item> {
-  keyOf(item: Item): string | undefined;
-  send(to: StreamProducer, items: Item[], timeoutMs: number): Promise<readonly EnqueueOutcome[]>;
-}
-
-export class MultiClusterProducer extends Emitter<ConnectionEvents> implements Producer {
+export class MultiClusterProducer extends Emitter<ConnectionEvents> implements TaskProducer {
   private readonly effects: ClientEffects;
   private readonly members: readonly Member[];
   private readonly timeoutMs: number;
@@ -37,18 +29,14 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements P
   private timer: TimerHandle | null = null;
   private closing: Promise<void> | null = null;
 
-  constructor(connect: ClustersOptions, options: ProducerOptions) {
+  constructor(producers: ReadonlyMap<string, StreamProducer>, deps: ProducerDeps) {
     super();
-    this.effects = connect.effects ?? createClientEffects();
-    this.timeoutMs = options.timeoutMs ?? defaultCallTimeoutMs;
+    this.effects = deps.effects;
+    this.timeoutMs = deps.timeoutMs ?? defaultCallTimeoutMs;
     this.rotation = Math.floor(this.effects.random.unit() * constants.clientClusters);
-    this.members = [...connectionsOf(connect)].map(([name, connection]) => {
-      const own = { ...connection, effects: this.effects };
-      const member = {
-        health: new ClusterAvailability(name),
-        producer: new StreamProducer(own, options),
-      };
-      this.forwardEvents(member, connect.logger === undefined);
+    this.members = [...producers].map(([name, producer]) => {
+      const member = { health: new ClusterAvailability(name), producer };
+      this.forwardEvents(member, deps.logger === undefined);
       return member;
     });
   }
@@ -68,39 +56,43 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements P
     });
   }
 
-  async enqueue(queue: string, payload: unknown, options: EnqueueOptions = {}): Promise<Enqueued> {
-    const { timeoutMs, ...own } = options;
-    const item = { ...own, queue, payload };
-    const callOptions = timeoutMs === undefined ? {} : { timeoutMs };
-    const { kind: _, ...task } = onlyCreated(await this.enqueueBatch([item], callOptions));
-    return task;
-  }
-
-  async enqueueMany(
+  async enqueueAs<Value>(
+    convert: (task: Enqueued) => Value,
     queue: string,
-    payloads: readonly unknown[],
-    options: Omit<EnqueueOptions, "idempotencyKey"> = {},
-  ): Promise<readonly EnqueueOutcome[]> {
-    checkList("payloads", payloads);
-    return this.create(payloads, options.timeoutMs, {
-      keyOf: () => homeKeyOf({ ...options, queue }),
-      send: (to, some, timeoutMs) => to.enqueueMany(queue, some, { ...options, timeoutMs }),
-    });
+    payload: unknown,
+    options: EnqueueCallOptions & { readonly signal?: unknown } = {},
+  ): Promise<Value> {
+    const { timeoutMs, signal: _signal, ...own } = options;
+    const outcomes = await this.enqueueBatch([{ ...own, queue, payload }], { timeoutMs });
+    const { kind: _, ...task } = onlyCreated(outcomes);
+    return convert(task);
   }
 
   async enqueueBatch(
     items: readonly EnqueueItem[],
-    options: { readonly timeoutMs?: number } = {},
+    { timeoutMs }: Pick<EnqueueCallOptions, "timeoutMs"> = {},
   ): Promise<readonly EnqueueOutcome[]> {
     checkList("items", items);
-    return this.create(items, options.timeoutMs, {
+    if (this.closing !== null) throw producerClosed();
+    const { clock } = this.effects;
+    return placeTasks({
+      members: this.members,
+      clock,
+      endMs: clock.monotonicMs() + (timeoutMs ?? this.timeoutMs),
+      items,
       keyOf: (item) => homeKeyOf(item),
-      send: (to, some, timeoutMs) => to.enqueueBatch(some, { timeoutMs }),
+      choose: (among) => chooseCluster(among, this.rotation++, clock.monotonicMs()),
+      send: async (member, some, leftMs) => {
+        const send = () => member.producer.enqueueBatch(some, { timeoutMs: leftMs });
+        const outcomes = await this.track(member, send);
+        const cluster = member.health.name;
+        return outcomes.map((one) => (one.kind === "created" ? { ...one, cluster } : one));
+      },
     });
   }
 
-  enqueueStream(items: Iterable<EnqueueItem> | AsyncIterable<EnqueueItem>, options = {}) {
-    return enqueueStream(this, items, options);
+  async idle(): Promise<void> {
+    await Promise.all(this.members.map(({ producer }) => producer.idle()));
   }
 
   async ready(): Promise<void> {
@@ -116,28 +108,6 @@ export class MultiClusterProducer extends Emitter<ConnectionEvents> implements P
       this.timer?.cancel();
     });
     return this.closing;
-  }
-
-  private async create<Item>(
-    items: readonly Item[],
-    timeoutMs: number | undefined,
-    { keyOf, send }: BatchSender<Item>,
-  ): Promise<readonly EnqueueOutcome[]> {
-    if (this.closing !== null) throw producerClosed();
-    const { clock } = this.effects;
-    return placeTasks({
-      members: this.members,
-      clock,
-      endMs: clock.monotonicMs() + (timeoutMs ?? this.timeoutMs),
-      items,
-      keyOf,
-      choose: (among) => chooseCluster(among, this.rotation++, clock.monotonicMs()),
-      send: async (member, some, leftMs) => {
-        const outcomes = await this.track(member, () => send(member.producer, some, leftMs));
-        const cluster = member.health.name;
-        return outcomes.map((one) => (one.kind === "created" ? { ...one, cluster } : one));
-      },
-    });
   }
 
   /** Runs a call and records whether the cluster responded. */

@@ -3,8 +3,8 @@
  * that leaves calls unanswered is skipped, and after a backoff a single call probes it again. This
  * module is pure: the caller supplies the time.
  */
-import { createHash } from "node:crypto";
 import { constants } from "../../base/constants/index.ts";
+import { sha256Hex } from "../host.ts";
 
 export class ClusterAvailability {
   readonly name: string;
@@ -98,10 +98,12 @@ export function chooseCluster<One extends Choosable>(
 export function homesOf<One extends NamedCluster>(
   all: readonly One[],
   key: string,
-): readonly One[] {
-  const weighed = all.map((one) => {
-    const text = `${one.health.name}\0${key}`;
-    return { one, weight: createHash("sha256").update(text).digest("hex") };
-  });
-  return weighed.sort((a, b) => (a.weight < b.weight ? 1 : -1)).map(({ one }) => one);
+): readonly One[] | Promise<readonly One[]> {
+  const sorted = (weights: readonly string[]) =>
+    all
+      .map((one, i) => ({ one, weight: weights[i] ?? "" }))
+      .sort((a, b) => (a.weight < b.weight ? 1 : -1))
+      .map(({ one }) => one);
+  const weights = all.map((one) => sha256Hex(`${one.health.name}\0${key}`));
+  return weights.every((one) => typeof one === "string") ? sorted(weights) : Promise.all(weights).then(sorted);
 }

@@ -75,18 +75,20 @@ export abstract class CreateCall {
 }
 
 /** A call for a single task, the common case. It needs no outcome object besides the Promise. */
-export class CreateOne extends CreateCall {
+export class CreateOne<Value> extends CreateCall {
   readonly hasOutcomes = false;
-  private readonly resolve: (task: Enqueued) => void;
+  private readonly convert: (task: Enqueued) => Value;
+  private readonly resolve: (value: Value) => void;
 
-  constructor(deadlineMs: number, resolve: (task: Enqueued) => void, reject: Reject) {
+  constructor(deadlineMs: number, convert: (task: Enqueued) => Value, resolve: (value: Value) => void, reject: Reject) {
     super(deadlineMs, reject);
+    this.convert = convert;
     this.resolve = resolve;
   }
 
   created(_index: number, id: string, duplicate: boolean, outcome?: UniqueOutcome): boolean {
     this.isFinished = true;
-    this.resolve(outcome ? { id, duplicate, outcome } : { id, duplicate });
+    this.resolve(this.convert(outcome ? { id, duplicate, outcome } : { id, duplicate }));
     return true;
   }
 

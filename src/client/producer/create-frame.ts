@@ -15,7 +15,7 @@ export type FrameOutcome =
   | {
       /** Every task has its final ack. Unless `acks.areAllOk`, some were rejected. */
       readonly kind: "acked";
-      readonly acks: CreateAckFrame;
+      readonly acks: Pick<CreateAckFrame, "count" | "areAllOk" | "decode">;
       /** The index of the frame's first ack. It is 0 unless the frame was sent within `combine`. */
       readonly first: number;
       /**
@@ -31,6 +31,8 @@ export type FrameOutcome =
 /** Tasks of a frame that share their options. */
 export interface StreamPart extends CreatePart {
   readonly options: EncodedOptions;
+  /** The call that the tasks belong to, with its deadline in monotonic ms. */
+  readonly call?: { readonly deadlineMs: number };
 }
 
 /** A handle to an in-flight frame. */

@@ -1,11 +1,6 @@
 /** Validates and encodes task options and payloads. Rejects values that the server would clamp. */
 
-import { types } from "node:util";
-import {
-  type CreateInput,
-  encodeTaskFields,
-  withUniqueFields,
-} from "../../api/protobuf/client-create-frame.ts";
+import type { CreateInput } from "../../api/protobuf/client-create-frame.ts";
 import { exceedsBytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
@@ -16,10 +11,13 @@ import {
   setFieldsOf,
   type TaskFields,
   type TaskFieldsInput,
+  taskFieldList,
   taskFieldOf,
 } from "../../base/task/fields.ts";
 import { findUniqueFault, pickUniqueFields, type UniqueFields } from "../../base/task/unique.ts";
+import { checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
+import { isDate, isUint8Array, utf8Bytes } from "../host.ts";
 import { rejectDataLoss, toJson } from "../json-loss.ts";
 import type { AnyTasks, QueueOf } from "../task-map.ts";
 
@@ -53,22 +51,50 @@ export type EnqueueItem<Tasks extends object = AnyTasks> = {
 /** A task to enqueue on one specific queue. */
 export interface ItemOf<Queue extends string, Payload> extends TaskOptions {
   readonly queue: Queue;
-  /** See `Producer.enqueue`. */
+  /** A Uint8Array is stored byte for byte; any other value is encoded as JSON. */
   readonly payload: Payload;
 }
+
+const fieldNames = taskFieldList.map(({ name }) => name);
+const originNames = ["schedule", "scheduledAt", "workflowId", "workflowTask"];
+
+/** The names of the options of a task. */
+export const taskOptionNames = namesOf<TaskOptions>()([
+  ...fieldNames, "priority", "maxAttempts", "delaySeconds", "runAt", "idempotencyKey", "uniqueKey",
+  "uniqueFor", "uniqueSeconds", "onDuplicate", "maxDelaySeconds",
+]);
+/** The names in the options of `enqueue`. */
+export const enqueueOptionNames: ReadonlySet<string> = new Set([...taskOptionNames, "timeoutMs", "signal"]);
+/** The names in an item of a batch. */
+export const itemOptionNames: ReadonlySet<string> = new Set([...taskOptionNames, "queue", "payload"]);
+/** The names in a task of a schedule or workflow. */
+export const memberOptionNames: readonly string[] = [
+  ...fieldNames.filter((name) => !originNames.includes(name)), "queue", "payload", "priority", "maxAttempts",
+];
 
 const queueName = /^[A-Za-z0-9._:-]{1,128}$/u;
 
 /** @throws QuorumQError invalid_argument, also for undefined, which plain JavaScript allows */
-export function checkQueueName(name: unknown): void {
+export function checkQueueName(name: unknown, field = "queue"): void {
   if (typeof name === "string" && queueName.test(name)) return;
   throw invalidArgument(
-    `queue: ${typeof name === "string" ? `"${name}"` : typeof name} is not a valid queue name (1 to 128 of A-Za-z0-9._:-)`,
+    `${field}: ${typeof name === "string" ? `"${name}"` : typeof name} is not a valid queue name (1 to 128 of A-Za-z0-9._:-)`,
   );
+}
+
+/** A queue and valid task options, from which each transport encodes its own format. */
+export interface CheckedTask {
+  readonly shared: SharedInput;
+  readonly fields: TaskFields | null;
+  readonly unique: UniqueFields | null;
+  /** The delay of a unique task, which the server times even if it is fractional. */
+  readonly delayMs: number;
 }
 
 /** A queue and task options, validated and encoded for reuse by many tasks. */
 export interface EncodedOptions {
+  readonly task: CheckedTask;
+  /** The task's fields in the format of gRPC. */
   readonly fields: Uint8Array;
   /**
    * Tasks of the same group may share a frame: they have the same queue, priority and settings, or
@@ -91,41 +117,44 @@ export const uniqueGroup = "unique";
  * @param clock - used for delays with fractions of a second
  * @throws QuorumQError invalid_argument
  */
-export function encodeOptions(queue: string, options: TaskOptions, clock: Clock): EncodedOptions {
+export function encodeOptions(
+  queue: string,
+  given: TaskOptions,
+  known: ReadonlySet<string> | undefined,
+  clock: Clock,
+  encode: (task: CheckedTask) => Uint8Array,
+): EncodedOptions {
+  const options = checkOptions(given, known ?? enqueueOptionNames);
   const unique = pickUniqueFields(options);
-  if (unique !== null) return encodeUnique(queue, options, unique, clock);
   const fields = pickTaskFields(options);
+  if (unique !== null) {
+    const task = checkUnique(queue, options, { fields, unique }, clock);
+    // A replacement that is sent again must not replace a later one.
+    const orderKey = unique.onDuplicate === "replace" ? `${queue}\0${unique.uniqueKey}` : "";
+    return { task, fields: encode(task), group: uniqueGroup, key: "", orderKey };
+  }
   const shared = sharedInput(queue, options, fields, clock);
   const isKeyed = shared.idempotencyKey !== undefined;
   const group = isKeyed
     ? keyedGroup
     : `${shared.priority}${queue} ${fields ? serializeRules(fields) : ""}`;
   const key = fields?.fairnessKey ?? "";
-  return {
-    fields: encodeTaskFields(shared, fields),
-    group,
-    key,
-    orderKey: key && `${queue} ${key}`,
-  };
+  const task = { shared, fields, unique, delayMs: 0 };
+  return { task, fields: encode(task), group, key, orderKey: key && `${queue} ${key}` };
 }
 
-function encodeUnique(
+function checkUnique(
   queue: string,
   options: TaskOptions,
-  unique: UniqueFields,
+  { fields, unique }: { readonly fields: TaskFields | null; readonly unique: UniqueFields },
   clock: Clock,
-): EncodedOptions {
+): CheckedTask {
   const { idempotencyKey, runAt, delaySeconds = 0 } = options;
   const fault = findUniqueFault(unique, idempotencyKey !== undefined, runAt !== undefined);
   if (fault !== null) throw invalidArgument(fault.join(": "));
-  // The server times the delay, also a fractional one.
   const whole = delaySeconds > 0 ? { ...options, delaySeconds: Math.ceil(delaySeconds) } : options;
-  const picked = pickTaskFields(options);
-  const shared = encodeTaskFields(sharedInput(queue, whole, picked, clock), picked);
-  const fields = withUniqueFields(shared, unique, Math.ceil(delaySeconds * 1000));
-  // A replacement that is sent again must not replace a later one.
-  const orderKey = unique.onDuplicate === "replace" ? `${queue}\0${unique.uniqueKey}` : "";
-  return { fields, group: uniqueGroup, key: "", orderKey };
+  const shared = sharedInput(queue, whole, fields, clock);
+  return { shared, fields, unique, delayMs: Math.ceil(delaySeconds * 1000) };
 }
 
 /** Serializes the fields that the tasks of a block share; see `rulesIn`. */
@@ -138,7 +167,8 @@ function serializeRules(fields: TaskFields): string {
   return text;
 }
 
-type SharedInput = Omit<CreateInput, "seq" | "payload"> & { readonly priority: number };
+/** The options that are not task fields. */
+export type SharedInput = Omit<CreateInput, "seq" | "payload"> & { readonly priority: number };
 
 function sharedInput(
   queue: string,
@@ -185,7 +215,7 @@ function scheduleOf(
   clock: Clock,
 ): Pick<CreateInput, "runAtMs" | "delaySeconds"> {
   if (runAt !== undefined) {
-    const ms = types.isDate(runAt) ? runAt.getTime() : runAt;
+    const ms = isDate(runAt) ? runAt.getTime() : runAt;
     if (typeof ms !== "number") throw invalidArgument("runAt: must be a Date or ms since 1970");
     rejectUnixSeconds("runAt", runAt);
     if (!(ms >= 0 && ms <= clock.wallMs() + constants.delaySecondsMax * 1000)) {
@@ -216,7 +246,7 @@ export function encodePayload(value: unknown): Uint8Array {
  * @throws QuorumQError invalid_argument if JSON cannot represent the value
  */
 export function encodeValue(value: unknown, checkLost: typeof rejectDataLoss): Uint8Array {
-  return types.isUint8Array(value) ? value : Buffer.from(toJson("the value", value, checkLost));
+  return isUint8Array(value) ? value : utf8Bytes(toJson("the value", value, checkLost));
 }
 
 function isIntegerIn(value: number, min: number, max: number): boolean {

@@ -6,31 +6,42 @@ import { constants } from "../../base/constants/index.ts";
 import { QuorumQError } from "../errors.ts";
 import type { EnqueueOutcome } from "./create-call.ts";
 import type { EnqueueItem } from "./create-input.ts";
-import type { Producer } from "./options.ts";
+import type { EnqueueCallOptions, TaskProducer } from "./options.ts";
 
 /** Errors after which every further call would fail in the same way. */
 const fatal: ReadonlySet<string> = new Set(["closed", "unauthenticated"]);
 
-/** Yields outcomes in the order of the source. See `Producer.enqueueStream`. */
-export async function* enqueueStream(
-  producer: Pick<Producer, "ready" | "enqueueBatch">,
-  source: Iterable<EnqueueItem> | AsyncIterable<EnqueueItem>,
-  options: { readonly timeoutMs?: number },
+/**
+ * Yields outcomes in the order of the source, with at most `constants.clientStreamTasks` in flight.
+ * Leaving the loop early closes the source; tasks in flight are still created.
+ * @param prepare - converts an item of the source; its QuorumQError becomes the item's outcome
+ * @throws errors of the source, or QuorumQError closed or unauthenticated, after yielding the
+ *   outcomes of all items read so far
+ */
+export async function* enqueueStream<Item>(
+  producer: Pick<TaskProducer, "ready" | "enqueueBatch">,
+  source: Iterable<Item> | AsyncIterable<Item>,
+  options: Pick<EnqueueCallOptions, "timeoutMs">,
+  prepare: (item: Item) => EnqueueItem | Promise<EnqueueItem>,
 ): AsyncGenerator<EnqueueOutcome, void, undefined> {
   const iterator = iteratorOf(source);
   const pending: Promise<EnqueueOutcome>[] = [];
   const failures: unknown[] = [];
-  /** Rejects only on a bug. */
-  const create = async (item: EnqueueItem): Promise<EnqueueOutcome> => {
+  const rejected = (error: unknown): EnqueueOutcome => {
+    if (!(error instanceof QuorumQError)) throw error;
+    if (fatal.has(error.code)) failures.push(error);
+    return { kind: "refused", error };
+  };
+  const create = (item: EnqueueItem) =>
+    producer.enqueueBatch([item], options).then(([outcome]) => outcome as EnqueueOutcome, rejected);
+  const submit = async (item: Item): Promise<void> => {
     try {
-      return (await producer.enqueueBatch([item], options))[0] as EnqueueOutcome;
+      pending.push(create(await prepare(item)));
     } catch (error) {
-      if (!(error instanceof QuorumQError)) throw error;
-      if (fatal.has(error.code)) failures.push(error);
-      return { kind: "refused", error };
+      pending.push(Promise.resolve(rejected(error)));
     }
   };
-  let pull: Promise<IteratorResult<EnqueueItem, unknown>> | null = null;
+  let pull: Promise<IteratorResult<Item, unknown>> | null = null;
   let isExhausted = false;
   try {
     while (!isExhausted || pending.length > 0) {
@@ -49,7 +60,7 @@ export async function* enqueueStream(
       try {
         const { done, value } = await pull;
         if (done === true) isExhausted = true;
-        else pending.push(create(value));
+        else await submit(value);
       } catch (error) {
         // Items read before the error still get their outcomes.
         failures.push(error);

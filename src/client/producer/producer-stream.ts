@@ -9,13 +9,13 @@
  * client.
  */
 
-import { type CreateRun, encodeCreateRuns } from "../../api/protobuf/client-create-frame.ts";
+import { type CreateRun, encodeCreateRuns, encodeTaskFields, withUniqueFields } from "../../api/protobuf/client-create-frame.ts";
 import { readProducerEvent } from "../../api/protobuf/client-events.ts";
 import { encodeProducerHello } from "../../api/protobuf/control-messages.ts";
 import type { ProducerHelloAck, WireCluster, WireNode } from "../../api/protobuf/events.ts";
 import { producerService } from "../../api/protobuf/services.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { TimerHandle } from "../../base/effects.ts";
+import type { Clock, TimerHandle } from "../../base/effects.ts";
 import { homeShardOfKey } from "../../base/task/home-shard.ts";
 import {
   type BlockKeySource,
@@ -25,11 +25,11 @@ import {
   taskIdBytes,
   writeTaskId,
 } from "../../base/task/id.ts";
-import { checkTaskOptions, withoutNulls } from "../check-options.ts";
-import { withCurrentTaskNames } from "../deprecated-fields.ts";
+import { withCurrentTaskNames } from "../deprecated/fields.ts";
 import { producerClosed, QuorumQError } from "../errors.ts";
 import {
   type ConnectOptions,
+  checkConnectOptions,
   type ResolvedConnectOptions,
   resolveConnect,
 } from "../grpc/connect.ts";
@@ -37,6 +37,7 @@ import { GrpcSession } from "../grpc/session.ts";
 import { assumedSizeLimits, sizeError, sizeLimitsOf } from "../grpc/size-limits.ts";
 import { createGrpcOpener, type ServerEvent } from "../grpc/stream.ts";
 import { backoffMs } from "../retry.ts";
+import { createClientEffects } from "../system.ts";
 import {
   checkFrameParts,
   type FrameOutcome,
@@ -45,9 +46,10 @@ import {
   type StreamPart,
   uniqueFrameError,
 } from "./create-frame.ts";
-import { type EncodedOptions, encodeOptions, type TaskOptions } from "./create-input.ts";
+import { type CheckedTask, type EncodedOptions, encodeOptions, type TaskOptions } from "./create-input.ts";
 import { RenewedMap } from "./renewed-map.ts";
 import { SharedMessages } from "./shared-messages.ts";
+import type { ProducerStreamEvents, TaskStream } from "./task-stream.ts";
 
 export type { FrameOutcome, SentFrame, StreamPart };
 
@@ -57,58 +59,17 @@ export interface ProducerStreamOptions extends ConnectOptions {
   readonly events?: ProducerStreamEvents | undefined;
 }
 
-/**
- * Callbacks of a producer stream. They run from the event loop, never inside a call to the stream.
- */
-export interface ProducerStreamEvents {
-  /** Called when the first stream opens, and after each reconnect. */
-  opened?(cluster: WireCluster): void;
-  /** Called with the nodes and the shards they lead, after `opened` and whenever they change. */
-  cluster?(nodes: readonly WireNode[]): void;
-  /** Called when the stream is lost. It reconnects automatically. */
-  lost?(error: QuorumQError): void;
-  /**
-   * Called after several seconds without a working connection, with each address and its failure.
-   */
-  waits?(error: QuorumQError): void;
-}
-
-export interface ProducerStream {
-  /** Whether the window has capacity for another frame. */
-  readonly hasRoom: boolean;
+export interface ProducerStream extends TaskStream {
   /** The number of unacknowledged frames. */
   readonly inFlight: number;
-  /** The addresses that are currently failing and their reasons, or "" if there are none. */
-  readonly trouble: string;
-  /**
-   * Validates and encodes options that many tasks share. Encode once and reuse the result.
-   * @throws QuorumQError invalid_argument
-   */
-  encodeOptions(queue: string, options: TaskOptions): EncodedOptions;
-  /**
-   * Sends up to 256 tasks as one frame. Either all have the same queue and priority and no
-   * idempotency key, or each has such a key, or each is unique. The payloads must not be modified
-   * until the ack.
-   * @param done - called once, asynchronously; not called after `forget` or `close`
-   * @throws QuorumQError invalid_argument if the tasks cannot share a frame, payload_too_large,
-   *   overloaded if the window is full, or closed
-   */
-  send(parts: readonly StreamPart[], done: (outcome: FrameOutcome) => void): SentFrame;
+  /** Connects now, and not only for the first frame. */
+  connect(): void;
   /** Like `send`, for 1..256 payloads with the same options. */
   sendBatch(
     options: EncodedOptions,
     payloads: readonly Uint8Array[],
     done: (outcome: FrameOutcome) => void,
   ): SentFrame;
-  /**
-   * Calls `sendFrames`, and lets the frames that it sends share messages if the server supports
-   * that. Such a message takes one slot of the window. Each frame still has its own outcome.
-   */
-  combine(sendFrames: () => void): void;
-  /** Abandons the current stream and resends all frames on a new one. */
-  restart(reason: QuorumQError): void;
-  /** Closes the stream immediately and drops the frames in flight. Resolves when it has closed. */
-  close(): Promise<void>;
 }
 
 /**
@@ -119,8 +80,31 @@ export interface ProducerStream {
  * const options = stream.encodeOptions("mail", { priority: 5 });
  * stream.sendBatch(options, payloads, (outcome) => { if (outcome.kind === "acked") next(); });
  */
-export function createProducerStream(options: ProducerStreamOptions): ProducerStream {
-  return new RawProducerStream(resolveConnect(options), options);
+export function createProducerStream(given: ProducerStreamOptions): ProducerStream {
+  const options = checkConnectOptions(given, "window", "events");
+  return new RawProducerStream(resolveConnect(options), options, false);
+}
+
+/** Creates a stream whose connection and timers do not keep the process alive. */
+export function openBackgroundStream(options: ConnectOptions, events: ProducerStreamEvents): ProducerStream {
+  const { timers, ...others } = options.effects ?? createClientEffects();
+  const after: typeof timers.after = (delayMs, callback) => {
+    const timer = timers.after(delayMs, callback);
+    timer.unref?.();
+    return timer;
+  };
+  const effects = { ...others, timers: { after, soon: (run: () => void) => timers.soon(run) } };
+  return new RawProducerStream(resolveConnect({ ...options, effects }), { events }, true);
+}
+
+/** Validates options and encodes them for gRPC. See `TaskStream.encodeOptions`. */
+export function encodeGrpcOptions(queue: string, options: TaskOptions, known: ReadonlySet<string> | undefined, clock: Clock): EncodedOptions {
+  return encodeOptions(queue, options, known, clock, encodeGrpcFields);
+}
+
+function encodeGrpcFields({ shared, fields, unique, delayMs }: CheckedTask): Uint8Array {
+  const bytes = encodeTaskFields(shared, fields);
+  return unique === null ? bytes : withUniqueFields(bytes, unique, delayMs);
 }
 
 class RawProducerStream implements ProducerStream {
@@ -145,14 +129,14 @@ class RawProducerStream implements ProducerStream {
   private retryTimer: TimerHandle | null = null;
   private isClosed = false;
 
-  constructor(connection: ResolvedConnectOptions, options: ProducerStreamOptions) {
+  constructor(connection: ResolvedConnectOptions, options: Pick<ProducerStreamOptions, "window" | "events">, isBackground: boolean) {
     const { window = constants.clientWindowFrames, events } = options;
     this.connection = connection;
     this.window = Math.min(Math.max(window, 1), 1024);
     this.blockKeys = createBlockKeySource(connection.effects.random);
 
     const hello = (token: string) => encodeProducerHello({ token, followLeader: true });
-    const open = createGrpcOpener(producerService.Stream.path, readProducerEvent, connection.tls);
+    const open = createGrpcOpener(producerService.Stream.path, readProducerEvent, connection.tls, isBackground);
     this.session = new GrpcSession(
       { ...connection, open, hello },
       {
@@ -170,7 +154,10 @@ class RawProducerStream implements ProducerStream {
           events?.lost?.(error);
         },
         waits: (error) => events?.waits?.(error),
-        refused: (error) => this.failAll(error),
+        refused: (error) => {
+          this.failAll(error);
+          events?.rejected?.(error);
+        },
       },
     );
   }
@@ -188,10 +175,13 @@ class RawProducerStream implements ProducerStream {
     return this.session.trouble;
   }
 
-  encodeOptions(queue: string, given: TaskOptions): EncodedOptions {
-    const options = withCurrentTaskNames(withoutNulls(given));
-    checkTaskOptions(options);
-    return encodeOptions(queue, options, this.connection.effects.clock);
+  connect(): void {
+    this.session.connect();
+  }
+
+  encodeOptions(queue: string, given: TaskOptions, known?: ReadonlySet<string>): EncodedOptions {
+    const { clock } = this.connection.effects;
+    return encodeGrpcOptions(queue, withCurrentTaskNames(given), known, clock);
   }
 
   send(parts: readonly StreamPart[], done: (outcome: FrameOutcome) => void): SentFrame {

@@ -1,11 +1,10 @@
 /**
- * The producer behind `createProducer`: a Promise per call on top of the frame-based stream.
+ * The producer for one cluster: a Promise per call on top of a stream of frames.
  *
  * Tasks enqueued in one event-loop iteration, or while the window is full, are batched into the
  * next frame. There is no linger timer.
  */
 
-import type { CreateAckFrame } from "../../api/protobuf/client-ack-frame.ts";
 import type { CreateAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
@@ -15,8 +14,7 @@ import { Emitter } from "../emitter.ts";
 import { describeThrown } from "../error-text.ts";
 import { errorOfAck, invalidArgument, producerClosed, QuorumQError } from "../errors.ts";
 import type { ConnectionEvents } from "../events.ts";
-import { type ConnectOptions, resolveConnect } from "../grpc/connect.ts";
-import { type ClientLogger, warnVisibly } from "../logger.ts";
+import { type ClientLogger, silentLogger, warnVisibly } from "../logger.ts";
 import { asAmbiguous, defaultCallTimeoutMs, errorAfterDoubt } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
 import {
@@ -35,22 +33,23 @@ import {
   type EncodedOptions,
   type EnqueueItem,
   encodePayload,
+  itemOptionNames,
   keyedGroup,
   type TaskOptions,
   uniqueGroup,
 } from "./create-input.ts";
-import { enqueueStream } from "./enqueue-stream.ts";
-import type { EnqueueOptions, Producer, ProducerOptions } from "./options.ts";
-import { createProducerStream, type ProducerStream } from "./producer-stream.ts";
+import type { EnqueueCallOptions, ProducerDeps, TaskProducer } from "./options.ts";
+import type { TaskStream, TaskStreamEvents } from "./task-stream.ts";
+import { ClientTracer } from "../tracing.ts";
 import { type SendSpan, SendSpans } from "./spans.ts";
 
 /** Maximum number of queues whose default options are cached. */
 const plainOptionsMax = 1000;
 
-export class StreamProducer extends Emitter<ConnectionEvents> implements Producer {
+export class StreamProducer extends Emitter<ConnectionEvents> implements TaskProducer {
   private readonly effects: ClientEffects;
   private readonly logger: ClientLogger;
-  private readonly stream: ProducerStream;
+  private readonly stream: TaskStream;
   private readonly timeoutMs: number;
   private readonly spans: SendSpans | null;
   private readonly calls = new PendingCalls();
@@ -60,7 +59,8 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
   private isPumpDue = false;
   /** One timer for all calls, which fires at or before the earliest deadline. */
   private deadline: { readonly atMs: number; readonly timer: TimerHandle } | null = null;
-  private closing: { readonly promise: Promise<void>; readonly idle: () => void } | null = null;
+  private closing: Promise<void> | null = null;
+  private readonly idleWaiters: (() => void)[] = [];
 
   /** Callers of `ready` that wait for capacity. */
   private capacityWaiters: {
@@ -68,68 +68,58 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
     readonly reject: (e: unknown) => void;
   }[] = [];
 
-  constructor(connect: ConnectOptions, options: ProducerOptions) {
+  constructor(deps: ProducerDeps, openStream: (events: TaskStreamEvents) => TaskStream) {
     super();
-    const { effects, logger, tracer } = resolveConnect(connect);
+    const { effects, tracing } = deps;
     this.effects = effects;
-    this.spans = tracer && new SendSpans(tracer, effects.timers);
-    this.logger = logger;
-    this.timeoutMs = options.timeoutMs ?? defaultCallTimeoutMs;
-
-    this.stream = createProducerStream({
-      ...connect,
-      effects,
-      events: {
-        opened: ({ nodeId }) => this.emit("connected", { nodeId }),
-        cluster: (nodes) => this.emit("cluster", { nodes }),
-        lost: (error) => this.emit("disconnected", { error }),
-        waits: (error) => this.reportOutage(error),
-      },
-      window: options.window,
+    this.spans = tracing ? new SendSpans(new ClientTracer(tracing), effects.timers) : null;
+    this.logger = deps.logger ?? silentLogger;
+    this.timeoutMs = deps.timeoutMs ?? defaultCallTimeoutMs;
+    this.stream = openStream({
+      opened: ({ nodeId }) => this.emit("connected", { nodeId }),
+      cluster: (nodes) => this.emit("cluster", { nodes }),
+      lost: (error) => this.emit("disconnected", { error }),
+      waits: (error) => this.reportOutage(error),
+      wake: () => this.calls.size > 0 && this.schedulePump(),
     });
   }
 
-  enqueue(queue: string, payload: unknown, options?: EnqueueOptions): Promise<Enqueued> {
+  enqueueAs<Value>(
+    convert: (task: Enqueued) => Value,
+    queue: string,
+    payload: unknown,
+    options?: EnqueueCallOptions,
+  ): Promise<Value> {
     // Keep allocations low: applications make one such call per task.
     return new Promise((resolve, reject) => {
       const span = this.spans?.join(queue) ?? null;
       const encoded = options || span ? this.encode(queue, options, span) : this.plain(queue);
-      const call = new CreateOne(this.admit(1, options?.timeoutMs), resolve, reject);
+      const call = new CreateOne(this.admit(1, options?.timeoutMs), convert, resolve, reject);
       this.queuePart(new CallPart(call, encoded, [encodePayload(payload)]));
       if (span) this.spans?.track(call, span, 1);
       this.track(call);
     });
   }
 
-  async enqueueMany(
-    queue: string,
-    payloads: readonly unknown[],
-    options: Omit<EnqueueOptions, "idempotencyKey"> = {},
-  ): Promise<readonly EnqueueOutcome[]> {
-    checkList("payloads", payloads);
-    return this.createMany(payloads.length, queue, options.timeoutMs, (call, span) => {
-      const encoded = this.encode(queue, options, span);
-      return [new CallPart(call, encoded, payloads.map(encodePayload))];
-    });
-  }
-
   async enqueueBatch(
     items: readonly EnqueueItem[],
-    options: { readonly timeoutMs?: number } = {},
+    options: Pick<EnqueueCallOptions, "timeoutMs"> = {},
   ): Promise<readonly EnqueueOutcome[]> {
     checkList("items", items);
     const [first] = items;
     const queue = items.every((item) => item.queue === first?.queue) ? (first?.queue ?? "") : "";
-    return this.createMany(items.length, queue, options.timeoutMs, (call, span) =>
-      items.map((item, index) => {
-        const encoded = this.encode(item.queue, item, span);
-        return new CallPart(call, encoded, [encodePayload(item.payload)], index);
-      }),
-    );
-  }
-
-  enqueueStream(items: Iterable<EnqueueItem> | AsyncIterable<EnqueueItem>, options = {}) {
-    return enqueueStream(this, items, options);
+    return this.createMany(items.length, queue, options.timeoutMs, (call, span) => {
+      const parts: CallPart[] = [];
+      // Consecutive tasks with equal options share one part, and one encoding of those options.
+      for (let from = 0, to = 1; from < items.length; from = to++) {
+        const item = items[from] as EnqueueItem;
+        while (to < items.length && haveSameOptions(item, items[to] as EnqueueItem)) to++;
+        const encoded = this.encode(item.queue, item, span, itemOptionNames);
+        const payloads = items.slice(from, to).map(({ payload }) => encodePayload(payload));
+        parts.push(new CallPart(call, encoded, payloads, from));
+      }
+      return parts;
+    });
   }
 
   ready(): Promise<void> {
@@ -140,20 +130,15 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
     });
   }
 
+  idle(): Promise<void> {
+    if (this.calls.size === 0) return Promise.resolve();
+    return new Promise((resolve) => this.idleWaiters.push(resolve));
+  }
+
   close(): Promise<void> {
-    if (this.closing !== null) return this.closing.promise;
     for (const { reject } of this.capacityWaiters.splice(0)) reject(producerClosed());
-    let idle = (): void => undefined;
-    const settled = new Promise<void>((resolve) => {
-      idle = resolve;
-    });
-    const promise = settled.then(async () => {
-      this.deadline?.timer.cancel();
-      await this.stream.close();
-    });
-    this.closing = { promise, idle };
-    if (this.calls.size === 0) idle();
-    return promise;
+    this.closing ??= this.idle().then(() => this.stream.close());
+    return this.closing;
   }
 
   /**
@@ -181,9 +166,10 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
     queue: string,
     options: TaskOptions | undefined,
     span: SendSpan | null,
+    known?: ReadonlySet<string>,
   ): EncodedOptions {
-    if (span === null) return this.stream.encodeOptions(queue, options ?? {});
-    if (options) return this.stream.encodeOptions(queue, span.optionsOf(options));
+    if (span === null) return this.stream.encodeOptions(queue, options ?? {}, known);
+    if (options) return this.stream.encodeOptions(queue, span.optionsOf(options), known);
     span.plain ??= this.stream.encodeOptions(queue, span.fields);
     return span.plain;
   }
@@ -303,7 +289,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
     this.schedulePump();
   }
 
-  private acked(frame: PendingFrame, encoded: CreateAckFrame, first: number): void {
+  private acked(frame: PendingFrame, encoded: { decode(): CreateAcks }, first: number): void {
     let acks: CreateAcks;
     try {
       acks = encoded.decode();
@@ -362,7 +348,11 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
   private forgetCall(call: CreateCall, taskId = ""): void {
     this.calls.delete(call);
     this.spans?.finished(call, taskId);
-    if (this.calls.size === 0) this.closing?.idle();
+    if (this.calls.size > 0) return;
+    // The timer would keep the process alive.
+    this.deadline?.timer.cancel();
+    this.deadline = null;
+    for (const resolve of this.idleWaiters.splice(0)) resolve();
   }
 
   private watchDeadline(atMs: number): void {
@@ -389,13 +379,21 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements Produce
       isStalled ||= call.frames.some(({ sent }) => (sent?.unansweredSinceMs ?? nowMs) < cutoffMs);
       this.failCall(call, timeoutOf(call, this.stream.trouble));
     }
-    if (earliest < Number.POSITIVE_INFINITY) this.watchDeadline(earliest);
+    if (this.calls.size > 0) this.watchDeadline(earliest);
     // A stream without an ack for this long is presumed dead, so its frames are resent on a new
     // one.
     if (isStalled)
       this.stream.restart(new QuorumQError("timeout", "no ack before a call timed out"));
     this.schedulePump();
   }
+}
+
+function haveSameOptions(one: EnqueueItem, other: EnqueueItem): boolean {
+  let name: keyof EnqueueItem;
+  for (name in one) if (name !== "payload" && one[name] !== other[name]) return false;
+  for (name in other) if (!(name in one)) return false;
+  // The properties of a class may not be enumerable.
+  return Object.getPrototypeOf(other) === Object.prototype;
 }
 
 /** Detaches an acknowledged frame from a call. A finished call no longer tracks its frames. */

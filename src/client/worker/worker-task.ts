@@ -7,7 +7,7 @@ import type { Duration } from "../../base/task/duration.ts";
 import type { TaskException } from "../../base/task/exception.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
-import { type DeprecatedTaskFields, withOldTaskFields } from "../deprecated-fields.ts";
+import { type DeprecatedTaskFields, withOldTaskFields } from "../deprecated/fields.ts";
 import { describeThrown } from "../error-text.ts";
 import { FailTask, PostponeTask, QuorumQError, RetryTask, TaskWaits } from "../errors.ts";
 import { warnDataLoss } from "../json-loss.ts";

@@ -1,5 +1,6 @@
 /** The standard health service, grpc.health.v1.Health, for load balancers and Kubernetes. */
 import {
+  Metadata,
   type Server,
   type ServerUnaryCall,
   type ServerWritableStream,
@@ -14,6 +15,7 @@ import {
   sizedTag,
   WireReader,
 } from "../../api/protobuf/wire.ts";
+import { clusterIdHeader } from "../../api/wire-errors.ts";
 import { ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { rawMethod } from "./service-definitions.ts";
 
@@ -43,10 +45,15 @@ export class HealthService {
     this.names = new Set(["", ...services]);
   }
 
-  addTo(server: Server): void {
+  /** @param clusterId - lets clients check a discovered address before they send it a token */
+  addTo(server: Server, clusterId: () => string): void {
     server.addService(methods, {
-      Check: (call: ServerUnaryCall<Buffer, Buffer>, respond: sendUnaryData<Buffer>) =>
-        this.check(call.request, respond),
+      Check: (call: ServerUnaryCall<Buffer, Buffer>, respond: sendUnaryData<Buffer>) => {
+        const headers = new Metadata();
+        headers.set(clusterIdHeader, clusterId());
+        call.sendMetadata(headers);
+        this.check(call.request, respond);
+      },
       List: (_call: ServerUnaryCall<Buffer, Buffer>, respond: sendUnaryData<Buffer>) =>
         respond(null, this.list()),
       Watch: (call: WatchCall) => this.watch(call),

@@ -238,7 +238,7 @@ class StreamServer implements GrpcServer {
           );
         }),
     });
-    this.health.addTo(this.grpcServer);
+    this.health.addTo(this.grpcServer, () => this.deps.node.clusterId());
     addReflection(this.grpcServer);
   }
 

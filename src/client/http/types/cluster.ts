@@ -95,7 +95,7 @@ export interface ShardHealth {
 }
 
 /** A health warning: a problem that does not stop the node from serving. */
-export interface HealthFinding {
+export interface HealthWarningRecord {
   readonly kind: HealthWarningKind;
   /** The affected node, or `tenant/queue`. */
   readonly about: string;
@@ -110,16 +110,16 @@ export interface NodeHealth {
   readonly uptimeSeconds: number;
   readonly shards: readonly ShardHealth[];
   /** The health warnings. Those that name a queue require the role `monitor` or `operator`. */
-  readonly findings: readonly HealthFinding[];
+  readonly warnings: readonly HealthWarningRecord[];
 }
 
 export interface NodeOptions extends CallOptions {
   /**
-   * The base URL of the node to query. It gets the token only if it is one of the client's endpoints
+   * The base URL of the node to query. It gets the token only if it is one of the client's URLs
    * or a member of their cluster; otherwise the report omits the warnings that name queues. Defaults
    * to the node that responded last.
    */
-  readonly endpoint?: string | undefined;
+  readonly url?: string | undefined;
 }
 
 /** The state of a compaction that an operator requested. */
@@ -128,74 +128,4 @@ export interface Compaction {
   readonly isRunning: boolean;
   /** The current size of the stores on disk, in bytes. */
   readonly diskBytes: number;
-}
-
-export interface HttpCluster {
-  /** Returns the Raft groups as seen by the responding node. */
-  raftStatus(options?: CallOptions): Promise<RaftStatus>;
-  clusterNodes(options?: CallOptions): Promise<ClusterNodes>;
-  /**
-   * Returns one node's health report, even if the node cannot serve.
-   * @throws QuorumQError draining if the node is unreachable, or timeout
-   */
-  health(options?: NodeOptions): Promise<NodeHealth>;
-  /**
-   * Returns whether one node can serve and, if not, the reason.
-   * @throws QuorumQError as for `health`
-   */
-  ready(
-    options?: NodeOptions,
-  ): Promise<{ readonly isReady: boolean; readonly reason: string | undefined }>;
-  /**
-   * Adds a running node that is waiting to join. The node is a learner until it has caught up, and
-   * then becomes a voter. Idempotent. Like the other membership changes, the call may take 15 s
-   * longer than its timeout, because the cluster waits that long for a node.
-   * @throws QuorumQError invalid_argument, or overloaded if another membership change is in
-   *   progress
-   */
-  addMember(member: NewMember, options?: CallOptions): Promise<Membership>;
-  /**
-   * Changes the address of a member that has moved, and is running at the new address. It works
-   * without a leader if the member completes a majority. Idempotent.
-   * @param change.raft - the host:port on which it now listens for other nodes
-   * @throws QuorumQError not_found if it is not a member, or invalid_argument if it does not respond
-   *   at that address
-   */
-  updateMember(
-    id: string,
-    change: { readonly raft: string },
-    options?: CallOptions,
-  ): Promise<Membership>;
-  /**
-   * Removes a node from the cluster.
-   * @throws QuorumQError not_found if it is not a member, possibly because an earlier attempt
-   *   removed it
-   */
-  removeMember(id: string, options?: CallOptions): Promise<Membership>;
-  /**
-   * Transfers leadership. The request is not retried, because writes pause during a transfer and a
-   * second request without a target would move leadership again.
-   * @param options.shard - defaults to all shards that the target does not lead
-   * @param options.to - the id of the target node; defaults to any node
-   * @throws QuorumQError invalid_argument if the target is unreachable, or timeout if it did not
-   *   take over
-   */
-  transferLeader(
-    options?: { readonly shard?: number; readonly to?: string } & CallOptions,
-  ): Promise<Membership>;
-  /**
-   * Confirms that the clock is right after it was set back. Schedules run again at the future times
-   * for which they created tasks while it was ahead, and the warning `clock_set_back` ends. Requires
-   * the role operator.
-   * @returns in `rescheduled`, the number of tasks of earlier releases whose `runAt` was corrected
-   */
-  repairClock(options?: CallOptions): Promise<{ readonly rescheduled: number }>;
-  /**
-   * Starts to rewrite the stores without their deleted data, and returns without waiting. Nodes
-   * reclaim most space by themselves. In a Raft cluster the call affects only the responding node's
-   * replicas, so use one client per node. Requires the role operator.
-   */
-  startCompaction(options?: CallOptions): Promise<Compaction>;
-  /** Returns the progress of `startCompaction`. Requires the role operator. */
-  compaction(options?: CallOptions): Promise<Compaction>;
 }

@@ -17,11 +17,17 @@ export interface CallOptions {
 /** Options of a call that returns one page of a list. */
 export interface PageOptions extends CallOptions {
   /** The page size, 1..1000. */
-  readonly limit?: number;
+  readonly limit?: number | undefined;
   /** The cursor from the previous page. Omit it for the first page. */
-  readonly cursor?: string;
+  readonly cursor?: string | undefined;
 }
 
 /** A Date, or Unix time in ms. */
 // biome-ignore lint/style/noRestrictedGlobals: a type of the caller's values, not a clock
 export type TimeInput = Date | number;
+
+/** The ends of a range of time. */
+export interface TimeRange {
+  readonly from: TimeInput;
+  readonly to: TimeInput;
+}

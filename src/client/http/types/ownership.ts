@@ -1,7 +1,5 @@
 /** Types of the HTTP client's calls for ownership groups. */
 
-import type { CallOptions, PageOptions } from "./common.ts";
-
 /** A group as it appears in a list. */
 export interface GroupSummary {
   readonly group: string;
@@ -31,43 +29,5 @@ export interface GroupRecord extends GroupSummary {
   }[];
 }
 
-export interface GroupPage {
-  /** The groups, ordered by name. */
-  readonly groups: readonly GroupSummary[];
-  /** The cursor of the next page, or undefined on the last page. */
-  readonly cursor: string | undefined;
-}
-
 /** An admin action on the resources of a group. */
 export type ResourceAction = "add" | "remove" | "pause" | "resume";
-
-export interface HttpOwners {
-  /**
-   * Returns one page of the tenant's groups.
-   * @param options.limit - the page size, 1..1000; defaults to 1000
-   */
-  listGroups(options?: PageOptions): Promise<GroupPage>;
-  /** Returns one group. @throws QuorumQError not_found if the group is not in use */
-  group(group: string, options?: CallOptions): Promise<GroupRecord>;
-  /**
-   * Adds, removes, pauses or resumes resources of a group. A current owner finishes its work first.
-   * Requires the role `admin`.
-   * @param resources - 1..1000 names
-   * @returns the number of resources that changed
-   */
-  editResources(
-    group: string,
-    action: ResourceAction,
-    resources: readonly string[],
-    options?: CallOptions,
-  ): Promise<number>;
-  /**
-   * Reports that work on these resources has stopped. For members that do not use `createOwner`.
-   */
-  releaseResources(
-    group: string,
-    member: string,
-    resources: readonly { readonly resource: string; readonly token: number }[],
-    options?: CallOptions,
-  ): Promise<void>;
-}

@@ -3,7 +3,7 @@
 import type { TaskFields } from "../../../base/task/fields.ts";
 import type { TaskState } from "../../../base/task/state.ts";
 import type { UniqueOutcome } from "../../../base/task/unique.ts";
-import type { DeprecatedTaskFields } from "../../deprecated-fields.ts";
+import type { TaskException } from "../../../base/task/exception.ts";
 import type { TaskOutcomes } from "../../worker/worker-task.ts";
 
 export type { TaskState };
@@ -11,7 +11,7 @@ export type { TaskState };
 /**
  * The current state of a task. Unset fields are undefined, and all times are in RFC 3339 format.
  */
-export interface TaskRecord extends TaskFields, DeprecatedTaskFields {
+export interface TaskRecord extends TaskFields {
   readonly id: string;
   readonly queue: string;
   /** The payload as a JSON value, or undefined if it is not JSON (see `payloadBase64`). */
@@ -34,16 +34,18 @@ export interface TaskRecord extends TaskFields, DeprecatedTaskFields {
   readonly updatedAt: string;
   /** The most recent error. */
   readonly error: string | undefined;
+  /** The error of the last failed attempt in detail. It is set only when a single task is fetched. */
+  readonly exception?: TaskException;
   /** The name of the limit that holds back a ready task. */
   readonly waitsFor: string | undefined;
   /**
-   * The completed fraction, 0..1, as reported by the worker. Like `attemptList`, it is set only
+   * The completed fraction, 0..1, as reported by the worker. Like `attemptHistory`, it is set only
    * when a single task is fetched.
    */
   readonly progress: number | undefined;
   readonly progressText: string | undefined;
   /** The outcomes of the last 20 attempts. Empty if the first attempt completed the task. */
-  readonly attemptList: readonly AttemptRecord[];
+  readonly attemptHistory: readonly AttemptRecord[];
   /** The name of the cluster that holds the task, if the client uses several. */
   readonly cluster?: string | undefined;
 }
@@ -53,10 +55,16 @@ export interface AttemptRecord {
   readonly number: number;
   readonly workerId: string | undefined;
   readonly startedAt: string;
-  readonly endedAt: string;
+  readonly finishedAt: string;
   readonly outcome: "completed" | "failed" | "nacked" | "lease_expired" | "canceled";
   readonly error: string | undefined;
+  /** The error's class, message, stack and causes, if the worker sent them. */
+  readonly exception?: TaskException;
 }
+
+/** The state and progress of a task, as its event stream reports them. */
+export interface TaskUpdate
+  extends Pick<TaskRecord, "id" | "queue" | "state" | "attempts" | "maxAttempts" | "progress" | "progressText" | "error" | "updatedAt"> {}
 
 /** The log lines that workers wrote for a task. */
 export interface TaskLog {
@@ -85,20 +93,20 @@ export interface ClaimedRecord extends TaskRecord {
    */
   readonly leaseToken: string;
   readonly leaseUntil: string;
-  /** The outcomes of the task's predecessors in its workflow, by step name. */
+  /** The outcomes of the task's predecessors in its workflow, by name. */
   readonly results: TaskOutcomes;
 }
 
 /** The result of a finished task. */
 export interface ResultRecord {
-  readonly status: "COMPLETED" | "FAILED";
+  readonly state: "completed" | "failed" | "dead" | "canceled" | "expired";
   /** The result as a JSON value, or undefined if there is none or it is not JSON. */
   readonly result: unknown;
   /** The result's JSON exactly as the worker sent it. See `TaskRecord.payloadText`. */
   readonly resultText: string | undefined;
   readonly resultBase64: string | undefined;
   readonly error: string | undefined;
-  readonly completedAt: string;
+  readonly finishedAt: string;
 }
 
 /** The worker that holds a task, as seen by the node that it is connected to. */

@@ -9,13 +9,15 @@
 import { constants } from "../../base/constants/index.ts";
 import { QuorumQError } from "../errors.ts";
 import { errorAfterDoubt, isAmbiguous } from "../retry.ts";
-import { decodeResponse, jsonField, requiredArray } from "./decode.ts";
-import { errorOfBody, type HttpRequester } from "./request.ts";
-import type { UniqueOptions, UniqueRecord } from "./types/unique.ts";
+import { decodeResponse, jsonField, requiredArray } from "../http/decode.ts";
+import { errorOfBody, type HttpRequester } from "../http/request.ts";
+import type { CreatedRecord } from "../http/types/records.ts";
+import type { CallOptions } from "../http/types/common.ts";
+import type { TaskOptions } from "../producer/create-input.ts";
 
 interface UniqueCall {
   readonly body: string;
-  resolve(task: UniqueRecord | Promise<UniqueRecord>): void;
+  resolve(task: CreatedRecord | Promise<CreatedRecord>): void;
   reject(error: unknown): void;
 }
 
@@ -38,7 +40,7 @@ export class UniqueCalls {
   }
 
   /** @param body - the task as JSON */
-  send(body: string, options: UniqueOptions): Promise<UniqueRecord> {
+  send(body: string, options: TaskOptions & CallOptions): Promise<CreatedRecord> {
     const { http } = this;
     const { timeoutMs, onDuplicate, uniqueSeconds = 0 } = options;
     const nowMs = http.clock.monotonicMs();
@@ -53,7 +55,7 @@ export class UniqueCalls {
       body.length > constants.clientMergedCallChars ||
       nowMs < this.aloneUntilMs;
     if (isAlone)
-      return http.post("uniqueTask", "/v1/tasks/unique", options, { body, isRepeatable });
+      return http.post("createdTask", "/v1/tasks/unique", options, { body, isRepeatable });
     let group = this.groups.at(-1);
     if (group === undefined) http.effects.timers.soon(() => this.flush());
     if (
@@ -100,7 +102,7 @@ export class UniqueCalls {
     for (const [i, call] of calls.entries()) {
       const task = jsonField(results[i], "task");
       if (task !== undefined) {
-        call.resolve(decodeResponse("uniqueTask", task));
+        call.resolve(decodeResponse("createdTask", task));
         continue;
       }
       const error = errorOfBody(500, results[i]);
@@ -115,7 +117,7 @@ export class UniqueCalls {
   /** @param isInDoubt - whether the batch may have created the task */
   private sendAlone(group: CallGroup, { body, resolve }: UniqueCall, isInDoubt: boolean): void {
     const request = { body, isRepeatable: group.isRepeatable };
-    const sent = this.http.post("uniqueTask", "/v1/tasks/unique", this.timeLeft(group), request);
+    const sent = this.http.post("createdTask", "/v1/tasks/unique", this.timeLeft(group), request);
     resolve(isInDoubt ? sent.catch(throwAfterDoubt) : sent);
   }
 

@@ -1,0 +1,142 @@
+/** The entry point for defining tasks. */
+
+import type { StandardSchemaV1 } from "@standard-schema/spec";
+import { checkOptions, namesOf } from "./check-options.ts";
+import type { HandlerContext } from "./client.ts";
+import { invalidArgument } from "./errors.ts";
+import { checkQueueName, taskOptionNames } from "./producer/create-input.ts";
+import { isTaskDefinition } from "./tasks/definition.ts";
+import type {
+  Dependencies,
+  NewTaskOptions,
+  NoDependencies,
+  ResultsOf,
+  SandboxOptions,
+  TaskDefinition,
+} from "./tasks/definition.ts";
+
+/** The argument of `defineTask`. */
+export interface TaskConfig<Payload, Input, ResultSchema, Returned, After extends Dependencies> {
+  /** The name of the task's queue: 1..128 characters of A-Z a-z 0-9 . _ : - */
+  readonly name: string;
+  /**
+   * The schema of the payload, from any library that implements Standard Schema. Producers pass its
+   * input, which is stored as JSON, and the handler receives its output. Without a schema, the
+   * payload has the type of the handler's first parameter, and is not validated.
+   */
+  readonly payload?: StandardSchemaV1<Input, Payload> | undefined;
+  /**
+   * The schema of the result. The handler returns its input, and `handle.result()` its output.
+   * Without a schema, the result has the handler's return type, and is not validated.
+   */
+  readonly result?: ResultSchema;
+  /** The default options of its tasks, or a function that derives them from the payload. */
+  readonly options?: NewTaskOptions | ((payload: Payload) => NewTaskOptions) | undefined;
+  /**
+   * The tasks of a workflow that must complete first, by their names in that workflow. The handler
+   * receives their results in `context.results`.
+   */
+  readonly after?: After;
+  /** Runs the handler in a worker thread or a child process. By default it runs in the worker. */
+  readonly sandbox?: SandboxOptions | undefined;
+  /**
+   * Processes one task and returns its result. An error fails the attempt; see also `FailTask`,
+   * `RetryTask` and `PostponeTask`. A program that only enqueues needs no handler.
+   */
+  readonly handler?:
+    | ((
+        payload: Payload,
+        context: HandlerContext<ResultsOf<After>>,
+      ) => Returned | PromiseLike<Returned>)
+    | undefined;
+}
+
+/** What a handler may return under a result schema. */
+export type ReturnableBy<Schema> = Schema extends StandardSchemaV1
+  ? StandardSchemaV1.InferInput<Schema>
+  : unknown;
+
+const configNames = namesOf<TaskConfig<unknown, unknown, unknown, unknown, Dependencies>>()([
+  "name",
+  "payload",
+  "result",
+  "options",
+  "after",
+  "sandbox",
+  "handler",
+]);
+const sandboxNames = namesOf<SandboxOptions>()(["kind", "module", "memoryMb"]);
+
+/**
+ * Defines a kind of task once, for producers, workers, schedules and workflows.
+ *
+ * @example
+ * const sendMail = defineTask({
+ *   name: "mail",
+ *   payload: z.object({ to: z.string() }),
+ *   options: { maxAttempts: 5, backoffSeconds: "1m" },
+ *   handler: async ({ to }, { signal }) => ({ messageId: await send(to, { signal }) }),
+ * });
+ * @throws QuorumQError invalid_argument
+ */
+export function defineTask<
+  Payload = unknown,
+  Input = Payload,
+  ResultSchema extends StandardSchemaV1 | undefined = undefined,
+  Returned extends ReturnableBy<ResultSchema> = ReturnableBy<ResultSchema>,
+  After extends Dependencies = NoDependencies,
+>(
+  config: TaskConfig<Payload, Input, ResultSchema, Returned, After>,
+): NoInfer<
+  TaskDefinition<
+    Input,
+    ResultSchema extends StandardSchemaV1 ? StandardSchemaV1.InferOutput<ResultSchema> : Returned,
+    After
+  >
+>;
+export function defineTask(
+  config: TaskConfig<never, unknown, StandardSchemaV1 | undefined, unknown, Dependencies>,
+): TaskDefinition {
+  const { name, options, after = {}, sandbox, handler, ...schemas } = checkOptions(config, configNames);
+  checkQueueName(name, "name");
+  if (typeof options === "object") checkOptions(options, taskOptionNames, "options");
+  else if (options !== undefined && typeof options !== "function") {
+    throw invalidArgument("options: must be an object or a function");
+  }
+  if (handler !== undefined && typeof handler !== "function") {
+    throw invalidArgument("handler: must be a function");
+  }
+  if (Array.isArray(after) || !Object.values(after).every(isTaskDefinition)) {
+    throw invalidArgument("after: must be an object of task definitions, such as { video: cut }");
+  }
+  const definition: TaskDefinition = {
+    name,
+    payload: checkSchema("payload", schemas.payload),
+    result: checkSchema("result", schemas.result),
+    options,
+    after,
+    sandbox: sandbox === undefined ? undefined : checkSandbox(sandbox),
+    handler,
+    with: (payload, own) => ({ definition, payload, options: own }),
+  };
+  return Object.freeze(definition);
+}
+
+function checkSchema(name: string, schema: StandardSchemaV1 | null | undefined) {
+  if (schema === undefined || schema === null) return undefined;
+  if (typeof schema["~standard"]?.validate === "function") return schema;
+  throw invalidArgument(`${name}: must be a Standard Schema, as zod, valibot and ArkType create`);
+}
+
+function checkSandbox(given: SandboxOptions): SandboxOptions {
+  const sandbox = checkOptions(given, sandboxNames, "sandbox");
+  const { kind, module, memoryMb = 1 } = sandbox;
+  if (kind !== "thread" && kind !== "process") {
+    throw invalidArgument('sandbox.kind: must be "thread" or "process"');
+  }
+  if (!module) throw invalidArgument("sandbox.module: missing; pass import.meta.url");
+  if (!(Number.isInteger(memoryMb) && memoryMb > 0)) {
+    throw invalidArgument("sandbox.memoryMb: must be a positive integer");
+  }
+  return sandbox;
+}

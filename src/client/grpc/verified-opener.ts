@@ -1,0 +1,45 @@
+/** Opens streams to discovered addresses only once they are known to lead to the right cluster. */
+
+import { describeThrown } from "../error-text.ts";
+import { QuorumQError } from "../errors.ts";
+import type { OpenStream, StreamOpener } from "./stream.ts";
+
+/** The source of gRPC addresses that the application did not configure. */
+export interface GrpcDiscovery {
+  /** Returns the addresses at which nodes may be listening, as host:port. */
+  addresses(): readonly string[];
+  /** @throws Error with the reason unless the address leads to the client's cluster */
+  verify(endpoint: string): Promise<void>;
+}
+
+export function verifiedOpener(open: StreamOpener, discovery: GrpcDiscovery): StreamOpener {
+  return (endpoint, events) => {
+    let stream: OpenStream | null = null;
+    let isAbandoned = false;
+    /** Only the hello is written before the first response. */
+    const unsent: Buffer[] = [];
+    const start = () => {
+      if (isAbandoned) return;
+      stream = open(endpoint, events);
+      for (const frame of unsent) stream.write(frame);
+    };
+    discovery
+      .verify(endpoint)
+      .then(start)
+      .catch((cause: unknown) => {
+        if (isAbandoned) return;
+        events.ended(new QuorumQError("draining", describeThrown(cause, 0), { cause }));
+      });
+    return {
+      write: (frame) => (stream === null ? void unsent.push(frame) : stream.write(frame)),
+      end() {
+        isAbandoned = true;
+        stream?.end();
+      },
+      destroy() {
+        isAbandoned = true;
+        stream?.destroy();
+      },
+    };
+  };
+}

@@ -1,0 +1,34 @@
+/** What the SDK's portable code needs of Node.js. The web build replaces this file by web/host.ts. */
+
+import { createHash } from "node:crypto";
+import { types, inspect as utilInspect } from "node:util";
+
+export const { isBoxedPrimitive, isDate, isNativeError, isUint8Array } = types;
+
+/** Formats any value on one line. */
+export function inspectValue(value: unknown): string {
+  return utilInspect(value, { breakLength: Number.POSITIVE_INFINITY, depth: 3, maxArrayLength: 20 });
+}
+
+/** Unlike TextEncoder, this allocates short texts from a pool, which is several times as fast. */
+export function utf8Bytes(text: string): Uint8Array {
+  return Buffer.from(text);
+}
+
+/** Returns the SHA-256 of a text in hexadecimal. Web Crypto has only an asynchronous digest. */
+export function sha256Hex(text: string): string | Promise<string> {
+  return createHash("sha256").update(text).digest("hex");
+}
+
+/** Returns an environment variable, or undefined if it is unset or empty. */
+export function environmentValue(name: string): string | undefined {
+  return process.env[name] || undefined;
+}
+
+export function writeErrorLine(text: string): void {
+  process.stderr.write(`${text}\n`);
+}
+
+export function emitWarning(text: string): void {
+  process.emitWarning(text, "QuorumQWarning");
+}

@@ -1,0 +1,124 @@
+/** The calls of `client.tasks` for one existing task. */
+
+import type { Duration } from "../../base/task/duration.ts";
+import { invalidArgument, QuorumQError } from "../errors.ts";
+import { type Api, callOf, inputOf } from "../http/api.ts";
+import { decodeResponse } from "../http/decode.ts";
+import { encodePath, withQuery } from "../http/encode.ts";
+import { followEvents } from "../http/event-stream.ts";
+import type { CallOptions } from "../http/types/common.ts";
+import type * as Records from "../http/types/records.ts";
+import type { ReadOptions } from "../http/types/tasks.ts";
+import { backoffMs } from "../retry.ts";
+
+/** The calls for one task. They fail with `not_found` if it does not exist. */
+export interface TaskAccess {
+  /** Returns a task with its progress and attempt history. */
+  get(id: string, options?: ReadOptions): Promise<Records.TaskRecord>;
+  /** Returns the task that was created with this idempotency key. */
+  getByIdempotencyKey(idempotencyKey: string, options?: ReadOptions): Promise<Records.TaskRecord>;
+  /**
+   * Returns a task and its result, which is null until the task has finished. See also
+   * `TaskHandle.result`.
+   * @param options.waitSeconds - how long to wait for the task to finish, 0..60; defaults to 0
+   */
+  getResult(
+    id: string,
+    options?: ReadOptions & { readonly waitSeconds?: Duration | undefined },
+  ): Promise<{ readonly task: Records.TaskRecord; readonly result: Records.ResultRecord | null }>;
+  /** Returns a task's log. */
+  getLog(id: string, options?: ReadOptions): Promise<Records.TaskLog>;
+  /**
+   * Returns the address and client of the worker that holds a task. Requires the role `admin`.
+   * @returns null if the task is not leased or no node knows its worker
+   */
+  getWorker(id: string, options?: CallOptions): Promise<Records.TaskWorker | null>;
+  /**
+   * Cancels an unfinished task and notifies the worker that holds it, if any.
+   * @throws QuorumQError, such as already_settled or unknown_outcome
+   */
+  cancel(id: string, options?: CallOptions): Promise<Records.TaskRecord>;
+  /**
+   * Creates a link with which a web page can read one task without a token.
+   * @param options.seconds - the link's lifetime; defaults to 600
+   * @param options.scope - `progress` allows only the task's events; defaults to `task`
+   * @returns the value for the query parameter `link`, and its expiry in RFC 3339 format
+   */
+  createLink(
+    id: string,
+    options?: CallOptions & {
+      readonly seconds?: Duration | undefined;
+      readonly scope?: "task" | "progress" | undefined;
+    },
+  ): Promise<{ readonly link: string; readonly expiresAt: string }>;
+  /**
+   * Yields a task's state and progress now and after each change, up to five times a second, and
+   * ends when the task has finished. After a broken connection it continues on any node.
+   * @throws QuorumQError not_found if the task is deleted before it finishes
+   */
+  events(id: string, options?: CallOptions): AsyncIterable<Records.TaskUpdate>;
+}
+
+export function createTaskAccess(api: Api): TaskAccess {
+  const read = (options: ReadOptions | undefined) => inputOf(options, ["consistency"]);
+  return {
+    get: async (id, options) => api.get("task", encodePath`/v1/tasks/${id}`, read(options)),
+    async getByIdempotencyKey(idempotencyKey, options) {
+      const { fields, call } = read(options);
+      const input = { fields: { idempotencyKey, ...fields }, call };
+      return api.get("task", "/v1/tasks/by-idempotency-key", input);
+    },
+    getResult: (id, options) => waitForResult(api, id, options),
+    getLog: async (id, options) =>
+      api.get("taskLog", encodePath`/v1/tasks/${id}/log`, read(options)),
+    getWorker: async (id, options) =>
+      (await api.get("taskWorker", encodePath`/v1/tasks/${id}/worker`, callOf(options))).worker,
+    cancel: async (id, options) =>
+      api.post("task", encodePath`/v1/tasks/${id}/cancel`, callOf(options)),
+    async createLink(id, options) {
+      const input = inputOf(options, ["seconds", "scope"]);
+      return api.post("taskLink", encodePath`/v1/tasks/${id}/link`, input, { changes: false });
+    },
+    async *events(id, options) {
+      const path = encodePath`/v1/tasks/${id}/events`;
+      for await (const { kind, data } of followEvents(api, path, callOf(options))) {
+        if (kind === "gone") throw new QuorumQError("not_found", `the task ${id} was deleted`);
+        if (kind !== "task") continue;
+        const update = decodeResponse("taskUpdate", data);
+        yield update;
+        if (!unfinishedStates.includes(update.state)) return;
+      }
+    },
+  };
+}
+
+const unfinishedStates: readonly Records.TaskState[] = ["delayed", "ready", "leased"];
+
+/** Pause between polls during the last fraction of a second, since the server waits whole ones. */
+const shortPollMs = 100;
+
+async function waitForResult(
+  { http, calls }: Api,
+  id: string,
+  options: Parameters<TaskAccess["getResult"]>[1],
+) {
+  const { fields, call } = inputOf(options, ["consistency", "waitSeconds"]);
+  const { clock, random } = http.effects;
+  let leftMs = (fields.waitSeconds ?? 0) * 1000;
+  if (!(leftMs >= 0)) throw invalidArgument("waitSeconds: must be 0 or more");
+  const endMs = clock.monotonicMs() + leftMs;
+  return calls.wait(call.signal, async (signal) => {
+    // A node that shuts down ends its long polls early, so the rest of the wait goes to another.
+    for (let round = 0; ; round++) {
+      const waitSeconds = Math.floor(leftMs / 1000);
+      const path = withQuery(encodePath`/v1/tasks/${id}/result`, { ...fields, waitSeconds });
+      const serverMs = waitSeconds * 1000;
+      const found = await http.get("taskResult", path, { ...call, signal }, { serverMs });
+      leftMs = endMs - clock.monotonicMs();
+      if (found.result !== null || leftMs <= 0) return found;
+      const pauseMs = leftMs < 1000 ? shortPollMs : backoffMs(round, random);
+      await http.pause(Math.min(pauseMs, leftMs), signal);
+      leftMs = Math.max(0, endMs - clock.monotonicMs());
+    }
+  });
+}

@@ -1,0 +1,109 @@
+/** The handle through which a producer follows one task. */
+
+import type { UniqueOutcome } from "../../base/task/unique.ts";
+import { QuorumQError, TaskFailedError } from "../errors.ts";
+import { callOf } from "../http/api.ts";
+import type { CallOptions } from "../http/types/common.ts";
+import type { TaskRecord, TaskUpdate } from "../http/types/records.ts";
+import type { TaskAccess } from "../namespaces/task-access.ts";
+import type { Enqueued } from "../producer/create-call.ts";
+import type { ClientEffects } from "../system.ts";
+import type { TaskDefinition } from "./definition.ts";
+import { parseWith } from "./validate.ts";
+
+/** A task record whose payload has a known type. */
+export interface TaskRecordOf<Payload> extends TaskRecord {
+  /** The payload as it was enqueued, before any transformation by its schema. */
+  readonly payload: Payload;
+}
+
+/** A task that exists on the server. Only its `id` is needed to get another handle. */
+export interface TaskHandle<Result = unknown, Payload = unknown> {
+  readonly id: string;
+  readonly queue: string;
+  /** True if the task already existed: under its idempotency key, or as the unique key's holder. */
+  readonly duplicate: boolean;
+  /** What `enqueue` did, if it had a `uniqueKey`. */
+  readonly outcome: UniqueOutcome | undefined;
+  /** The name of the cluster that holds the task, if the client enqueued it on one of several. */
+  readonly cluster: string | undefined;
+  /**
+   * Waits until the task has finished, across retries, and returns its result.
+   * @param options.timeoutMs - limits the whole wait; by default there is no limit
+   * @throws TaskFailedError if the task finishes without completing
+   * @throws QuorumQError timeout, not_found once its retention has ended, closed, or
+   *   invalid_argument if the result does not match the schema
+   */
+  result(options?: CallOptions): Promise<Result>;
+  /** Returns the task's current state. @throws QuorumQError, such as not_found */
+  get(options?: CallOptions): Promise<TaskRecordOf<Payload>>;
+  /** Cancels the task. @throws QuorumQError, such as already_settled */
+  cancel(options?: CallOptions): Promise<TaskRecordOf<Payload>>;
+  /** Yields the task's state and progress now and after each change, until it has finished. */
+  events(options?: CallOptions): AsyncIterable<TaskUpdate>;
+}
+
+/** What a handle needs of its client. */
+export interface HandleOwner {
+  readonly tasks: TaskAccess;
+  readonly clock: ClientEffects["clock"];
+}
+
+/** The duration of one long poll, which is below the idle timeout of common proxies. */
+const pollSeconds = 25;
+
+/** One is created for every task, so its methods are on the prototype. */
+export class ClientTaskHandle implements TaskHandle {
+  readonly id: string;
+  readonly queue: string;
+  readonly duplicate: boolean;
+  readonly outcome: UniqueOutcome | undefined;
+  readonly cluster: string | undefined;
+  readonly #owner: HandleOwner;
+  readonly #schema: TaskDefinition["result"];
+
+  constructor(owner: HandleOwner, kind: TaskDefinition | string, task: Enqueued) {
+    this.id = task.id;
+    this.queue = typeof kind === "string" ? kind : kind.name;
+    this.duplicate = task.duplicate;
+    this.outcome = task.outcome;
+    this.cluster = task.cluster;
+    this.#owner = owner;
+    this.#schema = typeof kind === "string" ? undefined : kind.result;
+  }
+
+  async result(options?: CallOptions): Promise<unknown> {
+    const { timeoutMs, signal } = callOf(options).call;
+    const { tasks, clock } = this.#owner;
+    const endMs = clock.monotonicMs() + (timeoutMs ?? Number.POSITIVE_INFINITY);
+    for (;;) {
+      const waitSeconds = Math.min(pollSeconds, Math.max(0, endMs - clock.monotonicMs()) / 1000);
+      const { task, result } = await tasks.getResult(this.id, { waitSeconds, timeoutMs, signal });
+      if (result !== null) {
+        if (task.state !== "completed") throw new TaskFailedError(task, result.result);
+        const { resultBase64: base64 } = result;
+        const value = base64 === undefined ? result.result : decodeBase64(base64);
+        return parseWith(this.#schema, "result", value);
+      }
+      if (waitSeconds < pollSeconds) {
+        throw new QuorumQError("timeout", `the task ${this.id} is still ${task.state}`);
+      }
+    }
+  }
+
+  get(options?: CallOptions) {
+    return this.#owner.tasks.get(this.id, options);
+  }
+
+  cancel(options?: CallOptions) {
+    return this.#owner.tasks.cancel(this.id, options);
+  }
+
+  events(options?: CallOptions) {
+    return this.#owner.tasks.events(this.id, options);
+  }
+}
+
+function decodeBase64(text: string): Uint8Array {
+  return Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
+}

@@ -1,0 +1,92 @@
+/** Turns a definition and a payload into a task that is ready to be sent. */
+
+import { checkOptions } from "../check-options.ts";
+import { invalidArgument, QuorumQError } from "../errors.ts";
+import { utf8Bytes } from "../host.ts";
+import { jsonOfValue } from "../http/encode.ts";
+import type { BoundTask, NewTaskOptions, TaskDefinition, UntypedTask } from "./definition.ts";
+import { isTaskDefinition } from "./definition.ts";
+import { isThenable, parseWith } from "./validate.ts";
+
+/** A validated payload, and the options that result from the definition's and the caller's. */
+export interface PreparedTask {
+  readonly payload: unknown;
+  readonly options: NewTaskOptions | undefined;
+}
+
+/**
+ * Returns a Promise only if the schema is asynchronous.
+ * @throws QuorumQError invalid_argument
+ */
+export function prepareTask(
+  definition: TaskDefinition,
+  given: unknown,
+  own: NewTaskOptions | undefined,
+): PreparedTask | Promise<PreparedTask> {
+  const { payload: schema, options: defaults } = definition;
+  // The handler of a task without a schema need not have a payload.
+  const payload = checkPayload(given === undefined && schema === undefined ? {} : given);
+  const finish = (stored: unknown, parsed: unknown): PreparedTask => {
+    const options = typeof defaults === "function" ? defaults(parsed as never) : defaults;
+    return { payload: stored, options: overriding(options, own) };
+  };
+  if (schema === undefined) return finish(payload, payload);
+  // The schema gets what the worker will get. A Date, for example, has become a string.
+  const json = jsonOfValue("payload", payload);
+  const parsed = parseWith(schema, "payload", JSON.parse(json));
+  if (!isThenable(parsed)) return finish(utf8Bytes(json), parsed);
+  return Promise.resolve(parsed).then((value) => finish(utf8Bytes(json), value));
+}
+
+/** HTTP takes null for a missing payload, and the transports must not differ. */
+export function checkPayload(payload: unknown): unknown {
+  if (payload !== undefined && payload !== null) return payload;
+  const text = "payload: must not be null or undefined; use {} for a task that needs none";
+  throw new QuorumQError("invalid_argument", text, { field: "payload" });
+}
+
+function overriding(defaults: NewTaskOptions | undefined, own: NewTaskOptions | undefined) {
+  if (!defaults || !own) return own ?? defaults;
+  const options: Record<string, unknown> = { ...defaults };
+  for (const name in own) options[name] = own[name as keyof NewTaskOptions] ?? options[name];
+  // `runAt` would take precedence over the caller's delay.
+  if (own.delaySeconds !== undefined && own.runAt === undefined) options["runAt"] = undefined;
+  return options as NewTaskOptions;
+}
+
+/** Returns whether a task was made by `TaskDefinition.with`. @throws QuorumQError invalid_argument */
+export function isBoundTask(task: BoundTask | UntypedTask): task is BoundTask {
+  if (typeof task === "object" && task !== null && !isTaskDefinition(task)) {
+    return "definition" in task;
+  }
+  throw invalidArgument("task: must be definition.with(payload), or { queue, payload }");
+}
+
+/** @throws QuorumQError invalid_argument if the definition's tasks need the results of others */
+export function checkIndependent({ name, after }: TaskDefinition): void {
+  for (const needed in after) {
+    throw invalidArgument(`${name}: runs after ${needed}, so it must be part of a workflow`);
+  }
+}
+
+/**
+ * Prepares a task of a schedule or workflow. These create each task once by themselves, so the
+ * definition's idempotency key is not needed.
+ * @param known - the options that such a task can have
+ * @returns its queue and options, and the payload
+ * @throws QuorumQError invalid_argument
+ */
+export async function prepareMember(
+  task: BoundTask | UntypedTask,
+  known: ReadonlySet<string>,
+  path: string,
+): Promise<{ readonly fields: Record<string, unknown>; readonly payload: unknown }> {
+  if (!isBoundTask(task)) {
+    const { payload, ...fields } = checkOptions(task, known, path);
+    return { fields, payload: checkPayload(payload) };
+  }
+  const { payload, options } = await prepareTask(task.definition, task.payload, task.options);
+  const { idempotencyKey } = task.options ?? {};
+  const own = { ...options, idempotencyKey, queue: task.definition.name };
+  return { fields: checkOptions(own, known, path), payload };
+}

@@ -1,0 +1,25 @@
+/** Replaces ../host.ts in the web build. */
+
+import type * as Host from "../host.ts";
+
+const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
+const encoder = new TextEncoder();
+
+export const isBoxedPrimitive = (value: unknown) => /^(Number|String|Boolean)$/u.test(tagOf(value));
+export const isDate = (value: unknown) => tagOf(value) === "Date";
+export const isNativeError = (value: unknown) => tagOf(value) === "Error";
+export const isUint8Array = (value: unknown) => tagOf(value) === "Uint8Array";
+export const inspectValue: typeof Host.inspectValue = (value) => JSON.stringify(value);
+export const utf8Bytes: typeof Host.utf8Bytes = (text) => encoder.encode(text);
+export const environmentValue: typeof Host.environmentValue = () => undefined;
+// biome-ignore lint/suspicious/noConsole: these runtimes have no other output
+export const writeErrorLine: typeof Host.writeErrorLine = (text) => console.warn(text);
+export const emitWarning = writeErrorLine;
+
+export const sha256Hex: typeof Host.sha256Hex = async (text) => {
+  const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", encoder.encode(text)));
+  return Array.from(digest, (byte) => byte.toString(16).padStart(2, "0")).join("");
+};
+
+/** The build substitutes this for `Buffer.byteLength`. */
+export const utf8Length = (text: string): number => encoder.encode(text).length;
