@@ -7,8 +7,9 @@
  * queue with one key per task is therefore compared with two single-key queues: one filled a task
  * at a time, and one filled in batches.
  */
-import type { createProducerStream } from "../../src/client/producer/producer-stream.ts";
+
 import type { createWorker } from "../../src/client/deprecated/worker.ts";
+import type { createProducerStream } from "../../src/client/producer/producer-stream.ts";
 import { UsageSampler } from "../measure/process-usage.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";

@@ -1,9 +1,9 @@
 /** The context of one command: terminal, output and clients. */
 
+import type { HttpClient } from "../client/deprecated/http-client.ts";
+import { createHttpClient } from "../client/deprecated/http-client.ts";
 import { QuorumQError } from "../client/errors.ts";
 import type { ConnectOptions } from "../client/grpc/connect.ts";
-import { createHttpClient } from "../client/deprecated/http-client.ts";
-import type { HttpClient } from "../client/deprecated/http-client.ts";
 import type { ClusterAddress, ClustersOptions } from "../client/multi-cluster/clusters.ts";
 import { type ClientEffects, createClientEffects } from "../client/system.ts";
 import { type ClientTls, TlsLoader } from "../client/tls.ts";

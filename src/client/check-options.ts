@@ -126,7 +126,8 @@ export function checkOptions<Options extends object>(
       throw optionError(path, name, `unknown option${suggestionFor(name, [...known])}`);
     }
     if (value === null && name !== "payload" && name !== "result") continue;
-    const isDuration = typeof value === "string" && (name.endsWith("Seconds") || name === "seconds");
+    const isDuration =
+      typeof value === "string" && (name.endsWith("Seconds") || name === "seconds");
     options[name] = isDuration ? secondsOfDuration(name, value, path) : value;
   }
   // Methods and getters of a class are not enumerable.

@@ -77,7 +77,17 @@ export interface ClusterSettings extends ClientOptions {
 
 type AllOptions = ClientOptions & Partial<MultiClusterOptions & Pick<ClusterOptions, "url">>;
 
-const names = ["token", "tls", "timeoutMs", "transport", "grpc", "discover", "logger", "tracing", "effects"] as const;
+const names = [
+  "token",
+  "tls",
+  "timeoutMs",
+  "transport",
+  "grpc",
+  "discover",
+  "logger",
+  "tracing",
+  "effects",
+] as const;
 const optionNames = namesOf<ClientOptions>()(names);
 const allNames = namesOf<AllOptions>()([...names, "url", "clusters"]);
 const clusterNames = namesOf<ClusterOptions>()(["name", "url", "token", "tls", "grpc"]);
@@ -95,7 +105,9 @@ export function readClientArguments(first: unknown, second: unknown): readonly C
   if (clusters === undefined) {
     if (url !== undefined && url !== null) return [settingsOf(undefined, url, shared)];
     const fallback = environmentValue("QUORUMQ_URL") ?? "http://localhost:8080";
-    return [settingsOf(undefined, fallback, { token: environmentValue("QUORUMQ_TOKEN"), ...shared })];
+    return [
+      settingsOf(undefined, fallback, { token: environmentValue("QUORUMQ_TOKEN"), ...shared }),
+    ];
   }
   if (url !== undefined || shared.grpc !== undefined) {
     throw invalidArgument("clusters: set url and grpc for each cluster, not beside them");

@@ -5,7 +5,6 @@ import { checkOptions, namesOf } from "./check-options.ts";
 import type { HandlerContext } from "./client.ts";
 import { invalidArgument } from "./errors.ts";
 import { checkQueueName, taskOptionNames } from "./producer/create-input.ts";
-import { isTaskDefinition } from "./tasks/definition.ts";
 import type {
   Dependencies,
   NewTaskOptions,
@@ -14,6 +13,7 @@ import type {
   SandboxOptions,
   TaskDefinition,
 } from "./tasks/definition.ts";
+import { isTaskDefinition } from "./tasks/definition.ts";
 
 /** The argument of `defineTask`. */
 export interface TaskConfig<Payload, Input, ResultSchema, Returned, After extends Dependencies> {
@@ -94,10 +94,16 @@ export function defineTask<
     After
   >
 >;
-export function defineTask(
-  config: TaskConfig<never, unknown, StandardSchemaV1 | undefined, unknown, Dependencies>,
-): TaskDefinition {
-  const { name, options, after = {}, sandbox, handler, ...schemas } = checkOptions(config, configNames);
+export function defineTask(given: object): TaskDefinition {
+  const config = given as TaskConfig<never, unknown, StandardSchemaV1, unknown, Dependencies>;
+  const {
+    name,
+    options,
+    after = {},
+    sandbox,
+    handler,
+    ...schemas
+  } = checkOptions(config, configNames);
   checkQueueName(name, "name");
   if (typeof options === "object") checkOptions(options, taskOptionNames, "options");
   else if (options !== undefined && typeof options !== "function") {

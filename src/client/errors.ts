@@ -1,7 +1,8 @@
 /** The SDK's error class, and the errors that a handler throws to control how its task ends. */
+
+import { type ErrorCode, errorCodes, type LeaderHint } from "../base/errors.ts";
 import type { TaskException } from "../base/task/exception.ts";
 import type { TaskState } from "../base/task/state.ts";
-import { type ErrorCode, errorCodes, type LeaderHint } from "../base/errors.ts";
 
 /**
  * An error that `instanceof` recognizes across copies of this package. A monorepo can easily

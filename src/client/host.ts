@@ -7,7 +7,11 @@ export const { isBoxedPrimitive, isDate, isNativeError, isUint8Array } = types;
 
 /** Formats any value on one line. */
 export function inspectValue(value: unknown): string {
-  return utilInspect(value, { breakLength: Number.POSITIVE_INFINITY, depth: 3, maxArrayLength: 20 });
+  return utilInspect(value, {
+    breakLength: Number.POSITIVE_INFINITY,
+    depth: 3,
+    maxArrayLength: 20,
+  });
 }
 
 /** Unlike TextEncoder, this allocates short texts from a pool, which is several times as fast. */

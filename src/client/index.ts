@@ -16,37 +16,25 @@ export type { CreateAckFrame } from "../api/protobuf/client-ack-frame.ts";
 export type { WireCluster } from "../api/protobuf/events.ts";
 export type { CreateAcks } from "../api/protobuf/received-ack-coder.ts";
 export type { HealthWarningKind } from "../base/health-warning.ts";
-export type { TaskFields } from "../base/task/fields.ts";
-export type { UniqueFields, UniqueOutcome } from "../base/task/unique.ts";
 export type { Duration } from "../base/task/duration.ts";
 export type { ExceptionCause, TaskException } from "../base/task/exception.ts";
+export type { TaskFields } from "../base/task/fields.ts";
 export type { QueueSettings } from "../base/task/queue-settings.ts";
+export type { UniqueFields, UniqueOutcome } from "../base/task/unique.ts";
 export * from "./client.ts";
-export type { ClientOptions, ClusterOptions, MultiClusterOptions, ServerUrl } from "./client-options.ts";
-export { createClient } from "./create-client.ts";
-export * from "./define-task.ts";
-export * from "./deprecated/index.ts";
-export type { Listing, Page } from "./http/listing.ts";
-export * from "./http/types/monitoring.ts";
-export type { ClusterCalls } from "./namespaces/cluster.ts";
-export type { ElectionAdmin } from "./namespaces/elections.ts";
-export type { GroupAdmin, ResourceEdit } from "./namespaces/groups.ts";
-export type { LimitCalls, LimitKeyOptions, LimitOptions } from "./namespaces/limits.ts";
-export type { QueueCalls, QueueOptions, QueueScope } from "./namespaces/queues.ts";
-export type { ScheduleCalls } from "./namespaces/schedules.ts";
-export type { TaskAccess } from "./namespaces/task-access.ts";
-export type { TaskCalls, TaskChangeOptions, TaskListOptions, TaskSearch } from "./namespaces/tasks.ts";
-export type { WebhookCalls } from "./namespaces/webhooks.ts";
-export type { LeaseCalls, WorkerCalls } from "./namespaces/workers.ts";
-export type { RequiredTasks, WorkflowCalls, WorkflowConfig, WorkflowHandle, WorkflowListOptions, WorkflowTasks } from "./namespaces/workflows.ts";
-export type { ProducerStreamEvents } from "./producer/task-stream.ts";
-export type * from "./tasks/definition.ts";
-export type { EnqueueResult, HandleOf, TaskCreation } from "./tasks/enqueue.ts";
-export type { TaskHandle, TaskRecordOf } from "./tasks/handle.ts";
+export type {
+  ClientOptions,
+  ClusterOptions,
+  MultiClusterOptions,
+  ServerUrl,
+} from "./client-options.ts";
 export * from "./coordination/fence.ts";
 export * from "./coordination/leader-elector.ts";
 export type { ElectorLogger, LeaseOptions } from "./coordination/lease-holder.ts";
 export * from "./coordination/owner.ts";
+export { createClient } from "./create-client.ts";
+export * from "./define-task.ts";
+export * from "./deprecated/index.ts";
 export type { Emits, Listener } from "./emitter.ts";
 export {
   type ClientErrorCode,
@@ -60,11 +48,13 @@ export {
 } from "./errors.ts";
 export * from "./events.ts";
 export type { ConnectOptions } from "./grpc/connect.ts";
+export type { Listing, Page } from "./http/listing.ts";
 export * from "./http/types/client.ts";
 export * from "./http/types/cluster.ts";
 export type { CallOptions, PageOptions, TimeInput, TimeRange } from "./http/types/common.ts";
 export * from "./http/types/elections.ts";
 export * from "./http/types/limits.ts";
+export * from "./http/types/monitoring.ts";
 export * from "./http/types/ownership.ts";
 export * from "./http/types/queues.ts";
 export * from "./http/types/records.ts";
@@ -74,10 +64,44 @@ export * from "./http/types/webhooks.ts";
 export * from "./http/types/work.ts";
 export * from "./http/types/workflows.ts";
 export type { ClientLogger, LogLine } from "./logger.ts";
+export type { ClusterCalls } from "./namespaces/cluster.ts";
+export type { ElectionAdmin } from "./namespaces/elections.ts";
+export type { GroupAdmin, ResourceEdit } from "./namespaces/groups.ts";
+export type { LimitCalls, LimitKeyOptions, LimitOptions } from "./namespaces/limits.ts";
+export type { QueueCalls, QueueOptions, QueueScope } from "./namespaces/queues.ts";
+export type { ScheduleCalls } from "./namespaces/schedules.ts";
+export type { TaskAccess } from "./namespaces/task-access.ts";
+export type {
+  TaskCalls,
+  TaskChangeOptions,
+  TaskListOptions,
+  TaskSearch,
+} from "./namespaces/tasks.ts";
+export type { WebhookCalls } from "./namespaces/webhooks.ts";
+export type { LeaseCalls, WorkerCalls } from "./namespaces/workers.ts";
+export type {
+  RequiredTasks,
+  WorkflowCalls,
+  WorkflowConfig,
+  WorkflowHandle,
+  WorkflowListOptions,
+  WorkflowTasks,
+} from "./namespaces/workflows.ts";
 export type { EncodedOptions } from "./producer/create-input.ts";
-export { createProducerStream, type FrameOutcome, type ProducerStream, type ProducerStreamOptions, type SentFrame, type StreamPart } from "./producer/producer-stream.ts";
+export {
+  createProducerStream,
+  type FrameOutcome,
+  type ProducerStream,
+  type ProducerStreamOptions,
+  type SentFrame,
+  type StreamPart,
+} from "./producer/producer-stream.ts";
+export type { ProducerStreamEvents } from "./producer/task-stream.ts";
 export type { ClientEffects } from "./system.ts";
 export * from "./task-map.ts";
+export type * from "./tasks/definition.ts";
+export type { EnqueueResult, HandleOf, TaskCreation } from "./tasks/enqueue.ts";
+export type { TaskHandle, TaskRecordOf } from "./tasks/handle.ts";
 export type { ClientTls, TlsSource } from "./tls.ts";
 export type { TokenSource } from "./token.ts";
 export type {

@@ -33,7 +33,15 @@ export interface ClientTls {
  */
 export type TlsSource = ClientTls | (() => ClientTls | Promise<ClientTls>);
 
-const tlsNames = namesOf<ClientTls>()(["ca", "cert", "key", "caFile", "certFile", "keyFile", "serverName"]);
+const tlsNames = namesOf<ClientTls>()([
+  "ca",
+  "cert",
+  "key",
+  "caFile",
+  "certFile",
+  "keyFile",
+  "serverName",
+]);
 const parts = ["ca", "cert", "key"] as const;
 
 /** How Node and grpc-js report a connection that is closed after the TLS handshake. */

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import {
   type ClaimedRecord,
-  type CreatedRecord,
+  type CreatedTask,
   createHttpClient,
   type HttpClustersClient,
   QuorumQError,
@@ -46,7 +46,7 @@ async function took(work: () => Promise<unknown>): Promise<number> {
 }
 
 test("new tasks are distributed, and each is read, claimed and settled in its own cluster", async () => {
-  const made: CreatedRecord[] = [];
+  const made: CreatedTask[] = [];
   for (let n = 0; n < 6; n++) made.push(await http.create("mail", { n }));
   for (const [name, cluster] of http.clusters) {
     const own = made.filter((task) => task.cluster === name);
@@ -55,7 +55,7 @@ test("new tasks are distributed, and each is read, claimed and settled in its ow
   }
   // Another client does not know where they are.
   const other = connect();
-  const [first] = made as [CreatedRecord];
+  const [first] = made as [CreatedTask];
   assert.equal((await other.getTask(first.id)).cluster, first.cluster);
   const missing = "01890a5d-ac96-774b-bcce-b302099a8057";
   await assert.rejects(other.getTask(missing), { code: "not_found" });

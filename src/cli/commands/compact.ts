@@ -1,6 +1,7 @@
 /** `quorumq compact`: frees the disk space of deleted data. */
-import { createHttpClient } from "../../client/deprecated/http-client.ts";
+
 import type { HttpClient } from "../../client/deprecated/http-client.ts";
+import { createHttpClient } from "../../client/deprecated/http-client.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 

@@ -1,8 +1,8 @@
 /** `quorumq drain`: closes queues to new tasks and shows the remaining work. */
 import type { HttpClient } from "../../client/deprecated/http-client.ts";
-import type { QueueRecord } from "../../client/http/types/queues.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseQueue, parseSeconds } from "../flags.ts";
+import type { QueueRecord } from "../old-records.ts";
 import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
 import { queueColumns, queueRow } from "./queue.ts";

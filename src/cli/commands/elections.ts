@@ -1,9 +1,9 @@
 /** `quorumq elections`: lists elections, deposes holders and redrives notifications. */
 
-import { iteratePages } from "../../client/http/request.ts";
-import type { ElectionRecord } from "../../client/http/types/elections.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseQueue } from "../flags.ts";
+import type { ElectionRecord } from "../old-records.ts";
+import { iteratePages } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 

@@ -3,9 +3,12 @@
  * the outcomes. Transient errors such as a failover or an overloaded server are retried.
  */
 import { constants } from "../../base/constants/index.ts";
+import type {
+  EnqueueOptions,
+  ProducerOutcome as EnqueueOutcome,
+  Producer,
+} from "../../client/deprecated/producer.ts";
 import { type ClientErrorCode, QuorumQError } from "../../client/errors.ts";
-import type { EnqueueOutcome } from "../../client/producer/create-call.ts";
-import type { EnqueueOptions, Producer } from "../../client/deprecated/producer.ts";
 import { CliError, dataError } from "../exit-codes.ts";
 import { jsonBytes } from "../inputs.ts";
 import type { CliSession } from "../session.ts";

@@ -1,9 +1,9 @@
 /** `quorumq groups`: shows ownership groups and edits their resources. */
 
-import { iteratePages } from "../../client/http/request.ts";
 import type { GroupRecord, ResourceAction } from "../../client/http/types/ownership.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseQueue } from "../flags.ts";
+import { iteratePages } from "../old-records.ts";
 import type { CliSession } from "../session.ts";
 
 export async function runGroups(session: CliSession): Promise<number> {

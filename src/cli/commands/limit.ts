@@ -8,9 +8,9 @@ import {
   limitRanges,
   validateLimitRule,
 } from "../../base/limit-rules.ts";
-import type { LimitKeyRecord, LimitRecord } from "../../client/http/types/limits.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount, parseSeconds } from "../flags.ts";
+import type { LimitKeyRecord, LimitRecord } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 

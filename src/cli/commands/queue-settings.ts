@@ -7,9 +7,9 @@ import {
   type QueueSettings,
 } from "../../base/task/queue-settings.ts";
 import type { FinalState } from "../../base/webhooks.ts";
-import type { QueueSettingsRecord } from "../../client/http/types/queues.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseCount, parseQueue, parseSeconds } from "../flags.ts";
+import type { QueueSettingsRecord } from "../old-records.ts";
 import type { CliSession } from "../session.ts";
 import { taskFieldsOf } from "../task-options.ts";
 

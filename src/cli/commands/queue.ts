@@ -1,9 +1,9 @@
 /** `quorumq queue`: inspects and manages queues. */
 import { formatAge } from "../../base/age.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { QueueRecord, RerunResult } from "../../client/http/types/queues.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount, parseQueue, parseSeconds } from "../flags.ts";
+import type { QueueRecord, RerunResult } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";

@@ -4,9 +4,9 @@
  * the task will run.
  */
 import type { TaskState } from "../../base/task/state.ts";
-import { QuorumQError } from "../../client/errors.ts";
 import type { HttpClient } from "../../client/deprecated/http-client.ts";
-import type { TaskRecord } from "../../client/http/types/records.ts";
+import { QuorumQError } from "../../client/errors.ts";
+import type { TaskRecord } from "../old-records.ts";
 
 /** States from which `redrive` makes a task ready again. */
 const redrivable = ["dead", "failed", "canceled"] as const;

@@ -1,15 +1,14 @@
 /** `quorumq schedule`: manages schedules. */
 import { constants } from "../../base/constants/index.ts";
 import type {
-  RequestedRunRecord,
   ScheduleOptions,
-  ScheduleRecord,
   ScheduleRule,
   ScheduleRunRecord,
 } from "../../client/http/types/schedules.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";
 import { jsonBytes } from "../inputs.ts";
+import type { RequestedRunRecord, ScheduleRecord } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 
@@ -177,7 +176,7 @@ function show({ output }: CliSession, schedule: ScheduleRecord): void {
   ]);
 }
 
-function runLine({ scheduledAt, taskId, asked }: ScheduleRunRecord): string {
+function runLine({ scheduledAt, taskId, manual: asked }: ScheduleRunRecord): string {
   return `${scheduledAt}  ${taskId}${asked ? "  manual" : ""}`;
 }
 

@@ -7,8 +7,8 @@ import {
   leaderViews,
   type NodeView,
 } from "../../base/cluster-problems.ts";
-import { createHttpClient } from "../../client/deprecated/http-client.ts";
 import type { HttpClient } from "../../client/deprecated/http-client.ts";
+import { createHttpClient } from "../../client/deprecated/http-client.ts";
 import type { ClusterNode, RaftGroup, RaftStatus } from "../../client/http/types/cluster.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Cell } from "../output.ts";

@@ -2,11 +2,12 @@
 
 import { taskFieldList } from "../../base/task/fields.ts";
 import { type TaskState, taskStates } from "../../base/task/state.ts";
-import { compactJson } from "../../client/http/json-source.ts";
 import type { HttpClient } from "../../client/deprecated/http-client.ts";
-import type { TaskRecord, TaskWorker } from "../../client/http/types/records.ts";
+import { compactJson } from "../../client/http/json-source.ts";
+import type { TaskWorker } from "../../client/http/types/records.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";
+import type { TaskRecord } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";

@@ -1,14 +1,14 @@
 /** Samples the data that `top` shows: nodes, their metrics, and queues. */
 
 import { TopQueues } from "../../base/top-queues.ts";
+import type { HttpClient } from "../../client/deprecated/http-client.ts";
 import { QuorumQError } from "../../client/errors.ts";
 import { fetchText } from "../../client/http/direct-fetch.ts";
-import type { HttpClient } from "../../client/deprecated/http-client.ts";
 import type { ClusterNode } from "../../client/http/types/cluster.ts";
-import type { QueueRecord } from "../../client/http/types/queues.ts";
 import type { ClientTls } from "../../client/tls.ts";
 import { tokenText } from "../connection.ts";
 import { Exposition, quantileBetween } from "../exposition.ts";
+import type { QueueRecord } from "../old-records.ts";
 import type { CliSession } from "../session.ts";
 
 /** A node's load between two samples. Unknown values are NaN, which is `null` in JSON. */

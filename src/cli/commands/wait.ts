@@ -1,9 +1,9 @@
 /** Waits for a task to finish, for `enqueue --wait` and `task result`. */
 
-import { compactJson } from "../../client/http/json-source.ts";
 import type { HttpClient } from "../../client/deprecated/http-client.ts";
-import type { ResultRecord, TaskRecord } from "../../client/http/types/records.ts";
+import { compactJson } from "../../client/http/json-source.ts";
 import { cliExitCodes } from "../exit-codes.ts";
+import type { ResultRecord, TaskRecord } from "../old-records.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
 

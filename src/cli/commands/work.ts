@@ -9,9 +9,9 @@
  */
 import { once, setMaxListeners } from "node:events";
 import { constants } from "../../base/constants/index.ts";
+import { createWorker } from "../../client/deprecated/worker.ts";
 import { FailTask, PostponeTask, type QuorumQError } from "../../client/errors.ts";
 import type { Worker } from "../../client/worker/options.ts";
-import { createWorker } from "../../client/deprecated/worker.ts";
 import type { TaskContext, WorkerTask } from "../../client/worker/worker-task.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount, parseQueue, parseSeconds } from "../flags.ts";

@@ -1,13 +1,10 @@
 /** `quorumq workflow`: manages workflows. */
 import { constants } from "../../base/constants/index.ts";
-import type {
-  WorkflowItem,
-  WorkflowRecord,
-  WorkflowSummary,
-} from "../../client/http/types/workflows.ts";
+import type { WorkflowItem } from "../../client/deprecated/http-types.ts";
 import { cliExitCodes, dataError } from "../exit-codes.ts";
 import { parseSeconds } from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
+import type { WorkflowRecord, WorkflowSummary } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 

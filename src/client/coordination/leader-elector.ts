@@ -3,17 +3,16 @@
 import { constants } from "../../base/constants/index.ts";
 import { checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
-import { createElectionAdmin } from "../namespaces/elections.ts";
 import { decodeResponse } from "../http/decode.ts";
 import type { HandledNotification } from "../http/types/elections.ts";
-import { createClientEffects } from "../system.ts";
+import { createElectionAdmin } from "../namespaces/elections.ts";
 import {
   apiOf,
-  leaseOptionNames,
   checkLeaseOptions,
   LeaseHolder,
   type LeaseOptions,
   leaseNamePattern,
+  leaseOptionNames,
   Restartable,
 } from "./lease-holder.ts";
 import type { LeaseRoutes } from "./lease-session.ts";
@@ -89,7 +88,13 @@ export interface LeaderElector {
   leftMs(): number;
 }
 
-const optionNames = namesOf<LeaderElectorOptions>()([...leaseOptionNames, "lock", "channels", "onLeadershipChange", "value"]);
+const optionNames = namesOf<LeaderElectorOptions>()([
+  ...leaseOptionNames,
+  "lock",
+  "channels",
+  "onLeadershipChange",
+  "value",
+]);
 
 const channelNames = namesOf<NotificationChannel>()(["channel", "onNotification"]);
 
@@ -302,7 +307,9 @@ class Candidacy extends LeaseHolder {
         log.warn({ err: error, ...subject, channel }, message);
       },
       settle: async (items: readonly HandledNotification[]) => {
-        await elections.settleNotifications(subject.election, token, items, { timeoutMs: this.leaseMs });
+        await elections.settleNotifications(subject.election, token, items, {
+          timeoutMs: this.leaseMs,
+        });
         if (this.isFull && this.inbox?.hasCapacity) this.session.restartWatch();
       },
     });

@@ -4,9 +4,9 @@ import { hostname } from "node:os";
 import { constants } from "../../base/constants/index.ts";
 import type { Duration } from "../../base/task/duration.ts";
 import { secondsOfDuration } from "../check-options.ts";
+import { invalidArgument, type QuorumQError } from "../errors.ts";
 import { Api } from "../http/api.ts";
 import { HttpRequester } from "../http/request.ts";
-import { invalidArgument, type QuorumQError } from "../errors.ts";
 import type { HttpClientOptions } from "../http/types/client.ts";
 import { type ClientLogger, silentLogger } from "../logger.ts";
 import { isPermanent } from "../retry.ts";
@@ -35,7 +35,16 @@ export interface LeaseOptions extends Omit<HttpClientOptions, "timeoutMs"> {
   readonly log?: ElectorLogger | undefined;
 }
 
-export const leaseOptionNames = ["endpoints", "token", "tls", "effects", "discover", "ttlSeconds", "name", "log"] as const;
+export const leaseOptionNames = [
+  "endpoints",
+  "token",
+  "tls",
+  "effects",
+  "discover",
+  "ttlSeconds",
+  "name",
+  "log",
+] as const;
 
 /** Returns the means to make the calls that are not part of the lease session. */
 export function apiOf({ endpoints, token, tls, effects, discover }: LeaseOptions): Api {
@@ -95,7 +104,14 @@ export abstract class LeaseHolder implements SessionLease {
     this.started = new Promise((resolve) => {
       this.resolveStarted = resolve;
     });
-    const session = { effects, endpoints, token, tls: options.tls, discover: options.discover, routes };
+    const session = {
+      effects,
+      endpoints,
+      token,
+      tls: options.tls,
+      discover: options.discover,
+      routes,
+    };
     // A holder with injected effects does not share its session.
     this.session = options.effects ? new LeaseSession(session) : sharedSession(session);
   }

@@ -315,7 +315,13 @@ const sessions = new Map<string, LeaseSession[]>();
 export function sharedSession(options: LeaseSessionOptions): LeaseSession {
   const { endpoints, token, tls, routes } = options;
   const tlsKey = typeof tls === "function" ? keyOfSource(tls) : tls;
-  const key = JSON.stringify([endpoints, keyOfSource(token), tlsKey, options.discover, routes.renew]);
+  const key = JSON.stringify([
+    endpoints,
+    keyOfSource(token),
+    tlsKey,
+    options.discover,
+    routes.renew,
+  ]);
   const open = (sessions.get(key) ?? []).filter(({ size }) => size > 0);
   const found = open.find(({ size }) => size < constants.electionItems);
   if (found) return found;

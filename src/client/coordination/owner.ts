@@ -8,11 +8,11 @@ import { createGroupAdmin, type GroupAdmin } from "../namespaces/groups.ts";
 import { abortableSleep, backoffMs } from "../retry.ts";
 import {
   apiOf,
-  leaseOptionNames,
   checkLeaseOptions,
   LeaseHolder,
   type LeaseOptions,
   leaseNamePattern,
+  leaseOptionNames,
   Restartable,
 } from "./lease-holder.ts";
 import type { LeaseRoutes, LeaseSession } from "./lease-session.ts";
@@ -64,7 +64,16 @@ export interface Owner {
   owned(): readonly string[];
 }
 
-const optionNames = namesOf<OwnerOptions>()([...leaseOptionNames, "group", "resources", "onAcquire", "onRelease", "weight", "cap", "standby"]);
+const optionNames = namesOf<OwnerOptions>()([
+  ...leaseOptionNames,
+  "group",
+  "resources",
+  "onAcquire",
+  "onRelease",
+  "weight",
+  "cap",
+  "standby",
+]);
 
 const routes: LeaseRoutes = {
   list: "members",
@@ -161,7 +170,7 @@ class GroupMembership extends LeaseHolder {
 
   constructor(options: OwnerOptions) {
     super(options, routes);
-    const { endpoints, token, tls, group } = options;
+    const { group } = options;
     this.options = options;
     this.subject = { group };
     this.groups = createGroupAdmin(apiOf(options));

@@ -16,12 +16,20 @@ import { createElectionAdmin } from "../namespaces/elections.ts";
 import { createGroupAdmin } from "../namespaces/groups.ts";
 import { createLimitCalls, type LimitCalls } from "../namespaces/limits.ts";
 import { createQueueCalls } from "../namespaces/queues.ts";
-import { createScheduleCalls, type ScheduleCalls, scheduleOptionNames } from "../namespaces/schedules.ts";
+import {
+  createScheduleCalls,
+  type ScheduleCalls,
+  scheduleOptionNames,
+} from "../namespaces/schedules.ts";
 import { createTaskAccess } from "../namespaces/task-access.ts";
 import { createTaskSearch } from "../namespaces/tasks.ts";
 import { createWebhookCalls } from "../namespaces/webhooks.ts";
 import { createWorkerCalls } from "../namespaces/workers.ts";
-import { createWorkflowCalls, createWorkflowRecord, type WorkflowTasks } from "../namespaces/workflows.ts";
+import {
+  createWorkflowCalls,
+  createWorkflowRecord,
+  type WorkflowTasks,
+} from "../namespaces/workflows.ts";
 import { memberOptionNames } from "../producer/create-input.ts";
 import type { AnyTasks } from "../task-map.ts";
 import type { TaskOutcomes } from "../worker/worker-task.ts";
@@ -34,11 +42,12 @@ type Names = Readonly<Record<string, string>>;
 type NoNames = Record<never, never>;
 
 /** Returns the old pair of calls for a list: one for a page, and one for all items. */
-function oldList<const Key extends string, Args extends unknown[], Item, const More extends Names = NoNames>(
-  key: Key,
-  list: (...args: Args) => Listing<Item>,
-  more?: More,
-) {
+function oldList<
+  const Key extends string,
+  Args extends unknown[],
+  Item,
+  const More extends Names = NoNames,
+>(key: Key, list: (...args: Args) => Listing<Item>, more?: More) {
   type OldPage = Readonly<Record<Key, readonly OldRecord<Item, More>[]>> & {
     readonly cursor: string | undefined;
   };
@@ -67,14 +76,25 @@ export function oldQueueCalls(api: Api) {
   const search = createTaskSearch(api);
   const [listTasks, allTasks] = oldList("tasks", search.list);
   const [listQueues, allQueues] = oldList("queues", queues.list);
-  const [listBlockedKeys, allBlockedKeys] = oldList("keys", queues.listBlockedKeys, { fairnessKey: "key" });
-  const current = (settings: OldSettings) => withCurrentNames(settings, { webhookEnds: "webhookStates" });
+  const [listBlockedKeys, allBlockedKeys] = oldList("keys", queues.listBlockedKeys, {
+    fairnessKey: "key",
+  });
+  const current = (settings: OldSettings) =>
+    withCurrentNames(settings, { webhookEnds: "webhookStates" });
   const set = (queue: string, settings: OldSettings, options?: CallOptions) =>
     queues.set(queue, current(settings), options);
-  const update = (queue: string, change: (now: OldSettings) => OldSettings, options?: CallOptions) =>
-    queues.update(queue, (now) => current(change(toOld(now, settingNames))), options);
+  const update = (
+    queue: string,
+    change: (now: OldSettings) => OldSettings,
+    options?: CallOptions,
+  ) => queues.update(queue, (now) => current(change(toOld(now, settingNames))), options);
   return {
-    listTasks, allTasks, listQueues, allQueues, listBlockedKeys, allBlockedKeys,
+    listTasks,
+    allTasks,
+    listQueues,
+    allQueues,
+    listBlockedKeys,
+    allBlockedKeys,
     cleanup: search.cleanup,
     queue: returningOld(queues.get),
     skipBlockingTask: queues.skip,
@@ -96,7 +116,15 @@ export function oldQueueCalls(api: Api) {
 
 /** Programs may edit a record and send it back, so these fields are dropped. */
 const readOnlyScheduleFields = [
-  "name", "queue", "payload", "state", "blockedReason", "nextAt", "runsMade", "waitingRuns", "lastRuns",
+  "name",
+  "queue",
+  "payload",
+  "state",
+  "blockedReason",
+  "nextAt",
+  "runsMade",
+  "waitingRuns",
+  "lastRuns",
 ];
 
 export function oldScheduleCalls(api: Api) {
@@ -104,7 +132,12 @@ export function oldScheduleCalls(api: Api) {
   const [listSchedules, allSchedules] = oldList("schedules", schedules.list);
   type PreviewOptions = Omit<Parameters<ScheduleCalls["preview"]>[0], keyof Schedules.ScheduleRule>;
   return {
-    async setSchedule(name: string, queue: string, payload: unknown, given: Schedules.ScheduleOptions & OldTaskOptions) {
+    async setSchedule(
+      name: string,
+      queue: string,
+      payload: unknown,
+      given: Schedules.ScheduleOptions & OldTaskOptions,
+    ) {
       const all = Object.entries(withCurrentTaskNames(given ?? {}));
       const own = all.filter(([field]) => !readOnlyScheduleFields.includes(field));
       const [task, rule] = [true, false].map((isOfTask) =>
@@ -122,12 +155,20 @@ export function oldScheduleCalls(api: Api) {
     pauseSchedule: returningOld(schedules.pause),
     resumeSchedule: returningOld(schedules.resume),
     deleteSchedule: schedules.delete,
-    backfillSchedule: async (name: string, range: TimeRange, options?: Schedules.RequestRunOptions) =>
-      toOld(await schedules.backfill(name, { ...options, ...range })),
+    backfillSchedule: async (
+      name: string,
+      range: TimeRange,
+      options?: Schedules.RequestRunOptions,
+    ) => toOld(await schedules.backfill(name, { ...options, ...range })),
   };
 }
 
-const oldScheduleNames = new Set([...scheduleOptionNames, ...memberOptionNames, "timeoutMs", "signal"]);
+const oldScheduleNames = new Set([
+  ...scheduleOptionNames,
+  ...memberOptionNames,
+  "timeoutMs",
+  "signal",
+]);
 
 function tasksByName(items: readonly Old.WorkflowItem[]): WorkflowTasks {
   checkList("tasks", items);
@@ -141,11 +182,17 @@ function tasksByName(items: readonly Old.WorkflowItem[]): WorkflowTasks {
 }
 
 export function oldWorkflowCalls(api: Api) {
-  const workflows = createWorkflowCalls(api, { tasks: createTaskAccess(api), clock: api.http.clock });
+  const workflows = createWorkflowCalls(api, {
+    tasks: createTaskAccess(api),
+    clock: api.http.clock,
+  });
   const keyed = { id: "key" } as const;
   const [listWorkflows, allWorkflows] = oldList("workflows", workflows.list, keyed);
   return {
-    async createWorkflow<Tasks extends object = AnyTasks>(items: readonly Old.WorkflowItem<Tasks>[], options?: Old.WorkflowOptions) {
+    async createWorkflow<Tasks extends object = AnyTasks>(
+      items: readonly Old.WorkflowItem<Tasks>[],
+      options?: Old.WorkflowOptions,
+    ) {
       const own = withCurrentNames(options ?? {}, { key: "id", keepSeconds: "retentionSeconds" });
       const { timeoutMs, signal, ...fields } = own;
       const workflow = { ...fields, tasks: tasksByName(items) };
@@ -154,8 +201,11 @@ export function oldWorkflowCalls(api: Api) {
     workflow: renaming(workflows.get, keyed),
     listWorkflows,
     allWorkflows,
-    addWorkflowTasks: async <Tasks extends object = AnyTasks>(key: string, items: readonly Old.WorkflowItem<Tasks>[], options?: CallOptions) =>
-      workflows.addTasks(key, tasksByName(items), options),
+    addWorkflowTasks: async <Tasks extends object = AnyTasks>(
+      key: string,
+      items: readonly Old.WorkflowItem<Tasks>[],
+      options?: CallOptions,
+    ) => workflows.addTasks(key, tasksByName(items), options),
     async waitForTasks<Tasks extends object = AnyTasks>(
       { id: taskId, leaseToken, workflow, workflowId = workflow, results }: Old.WaitingTask,
       items: readonly Old.WorkflowItem<Tasks>[],
@@ -182,7 +232,12 @@ export function oldLimitCalls(api: Api) {
   type KeyOptions = CallOptions & Pick<Parameters<LimitCalls["setKey"]>[2], "forSeconds">;
   const setKey = (name: string, key: string, rule: LimitRule, options?: KeyOptions) => {
     const { forSeconds, ...call } = options ?? {};
-    return limits.setKey(name, key, forSeconds === undefined ? rule : { ...rule, forSeconds }, call);
+    return limits.setKey(
+      name,
+      key,
+      forSeconds === undefined ? rule : { ...rule, forSeconds },
+      call,
+    );
   };
   return {
     setLimit: renaming(limits.set, names),
@@ -201,12 +256,21 @@ export function oldClusterCalls(api: Api) {
   const cluster = createClusterCalls(api);
   const webhooks = createWebhookCalls(api);
   const { subscribe, renewSubscription, unsubscribe } = createWorkerCalls(api);
-  const { addMember, updateMember, removeMember, transferLeader, repairClock, startCompaction } = cluster;
+  const { addMember, updateMember, removeMember, transferLeader, repairClock, startCompaction } =
+    cluster;
   type OldNodeOptions = NodeOptions & { readonly endpoint?: string | undefined };
-  const current = (options?: OldNodeOptions) => withCurrentNames(options ?? {}, { endpoint: "url" });
+  const current = (options?: OldNodeOptions) =>
+    withCurrentNames(options ?? {}, { endpoint: "url" });
   return {
-    subscribe, renewSubscription, unsubscribe,
-    addMember, updateMember, removeMember, transferLeader, repairClock, startCompaction,
+    subscribe,
+    renewSubscription,
+    unsubscribe,
+    addMember,
+    updateMember,
+    removeMember,
+    transferLeader,
+    repairClock,
+    startCompaction,
     webhookSecret: webhooks.getSecret,
     rotateWebhookSecret: webhooks.rotateSecret,
     raftStatus: cluster.getRaftStatus,
@@ -235,7 +299,12 @@ export function oldCoordinationCalls(api: Api) {
     depose: elections.depose,
     listGroups: oldList("groups", groups.list)[0],
     group: groups.get,
-    async editResources(group: string, action: ResourceAction, resources: readonly string[], options?: CallOptions) {
+    async editResources(
+      group: string,
+      action: ResourceAction,
+      resources: readonly string[],
+      options?: CallOptions,
+    ) {
       const edit = groups[`${action}Resources`];
       if (edit === undefined) throw invalidArgument("action: must be add, remove, pause or resume");
       return edit(group, resources, options);

@@ -37,7 +37,10 @@ const oldRules: Readonly<Record<string, string>> = { first: "keep", refuse: "rej
  * @param names - the current names by the old ones
  * @throws QuorumQError invalid_argument if an option has different values under its two names
  */
-export function withCurrentNames<T extends object>(options: T, names: Readonly<Record<string, string>>): T {
+export function withCurrentNames<T extends object>(
+  options: T,
+  names: Readonly<Record<string, string>>,
+): T {
   let current = options as Record<string, unknown>;
   for (const old in names) {
     if (current?.[old] === undefined || current[old] === null) continue;
@@ -45,7 +48,10 @@ export function withCurrentNames<T extends object>(options: T, names: Readonly<R
     const { [old]: value, ...others } = current;
     // A record that is sent back has some fields under both names.
     if ((others[name] ?? value) !== value) throw invalidArgument(`${old}: set only ${name}`);
-    current = { ...others, [name]: old === "onRepeat" ? (oldRules[String(value)] ?? value) : value };
+    current = {
+      ...others,
+      [name]: old === "onRepeat" ? (oldRules[String(value)] ?? value) : value,
+    };
   }
   return current as T;
 }

@@ -24,7 +24,13 @@ export interface HttpClustersClient
 }
 
 const optionNames = namesOf<HttpClientOptions & HttpClustersOptions>()([
-  "endpoints", "clusters", "token", "tls", "timeoutMs", "effects", "discover",
+  "endpoints",
+  "clusters",
+  "token",
+  "tls",
+  "timeoutMs",
+  "effects",
+  "discover",
 ]);
 
 /**
@@ -42,7 +48,8 @@ export function createHttpClient(
 ): HttpClient | HttpClustersClient {
   hasClusters(given);
   const options = checkOptions(given, optionNames);
-  if (!hasClusters<HttpClustersOptions>(options)) return createOldCalls(new Api(new HttpRequester(options)));
+  if (!hasClusters<HttpClustersOptions>(options))
+    return createOldCalls(new Api(new HttpRequester(options)));
   const effects = options.effects ?? createClientEffects();
   const requesters = [...connectionsOf(options)].map(([name, own]) => {
     return [name, (retryMs?: number) => new HttpRequester({ ...own, effects }, retryMs)] as const;

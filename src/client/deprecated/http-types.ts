@@ -46,7 +46,7 @@ export type CreateOutcome =
   | { readonly kind: "refused"; readonly error: QuorumQError };
 
 /** @deprecated Use `ResultRecord`. */
-export interface OldResultRecord extends Omit<Records.ResultRecord, "state" | "finishedAt"> {
+export interface OldResultRecord extends Records.ResultRecord {
   readonly status: "COMPLETED" | "FAILED";
   readonly completedAt: string;
 }

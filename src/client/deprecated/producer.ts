@@ -6,7 +6,12 @@ import type { Emits } from "../emitter.ts";
 import type { QuorumQError } from "../errors.ts";
 import type { ConnectionEvents } from "../events.ts";
 import type { ConnectOptions } from "../grpc/connect.ts";
-import { type ClustersOptions, checkTarget, connectionsOf, hasClusters } from "../multi-cluster/clusters.ts";
+import {
+  type ClustersOptions,
+  checkTarget,
+  connectionsOf,
+  hasClusters,
+} from "../multi-cluster/clusters.ts";
 import { MultiClusterProducer } from "../multi-cluster/producer.ts";
 import type * as Calls from "../producer/create-call.ts";
 import type { EnqueueItem as CurrentItem } from "../producer/create-input.ts";
@@ -51,13 +56,20 @@ export type ProducerOutcome =
 
 /** @deprecated Use `Client.tasks`. */
 export interface Producer<Tasks extends object = AnyTasks> extends Emits<ConnectionEvents> {
-  enqueue<Queue extends QueueOf<Tasks>>(queue: Queue, payload: Tasks[Queue], options?: EnqueueOptions): Promise<ProducedTask>;
+  enqueue<Queue extends QueueOf<Tasks>>(
+    queue: Queue,
+    payload: Tasks[Queue],
+    options?: EnqueueOptions,
+  ): Promise<ProducedTask>;
   enqueueMany<Queue extends QueueOf<Tasks>>(
     queue: Queue,
     payloads: readonly Tasks[Queue][],
     options?: Omit<EnqueueOptions, "idempotencyKey">,
   ): Promise<readonly ProducerOutcome[]>;
-  enqueueBatch(items: readonly ProducerItem<Tasks>[], options?: TimeLimit): Promise<readonly ProducerOutcome[]>;
+  enqueueBatch(
+    items: readonly ProducerItem<Tasks>[],
+    options?: TimeLimit,
+  ): Promise<readonly ProducerOutcome[]>;
   enqueueStream(
     items: Iterable<ProducerItem<Tasks>> | AsyncIterable<ProducerItem<Tasks>>,
     options?: TimeLimit,
@@ -96,7 +108,7 @@ function toOld<Task extends object>(task: Task) {
 }
 
 /** The old names of options are translated by `createProducerStream`. */
-function withOldCalls(inner: TaskProducer): Producer {
+function withOldCalls<Tasks extends object>(inner: TaskProducer): Producer<Tasks> {
   const producer: Producer = {
     enqueue: (queue, payload, options) =>
       inner.enqueueAs(toOld, queue, payload, (options ?? undefined) as EnqueueCallOptions),
@@ -121,5 +133,5 @@ function withOldCalls(inner: TaskProducer): Producer {
     once: (event, listener) => inner.once(event, listener) && producer,
     off: (event, listener) => inner.off(event, listener) && producer,
   };
-  return producer;
+  return producer as unknown as Producer<Tasks>;
 }

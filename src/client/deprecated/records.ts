@@ -23,16 +23,18 @@ const opaque = ["payload", "result", "exception"];
 type Names = Readonly<Record<string, string>>;
 type OldNames = typeof oldNames;
 
-/** A record with the old names of its fields. @typeParam More - old names in this record only */
+/** A record that also has the old names of its fields. @typeParam More - old names in this record only */
 export type OldRecord<Value, More extends Names = OldNames> = Value extends readonly (infer Item)[]
   ? readonly OldRecord<Item, More>[]
   : Value extends object
     ? {
-        readonly [Name in keyof Value as Name extends keyof More
-          ? More[Name]
-          : Name extends keyof OldNames
-            ? OldNames[Name]
-            : Name]: OldRecord<Value[Name], More>;
+        readonly [Name in keyof Value as
+          | Name
+          | (Name extends keyof More
+              ? More[Name]
+              : Name extends keyof OldNames
+                ? OldNames[Name]
+                : never)]: OldRecord<Value[Name], More>;
       } & (Value extends Pick<TaskRecord, "payload"> ? DeprecatedTaskFields : unknown)
     : Value;
 
@@ -49,12 +51,24 @@ function renamed(value: unknown, names: Names): unknown {
   if (typeof value !== "object" || value === null) return value;
   const record: Record<string, unknown> = {};
   for (const [name, field] of Object.entries(value)) {
-    if (name === "results") record[name] = renamedValues(field, names);
-    else record[names[name] ?? name] = opaque.includes(name) ? field : renamed(field, names);
+    const convert = name === "results" ? renamedValues : renamed;
+    const own = opaque.includes(name) ? field : convert(field, names);
+    record[names[name] ?? name] = own;
+    if (name in names) withHidden(record, { [name]: own });
   }
   if (record["outcome"] === "kept") record["outcome"] = "first";
   if (record["state"] === "finished") record["state"] = "ended";
   return "payload" in record ? withOldTaskFields(record) : record;
+}
+
+/** Adds the current names so that they can be read, but do not change the record's JSON. */
+export function withHidden<Old extends object, Current extends object>(
+  record: Old,
+  current: Current,
+) {
+  for (const [name, value] of Object.entries(current))
+    Object.defineProperty(record, name, { value });
+  return record as Old & Current;
 }
 
 function renamedValues(map: object, names: Names): object {

@@ -15,17 +15,19 @@ import type { LeaseCalls } from "../namespaces/workers.ts";
 import { enqueueOptionNames, itemOptionNames, type TaskOptions } from "../producer/create-input.ts";
 import { withCurrentNames, withCurrentTaskNames } from "./fields.ts";
 import type * as Old from "./http-types.ts";
-import { type OldRecord, toOld } from "./records.ts";
+import { type OldRecord, toOld, withHidden } from "./records.ts";
 import { UniqueCalls } from "./unique-calls.ts";
 
 /** Wraps a call so that it returns a record of the old shape. */
-export function returningOld<Args extends unknown[], Value>(call: (...args: Args) => Promise<Value>) {
+export function returningOld<Args extends unknown[], Value>(
+  call: (...args: Args) => Promise<Value>,
+) {
   return async (...args: Args): Promise<OldRecord<Value>> => toOld(await call(...args));
 }
 
 function toOldResult({ state, finishedAt, ...others }: ResultRecord): Old.OldResultRecord {
   const status = state === "completed" ? "COMPLETED" : "FAILED";
-  return { status, ...others, completedAt: finishedAt };
+  return withHidden({ status, ...others, completedAt: finishedAt } as const, { state, finishedAt });
 }
 
 type NackOptions = Parameters<LeaseCalls["nack"]>[1] & { readonly reason?: string | undefined };
@@ -52,7 +54,8 @@ export function oldTaskCalls(tasks: TaskAccess, workers: LeaseCalls) {
     },
     complete: async (...args: Parameters<LeaseCalls["complete"]>) =>
       toOldResult(await workers.complete(...args)),
-    fail: async (...args: Parameters<LeaseCalls["fail"]>) => toOldResult(await workers.fail(...args)),
+    fail: async (...args: Parameters<LeaseCalls["fail"]>) =>
+      toOldResult(await workers.fail(...args)),
     async resultBatch(
       items: readonly Old.ResultBatchItem[],
       options?: CallOptions,
@@ -62,14 +65,21 @@ export function oldTaskCalls(tasks: TaskAccess, workers: LeaseCalls) {
         return { ...item, state: status?.toLowerCase() as Lowercase<typeof status> };
       });
       return (await workers.settleMany(current, options)).map((one) =>
-        one.kind === "settled" ? { ...one, result: toOldResult(one.result) } : { ...one, kind: "refused" },
+        one.kind === "settled"
+          ? { ...one, result: toOldResult(one.result) }
+          : { ...one, kind: "refused" },
       );
     },
   };
 }
 
 /** Unlike `enqueue`, these calls return the whole record, and add no idempotency key. */
-function readTask(queue: string, payload: unknown, given: object | undefined, known: ReadonlySet<string>) {
+function readTask(
+  queue: string,
+  payload: unknown,
+  given: object | undefined,
+  known: ReadonlySet<string>,
+) {
   const options = checkOptions<TaskOptions & CallOptions>(withCurrentTaskNames(given ?? {}), known);
   const { timeoutMs, signal, ...task } = options;
   if (payload === undefined || payload === null) {
@@ -81,7 +91,11 @@ function readTask(queue: string, payload: unknown, given: object | undefined, kn
   return { options, body: withValue(fields, "payload", payload) };
 }
 
-async function createBatchAt({ http }: Api, items: readonly Old.CreateItem[], options?: CallOptions) {
+async function createBatchAt(
+  { http }: Api,
+  items: readonly Old.CreateItem[],
+  options?: CallOptions,
+) {
   checkList("items", items);
   const tasks = items.map((item) => readTask(item.queue, item.payload, item, itemOptionNames));
   const outcomes = await requestBatch(http, callOf(options).call, {
@@ -100,7 +114,9 @@ async function createBatchAt({ http }: Api, items: readonly Old.CreateItem[], op
 
 const toOldTask = (task: CreatedRecord) => toOld(task) as Old.CreatedTask;
 
-function toOldOutcomes(all: readonly Awaited<ReturnType<typeof createBatchAt>>[number][]): readonly Old.CreateOutcome[] {
+function toOldOutcomes(
+  all: readonly Awaited<ReturnType<typeof createBatchAt>>[number][],
+): readonly Old.CreateOutcome[] {
   return all.map((one) => (one.kind === "created" ? { ...one, task: toOldTask(one.task) } : one));
 }
 

@@ -8,12 +8,12 @@
  */
 import { constants } from "../../base/constants/index.ts";
 import { QuorumQError } from "../errors.ts";
-import { errorAfterDoubt, isAmbiguous } from "../retry.ts";
 import { decodeResponse, jsonField, requiredArray } from "../http/decode.ts";
 import { errorOfBody, type HttpRequester } from "../http/request.ts";
-import type { CreatedRecord } from "../http/types/records.ts";
 import type { CallOptions } from "../http/types/common.ts";
+import type { CreatedRecord } from "../http/types/records.ts";
 import type { TaskOptions } from "../producer/create-input.ts";
+import { errorAfterDoubt, isAmbiguous } from "../retry.ts";
 
 interface UniqueCall {
   readonly body: string;

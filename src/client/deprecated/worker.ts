@@ -3,7 +3,12 @@
 import { checkList, checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
 import type { ConnectOptions } from "../grpc/connect.ts";
-import { type ClustersOptions, checkTarget, connectionsOf, hasClusters } from "../multi-cluster/clusters.ts";
+import {
+  type ClustersOptions,
+  checkTarget,
+  connectionsOf,
+  hasClusters,
+} from "../multi-cluster/clusters.ts";
 import { MultiClusterWorker } from "../multi-cluster/worker.ts";
 import type { AnyTasks } from "../task-map.ts";
 import { grpcConnection } from "../worker/grpc-connection.ts";
@@ -12,7 +17,17 @@ import { StreamWorker } from "../worker/stream-worker.ts";
 import type { TaskHandler } from "../worker/worker-task.ts";
 
 const optionNames = namesOf<WorkerOptions>()([
-  "queues", "handler", "concurrency", "prefetch", "batch", "leaseSeconds", "timeLimitSeconds", "workerId", "isShutdownError", "failureDelayMs", "onError",
+  "queues",
+  "handler",
+  "concurrency",
+  "prefetch",
+  "batch",
+  "leaseSeconds",
+  "timeLimitSeconds",
+  "workerId",
+  "isShutdownError",
+  "failureDelayMs",
+  "onError",
 ]);
 
 /**

@@ -39,14 +39,25 @@ export interface ConnectOptions {
   readonly discovery?: GrpcDiscovery | undefined;
 }
 
-const connectNames = ["endpoints", "token", "tls", "logger", "tracing", "effects", "discovery"] as const;
+const connectNames = [
+  "endpoints",
+  "token",
+  "tls",
+  "logger",
+  "tracing",
+  "effects",
+  "discovery",
+] as const;
 const knownNames = namesOf<ConnectOptions>()(connectNames);
 
 /**
  * @param more - the names that a stream has besides those of `ConnectOptions`
  * @throws QuorumQError invalid_argument
  */
-export function checkConnectOptions<Options extends object>(options: Options, ...more: (keyof Options & string)[]): Options {
+export function checkConnectOptions<Options extends object>(
+  options: Options,
+  ...more: (keyof Options & string)[]
+): Options {
   return checkOptions(options, new Set([...knownNames, ...more])) as Options;
 }
 

@@ -61,7 +61,9 @@ class PortDiscovery implements GrpcDiscovery {
     const advertised = (this.http.directory.view?.nodes ?? []).map(({ grpc }) => grpc);
     const ports = advertised.map((address) => address.slice(address.lastIndexOf(":")));
     const published = this.hosts.flatMap((host) => ports.map((port) => host + port));
-    return [...new Set([...advertised, ...published])].filter(isEndpoint).slice(0, constants.shards);
+    return [...new Set([...advertised, ...published])]
+      .filter(isEndpoint)
+      .slice(0, constants.shards);
   }
 
   /** @throws Error with the reason for each address */

@@ -13,7 +13,10 @@ const hostAndPort = /^(?:\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+):(\d{1,5})$/u;
  * Parses "host:port" addresses from an array or a comma-separated string.
  * @throws QuorumQError invalid_argument
  */
-export function parseEndpoints(endpoints: string | readonly string[], name = "endpoints"): readonly string[] {
+export function parseEndpoints(
+  endpoints: string | readonly string[],
+  name = "endpoints",
+): readonly string[] {
   const texts = splitEndpoints(endpoints, "host:port", name);
   const invalid = texts.find((text) => !isEndpoint(text));
   if (invalid !== undefined) throw invalidArgument(`${name}: "${invalid}" is not host:port`);
@@ -25,7 +28,11 @@ export function parseEndpoints(endpoints: string | readonly string[], name = "en
  * @param format - the format of one endpoint, for the error message
  * @throws QuorumQError invalid_argument if it is neither, which plain JavaScript allows
  */
-export function splitEndpoints(endpoints: unknown, format: string, name: string): readonly string[] {
+export function splitEndpoints(
+  endpoints: unknown,
+  format: string,
+  name: string,
+): readonly string[] {
   const texts: unknown = typeof endpoints === "string" ? endpoints.split(",") : endpoints;
   if (!Array.isArray(texts)) {
     throw invalidArgument(`${name}: missing; expected "${format}" or an array of them`);
@@ -69,7 +76,12 @@ export class Endpoints {
   private following: string;
 
   /** @param start - where in the list to begin, 0 ≤ start < 1, so that clients spread out */
-  constructor(configured: readonly string[], start: number, clock: Pick<Clock, "monotonicMs">, discovered: () => readonly string[] = () => []) {
+  constructor(
+    configured: readonly string[],
+    start: number,
+    clock: Pick<Clock, "monotonicMs">,
+    discovered: () => readonly string[] = () => [],
+  ) {
     this.discovered = discovered;
     this.configured = configured;
     this.clock = clock;
@@ -156,7 +168,9 @@ export class Endpoints {
 
   private known(): readonly string[] {
     const cutoffMs = this.clock.monotonicMs() - constants.clientMembersMs;
-    const live = [...this.learned, ...this.discovered()].filter((one) => (this.dead.get(one) ?? cutoffMs) <= cutoffMs);
+    const live = [...this.learned, ...this.discovered()].filter(
+      (one) => (this.dead.get(one) ?? cutoffMs) <= cutoffMs,
+    );
     return [...new Set([...this.configured, ...live])];
   }
 }

@@ -95,7 +95,12 @@ function listen(peer: string, quiet: () => void): () => void {
 }
 
 /** Starts what lasts as long as an established call, and returns a function that ends it. */
-function watchCall(call: DirectCall, peer: string, events: GrpcStreamEvents, isBackground: boolean) {
+function watchCall(
+  call: DirectCall,
+  peer: string,
+  events: GrpcStreamEvents,
+  isBackground: boolean,
+) {
   const stopListening = events.quiet && listen(peer, () => events.quiet?.());
   const releaseProcess = call.holdProcess(isBackground);
   return (): void => {

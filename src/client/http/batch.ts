@@ -3,7 +3,12 @@
 import { QuorumQError } from "../errors.ts";
 import { backoffMs, decideRetry, errorAfterDoubt, isAmbiguous } from "../retry.ts";
 import { jsonField, requiredArray } from "./decode.ts";
-import { errorOfBody, type HttpRequester, type RequestObserver, type RequestSpec } from "./request.ts";
+import {
+  errorOfBody,
+  type HttpRequester,
+  type RequestObserver,
+  type RequestSpec,
+} from "./request.ts";
 import type { CallOptions } from "./types/common.ts";
 
 export interface BatchRequest<T> {
@@ -39,7 +44,8 @@ export async function requestBatch<T>(
     const part = { ...batch, bodies, isRepeatable: (i: number) => batch.isRepeatable(from + i) };
     try {
       outcomes.push(...(await requestPart(requester, options, part, deadlineMs)));
-      if (outcomes.length < batch.bodies.length) batch.observer?.onFailure(timeoutError(null), true);
+      if (outcomes.length < batch.bodies.length)
+        batch.observer?.onFailure(timeoutError(null), true);
     } catch (error) {
       if (!(error instanceof QuorumQError)) throw error;
       const isTooLarge = error.code === "payload_too_large";

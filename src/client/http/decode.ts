@@ -16,22 +16,19 @@ import type {
 } from "./types/cluster.ts";
 import type { ElectionRecord, NotificationRecord } from "./types/elections.ts";
 import type { LimitKeyRecord, LimitRecord } from "./types/limits.ts";
+import type * as Monitoring from "./types/monitoring.ts";
 import type { GroupRecord, GroupSummary } from "./types/ownership.ts";
-import type {
-  ActionResult,
-  BlockedKeyRecord,
-  QueueRecord,
-  RerunResult,
-} from "./types/queues.ts";
+import type { ActionResult, BlockedKeyRecord, QueueRecord, RerunResult } from "./types/queues.ts";
 import type * as Records from "./types/records.ts";
 import type { RequestedRunRecord, ScheduleRecord } from "./types/schedules.ts";
 import type { ErrorGroupRecord } from "./types/tasks.ts";
-import type { NackRecord } from "./types/work.ts";
-import type * as Monitoring from "./types/monitoring.ts";
 import type { SubscriptionRecord, WebhookSecret } from "./types/webhooks.ts";
+import type { NackRecord } from "./types/work.ts";
 import type { WorkflowRecord, WorkflowSummary } from "./types/workflows.ts";
 
-type PageOf<Key extends string, Item> = Record<Key, readonly Item[]> & { cursor: string | undefined };
+type PageOf<Key extends string, Item> = Record<Key, readonly Item[]> & {
+  cursor: string | undefined;
+};
 
 /** The record for each response. A key such as `task` refers to the server's `taskSchema`. */
 export interface Responses {
@@ -86,7 +83,7 @@ export interface Responses {
   task: Records.TaskRecord;
   taskList: { tasks: readonly Records.ClaimedRecord[] };
   taskLog: Records.TaskLog;
-  taskPage: PageOf<"tasks", Records.TaskRecord>;
+  taskPage: PageOf<"tasks", Records.TaskRecord> & { isExact?: boolean };
   taskResult: { task: Records.TaskRecord; result: Records.ResultRecord | null };
   taskWorker: { worker: Records.TaskWorker | null };
   taskCount: { count: number; isExact: boolean };
@@ -100,7 +97,7 @@ export interface Responses {
   workerList: { workers: readonly Monitoring.WorkerRecord[]; isComplete: boolean };
   webhookSecret: WebhookSecret;
   workflow: WorkflowRecord;
-  workflowPage: PageOf<"workflows", WorkflowSummary>;
+  workflowPage: PageOf<"workflows", WorkflowSummary> & { isExact?: boolean };
 }
 
 /** A resource in the assignment of a group member. */

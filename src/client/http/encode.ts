@@ -58,7 +58,8 @@ export function encodePath(parts: TemplateStringsArray, ...parameters: string[])
   for (const one of parameters as unknown[]) {
     const isName = typeof one === "number" || (typeof one === "string" && !/^\.{0,2}$/u.test(one));
     // Such a request would reach another route.
-    if (!isName) throw invalidArgument(`${parts[0]}: needs an id or name, not ${JSON.stringify(one)}`);
+    if (!isName)
+      throw invalidArgument(`${parts[0]}: needs an id or name, not ${JSON.stringify(one)}`);
   }
   return String.raw(parts, ...parameters.map(encodeURIComponent));
 }

@@ -18,7 +18,10 @@ export interface ClusterView {
 }
 
 /** Requests the list of nodes, and returns undefined if no node has responded. */
-type NodeReader = (base: string, withinMs: number) => Promise<{ readonly body: unknown } | undefined>;
+type NodeReader = (
+  base: string,
+  withinMs: number,
+) => Promise<{ readonly body: unknown } | undefined>;
 
 export class NodeDirectory {
   /** Null until a node has reported a cluster id. */

@@ -83,7 +83,13 @@ export class HttpRequester {
   constructor(options: HttpClientOptions, retryMs?: number) {
     const urls = parseUrls(options?.endpoints);
     this.effects = options.effects ?? createClientEffects();
-    this.sender = new HttpSender(this.effects, urls, options.token ?? "", options.tls, options.discover);
+    this.sender = new HttpSender(
+      this.effects,
+      urls,
+      options.token ?? "",
+      options.tls,
+      options.discover,
+    );
     this.timeoutMs = options.timeoutMs ?? defaultCallTimeoutMs;
     this.retryMs = retryMs;
   }

@@ -116,7 +116,8 @@ export class HttpSender {
     const result = await this.send(url, { method: "GET", path: "", endMs }, isConfigured);
     // A proxy responds with a 5xx in place of a node that is down.
     if (result.kind === "responded" && result.status < 500) return result;
-    if (isConfigured) this.nodesFailure = result.kind === "responded" ? { ...result, base } : result;
+    if (isConfigured)
+      this.nodesFailure = result.kind === "responded" ? { ...result, base } : result;
     return undefined;
   }
 
@@ -149,8 +150,15 @@ export class HttpSender {
    * unreachable from here, the redirect itself is returned, so that another endpoint can be tried.
    */
   async attempt(base: string, request: AttemptRequest): Promise<HttpAttempt> {
-    if (this.discovers && !this.configured.includes(base) && !(await this.canReach(base, request))) {
-      return { kind: "unsent", cause: new Error(`${base} did not respond as a node of the cluster`) };
+    if (
+      this.discovers &&
+      !this.configured.includes(base) &&
+      !(await this.canReach(base, request))
+    ) {
+      return {
+        kind: "unsent",
+        cause: new Error(`${base} did not respond as a node of the cluster`),
+      };
     }
     let url = new URL(`${base}${request.path}`);
     let current = base;
@@ -300,7 +308,12 @@ export class HttpSender {
         location: header("location"),
         etag: header("etag"),
         retryAfterMs: parseRetryAfter(header("retry-after"), header("date"), clock.wallMs()) ?? 0,
-        body: text === null ? oversizedBody(url) : ("stream" in response ? response.stream : parseResponse(text)),
+        body:
+          text === null
+            ? oversizedBody(url)
+            : "stream" in response
+              ? response.stream
+              : parseResponse(text),
       };
     } catch (thrown) {
       const cause = new Error(`${url.origin} did not respond${rootCauseOf(thrown)}`, {
@@ -387,7 +400,10 @@ function neverConnected(thrown: unknown): boolean {
  * @returns one or more base URLs without a trailing slash
  * @throws QuorumQError invalid_argument
  */
-export function parseUrls(endpoints: string | readonly string[], name = "endpoints"): readonly string[] {
+export function parseUrls(
+  endpoints: string | readonly string[],
+  name = "endpoints",
+): readonly string[] {
   return splitEndpoints(endpoints, "http://host:port", name).map((trimmed) => {
     if (!/^https?:\/\//u.test(trimmed) || !isUrl(trimmed)) {
       throw invalidArgument(`${name}: "${trimmed}" is not an http URL`);

@@ -51,8 +51,11 @@ export function hasClusters<Options extends { readonly clusters: readonly Cluste
  */
 export function checkTarget(target: ConnectOptions | ClustersOptions, second: ReadonlySet<string>) {
   hasClusters(target);
-  const misplaced = Object.entries(target).find(([name, value]) => second.has(name) && value !== undefined);
-  if (misplaced) throw invalidArgument(`${misplaced[0]}: unknown option; it belongs in the second argument`);
+  const misplaced = Object.entries(target).find(
+    ([name, value]) => second.has(name) && value !== undefined,
+  );
+  if (misplaced)
+    throw invalidArgument(`${misplaced[0]}: unknown option; it belongs in the second argument`);
   return checkConnectOptions(target as ClustersOptions, "clusters") as typeof target;
 }
 

@@ -105,5 +105,7 @@ export function homesOf<One extends NamedCluster>(
       .sort((a, b) => (a.weight < b.weight ? 1 : -1))
       .map(({ one }) => one);
   const weights = all.map((one) => sha256Hex(`${one.health.name}\0${key}`));
-  return weights.every((one) => typeof one === "string") ? sorted(weights) : Promise.all(weights).then(sorted);
+  return weights.every((one) => typeof one === "string")
+    ? sorted(weights)
+    : Promise.all(weights).then(sorted);
 }

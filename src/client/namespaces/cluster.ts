@@ -73,7 +73,10 @@ export interface ClusterCalls {
    *   take over
    */
   transferLeader(
-    options?: { readonly shard?: number | undefined; readonly to?: string | undefined } & CallOptions,
+    options?: {
+      readonly shard?: number | undefined;
+      readonly to?: string | undefined;
+    } & CallOptions,
   ): Promise<Cluster.Membership>;
   /**
    * Confirms that the clock is right after it was set back. Schedules run again at the future times
@@ -121,7 +124,8 @@ export function createClusterCalls(api: Api): ClusterCalls {
       return { isReady: status === 200, reason: optionalString(body, "reason") };
     },
     getMetrics: async (options) => new Response(await open("/metrics", options)).text(),
-    getOpenApi: async (options) => Object(await api.get("raw", "/v1/openapi.json", callOf(options))),
+    getOpenApi: async (options) =>
+      Object(await api.get("raw", "/v1/openapi.json", callOf(options))),
     async addMember(member, options) {
       const body = checkOptions(member, memberNames);
       return api.post("membership", "/v1/admin/members", callOf(options), { body, serverMs });
@@ -135,7 +139,10 @@ export function createClusterCalls(api: Api): ClusterCalls {
     async transferLeader(options) {
       // Here `to` is a node, not a time.
       const { to, ...others } = options ?? {};
-      const input = inputOf<typeof others & { to?: never }, ["shard", "to"]>(others, ["shard", "to"]);
+      const input = inputOf<typeof others & { to?: never }, ["shard", "to"]>(others, [
+        "shard",
+        "to",
+      ]);
       const request = { body: { ...input.fields, to }, isRepeatable: false };
       return api.post("membership", "/v1/admin/leader/transfer", input, request);
     },
@@ -143,7 +150,8 @@ export function createClusterCalls(api: Api): ClusterCalls {
       api.post("clockRepair", "/v1/admin/clock/repair", callOf(options), { body: undefined }),
     startCompaction: async (options) =>
       api.post("compaction", "/v1/admin/compaction", callOf(options), { body: undefined }),
-    getCompaction: async (options) => api.get("compaction", "/v1/admin/compaction", callOf(options)),
+    getCompaction: async (options) =>
+      api.get("compaction", "/v1/admin/compaction", callOf(options)),
     backup: (options) => open("/v1/admin/backup", options),
   };
 }

@@ -97,7 +97,11 @@ export function createElectionAdmin(api: Api): ElectionAdmin {
   };
 }
 
-async function* watchElection({ http, calls }: Api, name: string, options: CallOptions | undefined) {
+async function* watchElection(
+  { http, calls }: Api,
+  name: string,
+  options: CallOptions | undefined,
+) {
   const { call } = callOf(options);
   let version: number | undefined;
   while (call.signal?.aborted !== true) {

@@ -70,10 +70,20 @@ export interface LimitCalls {
 const ruleNames = ["concurrency", "rate", "periodSeconds", "burst"] as const;
 const overrideNames = namesOf<LimitKeyOptions>()([...ruleNames, "forSeconds"]);
 const settingNames = namesOf<LimitOptions>()([
-  ...ruleNames, "keyConcurrency", "keyRate", "keyPeriodSeconds", "keyBurst",
+  ...ruleNames,
+  "keyConcurrency",
+  "keyRate",
+  "keyPeriodSeconds",
+  "keyBurst",
 ]);
 const readOnlyNames = namesOf<Omit<LimitRecord, keyof LimitFields>>()([
-  "name", "running", "used", "full", "waiting", "queues", "keys",
+  "name",
+  "running",
+  "used",
+  "full",
+  "waiting",
+  "queues",
+  "keys",
 ]);
 
 /** Programs may edit a record and send it back, so the read-only fields of a record are dropped. */

@@ -46,7 +46,11 @@ export interface QueueCalls {
    * Replaces all settings of a queue. Omitted settings revert to the server's defaults. The new
    * settings also apply to waiting tasks, except for `maxAttempts` and `startWithinSeconds`.
    */
-  set(queue: string, settings: QueueOptions, options?: CallOptions): Promise<Queues.QueueSettingsRecord>;
+  set(
+    queue: string,
+    settings: QueueOptions,
+    options?: CallOptions,
+  ): Promise<Queues.QueueSettingsRecord>;
   /**
    * Changes some settings of a queue without overwriting a concurrent change.
    * @param change - returns the new settings. After a conflict or a lost response it is called
@@ -114,10 +118,28 @@ export interface QueueCalls {
 
 /** Includes `warnings`, because programs may edit a record and send it back. */
 const settingNames = namesOf<Queues.QueueSettingsRecord>()([
-  "maxAttempts", "leaseSeconds", "backoffPolicy", "backoffSeconds", "backoffMaxSeconds",
-  "doneRetentionSeconds", "deadRetentionSeconds", "startWithinSeconds", "maxCrashes", "limits",
-  "keyWeights", "breakerFailures", "keyBreakerFailures", "breakerSeconds", "copyTo", "webhook",
-  "webhookStates", "priorities", "deadLetterQueue", "ordered", "onDead", "warnings",
+  "maxAttempts",
+  "leaseSeconds",
+  "backoffPolicy",
+  "backoffSeconds",
+  "backoffMaxSeconds",
+  "doneRetentionSeconds",
+  "deadRetentionSeconds",
+  "startWithinSeconds",
+  "maxCrashes",
+  "limits",
+  "keyWeights",
+  "breakerFailures",
+  "keyBreakerFailures",
+  "breakerSeconds",
+  "copyTo",
+  "webhook",
+  "webhookStates",
+  "priorities",
+  "deadLetterQueue",
+  "ordered",
+  "onDead",
+  "warnings",
 ]);
 
 const pathOf = (queue: string) => encodePath`/v1/queues/${queue}`;
@@ -131,7 +153,8 @@ export function createQueueCalls(api: Api): QueueCalls {
     ...settingCalls(api),
     pause: async (queue, options) =>
       api.post("paused", `${pathOf(queue)}/pause`, inputOf(options, ["seconds"])),
-    resume: async (queue, options) => api.post("paused", `${pathOf(queue)}/resume`, callOf(options)),
+    resume: async (queue, options) =>
+      api.post("paused", `${pathOf(queue)}/resume`, callOf(options)),
     close: async (queue, options) => api.post("closed", `${pathOf(queue)}/close`, callOf(options)),
     open: async (queue, options) => api.post("closed", `${pathOf(queue)}/open`, callOf(options)),
     closeAll: async (options) => api.post("closed", "/v1/tenant/close", callOf(options)),

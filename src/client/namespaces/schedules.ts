@@ -64,12 +64,25 @@ export interface ScheduleCalls {
 }
 
 const ruleNames = [
-  "cron", "rrule", "everySeconds", "times", "timeZone", "startAt", "endAt", "skippedTime", "repeatedTime",
+  "cron",
+  "rrule",
+  "everySeconds",
+  "times",
+  "timeZone",
+  "startAt",
+  "endAt",
+  "skippedTime",
+  "repeatedTime",
 ] as const;
 
 /** The options of a schedule, without those of its tasks. */
 export const scheduleOptionNames = [
-  ...ruleNames, "spreadSeconds", "overlap", "missed", "missedWithinSeconds", "maxRuns",
+  ...ruleNames,
+  "spreadSeconds",
+  "overlap",
+  "missed",
+  "missedWithinSeconds",
+  "maxRuns",
 ] as const;
 
 const taskNames = new Set(memberOptionNames);
@@ -93,7 +106,8 @@ export function createScheduleCalls(api: Api): ScheduleCalls {
       ]),
     delete: async (name, options) => api.delete("none", pathOf(name), callOf(options)),
     pause: async (name, options) => api.post("schedule", `${pathOf(name)}/pause`, callOf(options)),
-    resume: async (name, options) => api.post("schedule", `${pathOf(name)}/resume`, callOf(options)),
+    resume: async (name, options) =>
+      api.post("schedule", `${pathOf(name)}/resume`, callOf(options)),
     async run(name, options) {
       const input = inputOf(options, ["overlap"]);
       return api.post("requestedRun", `${pathOf(name)}/run`, input, { isRepeatable: false });

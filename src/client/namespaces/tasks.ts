@@ -37,9 +37,10 @@ export interface TaskChangeOptions extends TaskFilter, CallOptions {
 export interface TaskSearch {
   /**
    * Lists the tenant's tasks, 100 per page by default. During an iteration, tasks that are created
-   * or finish may or may not be included.
+   * or finish may or may not be included. With `order: "newest"`, a page's `isExact` is false if a
+   * bounded search may have missed tasks.
    */
-  list(options?: TaskListOptions): Listing<TaskRecord>;
+  list(options?: TaskListOptions): Listing<TaskRecord, { readonly isExact?: boolean }>;
   /**
    * Lists the distinct errors of tasks, newest first. A page's `isExact` is false if the search
    * stopped at its time limit.

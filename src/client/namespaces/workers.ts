@@ -46,7 +46,9 @@ export interface LeaseCalls {
   /** Fails a task permanently. See `complete`. */
   fail(
     id: string,
-    options: Work.HolderOptions & Work.TaskOutput & Work.AttemptFailure & { readonly error: string },
+    options: Work.HolderOptions &
+      Work.TaskOutput &
+      Work.AttemptFailure & { readonly error: string },
   ): Promise<ResultRecord>;
   /**
    * Reports a failed attempt. The task is retried later, or is dead if this was its last attempt.
@@ -119,7 +121,12 @@ export function createWorkerCalls(api: Api): WorkerCalls {
     list: (options) =>
       api.list("workerList", "workers", () => ["/v1/admin/workers", inputOf(options, ["limit"])]),
     async subscribe(callbackUrl, queues, options) {
-      const input = inputOf(options, ["ttlSeconds", "minIntervalSeconds", "deliveryMode", "groupId"]);
+      const input = inputOf(options, [
+        "ttlSeconds",
+        "minIntervalSeconds",
+        "deliveryMode",
+        "groupId",
+      ]);
       const body = { callbackUrl, queues, ...input.fields };
       // If a retry creates a second subscription, the unused one expires.
       return api.post("subscription", "/v1/workers/subscriptions", input, { body });
@@ -139,7 +146,9 @@ function claimCalls({ http, calls }: Api): Pick<LeaseCalls, "claim" | "claimMany
   /** Returns the response body, which is null if no task was ready. */
   const claim = (path: string, { fields, call }: ReturnType<typeof claimInputOf>) => {
     const request = { body: fields, changes: false, serverMs: (fields.waitSeconds ?? 0) * 1000 };
-    return calls.wait(call.signal, (signal) => http.post("raw", path, { ...call, signal }, request));
+    return calls.wait(call.signal, (signal) =>
+      http.post("raw", path, { ...call, signal }, request),
+    );
   };
   return {
     async claim(options) {
@@ -168,7 +177,13 @@ function settleCalls(api: Api): Omit<LeaseCalls, "claim" | "claimMany"> {
   };
   return {
     async heartbeat(id, options) {
-      const input = inputOf(options, [...holderNames, "extendSeconds", "progress", "progressText", "log"]);
+      const input = inputOf(options, [
+        ...holderNames,
+        "extendSeconds",
+        "progress",
+        "progressText",
+        "log",
+      ]);
       const request = { body: settleRequest(input.fields).body, keepsLeaseLost: true };
       return api.post("heartbeat", encodePath`/v1/tasks/${id}/heartbeat`, input, request);
     },

@@ -26,8 +26,9 @@ export type WorkflowTasks = Readonly<
 export type RequiredTasks<Tasks> = {
   [Name in keyof Tasks]: (
     needed: Tasks[Name] extends BoundTask<unknown, unknown, infer After, infer Names>
-      ? { readonly [Key in keyof After]: BoundTask<unknown, ResultOf<After[Key]>> } & (
-          string extends Names ? unknown : Readonly<Record<Names, unknown>>)
+      ? {
+          readonly [Key in keyof After]: BoundTask<unknown, ResultOf<After[Key]>>;
+        } & (string extends Names ? unknown : Readonly<Record<Names, unknown>>)
       : unknown,
   ) => void;
 }[keyof Tasks] extends (needed: infer All) => void
@@ -69,7 +70,7 @@ export interface WorkflowListOptions extends PageOptions {
   /** Matches only workflows that contain this string. */
   readonly text?: string | undefined;
   /** Orders the workflows by when they were created. By default they are ordered by id. */
-  readonly order?: "oldest" | "newest" | undefined;
+  readonly order?: "id" | "oldest" | "newest" | undefined;
 }
 
 /**
@@ -96,8 +97,8 @@ export interface WorkflowCalls {
   ): Promise<WorkflowHandle<Tasks>>;
   /** Returns one workflow with its tasks. @throws QuorumQError not_found */
   get(id: string, options?: CallOptions): Promise<WorkflowRecord>;
-  /** Lists the tenant's workflows, 100 per page by default. */
-  list(options?: WorkflowListOptions): Listing<WorkflowSummary>;
+  /** Lists the tenant's workflows, 100 per page by default. See `TaskSearch.list` for `isExact`. */
+  list(options?: WorkflowListOptions): Listing<WorkflowSummary, { readonly isExact?: boolean }>;
   /**
    * Adds tasks to an active workflow. Names that already exist are ignored, so the call is
    * idempotent.
@@ -119,7 +120,12 @@ export interface WorkflowCalls {
   redrive(id: string, options?: CallOptions): Promise<WorkflowRecord>;
 }
 
-const configNames = namesOf<WorkflowConfig>()(["id", "tasks", "deadlineSeconds", "retentionSeconds"]);
+const configNames = namesOf<WorkflowConfig>()([
+  "id",
+  "tasks",
+  "deadlineSeconds",
+  "retentionSeconds",
+]);
 const edgeNames = namesOf<Exclude<TaskBefore, string>>()(["name", "onFailure"]);
 const taskNames = new Set([...memberOptionNames, "delaySeconds", "after"]);
 
@@ -210,7 +216,9 @@ function edgesOf(path: string, implied: readonly string[], given: readonly TaskB
     }
     const { name, onFailure = "cancel" } = checkOptions(edge, edgeNames, path);
     if (onFailure === "run" && implied.includes(name)) {
-      throw invalidArgument(`${path}: onFailure cannot be run, since the handler needs results.${name}`);
+      throw invalidArgument(
+        `${path}: onFailure cannot be run, since the handler needs results.${name}`,
+      );
     }
     edges.set(name, `${name}=${onFailure}`);
   }

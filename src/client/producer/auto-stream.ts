@@ -45,7 +45,9 @@ export class AutoTaskStream implements TaskStream {
   }
 
   get hasRoom(): boolean {
-    return this.route === "http" ? this.http.hasRoom : this.route === "grpc" && !!this.grpc?.hasRoom;
+    return this.route === "http"
+      ? this.http.hasRoom
+      : this.route === "grpc" && !!this.grpc?.hasRoom;
   }
 
   get trouble(): string {

@@ -80,7 +80,12 @@ export class CreateOne<Value> extends CreateCall {
   private readonly convert: (task: Enqueued) => Value;
   private readonly resolve: (value: Value) => void;
 
-  constructor(deadlineMs: number, convert: (task: Enqueued) => Value, resolve: (value: Value) => void, reject: Reject) {
+  constructor(
+    deadlineMs: number,
+    convert: (task: Enqueued) => Value,
+    resolve: (value: Value) => void,
+    reject: Reject,
+  ) {
     super(deadlineMs, reject);
     this.convert = convert;
     this.resolve = resolve;

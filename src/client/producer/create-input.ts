@@ -60,16 +60,37 @@ const originNames = ["schedule", "scheduledAt", "workflowId", "workflowTask"];
 
 /** The names of the options of a task. */
 export const taskOptionNames = namesOf<TaskOptions>()([
-  ...fieldNames, "priority", "maxAttempts", "delaySeconds", "runAt", "idempotencyKey", "uniqueKey",
-  "uniqueFor", "uniqueSeconds", "onDuplicate", "maxDelaySeconds",
+  ...fieldNames,
+  "priority",
+  "maxAttempts",
+  "delaySeconds",
+  "runAt",
+  "idempotencyKey",
+  "uniqueKey",
+  "uniqueFor",
+  "uniqueSeconds",
+  "onDuplicate",
+  "maxDelaySeconds",
 ]);
 /** The names in the options of `enqueue`. */
-export const enqueueOptionNames: ReadonlySet<string> = new Set([...taskOptionNames, "timeoutMs", "signal"]);
+export const enqueueOptionNames: ReadonlySet<string> = new Set([
+  ...taskOptionNames,
+  "timeoutMs",
+  "signal",
+]);
 /** The names in an item of a batch. */
-export const itemOptionNames: ReadonlySet<string> = new Set([...taskOptionNames, "queue", "payload"]);
+export const itemOptionNames: ReadonlySet<string> = new Set([
+  ...taskOptionNames,
+  "queue",
+  "payload",
+]);
 /** The names in a task of a schedule or workflow. */
 export const memberOptionNames: readonly string[] = [
-  ...fieldNames.filter((name) => !originNames.includes(name)), "queue", "payload", "priority", "maxAttempts",
+  ...fieldNames.filter((name) => !originNames.includes(name)),
+  "queue",
+  "payload",
+  "priority",
+  "maxAttempts",
 ];
 
 const queueName = /^[A-Za-z0-9._:-]{1,128}$/u;

@@ -54,8 +54,9 @@ export class HttpTaskStream implements TaskStream {
     sendFrames();
   }
 
-  /** Each request detects a hung node by itself. */
-  restart(): void {}
+  restart(): void {
+    // Each request detects a hung node by itself.
+  }
 
   async close(): Promise<void> {
     for (const frame of this.frames) frame.forget();
@@ -121,7 +122,8 @@ class HttpFrame implements SentFrame, RequestObserver {
       if (!isForOneCall || parts.length === 1) return items.flat().map(() => error);
       // One call's queue or options must not fail the other calls in the batch.
       const apart: BatchOutcome<Enqueued>[] = [];
-      for (const some of items) apart.push(...(await this.request(some).catch((e) => some.map(() => e))));
+      for (const some of items)
+        apart.push(...(await this.request(some).catch((e) => some.map(() => e))));
       return apart;
     });
     // From here on, each error says by itself whether its task may exist.
@@ -167,7 +169,8 @@ class HttpFrame implements SentFrame, RequestObserver {
           : (outcomes[next++] as BatchOutcome<Enqueued>),
       );
     } catch (cause) {
-      if (!(cause instanceof QuorumQError)) throw new QuorumQError("internal", describeThrown(cause));
+      if (!(cause instanceof QuorumQError))
+        throw new QuorumQError("internal", describeThrown(cause));
       this.onFailure(cause, isAmbiguous(cause.code));
       throw cause;
     }

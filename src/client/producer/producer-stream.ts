@@ -9,7 +9,12 @@
  * client.
  */
 
-import { type CreateRun, encodeCreateRuns, encodeTaskFields, withUniqueFields } from "../../api/protobuf/client-create-frame.ts";
+import {
+  type CreateRun,
+  encodeCreateRuns,
+  encodeTaskFields,
+  withUniqueFields,
+} from "../../api/protobuf/client-create-frame.ts";
 import { readProducerEvent } from "../../api/protobuf/client-events.ts";
 import { encodeProducerHello } from "../../api/protobuf/control-messages.ts";
 import type { ProducerHelloAck, WireCluster, WireNode } from "../../api/protobuf/events.ts";
@@ -46,7 +51,12 @@ import {
   type StreamPart,
   uniqueFrameError,
 } from "./create-frame.ts";
-import { type CheckedTask, type EncodedOptions, encodeOptions, type TaskOptions } from "./create-input.ts";
+import {
+  type CheckedTask,
+  type EncodedOptions,
+  encodeOptions,
+  type TaskOptions,
+} from "./create-input.ts";
 import { RenewedMap } from "./renewed-map.ts";
 import { SharedMessages } from "./shared-messages.ts";
 import type { ProducerStreamEvents, TaskStream } from "./task-stream.ts";
@@ -86,7 +96,10 @@ export function createProducerStream(given: ProducerStreamOptions): ProducerStre
 }
 
 /** Creates a stream whose connection and timers do not keep the process alive. */
-export function openBackgroundStream(options: ConnectOptions, events: ProducerStreamEvents): ProducerStream {
+export function openBackgroundStream(
+  options: ConnectOptions,
+  events: ProducerStreamEvents,
+): ProducerStream {
   const { timers, ...others } = options.effects ?? createClientEffects();
   const after: typeof timers.after = (delayMs, callback) => {
     const timer = timers.after(delayMs, callback);
@@ -98,7 +111,12 @@ export function openBackgroundStream(options: ConnectOptions, events: ProducerSt
 }
 
 /** Validates options and encodes them for gRPC. See `TaskStream.encodeOptions`. */
-export function encodeGrpcOptions(queue: string, options: TaskOptions, known: ReadonlySet<string> | undefined, clock: Clock): EncodedOptions {
+export function encodeGrpcOptions(
+  queue: string,
+  options: TaskOptions,
+  known: ReadonlySet<string> | undefined,
+  clock: Clock,
+): EncodedOptions {
   return encodeOptions(queue, options, known, clock, encodeGrpcFields);
 }
 
@@ -129,14 +147,23 @@ class RawProducerStream implements ProducerStream {
   private retryTimer: TimerHandle | null = null;
   private isClosed = false;
 
-  constructor(connection: ResolvedConnectOptions, options: Pick<ProducerStreamOptions, "window" | "events">, isBackground: boolean) {
+  constructor(
+    connection: ResolvedConnectOptions,
+    options: Pick<ProducerStreamOptions, "window" | "events">,
+    isBackground: boolean,
+  ) {
     const { window = constants.clientWindowFrames, events } = options;
     this.connection = connection;
     this.window = Math.min(Math.max(window, 1), 1024);
     this.blockKeys = createBlockKeySource(connection.effects.random);
 
     const hello = (token: string) => encodeProducerHello({ token, followLeader: true });
-    const open = createGrpcOpener(producerService.Stream.path, readProducerEvent, connection.tls, isBackground);
+    const open = createGrpcOpener(
+      producerService.Stream.path,
+      readProducerEvent,
+      connection.tls,
+      isBackground,
+    );
     this.session = new GrpcSession(
       { ...connection, open, hello },
       {

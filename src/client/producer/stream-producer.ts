@@ -17,6 +17,7 @@ import type { ConnectionEvents } from "../events.ts";
 import { type ClientLogger, silentLogger, warnVisibly } from "../logger.ts";
 import { asAmbiguous, defaultCallTimeoutMs, errorAfterDoubt } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
+import { ClientTracer } from "../tracing.ts";
 import {
   CallPart,
   type CreateCall,
@@ -39,9 +40,8 @@ import {
   uniqueGroup,
 } from "./create-input.ts";
 import type { EnqueueCallOptions, ProducerDeps, TaskProducer } from "./options.ts";
-import type { TaskStream, TaskStreamEvents } from "./task-stream.ts";
-import { ClientTracer } from "../tracing.ts";
 import { type SendSpan, SendSpans } from "./spans.ts";
+import type { TaskStream, TaskStreamEvents } from "./task-stream.ts";
 
 /** Maximum number of queues whose default options are cached. */
 const plainOptionsMax = 1000;

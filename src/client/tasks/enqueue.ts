@@ -26,9 +26,8 @@ export type EnqueueResult<Task = UntypedTask> =
   | { readonly kind: "rejected"; readonly error: QuorumQError };
 
 /** The handle for a task that `TaskDefinition.with` describes. */
-export type HandleOf<Task> = Task extends BoundTask<infer Input, infer Result>
-  ? TaskHandle<Result, Input>
-  : TaskHandle;
+export type HandleOf<Task> =
+  Task extends BoundTask<infer Input, infer Result> ? TaskHandle<Result, Input> : TaskHandle;
 
 /** The payload may be omitted if the definition does not say what it is. */
 type EnqueueArguments<Input> = unknown extends Input
@@ -136,7 +135,12 @@ class Enqueuer {
     const toHandle = (task: Enqueued): TaskHandle => new ClientTaskHandle(deps, kind, task);
     const producer = deps.producer();
     if (typeof kind === "string") {
-      return producer.enqueueAs(toHandle, kind, checkPayload(payload), options as EnqueueCallOptions);
+      return producer.enqueueAs(
+        toHandle,
+        kind,
+        checkPayload(payload),
+        options as EnqueueCallOptions,
+      );
     }
     checkKind(kind);
     checkIndependent(kind);

@@ -12,7 +12,6 @@ export const isUint8Array = (value: unknown) => tagOf(value) === "Uint8Array";
 export const inspectValue: typeof Host.inspectValue = (value) => JSON.stringify(value);
 export const utf8Bytes: typeof Host.utf8Bytes = (text) => encoder.encode(text);
 export const environmentValue: typeof Host.environmentValue = () => undefined;
-// biome-ignore lint/suspicious/noConsole: these runtimes have no other output
 export const writeErrorLine: typeof Host.writeErrorLine = (text) => console.warn(text);
 export const emitWarning = writeErrorLine;
 

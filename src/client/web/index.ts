@@ -11,7 +11,14 @@ import { HttpTaskStream } from "../producer/http-stream.ts";
 
 export { createFence } from "../coordination/fence.ts";
 export { defineTask } from "../define-task.ts";
-export { FailTask, PostponeTask, QuorumQError, RetryTask, TaskFailedError, TaskWaits } from "../errors.ts";
+export {
+  FailTask,
+  PostponeTask,
+  QuorumQError,
+  RetryTask,
+  TaskFailedError,
+  TaskWaits,
+} from "../errors.ts";
 
 function needsNode(name: string, instead = ""): () => never {
   return () => {

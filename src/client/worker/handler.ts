@@ -5,7 +5,9 @@ import type { WorkerOptions } from "./options.ts";
 import type { TaskContext, TaskOf } from "./worker-task.ts";
 
 /** What a handler receives about its task, and the functions with which it reports on it. */
-export interface HandlerTools extends TaskContext, Pick<TaskOf<string, unknown>, "progress" | "log"> {
+export interface HandlerTools
+  extends TaskContext,
+    Pick<TaskOf<string, unknown>, "progress" | "log"> {
   /** The task that is being processed. */
   readonly task: TaskOf<string, unknown>;
 }

@@ -5,9 +5,9 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { LineSender } from "../../../src/cli/commands/enqueue-lines.ts";
 import type { CliSession } from "../../../src/cli/session.ts";
+import type { Producer } from "../../../src/client/deprecated/producer.ts";
 import { type ClientErrorCode, QuorumQError } from "../../../src/client/errors.ts";
 import type { EnqueueOutcome } from "../../../src/client/producer/create-call.ts";
-import type { Producer } from "../../../src/client/deprecated/producer.ts";
 
 interface Sent {
   readonly payload: Buffer;

@@ -9,7 +9,8 @@ import {
   type PendingFrame,
   WaitingParts,
 } from "../../../src/client/producer/create-call.ts";
-import { encodeOptions, type TaskOptions } from "../../../src/client/producer/create-input.ts";
+import type { TaskOptions } from "../../../src/client/producer/create-input.ts";
+import { encodeGrpcOptions } from "../../../src/client/producer/producer-stream.ts";
 
 const clock = { wallMs: () => 0, monotonicMs: () => 0 };
 const ignore = () => undefined;
@@ -18,8 +19,10 @@ const ignore = () => undefined;
 function roundTrips(tasks: readonly TaskOptions[]): string[] {
   const waiting = new WaitingParts();
   for (const [i, options] of tasks.entries()) {
-    const call = new CreateOne(0, ignore, ignore);
-    waiting.add(new CallPart(call, encodeOptions("q", options, clock), [Buffer.from("1")], i));
+    const call = new CreateOne(0, ignore, ignore, ignore);
+    waiting.add(
+      new CallPart(call, encodeGrpcOptions("q", options, undefined, clock), [Buffer.from("1")], i),
+    );
   }
   const trips: string[] = [];
   while (waiting.tasks > 0 && trips.length < tasks.length) {
@@ -33,12 +36,12 @@ function roundTrips(tasks: readonly TaskOptions[]): string[] {
 
 test("tasks of one key that cannot share a frame are sent one frame after the other", () => {
   const key = "a";
-  const tasks = [{ key }, { key }, { key, priority: 1 }, { key }, { key, idempotencyKey: "x" }];
+  const tasks = [{ fairnessKey: key }, { fairnessKey: key }, { fairnessKey: key, priority: 1 }, { fairnessKey: key }, { fairnessKey: key, idempotencyKey: "x" }];
   deepEqual(roundTrips(tasks), ["0,1", "2", "3", "4"]);
 });
 
 test("different keys, and tasks without a key, are sent at once", () => {
-  const tasks = [{ key: "a" }, { key: "b" }, {}, { key: "a" }, { priority: 1 }];
+  const tasks = [{ fairnessKey: "a" }, { fairnessKey: "b" }, {}, { fairnessKey: "a" }, { priority: 1 }];
   deepEqual(roundTrips(tasks), ["0,3 1 2 4"]);
 });
 

@@ -233,7 +233,8 @@ test("an unresponsive cluster is probed by one call at a time, with backoff", ()
 
 test("a key's home depends only on cluster names; with all clusters down, the next due one is chosen", () => {
   const members = ["a", "b", "c"].map((name) => ({ health: new ClusterAvailability(name) }));
-  const names = (key: string, all = members) => homesOf(all, key).map(({ health }) => health.name);
+  const names = (key: string, all = members) =>
+    (homesOf(all, key) as typeof members).map(({ health }) => health.name);
   assert.deepEqual(names("x"), names("x", members.toReversed()));
   const homes = new Set(Array.from({ length: 50 }, (_, i) => names(`key ${i}`)[0]));
   assert.equal(homes.size, 3);

@@ -33,6 +33,6 @@ test("a required field that is missing or has another type is an internal error"
 
 test("an empty optional string is undefined, and a fencing token becomes a number", () => {
   const body = { election: "e", holder: "", token: "4096", version: 1, candidates: [] };
-  const election = decodeResponse("election", { ...body, notices: 0, deadNotices: 0 });
+  const election = decodeResponse("election", { ...body, notifications: 0, deadNotifications: 0 });
   assert.deepEqual([election.holder, election.token], [undefined, 4096]);
 });

@@ -18,7 +18,7 @@ test("a task is read with the token", async () => {
 });
 
 test("a result is null until the task has finished", async () => {
-  const result = { taskId: id, status: "COMPLETED", result: 7, completedAt: task.createdAt };
+  const result = { taskId: id, state: "completed", result: 7, finishedAt: task.createdAt };
   const bodies = [
     { task, result: null },
     { task, result },
@@ -31,7 +31,7 @@ test("a result is null until the task has finished", async () => {
 });
 
 test("a long poll that a stopping node cuts short is resumed", async () => {
-  const result = { taskId: id, status: "COMPLETED", completedAt: task.createdAt };
+  const result = { taskId: id, state: "completed", finishedAt: task.createdAt };
   const bodies = [
     { task, result: null },
     { task, result },

@@ -19,7 +19,7 @@ import { ManualEffects } from "./manual-effects.ts";
 afterEach(closeServers);
 
 const created = { status: 202, body: taskBody };
-const result = { taskId, status: "COMPLETED", completedAt: taskBody.createdAt };
+const result = { taskId, state: "completed", finishedAt: taskBody.createdAt };
 
 describe("a create without a key", () => {
   test("is not retried after an unknown outcome", async () => {
@@ -81,7 +81,7 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
     const client = createHttpClient({ endpoints: node.url });
     const task = await client.create("mail", { n: 1 }, { idempotencyKey: "k", priority: 3 });
     assert.equal(task.duplicate, true);
-    const body = { command: "mail", priority: 3, idempotencyKey: "k", payload: { n: 1 } };
+    const body = { queue: "mail", priority: 3, idempotencyKey: "k", payload: { n: 1 } };
     assert.deepEqual(
       node.seen.map((seen) => seen.body),
       [body, body],
@@ -95,7 +95,7 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
     const client = createHttpClient({ endpoints: node.url });
     const record = await client.complete(taskId, { leaseToken: 7, result: [1] });
     assert.equal(record.status, "COMPLETED");
-    assert.deepEqual(node.seen[1]?.body, { status: "COMPLETED", leaseToken: "7", result: [1] });
+    assert.deepEqual(node.seen[1]?.body, { state: "completed", leaseToken: "7", result: [1] });
   });
 
   test("but not a result without one", async () => {
@@ -188,7 +188,7 @@ describe("a batch", () => {
     const client = createHttpClient({ endpoints: node.url });
     const items = [0, 1, 2].map((payload) => ({ queue: "mail", payload }));
     const outcomes = await client.createBatch(items);
-    assert.deepEqual(node.seen[1]?.body, { tasks: [{ command: "mail", payload: 1 }] });
+    assert.deepEqual(node.seen[1]?.body, { tasks: [{ queue: "mail", payload: 1 }] });
     assert.deepEqual(
       outcomes.map((one) => (one.kind === "created" ? one.task.payload : one.error.code)),
       [0, 1, "invalid_argument"],
@@ -269,7 +269,7 @@ test("bytes are sent verbatim as JSON, and rejected if they are not JSON", async
   const node = await listen(inSequence(created));
   const client = createHttpClient({ endpoints: node.url });
   await client.create("mail", Buffer.from('{"n": 1}'));
-  assert.deepEqual(node.seen[0]?.body, { command: "mail", payload: { n: 1 } });
+  assert.deepEqual(node.seen[0]?.body, { queue: "mail", payload: { n: 1 } });
   for (const text of ['1,"priority":9', "{", "", "\ufeff1"]) {
     await assert.rejects(client.create("mail", Buffer.from(text)), codeIs("invalid_argument"));
   }
@@ -384,7 +384,7 @@ describe("Retry-After", () => {
 
 test("a health query sends the token only to an endpoint or a member", async () => {
   const report = { status: "ok", node_id: "n", is_leader: true, uptime_seconds: 1, shards: [] };
-  const healthy = inSequence({ status: 200, body: { ...report, findings: [] } });
+  const healthy = inSequence({ status: 200, body: { ...report, warnings: [] } });
   const [member, stranger] = [await listen(healthy), await listen(healthy)];
   const endpoint = await listen((request, response, body) => {
     if (request.url === "/cluster/nodes") json(response, 200, { nodes: [{ http: member.url }] });

@@ -83,11 +83,10 @@ export const taskId = "01890a5d-ac96-774b-bcce-b302099a8057";
 
 export const taskBody = {
   id: taskId,
-  command: "mail",
+  queue: "mail",
   payload: { to: "a" },
   priority: 0,
   state: "ready",
-  status: "PENDING",
   attempts: 0,
   maxAttempts: 5,
   tenantId: "default",

@@ -5,7 +5,7 @@ import { compactJson, parseResponse } from "../../../src/client/http/json-source
 
 test("the JSON source of a payload and of a result is kept next to the value", () => {
   const payload = '{"account": 1970670598291982290, "price":10.00, "payload": 1e400}';
-  const record = `{"taskId":"t","status":"COMPLETED","result": [1.50 , {"result":"}\\"]"}] ,"completedAt":"c"}`;
+  const record = `{"taskId":"t","status":"COMPLETED","result": [1.50 , {"result":"}\\"]"}] ,"finishedAt":"c"}`;
   const text = ` {"task" : {"id":"t","payload":${payload}},"result":${record}}\n`;
   const response = parseResponse(text) as Record<"task" | "result", Record<string, unknown>>;
   assert.equal(response.task["payloadText"], payload);
@@ -15,7 +15,7 @@ test("the JSON source of a payload and of a result is kept next to the value", (
 });
 
 test("lists and batches keep the source of each item", () => {
-  const item = (n: number) => `{"taskId":"t","result":{"result":${n}.0,"completedAt":"c"}}`;
+  const item = (n: number) => `{"taskId":"t","result":{"result":${n}.0,"finishedAt":"c"}}`;
   const text = `{"results":[${item(1)},{"error":"e"},${item(2)}],"tasks":[],"x":{}}`;
   const { results } = parseResponse(text) as {
     results: { result?: { resultText: string } }[];
@@ -29,7 +29,7 @@ test("lists and batches keep the source of each item", () => {
 test("the source of any payload equals what was sent", () => {
   fc.assert(
     fc.property(fc.json(), fc.json(), fc.json(), (first, payload, result) => {
-      const text = `{"a":${first},"payload":${payload},"status":"x","result":${result},"completedAt":""}`;
+      const text = `{"a":${first},"payload":${payload},"status":"x","result":${result},"finishedAt":""}`;
       const response = parseResponse(text) as Record<string, unknown>;
       assert.equal(response["payloadText"], payload);
       assert.equal(response["resultText"], result);

@@ -6,12 +6,12 @@ const ignore = (): void => undefined;
 
 test("pending calls keep their order, whichever is removed and however often", () => {
   for (const order of ["012", "021", "102", "120", "201", "210"]) {
-    const calls = [0, 1, 2].map((deadlineMs) => new CreateOne(deadlineMs, ignore, ignore));
+    const calls = [0, 1, 2].map((deadlineMs) => new CreateOne(deadlineMs, ignore, ignore, ignore));
     const open = new PendingCalls();
     const left = new Set(calls);
     for (const call of calls) open.add(call);
     for (const index of order) {
-      const call = calls[Number(index)] as CreateOne;
+      const call = calls[Number(index)] as CreateOne<void>;
       open.delete(call);
       open.delete(call);
       left.delete(call);

@@ -1,7 +1,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { sdkVersion, workerName } from "../../../src/client/worker/worker-name.ts";
+import { sdkVersion } from "../../../src/client/version.ts";
+import { workerName } from "../../../src/client/worker/worker-name.ts";
 
 test("a worker without a name is shown with its host, process and this version of the SDK", () => {
   const text = readFileSync(new URL("../../../package.json", import.meta.url), "utf8");

@@ -18,9 +18,14 @@ export interface OverviewRecord {
   readonly delayed: number;
   readonly leased: number;
   readonly dead: number;
+  readonly completed: number;
+  readonly failed: number;
   /** Averages over the last few seconds. */
   readonly createdPerSecond: number;
   readonly settledPerSecond: number;
+  readonly completedPerSecond: number;
+  /** Failed attempts per second, including those that are retried. */
+  readonly failedPerSecond: number;
   /** The queue with the oldest ready task, or null if no task is ready. */
   readonly oldest: { readonly queue: string; readonly ageMs: number } | null;
   /** Up to ten queues with the highest failure rates. */
@@ -57,6 +62,16 @@ export interface WorkerRecord {
   readonly workerId: string;
   /** The number of tasks that it holds. */
   readonly tasks: number;
+  /** The queues from which it claims, or undefined if it claims from all. */
+  readonly queues: readonly string[] | undefined;
+  /** When a node last heard from it. Like the next three, undefined if no node knows it. */
+  readonly lastSeenAt: string | undefined;
+  /** The id of that node. */
+  readonly node: string | undefined;
+  /** The source IP address of its connection. */
+  readonly address: string | undefined;
+  /** Its User-Agent. */
+  readonly client: string | undefined;
   /** Up to ten tasks that it has held longest. Times are in RFC 3339 format. */
   readonly oldest: readonly {
     readonly id: string;

@@ -11,6 +11,9 @@ export interface QueueRecord {
   readonly delayed: number;
   readonly leased: number;
   readonly dead: number;
+  /** The numbers of completed and of permanently failed tasks that are still retained. */
+  readonly completed: number;
+  readonly failed: number;
   /** True if no tasks can be claimed from the queue. */
   readonly paused: boolean;
   /** True if the queue rejects new tasks. */
@@ -20,6 +23,9 @@ export interface QueueRecord {
   /** Tasks created per second, averaged by the leader over about 10 s. */
   readonly createdPerSecond: number;
   readonly settledPerSecond: number;
+  readonly completedPerSecond: number;
+  /** Failed attempts per second, including those that are retried. */
+  readonly failedPerSecond: number;
   /** When the queue resumes automatically, in RFC 3339 format. */
   readonly pausedUntil: string | undefined;
   /** When the queue's open circuit breaker admits a probe task, in RFC 3339 format. */

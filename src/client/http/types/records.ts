@@ -1,9 +1,9 @@
 /** Tasks and results as the HTTP client returns them. */
 
+import type { TaskException } from "../../../base/task/exception.ts";
 import type { TaskFields } from "../../../base/task/fields.ts";
 import type { TaskState } from "../../../base/task/state.ts";
 import type { UniqueOutcome } from "../../../base/task/unique.ts";
-import type { TaskException } from "../../../base/task/exception.ts";
 import type { TaskOutcomes } from "../../worker/worker-task.ts";
 
 export type { TaskState };
@@ -64,7 +64,18 @@ export interface AttemptRecord {
 
 /** The state and progress of a task, as its event stream reports them. */
 export interface TaskUpdate
-  extends Pick<TaskRecord, "id" | "queue" | "state" | "attempts" | "maxAttempts" | "progress" | "progressText" | "error" | "updatedAt"> {}
+  extends Pick<
+    TaskRecord,
+    | "id"
+    | "queue"
+    | "state"
+    | "attempts"
+    | "maxAttempts"
+    | "progress"
+    | "progressText"
+    | "error"
+    | "updatedAt"
+  > {}
 
 /** The log lines that workers wrote for a task. */
 export interface TaskLog {

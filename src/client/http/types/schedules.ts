@@ -83,7 +83,8 @@ export interface RequestRunOptions extends CallOptions {
 }
 
 /** The settings and the current state of a schedule. */
-export interface ScheduleRecord extends Omit<TaskFields, "schedule" | "scheduledAt" | "workflowId" | "workflowTask"> {
+export interface ScheduleRecord
+  extends Omit<TaskFields, "schedule" | "scheduledAt" | "workflowId" | "workflowTask"> {
   readonly name: string;
   readonly queue: string;
   readonly payload: unknown;

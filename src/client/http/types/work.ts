@@ -50,7 +50,10 @@ export interface NackRecord {
 }
 
 /** An item of `settleMany`. A failed task needs an `error`. */
-export interface SettleItem extends Omit<HolderOptions, keyof CallOptions>, TaskOutput, AttemptFailure {
+export interface SettleItem
+  extends Omit<HolderOptions, keyof CallOptions>,
+    TaskOutput,
+    AttemptFailure {
   readonly taskId: string;
   readonly state: "completed" | "failed";
 }

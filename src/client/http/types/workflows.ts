@@ -21,6 +21,8 @@ export interface WorkflowSummary {
   readonly createdAt: string;
   readonly finishedAt: string | undefined;
   readonly deadline: string | undefined;
+  /** The name and error of its first task that is failed or dead, if any. */
+  readonly error: string | undefined;
   /** `failed` counts the tasks that finished without completing. */
   readonly counts: { readonly tasks: number; readonly completed: number; readonly failed: number };
 }
@@ -31,6 +33,13 @@ export interface WorkflowTaskRecord {
   readonly queue: string;
   /** `waiting` means waiting for dependencies, and `removed` that the task was purged. */
   readonly state: TaskState | "waiting" | "removed";
+  /** The number of attempts so far. */
+  readonly attempts: number;
+  /** When its current or last attempt started, and when it finished, in RFC 3339 format. */
+  readonly startedAt: string | undefined;
+  readonly finishedAt: string | undefined;
+  /** The start of its last error, or why it was canceled. */
+  readonly error: string | undefined;
   /** The names of its dependencies, with the suffix `=run` or `=fail` if `onFailure` is set so. */
   readonly after: readonly string[];
 }
