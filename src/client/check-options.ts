@@ -67,7 +67,7 @@ const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
     output: ["result"],
     pattern: ["cron"],
     processor: ["handler"],
-    queue: ["queues", "name"],
+    queue: ["name"],
     reason: ["error"],
     removeOnComplete: ["doneRetentionSeconds"],
     removeOnFail: ["deadRetentionSeconds"],
@@ -155,8 +155,7 @@ function suggestionFor(name: string, known: readonly string[]): string {
   if (same.length > 0) return `; use ${same.join(" or ")}`;
   if (advice.has(name)) return `; ${advice.get(name)}`;
   const similar = known.find((one) => isTypo(withoutUnit(name), withoutUnit(one)));
-  if (similar !== undefined) return `; did you mean ${similar}?`;
-  return `; the options are ${known.toSorted().join(", ")}`;
+  return similar === undefined ? "" : `; did you mean ${similar}?`;
 }
 
 /** @throws QuorumQError invalid_argument */

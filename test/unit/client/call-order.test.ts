@@ -36,12 +36,24 @@ function roundTrips(tasks: readonly TaskOptions[]): string[] {
 
 test("tasks of one key that cannot share a frame are sent one frame after the other", () => {
   const key = "a";
-  const tasks = [{ fairnessKey: key }, { fairnessKey: key }, { fairnessKey: key, priority: 1 }, { fairnessKey: key }, { fairnessKey: key, idempotencyKey: "x" }];
+  const tasks = [
+    { fairnessKey: key },
+    { fairnessKey: key },
+    { fairnessKey: key, priority: 1 },
+    { fairnessKey: key },
+    { fairnessKey: key, idempotencyKey: "x" },
+  ];
   deepEqual(roundTrips(tasks), ["0,1", "2", "3", "4"]);
 });
 
 test("different keys, and tasks without a key, are sent at once", () => {
-  const tasks = [{ fairnessKey: "a" }, { fairnessKey: "b" }, {}, { fairnessKey: "a" }, { priority: 1 }];
+  const tasks = [
+    { fairnessKey: "a" },
+    { fairnessKey: "b" },
+    {},
+    { fairnessKey: "a" },
+    { priority: 1 },
+  ];
   deepEqual(roundTrips(tasks), ["0,3 1 2 4"]);
 });
 

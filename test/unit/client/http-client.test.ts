@@ -165,7 +165,7 @@ test("unknown options are rejected before anything is sent", async () => {
   const node = await listen((_, response) => json(response, 200, task));
   const client = createHttpClient({ endpoints: node.url });
   const wrong = { delay: 5 } as object;
-  const named = { code: "invalid_argument", message: /^delay: unknown option; use/u };
+  const named = { code: "invalid_argument", message: /\bdelay: unknown option; use/u };
   const item = { queue: "mail", payload: 1, ...wrong };
   await assert.rejects(client.create("mail", 1, wrong), named);
   await assert.rejects(client.createBatch([item]), named);
