@@ -7,6 +7,7 @@
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { TaskException } from "../src/base/task/exception.ts";
 
 const url = process.argv[2] ?? "http://127.0.0.1:8080";
 const token = process.env["QUORUMQ_TOKEN"];
@@ -34,8 +35,8 @@ interface Workload {
   readonly workers: number;
   /** Average processing time of a task. */
   readonly durationMs: number;
-  /** Fraction of attempts that fail, followed by the possible error messages. */
-  readonly failures?: readonly [number, ...string[]];
+  /** Fraction of attempts that fail, followed by the possible errors. */
+  readonly failures?: readonly [number, ...TaskException[]];
   readonly payload: (n: number) => unknown;
   readonly settings?: object;
 }
@@ -43,13 +44,44 @@ interface Workload {
 const customers = ["ada", "grace", "alan", "edsger", "barbara", "donald", "radia", "leslie"];
 const person = (n: number) => `${customers[n % customers.length]}@example.org`;
 
+function exception(type: string, message: string, ...frames: string[]): TaskException {
+  const stack = [`${type}: ${message}`, ...frames.map((frame) => `    at ${frame}`)].join("\n");
+  return { type, message, stack };
+}
+
+const runner = "async runTask (/srv/shop/node_modules/quorumq/dist/client/index.js:4120:18)";
+const noAddress = exception(
+  "TypeError",
+  "Cannot read properties of undefined (reading 'street')",
+  "formatAddress (/srv/shop/src/mail/receipt.ts:27:31)",
+  "handler (/srv/shop/src/tasks/emails.ts:14:18)",
+  runner,
+);
+const undelivered: TaskException = {
+  ...exception(
+    "DeliveryError",
+    "hooks.example.com did not accept order.paid",
+    "deliver (/srv/shop/src/webhooks/deliver.ts:41:11)",
+    "async handler (/srv/shop/src/tasks/webhooks.ts:19:3)",
+    runner,
+  ),
+  causes: [
+    exception(
+      "ConnectTimeoutError",
+      "connect ETIMEDOUT 203.0.113.9:443",
+      "onConnectTimeout (/srv/shop/node_modules/undici/lib/core/connect.js:237:24)",
+      "process.processImmediate (node:internal/timers:483:21)",
+    ),
+  ],
+};
+
 const workloads: readonly Workload[] = [
   {
     queue: "emails",
     perSecond: 9,
     workers: 5,
     durationMs: 120,
-    failures: [0.01, "SMTP 421: try again later"],
+    failures: [0.01, noAddress],
     payload: (n) => ({ to: person(n), template: "receipt", order: 9007199254740993n.toString() }),
   },
   {
@@ -64,11 +96,7 @@ const workloads: readonly Workload[] = [
     perSecond: 4,
     workers: 4,
     durationMs: 200,
-    failures: [
-      0.3,
-      "HTTP 503 from hooks.example.com after 5 s\n    at deliver (webhooks.js:41:11)",
-      "connect ETIMEDOUT 203.0.113.9:443\n    at post (webhooks.js:28:7)",
-    ],
+    failures: [0.3, undelivered],
     payload: (n) => ({ event: "order.paid", order: n, url: "https://hooks.example.com/in" }),
     settings: { maxAttempts: 3, backoffPolicy: "fixed", backoffSeconds: 8 },
   },
@@ -105,7 +133,7 @@ async function produce({ queue, perSecond, payload }: Workload): Promise<void> {
     due -= number;
     if (number === 0) continue;
     const tasks = Array.from({ length: number }, () => ({
-      command: queue,
+      queue,
       payload: payload(++count),
     }));
     await send("POST", "tasks/batch", { tasks });
@@ -120,21 +148,21 @@ interface Claimed {
 async function work({ queue, durationMs, failures }: Workload, n: number): Promise<void> {
   const workerId = `${queue}-${n + 1}`;
   for (;;) {
-    const claim = { commands: [queue], waitSeconds: 10, leaseSeconds: 60, workerId };
+    const claim = { queues: [queue], waitSeconds: 10, leaseSeconds: 60, workerId };
     const task = await send<Claimed>("POST", "tasks/claim", claim);
     if (task === null) continue;
     await progress(task, workerId, durationMs * (0.6 + 0.8 * Math.random()));
     const { id, leaseToken } = task;
-    const [share = 0, ...reasons] = failures ?? [];
-    const reason = reasons[Math.floor(Math.random() * reasons.length)];
+    const [share = 0, ...exceptions] = failures ?? [];
+    const thrown = exceptions[Math.floor(Math.random() * exceptions.length)];
     const hasFailed = Math.random() < share;
     if (hasFailed) {
-      const log = [`sent ${queue} ${id.slice(-8)}`, `failed: ${reason?.split("\n")[0]}`];
+      const log = [`sent ${queue} ${id.slice(-8)}`, `failed: ${thrown?.message}`];
       await send("POST", `tasks/${id}/heartbeat`, { leaseToken, workerId, log });
     }
     const [path, body] = hasFailed
-      ? ["nack", { reason }]
-      : ["result", { status: "COMPLETED", result: { ok: true, tookMs: durationMs } }];
+      ? ["nack", { error: thrown?.message, exception: thrown }]
+      : ["result", { state: "completed", result: { ok: true, tookMs: durationMs } }];
     // The task may have been canceled in the dashboard.
     await send("POST", `tasks/${id}/${path}`, Object.assign({ leaseToken, workerId }, body)).catch(
       (error: Error) => console.log(error.message),
@@ -188,28 +216,28 @@ async function prepare(): Promise<void> {
   }
   await startReceiver();
   const schedules = [
-    ["daily-report", { command: "emails", payload: { report: "sales" }, cron: "0 6 * * MON-FRI" }],
-    ["clean-carts", { command: "search-index", payload: { carts: "old" }, everySeconds: 30 }],
-    ["invoices", { command: "payments", payload: { run: "monthly" }, cron: "0 3 1 * *" }],
+    ["daily-report", { queue: "emails", payload: { report: "sales" }, cron: "0 6 * * MON-FRI" }],
+    ["clean-carts", { queue: "search-index", payload: { carts: "old" }, everySeconds: 30 }],
+    ["invoices", { queue: "payments", payload: { run: "monthly" }, cron: "0 3 1 * *" }],
   ] as const;
   for (const [name, body] of schedules) {
     await send("PUT", `schedules/${name}`, Object.assign({ timeZone: "Europe/Berlin" }, body));
   }
-  const exports = Array.from({ length: 120 }, (_, n) => ({ command: "exports", payload: { n } }));
+  const exports = Array.from({ length: 120 }, (_, n) => ({ queue: "exports", payload: { n } }));
   await send("POST", "tasks/batch", { tasks: exports });
-  await send("POST", "admin/queues/exports/pause", {});
+  await send("POST", "queues/exports/pause", {});
   const reminders = Array.from({ length: 40 }, (_, n) => {
-    return { command: "emails", payload: { to: person(n) }, delaySeconds: 600 + 60 * n };
+    return { queue: "emails", payload: { to: person(n) }, delaySeconds: 600 + 60 * n };
   });
   await send("POST", "tasks/batch", { tasks: reminders });
   for (const name of ["launch-film", "tutorial-12"]) await createWorkflow(name);
 }
 
-function createWorkflow(key: string): Promise<unknown> {
-  const step = (name: string, command: string, after: readonly string[] = []) => ({
+function createWorkflow(id: string): Promise<unknown> {
+  const step = (name: string, queue: string, after: readonly string[] = []) => ({
     name,
-    command,
-    payload: { film: key, step: name },
+    queue,
+    payload: { film: id, step: name },
     after,
   });
   const tasks = [
@@ -223,7 +251,7 @@ function createWorkflow(key: string): Promise<unknown> {
     step("publish", "webhooks", ["1080p", "720p", "poster", "subtitles=run"]),
     step("notify-fans", "emails", ["publish"]),
   ];
-  return send("POST", "workflows", { key, tasks });
+  return send("POST", "workflows", { id, tasks });
 }
 
 /** Simulates two instances of a service. The first one wins every election. */

@@ -13,7 +13,6 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import type { Browser, Page } from "playwright-core";
-import { createHttpClient } from "../src/client/index.ts";
 import { openBrowser, openPages } from "./browser.ts";
 import { sleep } from "./measure/sleep.ts";
 import { NodeProcess } from "./node-process.ts";
@@ -21,7 +20,7 @@ import { NodeProcess } from "./node-process.ts";
 const folder = fileURLToPath(new URL("../src/dashboard/pictures/", import.meta.url));
 const demo = fileURLToPath(new URL("demo.ts", import.meta.url));
 /** Matches the size in the README, scaled for high-DPI screens. */
-const view = { viewport: { width: 1200, height: 800 }, deviceScaleFactor: 1.5 };
+const view = { viewport: { width: 1200, height: 1120 }, deviceScaleFactor: 1.5 };
 /** Time for the charts, which render after the numbers, and for loaded rows to appear. */
 const renderMs = 4_000;
 const pageMs = 1_200;
@@ -52,6 +51,7 @@ const layouts = {
 const lists = [
   "queues",
   "tasks?state=dead",
+  "errors",
   "workers",
   "schedules",
   "workflows",
@@ -82,8 +82,9 @@ const demoProcess = spawn(process.execPath, ["--import", "tsx", demo, http], {
 });
 try {
   await sleep(seconds * 1_000);
-  const client = createHttpClient({ endpoints: http, token });
-  const { tasks } = await client.listTasks({ queue: "webhooks", state: "dead", limit: 1 });
+  const headers = { authorization: `Bearer ${token}` };
+  const response = await fetch(`${http}/v1/tasks?queue=webhooks&state=dead&limit=1`, { headers });
+  const { tasks } = (await response.json()) as { tasks: { id: string }[] };
   const browser = await openBrowser();
   const task = `tasks/${tasks[0]?.id}`;
   const screenshots = { overview: "", task: `#/${task}` };

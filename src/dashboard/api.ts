@@ -8,7 +8,10 @@ import { currentToken, endSession, notice, renewIfDue, renewToken, setToken } fr
 export interface FetchOptions {
   readonly method?: "GET" | "POST" | "PUT" | "DELETE";
   readonly query?: Readonly<Record<string, string | number | undefined>>;
+  /** A value, or a string that is already JSON. */
   readonly body?: unknown;
+  /** Returns the text of a successful response instead of parsing it. */
+  readonly isRaw?: boolean;
   readonly signal?: AbortSignal;
   readonly headers?: Readonly<Record<string, string>>;
   /** Receives the `ETag` of a successful response, or null if it has none. */
@@ -115,7 +118,7 @@ export async function call<T>(path: string, options: FetchOptions = {}): Promise
       (await fetch(url, {
         method,
         headers: { ...(await headers()), ...json, ...options.headers },
-        body: body === undefined ? null : writeExact(body, 0),
+        body: body === undefined || typeof body === "string" ? body : writeExact(body, 0),
         signal: stop ?? null,
       }));
     text = await response.text();
@@ -123,12 +126,11 @@ export async function call<T>(path: string, options: FetchOptions = {}): Promise
     if (stop?.aborted) throw thrown;
     throw new ApiError("unreachable", 0, "The node does not respond.");
   }
-  const parsed = parseBody(text);
   if (response.ok) {
     options.onETag?.(response.headers.get("etag"));
-    return parsed as T;
+    return (options.isRaw ? text : parseBody(text)) as T;
   }
-  const failure = toApiError(response.status, parsed);
+  const failure = toApiError(response.status, parseBody(text));
   if (failure.code !== "unauthenticated" || link.value !== null) throw failure;
   // The token may have expired while the machine was suspended.
   if (options.isRepeated !== true && (await hasNextToken())) {

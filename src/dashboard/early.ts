@@ -7,7 +7,7 @@ declare global {
   var prefetched: Map<string, Promise<Response | null>> | undefined;
 }
 
-const addresses = ["v1/identity", "v1/admin/overview", "v1/admin/queues?limit=1000"];
+const addresses = ["v1/identity", "v1/admin/overview", "v1/queues?limit=1000"];
 
 /**
  * No prefetch if the main bundle ran first, for a share link, or on return from a token issuer,

@@ -2,11 +2,12 @@
 import { signal } from "@preact/signals";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { hasRole } from "./api.ts";
-import { menu } from "./menu.ts";
+import { menu, taskRoles } from "./menu.ts";
 import { navigate } from "./navigation.ts";
+import { Words } from "./parts/basic.tsx";
 import { routeHref } from "./pure/route.ts";
 import { summary } from "./summary.ts";
-import { openTask } from "./task-actions.tsx";
+import { openTask } from "./task-search.ts";
 
 const isOpen = signal(false);
 const maxTargets = 9;
@@ -25,10 +26,10 @@ interface Target {
 function targetsFor(text: string): readonly Target[] {
   const wanted = text.trim().toLowerCase();
   const queues = (summary.value?.list ?? []).map(
-    ({ command }): Target => ({
-      text: command,
+    ({ queue }): Target => ({
+      text: queue,
       kind: "Queue",
-      open: () => navigate(routeHref(["queues", command])),
+      open: () => navigate(routeHref(["queues", queue])),
     }),
   );
   const pages = menu
@@ -45,10 +46,10 @@ function targetsFor(text: string): readonly Target[] {
     .filter((target) => position(target) >= 0)
     .sort((a, b) => Math.min(position(a), 1) - Math.min(position(b), 1))
     .slice(0, maxTargets);
-  if (wanted.length < 3) return found;
+  if (wanted.length < 3 || !taskRoles.some(hasRole)) return found;
   const task = {
     text: text.trim(),
-    kind: "Task by id or key",
+    kind: "Task by id or idempotency key",
     open: () => void openTask(text.trim()),
   };
   return [...found, task];
@@ -91,7 +92,7 @@ function OpenJump() {
         type="text"
         role="combobox"
         aria-label="Queue, task or page"
-        placeholder="Queue, task id or key, page"
+        placeholder="Queue, page, task id or idempotency key"
         aria-expanded="true"
         aria-controls="jump-targets"
         aria-activedescendant={targets.length > 0 ? `jump-${at}` : undefined}
@@ -115,7 +116,9 @@ function OpenJump() {
             tabIndex={-1}
             onClick={() => open(target)}
           >
-            <span>{target.text}</span>
+            <span>
+              <Words of={target.text} />
+            </span>
             <small>{target.kind}</small>
           </div>
         ))}

@@ -60,7 +60,7 @@ export async function changeAll(body: object, report: (number: number) => void):
   let cursor: string | undefined;
   do {
     const step = await send<{ changed: number; cursor?: string }>(
-      "admin/tasks/change",
+      "tasks/change",
       Object.assign({}, body, cursor !== undefined && { cursor }),
     );
     changed += step.changed;
@@ -74,7 +74,7 @@ export async function changeAll(body: object, report: (number: number) => void):
 export function changeMatches(change: Change, match: Match, onDone: () => void): Promise<void> {
   return run(async () => {
     const { count, isExact } = await send<{ count: number; isExact: boolean }>(
-      "admin/tasks/count",
+      "tasks/count",
       match,
     );
     if (count === 0) return "No task matches any more";

@@ -1,5 +1,6 @@
 /** The pages, in the order of the menu. */
 import {
+  Bug,
   CalendarClock,
   Crown,
   Gauge,
@@ -24,17 +25,19 @@ export interface MenuEntry {
 }
 
 const all = ["producer", "worker", "admin", "operator", "monitor"];
-const ofTasks = ["producer", "worker", "admin"];
+/** The roles that can read tasks. */
+export const taskRoles = ["producer", "worker", "admin"];
 
 export const menu: readonly MenuEntry[] = [
   { path: "", title: "Overview", icon: LayoutDashboard, key: "o", roles: all },
   { path: "queues", title: "Queues", icon: Layers, key: "q", roles: ["admin"] },
-  { path: "tasks", title: "Tasks", icon: ListChecks, key: "t", roles: ofTasks },
+  { path: "tasks", title: "Tasks", icon: ListChecks, key: "t", roles: taskRoles },
+  { path: "errors", title: "Errors", icon: Bug, key: "r", roles: taskRoles },
   { path: "workers", title: "Workers", icon: Users, key: "w", roles: ["admin"] },
-  { path: "schedules", title: "Schedules", icon: CalendarClock, key: "s", roles: ofTasks },
-  { path: "workflows", title: "Workflows", icon: Workflow, key: "f", roles: ofTasks },
+  { path: "schedules", title: "Schedules", icon: CalendarClock, key: "s", roles: taskRoles },
+  { path: "workflows", title: "Workflows", icon: Workflow, key: "f", roles: taskRoles },
   { path: "limits", title: "Limits", icon: Gauge, key: "l", roles: ["admin"] },
   { path: "webhooks", title: "Webhooks", icon: Webhook, key: "h", roles: ["admin"] },
-  { path: "elections", title: "Elections", icon: Crown, key: "e", roles: ofTasks },
+  { path: "elections", title: "Elections", icon: Crown, key: "e", roles: taskRoles },
   { path: "cluster", title: "Cluster", icon: Server, key: "c", roles: all },
 ];

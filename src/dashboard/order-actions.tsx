@@ -3,6 +3,7 @@ import { changeAll, type Match } from "./match-actions.ts";
 import { openDialog } from "./parts/dialog.tsx";
 import { plural } from "./pure/format.ts";
 import type { TaskJson } from "./pure/types.ts";
+import { localZone } from "./pure/zones.ts";
 import { refreshSummary } from "./summary.ts";
 
 const idsAtOnce = 1_000;
@@ -32,7 +33,7 @@ export function changeOrder(which: readonly TaskJson[] | Match, onDone: () => vo
           </select>
         </label>
         <label class="field">
-          Not before
+          {`Not before, in ${localZone()}`}
           <input name="runAt" type="datetime-local" />
         </label>
       </div>
@@ -54,7 +55,7 @@ export function changeOrder(which: readonly TaskJson[] | Match, onDone: () => vo
       }
       if (runAt !== "") {
         const body = { action: "run-at", runAt: new Date(runAt).toISOString() };
-        await change(body, `delayed until ${runAt.replace("T", " ")}`);
+        await change(body, `delayed until ${runAt.replace("T", " ")} ${localZone()}`);
       }
       refreshSummary();
       onDone();

@@ -10,17 +10,19 @@ export interface Polled<T> {
   readonly reload: () => void;
 }
 
-/** Retry delay. A failover takes key a second. */
+/** Retry delay. A failover takes about a second. */
 const afterErrorMs = 400;
 
 /**
  * Polls `load`, one request at a time, while the tab is visible.
  * @param key - identifies the data: a new key discards it, and null disables polling
+ * @param version - a new version polls at once, and keeps the data until the response
  */
 export function usePolling<T>(
   load: (signal: AbortSignal) => Promise<T>,
   key: string | null,
   everyMs = 1_000,
+  version = "",
 ): Polled<T> {
   const [state, setState] = useState<Omit<Polled<T>, "reload">>({ data: null, error: null });
   const latest = useRef(load);
@@ -57,7 +59,7 @@ export function usePolling<T>(
     const onVisibilityChange = (): void => {
       if (!document.hidden) void poll();
     };
-    pollNow.current = () => void poll();
+    pollNow.current = () => void (key !== null && poll());
     setState({ data: null, error: null });
     if (key === null) return undefined;
     void poll();
@@ -68,6 +70,11 @@ export function usePolling<T>(
       document.removeEventListener("visibilitychange", onVisibilityChange);
     };
   }, [key, everyMs]);
+  const polledVersion = useRef(version);
+  useEffect(() => {
+    if (polledVersion.current !== version) pollNow.current();
+    polledVersion.current = version;
+  }, [version]);
   const reload = useCallback(() => pollNow.current(), []);
   return { ...state, reload };
 }

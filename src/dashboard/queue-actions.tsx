@@ -45,7 +45,7 @@ export function pauseQueue(queue: string): void {
     ),
     run: async (form) => {
       const seconds = Number(form.get("seconds"));
-      await send(`admin/queues/${pathOf(queue)}/pause`, seconds > 0 ? { seconds } : {});
+      await send(`queues/${pathOf(queue)}/pause`, seconds > 0 ? { seconds } : {});
       refreshSummary();
       return `${queue} is paused`;
     },
@@ -54,7 +54,7 @@ export function pauseQueue(queue: string): void {
 
 export function resumeQueue(queue: string): Promise<void> {
   return run(async () => {
-    await send(`admin/queues/${pathOf(queue)}/resume`);
+    await send(`queues/${pathOf(queue)}/resume`);
     refreshSummary();
     return `${queue} resumed`;
   });
@@ -66,7 +66,7 @@ export function redriveQueue(queue: string, dead: number): void {
     text: "They become ready, and their attempts are reset.",
     action: "Run again",
     run: async (_, report) => {
-      const path = `admin/queues/${pathOf(queue)}/redrive`;
+      const path = `queues/${pathOf(queue)}/redrive`;
       const step = () => send<{ redriven: number } & ActionOutcome>(path, { limit: stepTasks });
       const all = await repeatAction(step, ({ redriven }) => redriven, report);
       refreshSummary();
@@ -82,7 +82,7 @@ export function purgeQueue(queue: string, state: string, number: number): void {
     action: "Delete",
     isDangerous: true,
     run: async (_, report) => {
-      const path = `admin/queues/${pathOf(queue)}/purge`;
+      const path = `queues/${pathOf(queue)}/purge`;
       const body = { states: [state], limit: stepTasks };
       const step = () => send<{ purged: number } & ActionOutcome>(path, body);
       const all = await repeatAction(step, ({ purged }) => purged, report);
@@ -94,7 +94,7 @@ export function purgeQueue(queue: string, state: string, number: number): void {
 
 export function closeQueue(queue: string, isClosed: boolean): Promise<void> {
   return run(async () => {
-    await send(`admin/queues/${pathOf(queue)}/${isClosed ? "open" : "close"}`);
+    await send(`queues/${pathOf(queue)}/${isClosed ? "open" : "close"}`);
     refreshSummary();
     return isClosed ? `${queue} accepts new tasks` : `${queue} rejects new tasks`;
   });

@@ -1,106 +1,56 @@
 /** The form for a queue's settings. Settings without a field are preserved. */
 import { pathOf, readForEdit } from "./api.ts";
 import { openDialogAfter } from "./parts/dialog.tsx";
+import { Fields, formTexts } from "./parts/field.tsx";
+import { type FieldValues, type FormField, textsOf, valuesOf } from "./pure/form.ts";
 import { span } from "./pure/format.ts";
+import { inheritedOptionFields } from "./pure/task-options.ts";
 
-export type SettingValues = Readonly<Record<string, unknown>>;
+const editable: readonly FormField[] = [
+  ...inheritedOptionFields,
+  { name: "breakerFailures", label: "Failures that open the breaker", kind: "number" },
+  { name: "breakerSeconds", label: "Breaker open time", kind: "duration" },
+  { name: "limits", label: "Limits", kind: "list" },
+  { name: "copyTo", label: "Copy new tasks to", kind: "list" },
+  { name: "webhook", label: "Default webhook", kind: "text" },
+  { name: "webhookStates", label: "States that call the webhook", kind: "list" },
+  { name: "deadLetterQueue", label: "Dead-letter queue", kind: "text" },
+  { name: "ordered", label: "Strict order per fairness key", kind: "boolean" },
+  { name: "onDead", label: "When an ordered task dies", kind: "text", choices: ["block", "skip"] },
+];
 
-interface Row {
-  readonly id: string;
-  readonly title: string;
-  readonly kind: "number" | "text" | "list" | "choice" | "shown";
-  readonly choices?: readonly string[];
-}
-
-const policies = ["exp_full_jitter", "exp_equal_jitter", "exponential", "linear", "fixed"];
-
-/** In the form's order. Rows of kind `shown` are read-only here. */
-export const settingRows: readonly Row[] = [
-  { id: "maxAttempts", title: "Attempts", kind: "number" },
-  { id: "leaseSeconds", title: "Lease, in seconds", kind: "number" },
-  { id: "backoffPolicy", title: "Delay between attempts", kind: "choice", choices: policies },
-  { id: "backoffSeconds", title: "First delay, in seconds", kind: "number" },
-  { id: "backoffMaxSeconds", title: "Longest delay, in seconds", kind: "number" },
-  { id: "doneRetentionSeconds", title: "Keep finished tasks, in seconds", kind: "number" },
-  { id: "deadRetentionSeconds", title: "Keep dead tasks, in seconds", kind: "number" },
-  { id: "startWithinSeconds", title: "Expire if not started, in seconds", kind: "number" },
-  { id: "maxCrashes", title: "Maximum worker crashes", kind: "number" },
-  { id: "breakerFailures", title: "Failures that open the breaker", kind: "number" },
-  { id: "breakerSeconds", title: "Breaker open time, in seconds", kind: "number" },
-  { id: "limits", title: "Limits", kind: "list" },
-  { id: "copyTo", title: "Copy new tasks to", kind: "list" },
-  { id: "webhook", title: "Default webhook", kind: "text" },
-  { id: "webhookEnds", title: "Outcomes that call the webhook", kind: "list" },
-  { id: "deadLetterQueue", title: "Dead-letter queue", kind: "text" },
-  { id: "ordered", title: "Strict order per key", kind: "choice", choices: ["true", "false"] },
-  { id: "onDead", title: "When an ordered task dies", kind: "choice", choices: ["block", "skip"] },
-  { id: "priorities", title: "Allowed priorities", kind: "shown" },
-  { id: "keyBreakerFailures", title: "Failures that open a key's breaker", kind: "shown" },
-  { id: "keyWeights", title: "Key weights", kind: "shown" },
+/** The settings that the page of a queue shows. */
+export const shownSettings: readonly FormField[] = [
+  ...editable,
+  { name: "priorities", label: "Allowed priorities", kind: "list" },
+  {
+    name: "keyBreakerFailures",
+    label: "Failures that open a fairness key's breaker",
+    kind: "number",
+  },
+  { name: "keyWeights", label: "Weights of fairness keys", kind: "list" },
 ];
 
 /** Formats a setting for display. */
-export function settingText(id: string, value: unknown): string {
-  if (id.endsWith("Seconds")) return span(Number(value) * 1_000);
-  return String(value).replaceAll("_", " ").replaceAll(",", ", ");
+export function settingText({ kind, choices }: FormField, value: unknown): string {
+  if (kind === "duration") return span(Number(value) * 1_000);
+  if (Array.isArray(value)) return value.join(", ");
+  return choices ? String(value).replaceAll("_", " ") : String(value);
 }
 
 export function editSettings(queue: string, onChange: () => void): void {
-  const loading = readForEdit<SettingValues>(`queues/${pathOf(queue)}`);
-  openDialogAfter(loading, ({ current: before, save }) => ({
+  const loading = readForEdit<FieldValues>(`queues/${pathOf(queue)}`);
+  openDialogAfter(loading, ({ current, save }) => ({
     title: `Settings of ${queue}`,
     text: "Empty fields use the server's defaults.",
     action: "Save",
-    fields: (
-      <div class="fields">
-        {settingRows
-          .filter(({ kind }) => kind !== "shown")
-          .map((row) => (
-            <div key={row.id} class="field">
-              <label for={`setting-${row.id}`}>{row.title}</label>
-              <Field row={row} value={before[row.id]} />
-            </div>
-          ))}
-      </div>
-    ),
+    isWide: true,
+    fields: <Fields of={editable} texts={textsOf(editable, current)} />,
     run: async (form) => {
-      await save(settingsOf(form, before));
+      const { queue: _, warnings, ...kept } = current;
+      await save({ ...kept, ...valuesOf(editable, formTexts(form)) });
       onChange();
       return `Settings of ${queue} saved`;
     },
   }));
-}
-
-function Field({ row, value }: { readonly row: Row; readonly value: unknown }) {
-  const text = value === undefined ? "" : String(value);
-  const id = `setting-${row.id}`;
-  if (row.choices) {
-    return (
-      <select id={id} name={row.id}>
-        {["", ...row.choices].map((choice) => (
-          <option key={choice} value={choice} selected={choice === text}>
-            {choice.replaceAll("_", " ")}
-          </option>
-        ))}
-      </select>
-    );
-  }
-  if (row.kind === "list" || row.kind === "text")
-    return <input id={id} name={row.id} type="text" defaultValue={text} />;
-  return <input id={id} name={row.id} type="number" min={0} step="any" defaultValue={text} />;
-}
-
-function settingsOf(form: FormData, before: SettingValues): SettingValues {
-  const { command: _, ...kept } = before;
-  const settings: Record<string, unknown> = kept;
-  for (const { id, kind } of settingRows) {
-    if (kind === "shown") continue;
-    const text = String(form.get(id) ?? "").trim();
-    if (text === "") delete settings[id];
-    else if (id === "ordered") settings[id] = text === "true";
-    else if (kind === "text") settings[id] = text;
-    else if (kind === "number") settings[id] = Number(text);
-    else settings[id] = kind === "list" ? text.split(/[\s,]+/u) : text;
-  }
-  return settings;
 }

@@ -7,7 +7,7 @@ import { afterPaint } from "./after-paint.ts";
 import { call, hasRole, identity } from "./api.ts";
 import { ApiError } from "./api-error.ts";
 import { findHealthIssues } from "./pure/health.ts";
-import { Samples } from "./pure/samples.ts";
+import { type SampledNumber, Samples, sampledNumbers } from "./pure/samples.ts";
 import type {
   ClusterNodeJson,
   HealthWarningJson,
@@ -45,7 +45,15 @@ const longListMs = 10_000;
 export function listedQueue(name: string): QueueJson | null {
   const list = summary.value?.list ?? [];
   if (list.length >= pageQueues) return null;
-  return list.find(({ command }) => command === name) ?? null;
+  return list.find(({ queue }) => queue === name) ?? null;
+}
+
+/** Maximum number of queues that a field suggests. */
+const suggestedQueues = 200;
+
+/** Returns queue names for autocompletion, without subscribing the caller to the summary. */
+export function queueNames(): readonly string[] {
+  return (summary.peek()?.list ?? []).slice(0, suggestedQueues).map(({ queue }) => queue);
 }
 
 /** All queues, page by page. */
@@ -53,7 +61,7 @@ async function readQueues(stop: AbortSignal): Promise<readonly QueueJson[]> {
   const all: QueueJson[] = [];
   let cursor: string | undefined;
   for (let page = 0; page < maxPages; page++) {
-    const response = await call<{ queues: QueueJson[]; cursor?: string }>("admin/queues", {
+    const response = await call<{ queues: QueueJson[]; cursor?: string }>("queues", {
       query: { limit: pageQueues, cursor },
       signal: stop,
     });
@@ -82,21 +90,25 @@ async function readSummary(stop: AbortSignal): Promise<Summary> {
 /** Builds the summary from the routes that need no admin role. */
 async function readCluster(stop: AbortSignal): Promise<OverviewJson> {
   const options = { signal: stop };
-  const [{ nodes }, { groups }, { findings }] = await Promise.all([
+  const [{ nodes }, { groups }, { warnings }] = await Promise.all([
     call<{ nodes: ClusterNodeJson[] }>("cluster/nodes", options),
     call<{ groups: RaftGroupJson[] }>("raft/status", options),
-    call<{ findings: readonly HealthWarningJson[] }>("../health", options),
+    call<{ warnings: readonly HealthWarningJson[] }>("../health", options),
   ]);
   const unreachable = nodes.filter(({ reachable }) => !reachable);
   const problems = [
     ...unreachable.map(({ id }) => `node ${id} is not reachable: start it, or replace it`),
-    ...findings.map(({ text }) => text),
+    ...warnings.map(({ text }) => text),
   ];
   const none = { queues: 0, ready: 0, delayed: 0, leased: 0, dead: 0, failing: [], unserved: [] };
   return {
     ...none,
     createdPerSecond: 0,
     settledPerSecond: 0,
+    completedPerSecond: 0,
+    failedPerSecond: 0,
+    completed: 0,
+    failed: 0,
     oldest: null,
     problems,
     nodes,
@@ -105,16 +117,11 @@ async function readCluster(stop: AbortSignal): Promise<OverviewJson> {
 }
 
 function recordSamples({ atMs, list, ...all }: Summary): void {
-  const { createdPerSecond, settledPerSecond, ready, leased, dead, oldest } = all;
-  const values = [createdPerSecond, settledPerSecond, ready, leased, dead, oldest?.ageMs ?? 0];
-  samples.add("", { atMs, values });
-  for (const queue of list) {
-    samples.add(`q ${queue.command}`, {
-      atMs,
-      values: [queue.createdPerSecond, queue.settledPerSecond, queue.ready, queue.leased],
-    });
-  }
-  samples.keepOnly(new Set(["", ...list.map(({ command }) => `q ${command}`)]));
+  const add = (name: string, numbers: Readonly<Record<SampledNumber, number>>) =>
+    samples.add(name, { atMs, values: sampledNumbers.map((one) => numbers[one]) });
+  add("", { ...all, oldestReadyAgeMs: all.oldest?.ageMs ?? 0 });
+  for (const stats of list) add(`q ${stats.queue}`, stats);
+  samples.keepOnly(new Set(["", ...list.map(({ queue }) => `q ${queue}`)]));
 }
 
 const requested = new Set<string>();
@@ -130,7 +137,7 @@ export async function loadPast(queue?: string): Promise<void> {
   if (!hasRole("admin") || requested.has(name)) return;
   requested.add(name);
   try {
-    const query = { command: queue };
+    const query = { queue };
     const past = await call<{ samples: readonly number[][] }>("admin/history", { query });
     samples.addPast(
       name,

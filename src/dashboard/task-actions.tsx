@@ -1,12 +1,15 @@
 /** Actions on one or several selected tasks. */
-import { call, pathOf, send } from "./api.ts";
+import { pathOf, send } from "./api.ts";
 import { navigate } from "./navigation.ts";
-import { openDialog, run } from "./parts/dialog.tsx";
+import { openDialog } from "./parts/dialog.tsx";
+import { Field, formTexts } from "./parts/field.tsx";
 import { parseExact, writeExact } from "./pure/exact-json.ts";
+import { type FormField, valuesOf } from "./pure/form.ts";
 import { plural } from "./pure/format.ts";
 import { routeHref } from "./pure/route.ts";
+import { newTaskFormFields } from "./pure/task-options.ts";
 import type { TaskJson } from "./pure/types.ts";
-import { refreshSummary, summary } from "./summary.ts";
+import { queueNames, refreshSummary } from "./summary.ts";
 
 /** Maximum ids per request. */
 const idsAtOnce = 1_000;
@@ -14,81 +17,48 @@ const idsAtOnce = 1_000;
 const callsAtOnce = 5;
 
 export type Draft = Partial<
-  Pick<TaskJson, "command" | "payload" | "priority" | "maxAttempts" | "tags" | "key">
+  Pick<TaskJson, "queue" | "payload" | "priority" | "maxAttempts" | "tags" | "fairnessKey">
 >;
+
+const delayField: FormField = { name: "delaySeconds", label: "Delay", kind: "duration" };
 
 /** Opens the dialog for a new task, optionally prefilled from an existing one. */
 export function createTask(draft: Draft = {}): void {
-  const names = (summary.value?.list ?? []).slice(0, 200).map(({ command }) => command);
+  const { queue, priority, payload } = newTaskFormFields;
   const isCopy = draft.payload !== undefined;
   openDialog({
     title: isCopy ? "Run again as a copy" : "New task",
     text: isCopy ? "The original task is not changed." : undefined,
     action: "Create",
-    fields: <DraftFields draft={draft} names={names} />,
+    fields: (
+      <div class="fields">
+        <Field field={{ ...queue, isWhole: true }} text={draft.queue} names={queueNames()} />
+        <Field field={priority} text={draft.priority?.toString()} />
+        <Field field={delayField} />
+        <Field field={payload} text={isCopy ? writeExact(draft.payload) : "{}"} />
+      </div>
+    ),
     run: async (form) => {
-      const text = (name: string) => String(form.get(name) ?? "").trim();
-      const delay = Number(text("delaySeconds"));
-      const task = await send<TaskJson>("tasks", {
-        command: text("command"),
-        payload: readPayload(text("payload")),
-        priority: Number(text("priority")),
-        // A retried request must not create a second task.
-        idempotencyKey: `dashboard-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`,
-        ...(delay > 0 && { delaySeconds: delay }),
-        ...(draft.maxAttempts !== undefined && { maxAttempts: draft.maxAttempts }),
-        ...(draft.tags !== undefined && { tags: draft.tags }),
-        ...(draft.key !== undefined && { key: draft.key }),
-      });
+      const values = valuesOf([queue, priority, delayField, payload], formTexts(form));
+      // A retried request must not create a second task.
+      const idempotencyKey = `dashboard-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
+      const body = {
+        ...draft,
+        ...values,
+        idempotencyKey,
+        payload: parseExact(`${values["payload"]}`),
+      };
+      const task = await send<TaskJson>("tasks", body);
       refreshSummary();
       navigate(routeHref(["tasks", task.id]));
-      return `Task created in ${task.command}`;
+      return `Task created in ${task.queue}`;
     },
   });
 }
 
-function DraftFields(props: { readonly draft: Draft; readonly names: readonly string[] }) {
-  const { draft, names } = props;
-  return (
-    <div class="fields">
-      <label class="field">
-        Queue
-        <input name="command" list="queue-names" required value={draft.command ?? ""} />
-        <datalist id="queue-names">
-          {names.map((name) => (
-            <option key={name} value={name} />
-          ))}
-        </datalist>
-      </label>
-      <label class="field">
-        Priority, 0 to 9
-        <input name="priority" type="number" min={0} max={9} value={draft.priority ?? 0} />
-      </label>
-      <label class="field">
-        Delay, in seconds
-        <input name="delaySeconds" type="number" min={0} step="any" placeholder="none" />
-      </label>
-      <label class="field whole">
-        Payload, as JSON
-        <textarea name="payload" rows={10} spellcheck={false}>
-          {draft.payload === undefined ? "{}" : writeExact(draft.payload)}
-        </textarea>
-      </label>
-    </div>
-  );
-}
-
-function readPayload(text: string): unknown {
-  try {
-    return parseExact(text);
-  } catch (thrown) {
-    throw new SyntaxError(`The payload is not valid JSON: ${(thrown as Error).message}`);
-  }
-}
-
 export interface TaskName {
   readonly id: string;
-  readonly command: string;
+  readonly queue: string;
 }
 
 export type Bulk = "redrive" | "cancel" | "purge";
@@ -142,7 +112,7 @@ async function doAll(
   for (const [queue, ids] of byQueue(tasks)) {
     for (let i = 0; i < ids.length; i += idsAtOnce) {
       const body = { ids: ids.slice(i, i + idsAtOnce), ...states };
-      const path = `admin/queues/${pathOf(queue)}/${kind}`;
+      const path = `queues/${pathOf(queue)}/${kind}`;
       const response = await send<{ redriven?: number; purged?: number }>(path, body);
       done += response.redriven ?? response.purged ?? 0;
       report(done);
@@ -153,17 +123,6 @@ async function doAll(
 
 function byQueue(tasks: readonly TaskName[]): ReadonlyMap<string, string[]> {
   const queues = new Map<string, string[]>();
-  for (const { id, command } of tasks) queues.set(command, [...(queues.get(command) ?? []), id]);
+  for (const { id, queue } of tasks) queues.set(queue, [...(queues.get(queue) ?? []), id]);
   return queues;
-}
-
-/** Finds a task by id or key and shows it. */
-export function openTask(text: string): Promise<void> {
-  return run(async () => {
-    const isId = /^[0-9a-f]{8}-[0-9a-f-]{27}$/iu.test(text);
-    const options = isId ? {} : { query: { key: text } };
-    const task = await call<TaskJson>(isId ? `tasks/${pathOf(text)}` : "tasks/by-key", options);
-    navigate(routeHref(["tasks", task.id]));
-    return `Task of ${task.command}`;
-  });
 }

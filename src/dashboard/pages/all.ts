@@ -2,6 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { ClusterPage } from "./cluster.tsx";
 import { ElectionsPage } from "./elections.tsx";
+import { ErrorsPage } from "./errors.tsx";
 import { LimitsPage } from "./limits.tsx";
 import { QueueDetailPage } from "./queue.tsx";
 import { QueuesPage } from "./queues.tsx";
@@ -16,6 +17,7 @@ import { WorkflowDetailPage, WorkflowsPage } from "./workflows.tsx";
 export const listPages: Readonly<Record<string, () => ComponentChildren>> = {
   queues: QueuesPage,
   tasks: TasksPage,
+  errors: ErrorsPage,
   workers: WorkersPage,
   schedules: SchedulesPage,
   workflows: WorkflowsPage,

@@ -2,7 +2,7 @@
 import { Crown } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { hasRole, pathOf, send } from "../api.ts";
-import { Button, EmptyState, Loading, PageHead, RelativeTime } from "../parts/basic.tsx";
+import { Button, EmptyState, Loading, Name, PageHead, RelativeTime } from "../parts/basic.tsx";
 import { openDialog, run } from "../parts/dialog.tsx";
 import { readAll } from "../parts/pagination.ts";
 import { type Column, Table } from "../parts/table.tsx";
@@ -17,7 +17,7 @@ function depose(election: string, reload: () => void): void {
     action: "End the term",
     isDangerous: true,
     run: async () => {
-      await send(`admin/elections/${pathOf(election)}/depose`);
+      await send(`elections/${pathOf(election)}/depose`);
       reload();
       return `The term for ${election} has ended`;
     },
@@ -26,7 +26,7 @@ function depose(election: string, reload: () => void): void {
 
 function redrive(election: string, reload: () => void): Promise<void> {
   return run(async () => {
-    const path = `admin/elections/${pathOf(election)}/redrive`;
+    const path = `elections/${pathOf(election)}/redrive`;
     const { redriven } = await send<{ redriven: number }>(path);
     reload();
     return `${plural(redriven, "notification")} redriven`;
@@ -39,7 +39,7 @@ function columnsFor(reload: () => void): readonly Column<ElectionJson>[] {
       id: "election",
       title: "Election",
       sort: ({ election }) => election,
-      cell: ({ election }) => <span class="strong">{election}</span>,
+      cell: ({ election }) => <Name of={election} />,
     },
     {
       id: "holder",
@@ -73,12 +73,12 @@ function columnsFor(reload: () => void): readonly Column<ElectionJson>[] {
     {
       id: "actions",
       title: "",
-      cell: ({ election, holder, deadNotices }) =>
+      cell: ({ election, holder, deadNotifications }) =>
         hasRole("admin") && (
           <span class="row-actions">
-            {deadNotices > 0 && (
+            {deadNotifications > 0 && (
               <Button variant="link" onClick={() => redrive(election, reload)}>
-                {`Redrive ${plural(deadNotices, "notification")}`}
+                {`Redrive ${plural(deadNotifications, "notification")}`}
               </Button>
             )}
             {holder && (

@@ -2,63 +2,50 @@
 import { Gauge } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { type Editable, pathOf, readForEdit, send } from "../api.ts";
-import { Button, EmptyState, Loading, Meter, PageHead, QueueLink } from "../parts/basic.tsx";
+import { Button, EmptyState, Loading, Meter, Name, PageHead, QueueLink } from "../parts/basic.tsx";
 import { openDialog, openDialogAfter } from "../parts/dialog.tsx";
+import { Fields, formTexts } from "../parts/field.tsx";
 import { readAll } from "../parts/pagination.ts";
 import { type Column, Table } from "../parts/table.tsx";
 import { usePolling } from "../polling.ts";
-import { count, plural, span } from "../pure/format.ts";
+import { type FieldValues, type FormField, textsOf, valuesOf } from "../pure/form.ts";
+import { count, localTime, plural, span } from "../pure/format.ts";
 import type { LimitJson } from "../pure/types.ts";
 
-const fields = [
-  ["concurrency", "Concurrency"],
-  ["rate", "Rate, in starts per period"],
-  ["periodSeconds", "Period, in seconds"],
-  ["burst", "Burst"],
-  ["keyConcurrency", "Concurrency per key"],
-  ["keyRate", "Rate per key"],
-  ["keyPeriodSeconds", "Period per key, in seconds"],
-  ["keyBurst", "Burst per key"],
-] as const;
-
-type Values = Readonly<Record<string, unknown>>;
+const fields: readonly FormField[] = [
+  { name: "concurrency", label: "Concurrency", kind: "number" },
+  { name: "rate", label: "Rate, in starts per period", kind: "number" },
+  { name: "periodSeconds", label: "Period", kind: "duration" },
+  { name: "burst", label: "Burst", kind: "number" },
+  { name: "keyConcurrency", label: "Concurrency per fairness key", kind: "number" },
+  { name: "keyRate", label: "Rate per fairness key", kind: "number" },
+  { name: "keyPeriodSeconds", label: "Period per fairness key", kind: "duration" },
+  { name: "keyBurst", label: "Burst per fairness key", kind: "number" },
+];
+const nameField: FormField = {
+  name: "name",
+  label: "Name",
+  kind: "text",
+  isRequired: true,
+  isWhole: true,
+};
 
 function edit(limit: LimitJson | null, reload: () => void): void {
-  const loading: Promise<Editable<Values> | null> =
+  const loading: Promise<Editable<FieldValues> | null> =
     limit === null ? Promise.resolve(null) : readForEdit(`limits/${pathOf(limit.name)}`);
   openDialogAfter(loading, (existing) => ({
     title: limit === null ? "New limit" : `Change ${limit.name}`,
     text: "An empty field means no limit. Running tasks are not affected.",
     action: "Save",
     fields: (
-      <div class="fields">
-        {limit === null && (
-          <label class="field whole">
-            Name
-            <input name="name" required />
-          </label>
-        )}
-        {fields.map(([id, title]) => (
-          <label key={id} class="field">
-            {title}
-            <input
-              name={id}
-              type="number"
-              min={0}
-              step="any"
-              defaultValue={String(existing?.current[id] ?? "")}
-            />
-          </label>
-        ))}
-      </div>
+      <Fields
+        of={existing ? fields : [nameField, ...fields]}
+        texts={textsOf(fields, existing?.current ?? {})}
+      />
     ),
     run: async (form) => {
       const name = limit?.name ?? String(form.get("name"));
-      const given = fields.flatMap(([id]) => {
-        const text = String(form.get(id) ?? "");
-        return text === "" ? [] : [[id, Number(text)] as const];
-      });
-      const body = Object.fromEntries(given);
+      const body = valuesOf(fields, formTexts(form));
       await (existing ? existing.save(body) : send(`limits/${pathOf(name)}`, body, "PUT"));
       reload();
       return `${name} saved`;
@@ -100,7 +87,7 @@ function columnsFor(reload: () => void): readonly Column<LimitJson>[] {
       sort: ({ name }) => name,
       cell: ({ name, full }) => (
         <span class="with-marks">
-          <span class="strong">{name}</span>
+          <Name of={name} />
           {full && <span class="mark">full</span>}
         </span>
       ),
@@ -139,7 +126,7 @@ function columnsFor(reload: () => void): readonly Column<LimitJson>[] {
     },
     {
       id: "keys",
-      title: "Keys",
+      title: "Fairness keys",
       isNumber: true,
       isExtra: true,
       cell: ({ keys }) => count(keys.length),
@@ -162,9 +149,9 @@ function columnsFor(reload: () => void): readonly Column<LimitJson>[] {
 }
 
 function overridesOf({ name, keys, keyPeriodSeconds = 1 }: LimitJson) {
-  return keys.flatMap(({ key, overrides = [] }) =>
-    overrides.map(({ concurrency, rate, periodSeconds, until }, i) => {
-      const permanent = overrides.find((one) => one.until === undefined);
+  return keys.flatMap(({ fairnessKey: key, overrides = [] }) =>
+    overrides.map(({ concurrency, rate, periodSeconds, expiresAt: until }, i) => {
+      const permanent = overrides.find((one) => one.expiresAt === undefined);
       const period = span(1_000 * (periodSeconds ?? permanent?.periodSeconds ?? keyPeriodSeconds));
       return {
         id: `${name} ${key} ${i}`,
@@ -172,14 +159,14 @@ function overridesOf({ name, keys, keyPeriodSeconds = 1 }: LimitJson) {
         key,
         concurrency: concurrency === undefined ? "unchanged" : count(concurrency),
         rate: rate === undefined ? "unchanged" : `${count(rate)} in ${period}`,
-        until: until === undefined ? "it is removed" : new Date(until).toLocaleString(),
+        until: until === undefined ? "it is removed" : localTime(new Date(until)),
       };
     }),
   );
 }
 
 const overrideColumns: readonly Column<ReturnType<typeof overridesOf>[number]>[] = [
-  { id: "key", title: "Overridden key", isWide: true, cell: ({ key }) => key },
+  { id: "key", title: "Overridden fairness key", isWide: true, cell: ({ key }) => key },
   { id: "name", title: "Limit", cell: ({ name }) => name },
   { id: "concurrency", title: "Concurrency", cell: ({ concurrency }) => concurrency },
   { id: "rate", title: "Rate", cell: ({ rate }) => rate },
@@ -202,7 +189,7 @@ export function LimitsPage() {
       )}
       {overrides.length > 0 && (
         <Table
-          label="Overrides of keys"
+          label="Overrides of fairness keys"
           columns={overrideColumns}
           rows={overrides}
           keyOf={({ id }) => id}

@@ -1,15 +1,25 @@
 /** The overview page: health status, then activity. */
 import { CircleCheck, OctagonAlert, TriangleAlert } from "lucide-preact";
 import { hasRole } from "../api.ts";
-import { Button, EmptyState, LoadingPage, PageHead, Panel, QueueLink } from "../parts/basic.tsx";
+import { taskRoles } from "../menu.ts";
+import {
+  Button,
+  EmptyState,
+  LoadingPage,
+  PageHead,
+  Panel,
+  QueueLink,
+  Words,
+} from "../parts/basic.tsx";
 import { backlog, Chart, throughput } from "../parts/chart.tsx";
+import { LatestErrors } from "../parts/latest-errors.tsx";
 import { QueueMarks } from "../parts/queue-marks.tsx";
 import { QueueSpark } from "../parts/queue-spark.tsx";
 import { Spark } from "../parts/spark.tsx";
 import { count, plural, rate, span } from "../pure/format.ts";
 import type { HealthIssue } from "../pure/health.ts";
 import { routeHref } from "../pure/route.ts";
-import type { Sample } from "../pure/samples.ts";
+import { type Sample, sampleIndex } from "../pure/samples.ts";
 import type { ClusterNodeJson, FailingQueueJson, QueueJson } from "../pure/types.ts";
 import { healthIssues, pollError, type Summary, samples, summary } from "../summary.ts";
 import { createTask } from "../task-actions.tsx";
@@ -30,6 +40,7 @@ export function OverviewPage() {
       </PageHead>
       <HealthStatus current={current} healthIssues={healthIssues.value} />
       {hasRole("admin") && (isNew ? <FirstSteps /> : <Numbers current={current} />)}
+      {!hasRole("admin") && taskRoles.some(hasRole) && <LatestErrors />}
       {(!hasRole("admin") || isNew) && <Nodes nodes={current.nodes} />}
     </>
   );
@@ -67,9 +78,17 @@ function HealthStatus(props: {
         <ul>
           {found.map(({ title, why, next, kind: one }) => (
             <li key={title} data-kind={one}>
-              <strong>{title}</strong>
-              <span>{why}</span>
-              {next && <a href={next.href}>{next.text}</a>}
+              <strong>
+                <Words of={title} />
+              </strong>
+              <span>
+                <Words of={why} />
+              </span>
+              {next && (
+                <a href={next.href}>
+                  <Words of={next.text} />
+                </a>
+              )}
             </li>
           ))}
         </ul>
@@ -86,19 +105,40 @@ const tasksOf = (state: string): string => routeHref(["tasks"], { state });
 
 /** Each tile links to what it counts. */
 const tiles = [
-  { title: "Coming in", value: 0, color: "--ready", write: rate, href: queues },
-  { title: "Done", value: 1, color: "--completed", write: rate, href: queues },
-  { title: "Ready", value: 2, color: "--ready", write: count, href: tasksOf("ready") },
-  { title: "Running", value: 3, color: "--leased", write: count, href: tasksOf("leased") },
-  { title: "Oldest wait", value: 5, color: "--delayed", write: shortSpan, href: queues },
-  { title: "Dead", value: 4, color: "--dead", write: count, href: tasksOf("dead") },
+  { title: "Coming in", value: "createdPerSecond", color: "--ready", write: rate, href: queues },
+  {
+    title: "Completing",
+    value: "completedPerSecond",
+    color: "--completed",
+    write: rate,
+    href: queues,
+  },
+  { title: "Ready", value: "ready", color: "--ready", write: count, href: tasksOf("ready") },
+  { title: "Running", value: "leased", color: "--leased", write: count, href: tasksOf("leased") },
+  {
+    title: "Oldest wait",
+    value: "oldestReadyAgeMs",
+    color: "--delayed",
+    write: shortSpan,
+    href: queues,
+  },
+  {
+    title: "Completed",
+    value: "completed",
+    color: "--completed",
+    write: count,
+    href: tasksOf("completed"),
+  },
+  { title: "Failed", value: "failed", color: "--failed", write: count, href: tasksOf("failed") },
+  { title: "Dead", value: "dead", color: "--dead", write: count, href: tasksOf("dead") },
 ] as const;
 
 function Numbers({ current }: { readonly current: Summary }) {
   const history = samples.of("");
   return (
     <>
-      <Tiles history={history} oldest={current.oldest?.command} />
+      <Tiles history={history} oldest={current.oldest?.queue} />
+      <LatestErrors counts={current} />
       <div class="columns">
         <Panel title="Tasks per second">
           <Chart label="Tasks per second" samples={history} lines={throughput} unit={rate} />
@@ -128,7 +168,7 @@ function Tiles(props: {
   return (
     <div class="tiles">
       {tiles.map(({ title, value, color, write, href }) => {
-        const isOldest = value === 5 && oldest !== undefined;
+        const isOldest = value === "oldestReadyAgeMs" && oldest !== undefined;
         return (
           <a
             key={title}
@@ -138,7 +178,7 @@ function Tiles(props: {
           >
             <span>{isOldest ? `Oldest in ${oldest}` : title}</span>
             <b>
-              {write(last[value] ?? 0)}
+              {write(last[sampleIndex(value)] ?? 0)}
               {write === rate && <small>/s</small>}
             </b>
             <Spark samples={history} value={value} color={color} />
@@ -158,12 +198,12 @@ function Busiest({ queues }: { readonly queues: readonly QueueJson[] }) {
     <Panel title="Busiest queues" side={all}>
       <ul class="rows">
         {shown.map((queue) => (
-          <li key={queue.command}>
-            <QueueLink name={queue.command} />
+          <li key={queue.queue}>
+            <QueueLink name={queue.queue} />
             <QueueMarks queue={queue} />
             <span class="soft number">{waitingText(queue)}</span>
             <QueueSpark queue={queue} />
-            <span class="number">{`${rate(queue.settledPerSecond)}/s`}</span>
+            <span class="number">{`${rate(queue.completedPerSecond)}/s`}</span>
           </li>
         ))}
       </ul>
@@ -176,10 +216,13 @@ function MostFailures({ failing }: { readonly failing: readonly FailingQueueJson
   return (
     <Panel title="Most failures">
       <ul class="rows">
-        {failing.slice(0, 5).map(({ command, failedPerMinute }) => (
-          <li key={command}>
-            <QueueLink name={command} />
-            <span class="number">{`${rate(failedPerMinute)} a minute`}</span>
+        {failing.slice(0, 5).map(({ queue, failedPerMinute }) => (
+          <li key={queue}>
+            <QueueLink name={queue} />
+            <a
+              class="number"
+              href={routeHref(["errors"], { queue })}
+            >{`${rate(failedPerMinute)} a minute`}</a>
           </li>
         ))}
       </ul>
@@ -213,7 +256,7 @@ function Nodes({ nodes }: { readonly nodes: readonly ClusterNodeJson[] }) {
 
 const firstTask = `curl -X POST ${new URL("v1/tasks", location.href)} \\
   -H 'content-type: application/json' \\
-  -d '{"command": "mail", "payload": {"to": "ada@example.org"}}'`;
+  -d '{"queue": "mail", "payload": {"to": "ada@example.org"}}'`;
 
 function FirstSteps() {
   return (

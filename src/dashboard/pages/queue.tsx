@@ -8,15 +8,18 @@ import {
   PageHead,
   Panel,
   RelativeTime,
-  TaskIdLink,
+  stateWord,
+  Words,
 } from "../parts/basic.tsx";
 import { BlockedKeys } from "../parts/blocked-keys.tsx";
 import { backlog, Chart, throughput } from "../parts/chart.tsx";
+import { LatestErrors } from "../parts/latest-errors.tsx";
 import { QueueMarks } from "../parts/queue-marks.tsx";
 import { usePolling } from "../polling.ts";
+import type { FieldValues, FormField } from "../pure/form.ts";
 import { count, rate, span } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
-import type { QueueJson as QueueData, TaskJson } from "../pure/types.ts";
+import { countedTaskStates, type QueueJson as QueueData } from "../pure/types.ts";
 import {
   closeQueue,
   pauseQueue,
@@ -24,25 +27,22 @@ import {
   redriveQueue,
   resumeQueue,
 } from "../queue-actions.tsx";
-import { editSettings, type SettingValues, settingRows, settingText } from "../queue-settings.tsx";
+import { editSettings, settingText, shownSettings } from "../queue-settings.tsx";
 import { listedQueue, loadPast, samples } from "../summary.ts";
 import { createTask } from "../task-actions.tsx";
 
 /** Settings rarely change, so they are polled slowly. */
 const settingsMs = 10_000;
-const deadMs = 5_000;
-/** Number of dead tasks whose errors are shown. */
-const deadShown = 5;
 
 export function QueueDetailPage({ name }: { readonly name: string }) {
   // Use the shared queue list, unless it is too long to be current.
   const listed = listedQueue(name);
   const own = usePolling(
-    (signal) => call<QueueData>(`admin/queues/${pathOf(name)}`, { signal }),
+    (signal) => call<QueueData>(`queues/${pathOf(name)}/stats`, { signal }),
     listed === null ? name : null,
   );
   const { data: settings, ...settingsPoll } = usePolling(
-    (signal) => call<SettingValues>(`queues/${pathOf(name)}`, { signal }),
+    (signal) => call<FieldValues>(`queues/${pathOf(name)}`, { signal }),
     name,
     settingsMs,
   );
@@ -62,7 +62,7 @@ export function QueueDetailPage({ name }: { readonly name: string }) {
           All tasks
         </a>
         {hasRole("producer") && (
-          <Button onClick={() => createTask({ command: name })}>New task</Button>
+          <Button onClick={() => createTask({ queue: name })}>New task</Button>
         )}
         <Button onClick={() => after(closeQueue(name, queue.closed))}>
           {queue.closed ? "Accept new tasks" : "Reject new tasks"}
@@ -72,6 +72,7 @@ export function QueueDetailPage({ name }: { readonly name: string }) {
         </button>
       </PageHead>
       <Counts queue={queue} />
+      <LatestErrors queue={name} counts={queue} />
       <div class="columns">
         <Panel title="Tasks per second">
           <Chart label="Tasks per second" samples={history} lines={throughput} unit={rate} />
@@ -81,80 +82,46 @@ export function QueueDetailPage({ name }: { readonly name: string }) {
         </Panel>
       </div>
       {settings["ordered"] === true && <BlockedKeys queue={name} />}
-      {queue.dead > 0 && <Dead name={name} count={queue.dead} />}
       <Settings name={name} settings={settings} onChange={settingsPoll.reload} />
     </>
   );
 }
 
-/** The errors of some dead tasks. */
-function Dead({ name, count: number }: { readonly name: string; readonly count: number }) {
-  const query = { command: name, state: "dead", limit: deadShown, payloadBytes: 0 };
-  const load = (signal: AbortSignal) =>
-    call<{ readonly tasks: readonly TaskJson[] }>("tasks", { query, signal });
-  const { data } = usePolling(load, name, deadMs);
-  if (data === null || data.tasks.length === 0) return null;
-  const all = (
-    <a href={routeHref(["tasks"], { queue: name, state: "dead" })}>{`All ${count(number)}`}</a>
-  );
-  return (
-    <Panel title="Why tasks died" side={all}>
-      <ul class="rows">
-        {data.tasks.map(({ id, error, updatedAt }) => (
-          <li key={id}>
-            <TaskIdLink id={id} />
-            <span class="preview error">{error ?? "No reason was given"}</span>
-            <span class="soft number">
-              <RelativeTime at={updatedAt} />
-            </span>
-          </li>
-        ))}
-      </ul>
-    </Panel>
-  );
-}
-
 function Counts({ queue }: { readonly queue: QueueData }) {
-  const { command, ready, leased, delayed, dead, oldestReadyAgeMs } = queue;
-  const all = [
-    ["ready", "Ready", ready, oldestReadyAgeMs > 0 ? `oldest ${span(oldestReadyAgeMs)}` : ""],
-    ["leased", "Running", leased, ""],
-    ["delayed", "Delayed", delayed, ""],
-    ["dead", "Dead", dead, ""],
-  ] as const;
+  const { queue: name, oldestReadyAgeMs: ageMs } = queue;
   return (
     <div class="tiles">
-      {all.map(([state, title, number, more]) => (
+      {countedTaskStates.map((state) => (
         <div key={state} class="tile" data-state={state}>
-          <a href={routeHref(["tasks"], { queue: command, state })}>
-            <span>{title}</span>
-            <b>{count(number)}</b>
-            <small>{more}</small>
+          <a href={routeHref(["tasks"], { queue: name, state })}>
+            <span>{stateWord(state)}</span>
+            <b>{count(queue[state])}</b>
+            {state === "ready" && ageMs > 0 && <small>{`oldest ${span(ageMs)}`}</small>}
           </a>
-          {state === "dead" && number > 0 && (
+          {state === "dead" && queue[state] > 0 && (
             <p>
-              <Button variant="link" onClick={() => redriveQueue(command, number)}>
+              <Button variant="link" onClick={() => redriveQueue(name, queue[state])}>
                 Run again
               </Button>
-              <Button variant="link" onClick={() => purgeQueue(command, state, number)}>
+              <Button variant="link" onClick={() => purgeQueue(name, state, queue[state])}>
                 Delete
               </Button>
             </p>
           )}
-          {state === "ready" && number > 0 && (
+          {state === "ready" && queue[state] > 0 && (
             <p>
-              <Button variant="link" onClick={() => purgeQueue(command, state, number)}>
+              <Button variant="link" onClick={() => purgeQueue(name, state, queue[state])}>
                 Delete all
               </Button>
             </p>
           )}
         </div>
       ))}
-      {queue.restsUntil && (
+      {queue.breakerOpenUntil && (
         <div class="tile" data-state="dead">
           <span>Breaker open until</span>
           <b>
-            <RelativeTime at={queue.restsUntil} />
+            <RelativeTime at={queue.breakerOpenUntil} />
           </b>
           <small>then one task is tried</small>
         </div>
@@ -165,7 +132,7 @@ function Counts({ queue }: { readonly queue: QueueData }) {
 
 function Settings(props: {
   readonly name: string;
-  readonly settings: SettingValues;
+  readonly settings: FieldValues;
   readonly onChange: () => void;
 }) {
   const { name, settings, onChange } = props;
@@ -175,10 +142,10 @@ function Settings(props: {
     </Button>
   );
   const warnings = (settings["warnings"] ?? []) as readonly string[];
-  const set = settingRows.filter(({ id }) => settings[id] !== undefined);
-  const shown = (id: string) => {
-    const text = settingText(id, settings[id]);
-    return id === "limits" ? <a href={routeHref(["limits"])}>{text}</a> : text;
+  const set = shownSettings.filter((field) => settings[field.name] !== undefined);
+  const shown = (field: FormField) => {
+    const text = <Words of={settingText(field, settings[field.name])} />;
+    return field.name === "limits" ? <a href={routeHref(["limits"])}>{text}</a> : text;
   };
   return (
     <Panel title="Settings" side={edit}>
@@ -190,7 +157,7 @@ function Settings(props: {
       {set.length === 0 ? (
         <p class="soft">This queue uses the server's defaults for attempts, leases and delays.</p>
       ) : (
-        <Facts of={set.map((row) => [row.title.replace(", in seconds", ""), shown(row.id)])} />
+        <Facts of={set.map((field) => [field.label, shown(field)])} />
       )}
     </Panel>
   );

@@ -2,23 +2,16 @@
 import { Inbox, Pause, Play, RotateCcw } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { filterBy, route } from "../navigation.ts";
-import { EmptyState, Loading, PageHead, QueueLink } from "../parts/basic.tsx";
+import { EmptyState, Loading, PageHead, QueueLink, stateWord } from "../parts/basic.tsx";
 import { QueueMarks } from "../parts/queue-marks.tsx";
 import { QueueSpark } from "../parts/queue-spark.tsx";
 import { SearchField } from "../parts/search-field.tsx";
 import { type Column, Table } from "../parts/table.tsx";
 import { count, plural, rate, span } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
-import type { QueueJson } from "../pure/types.ts";
+import { countedTaskStates, type QueueJson } from "../pure/types.ts";
 import { pauseQueue, redriveQueue, resumeQueue } from "../queue-actions.tsx";
 import { pollError, summary } from "../summary.ts";
-
-const parts = [
-  { state: "ready", of: (queue: QueueJson) => queue.ready },
-  { state: "leased", of: (queue: QueueJson) => queue.leased },
-  { state: "delayed", of: (queue: QueueJson) => queue.delayed },
-  { state: "dead", of: (queue: QueueJson) => queue.dead },
-] as const;
 
 function TasksLink(props: { readonly queue: string; readonly state: string; readonly n: number }) {
   const { queue, state, n } = props;
@@ -32,13 +25,13 @@ function TasksLink(props: { readonly queue: string; readonly state: string; read
 
 const columns: readonly Column<QueueJson>[] = [
   {
-    id: "command",
+    id: "queue",
     title: "Queue",
     isWide: true,
-    sort: ({ command }) => command,
+    sort: ({ queue }) => queue,
     cell: (queue) => (
       <span class="with-marks">
-        <QueueLink name={queue.command} />
+        <QueueLink name={queue.queue} />
         <QueueMarks queue={queue} />
       </span>
     ),
@@ -46,17 +39,17 @@ const columns: readonly Column<QueueJson>[] = [
   {
     id: "line",
     title: "Last hour",
-    isExtra: true,
+    isMinor: true,
     cell: (queue) => <QueueSpark queue={queue} />,
   },
-  ...parts.map(
-    ({ state, of }): Column<QueueJson> => ({
+  ...countedTaskStates.map(
+    (state): Column<QueueJson> => ({
       id: state,
-      title: { ready: "Ready", leased: "Running", delayed: "Delayed", dead: "Dead" }[state],
+      title: stateWord(state),
       isNumber: true,
-      isExtra: state === "delayed",
-      sort: of,
-      cell: (queue) => <TasksLink queue={queue.command} state={state} n={of(queue)} />,
+      isExtra: ["leased", "delayed", "completed"].includes(state),
+      sort: (queue) => queue[state],
+      cell: (queue) => <TasksLink queue={queue.queue} state={state} n={queue[state]} />,
     }),
   ),
   {
@@ -80,26 +73,26 @@ const columns: readonly Column<QueueJson>[] = [
     title: "Done /s",
     isNumber: true,
     isExtra: true,
-    sort: ({ settledPerSecond }) => settledPerSecond,
-    cell: ({ settledPerSecond }) => rate(settledPerSecond),
+    sort: ({ completedPerSecond }) => completedPerSecond,
+    cell: ({ completedPerSecond }) => rate(completedPerSecond),
   },
-  { id: "actions", title: "", cell: (queue) => <QueueActions queue={queue} /> },
+  { id: "actions", title: "", isExtra: true, cell: (queue) => <QueueActions queue={queue} /> },
 ];
 
 function QueueActions({ queue }: { readonly queue: QueueJson }) {
-  const { command, paused, dead } = queue;
+  const { queue: name, paused, dead } = queue;
   const [label, Icon, send] = paused
-    ? ([`Resume ${command}`, Play, resumeQueue] as const)
-    : ([`Pause ${command}`, Pause, pauseQueue] as const);
+    ? ([`Resume ${name}`, Play, resumeQueue] as const)
+    : ([`Pause ${name}`, Pause, pauseQueue] as const);
   return (
     <span class="row-actions">
       {dead > 0 && (
         <button
           type="button"
           class="icon-button"
-          aria-label={`Run dead tasks of ${command} again`}
+          aria-label={`Run dead tasks of ${name} again`}
           title="Run dead tasks again"
-          onClick={() => redriveQueue(command, dead)}
+          onClick={() => redriveQueue(name, dead)}
         >
           <RotateCcw size={15} aria-hidden="true" />
         </button>
@@ -109,7 +102,7 @@ function QueueActions({ queue }: { readonly queue: QueueJson }) {
         class="icon-button"
         aria-label={label}
         title={label}
-        onClick={() => void send(command)}
+        onClick={() => void send(name)}
       >
         <Icon size={15} aria-hidden="true" />
       </button>
@@ -123,7 +116,7 @@ export function QueuesPage() {
   const queues = current?.list;
   const shown = useMemo(() => {
     const wanted = text.toLowerCase();
-    return (queues ?? []).filter(({ command }) => command.toLowerCase().includes(wanted));
+    return (queues ?? []).filter(({ queue }) => queue.toLowerCase().includes(wanted));
   }, [queues, text]);
   const about = queues && `${plural(queues.length, "queue")}, live`;
   return (
@@ -137,7 +130,7 @@ export function QueuesPage() {
       </PageHead>
       {queues === undefined && <Loading error={pollError.value} />}
       {shown.length > 0 && (
-        <Table label="Queues" columns={columns} rows={shown} keyOf={(queue) => queue.command} />
+        <Table label="Queues" columns={columns} rows={shown} keyOf={(queue) => queue.queue} />
       )}
       {queues && shown.length === 0 && (
         <EmptyState icon={Inbox} title={text === "" ? "No queue yet" : `No queue with “${text}”`}>

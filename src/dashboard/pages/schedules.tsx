@@ -1,6 +1,7 @@
 /** The schedule pages: next run times, and the outcome of recent runs. */
 import { CalendarClock } from "lucide-preact";
 import { useMemo } from "preact/hooks";
+import { shortTaskId } from "../../base/task/id.ts";
 import { call, hasRole, pathOf, send } from "../api.ts";
 import { navigate } from "../navigation.ts";
 import {
@@ -9,6 +10,7 @@ import {
   Facts,
   Loading,
   LoadingPage,
+  Name,
   PageHead,
   Panel,
   PlannedTime,
@@ -22,9 +24,13 @@ import { readAll } from "../parts/pagination.ts";
 import { type Column, Table } from "../parts/table.tsx";
 import { Tree } from "../parts/tree.tsx";
 import { usePolling } from "../polling.ts";
+import type { FieldValues } from "../pure/form.ts";
 import { count, plural, span } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
+import { runOptionFields, scheduledTaskFields } from "../pure/schedule-form.ts";
 import type { ScheduleJson as ScheduleData, TaskJson } from "../pure/types.ts";
+import { settingText } from "../queue-settings.tsx";
+import { createSchedule, editSchedule } from "../schedule-editor.tsx";
 
 const everyMs = 3_000;
 /** Poll interval for the states of recent runs. */
@@ -42,7 +48,7 @@ function runNow(name: string, reload: () => void): Promise<void> {
     const path = `schedules/${pathOf(name)}/run`;
     const { outcome, taskId } = await send<{ outcome: string; taskId?: string }>(path);
     reload();
-    if (taskId !== undefined) return `Task ${taskId.slice(-8)} created`;
+    if (taskId !== undefined) return `Task ${shortTaskId(taskId)} created`;
     return `The run is ${outcome}, because an earlier run is unfinished`;
   });
 }
@@ -70,21 +76,12 @@ function remove(name: string): void {
   });
 }
 
-/** A fixed interval does not depend on the time zone. */
-const zoneOf = ({ everySeconds, timeZone }: ScheduleData): string | null =>
-  everySeconds === undefined ? timeZone : null;
-
 const columnsFor = (reload: () => void): readonly Column<ScheduleData>[] => [
   {
     id: "name",
     title: "Schedule",
-    isWide: true,
     sort: ({ name }) => name,
-    cell: ({ name }) => (
-      <a class="strong" href={routeHref(["schedules", name])}>
-        {name}
-      </a>
-    ),
+    cell: ({ name }) => <Name of={name} href={routeHref(["schedules", name])} />,
   },
   {
     id: "state",
@@ -95,18 +92,15 @@ const columnsFor = (reload: () => void): readonly Column<ScheduleData>[] => [
   {
     id: "rule",
     title: "When",
-    cell: (schedule) => (
-      <span>
-        <code>{ruleOf(schedule)}</code> <small class="soft">{zoneOf(schedule)}</small>
-      </span>
-    ),
+    isExtra: true,
+    cell: (schedule) => <code class="rule">{ruleOf(schedule)}</code>,
   },
   {
     id: "next",
-    title: "Next",
-    isNumber: true,
+    title: "Next run",
     sort: ({ nextAt }) => (nextAt === null ? Number.MAX_VALUE : Date.parse(nextAt)),
-    cell: ({ nextAt }) => (nextAt === null ? "–" : <PlannedTime at={nextAt} />),
+    cell: ({ nextAt, timeZone }) =>
+      nextAt === null ? "–" : <PlannedTime at={nextAt} zone={timeZone} />,
   },
   {
     id: "last",
@@ -119,16 +113,16 @@ const columnsFor = (reload: () => void): readonly Column<ScheduleData>[] => [
     id: "queue",
     title: "Queue",
     isExtra: true,
-    sort: ({ command }) => command,
-    cell: ({ command }) => <QueueLink name={command} />,
+    sort: ({ queue }) => queue,
+    cell: ({ queue }) => <QueueLink name={queue} />,
   },
   {
     id: "runs",
     title: "Runs",
     isNumber: true,
-    isExtra: true,
-    sort: ({ runsMade }) => runsMade,
-    cell: ({ runsMade }) => count(runsMade),
+    isMinor: true,
+    sort: ({ runCount }) => runCount,
+    cell: ({ runCount }) => count(runCount),
   },
   {
     id: "actions",
@@ -137,11 +131,14 @@ const columnsFor = (reload: () => void): readonly Column<ScheduleData>[] => [
     cell: (schedule) =>
       hasRole("producer") && (
         <span class="row-actions">
-          {schedule.state !== "ended" && (
+          {schedule.state !== "finished" && (
             <Button variant="link" onClick={() => toggle(schedule, reload)}>
               {schedule.state === "paused" ? "Resume" : "Pause"}
             </Button>
           )}
+          <Button variant="link" onClick={() => editSchedule(schedule.name, reload)}>
+            Edit
+          </Button>
           <Button variant="link" onClick={() => runNow(schedule.name, reload)}>
             Run now
           </Button>
@@ -156,7 +153,9 @@ export function SchedulesPage() {
   const columns = useMemo(() => columnsFor(reload), [reload]);
   return (
     <>
-      <PageHead title="Schedules" about={data && plural(data.length, "schedule")} />
+      <PageHead title="Schedules" about={data && plural(data.length, "schedule")}>
+        {hasRole("producer") && <Button onClick={createSchedule}>New schedule</Button>}
+      </PageHead>
       {data === null && <Loading error={error} />}
       {data !== null && data.length > 0 && (
         <Table
@@ -169,8 +168,7 @@ export function SchedulesPage() {
       )}
       {data?.length === 0 && (
         <EmptyState icon={CalendarClock} title="No schedule yet">
-          <p>A schedule creates a task at each of its run times, even if nodes fail:</p>
-          <pre>quorumq schedule set report reports --cron '0 6 * * MON-FRI'</pre>
+          <p>A schedule creates a task at each of its run times, even if nodes fail.</p>
         </EmptyState>
       )}
     </>
@@ -178,7 +176,7 @@ export function SchedulesPage() {
 }
 
 /** The recent runs with their states. A finished task is removed after its retention. */
-function Runs({ of: runs }: { readonly of: ScheduleData["lastRuns"] }) {
+function Runs({ of: { lastRuns: runs, timeZone } }: { readonly of: ScheduleData }) {
   const ids = runs.map(({ taskId }) => taskId);
   const load = async (signal: AbortSignal): Promise<ReadonlyMap<string, string>> => {
     const states = ids.map(async (id): Promise<[string, string]> => {
@@ -191,11 +189,11 @@ function Runs({ of: runs }: { readonly of: ScheduleData["lastRuns"] }) {
   if (runs.length === 0) return <p class="soft">None yet.</p>;
   return (
     <ul class="rows">
-      {runs.map(({ taskId, scheduledAt, asked }) => (
+      {runs.map(({ taskId, scheduledAt, manual }) => (
         <li key={taskId}>
-          <PlannedTime at={scheduledAt} />
+          <PlannedTime at={scheduledAt} zone={timeZone} />
           {data?.has(taskId) && <StateBadge of={data.get(taskId) ?? ""} />}
-          {asked && <span class="soft">manual</span>}
+          {manual && <span class="soft">manual</span>}
           <span class="number">
             <TaskIdLink id={taskId} />
           </span>
@@ -212,17 +210,19 @@ export function ScheduleDetailPage({ name }: { readonly name: string }) {
   if (data === null) {
     return <LoadingPage title={name} up={up} error={error} />;
   }
+  const timeOf = (at?: string | null) => at && <PlannedTime at={at} zone={data.timeZone} />;
   return (
     <>
       <PageHead title={name} up={up} about={<StateBadge of={data.state} />}>
         {hasRole("producer") && (
           <>
             <Button onClick={() => remove(name)}>Delete</Button>
-            {data.state !== "ended" && (
+            {data.state !== "finished" && (
               <Button onClick={() => toggle(data, reload)}>
                 {data.state === "paused" ? "Resume" : "Pause"}
               </Button>
             )}
+            <Button onClick={() => editSchedule(name, reload)}>Edit</Button>
             <Button variant="main" onClick={() => runNow(name, reload)}>
               Run now
             </Button>
@@ -234,16 +234,18 @@ export function ScheduleDetailPage({ name }: { readonly name: string }) {
           <Facts
             of={[
               ["Rule", <code key="rule">{ruleOf(data)}</code>],
-              ["Next", data.nextAt && <PlannedTime at={data.nextAt} />],
+              ["Next run", timeOf(data.nextAt)],
+              ["Not before", timeOf(data.startAt)],
+              ["Not after", timeOf(data.endAt)],
               ["Blocked because", data.blockedReason],
-              ["Time zone", zoneOf(data)],
-              ["Queue", <QueueLink key="queue" name={data.command} />],
-              ["Runs", count(data.runsMade)],
+              ["Time zone", data.timeZone],
+              ["Queue", <QueueLink key="queue" name={data.queue} />],
+              ["Runs", count(data.runCount)],
             ]}
           />
         </Panel>
         <Panel title="Last runs">
-          <Runs of={data.lastRuns} />
+          <Runs of={data} />
         </Panel>
       </div>
       {data.payload !== undefined && (
@@ -251,6 +253,16 @@ export function ScheduleDetailPage({ name }: { readonly name: string }) {
           <Tree value={data.payload} />
         </Panel>
       )}
+      <Options of={data} />
     </>
+  );
+}
+
+function Options({ of: schedule }: { readonly of: FieldValues }) {
+  const set = [...runOptionFields, ...scheduledTaskFields].filter(({ name }) => schedule[name]);
+  return (
+    <Panel title="Options">
+      <Facts of={set.map((field) => [field.label, settingText(field, schedule[field.name])])} />
+    </Panel>
   );
 }

@@ -5,7 +5,7 @@ import { call, pathOf } from "../api.ts";
 import { Panel } from "../parts/basic.tsx";
 import { CopyButton } from "../parts/tree.tsx";
 import { usePolling } from "../polling.ts";
-import { clockTime, plural } from "../pure/format.ts";
+import { clockTime, localOffset, plural } from "../pure/format.ts";
 import type { TaskLogJson } from "../pure/types.ts";
 
 const everyMs = 1_500;
@@ -54,7 +54,9 @@ export function TaskLogPanel({
           // Keyed by absolute line number, so that elements are reused when older lines are
           // dropped.
           <li key={dropped + i}>
-            <time dateTime={at}>{clockTime(new Date(at))}</time>
+            <time
+              dateTime={at}
+            >{`${clockTime(new Date(at))} ${localOffset(new Date(at)).name}`}</time>
             <span>{text}</span>
           </li>
         ))}

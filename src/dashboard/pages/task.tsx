@@ -1,6 +1,7 @@
 /** The page of one task: timeline, payload and result. */
 
 import { useState } from "preact/hooks";
+import { shortTaskId } from "../../base/task/id.ts";
 import { call, hasRole, link, pathOf, send } from "../api.ts";
 import { useEvents } from "../events.ts";
 import { changeOrder } from "../order-actions.tsx";
@@ -9,6 +10,7 @@ import {
   Facts,
   LoadingPage,
   Meter,
+  Name,
   PageHead,
   Panel,
   QueueLink,
@@ -16,10 +18,12 @@ import {
   StateBadge,
 } from "../parts/basic.tsx";
 import { openDialog } from "../parts/dialog.tsx";
+import { Exception } from "../parts/exception.tsx";
 import { Timeline } from "../parts/timeline.tsx";
-import { Tree } from "../parts/tree.tsx";
+import { copyText, Tree } from "../parts/tree.tsx";
 import { usePolling } from "../polling.ts";
 import { routeHref } from "../pure/route.ts";
+import { shownException } from "../pure/stack.ts";
 import { isFinishedState } from "../pure/timeline.ts";
 import type { TaskJson as TaskData, TaskWithResultJson } from "../pure/types.ts";
 import { actOnTasks, createTask } from "../task-actions.tsx";
@@ -58,23 +62,26 @@ export function TaskDetailPage({ name: id }: { readonly name: string }) {
   }
   const { result } = data;
   const task = update?.state === data.task.state ? { ...data.task, ...update } : data.task;
-  const { command, state } = task;
+  const { queue, state } = task;
+  const exception = state === "completed" ? null : shownException(task);
   return (
     <>
       <PageHead
-        title={`Task ${id.slice(-8)}`}
+        title={`Task ${shortTaskId(id)}`}
         up={
-          link.value === null
-            ? [`Tasks of ${command}`, routeHref(["tasks"], { queue: command })]
-            : undefined
+          link.value === null ? [`Tasks of ${queue}`, routeHref(["tasks"], { queue })] : undefined
         }
         about={<Summary task={task} />}
       >
         {link.value === null && <Actions task={task} reload={reload} />}
       </PageHead>
-      {task.error && (
-        <section class="verdict" data-kind={isFinishedState(state) ? "problem" : "notice"}>
-          <pre class="error-text">{task.error}</pre>
+      {exception && (
+        <section
+          class="verdict"
+          aria-label="Error"
+          data-kind={isFinishedState(state) ? "problem" : "notice"}
+        >
+          <Exception of={exception} />
         </section>
       )}
       {task.progress !== undefined && !isFinishedState(state) && <Progress task={task} />}
@@ -104,14 +111,14 @@ function Summary({ task }: { readonly task: TaskData }) {
     <span class="with-marks">
       <StateBadge of={task.state} />
       <span>
-        <QueueLink name={task.command} />
+        <QueueLink name={task.queue} />
       </span>
       <span>{`${task.attempts} of ${task.maxAttempts} attempts`}</span>
       {task.waitsFor && (
         <span class="mark">
           waits for{" "}
           {task.state === "delayed" ? (
-            "an earlier task of its key"
+            "an earlier task of its fairness key"
           ) : (
             <a href={routeHref(["limits"])}>{task.waitsFor}</a>
           )}
@@ -124,8 +131,8 @@ function Summary({ task }: { readonly task: TaskData }) {
 function Actions({ task, reload }: { readonly task: TaskData; readonly reload: () => void }) {
   const isFinished = isFinishedState(task.state);
   const canRedrive = hasRole("admin") && isFinished && task.state !== "completed";
-  const { command, payload, priority, maxAttempts, tags, key } = task;
-  const copy = () => createTask({ command, payload, priority, maxAttempts, tags, key });
+  const { queue, payload, priority, maxAttempts, tags, fairnessKey } = task;
+  const copy = () => createTask({ queue, payload, priority, maxAttempts, tags, fairnessKey });
   return (
     <>
       {hasRole("admin") && isFinished && (
@@ -169,9 +176,7 @@ function share(id: string): void {
       const seconds = Number(form.get("seconds"));
       const created = await send<{ link: string }>(`tasks/${pathOf(id)}/link`, { seconds });
       const page = location.href.replace(/#.*$/su, "");
-      await navigator.clipboard.writeText(
-        `${page}${routeHref(["tasks", id], { link: created.link })}`,
-      );
+      await copyText(`${page}${routeHref(["tasks", id], { link: created.link })}`);
       return "The link is copied";
     },
   });
@@ -202,7 +207,7 @@ function Value({ value, base64 }: { readonly value: unknown; readonly base64?: s
 }
 
 function Details({ task }: { readonly task: TaskData }) {
-  const { workflow, schedule, traceParent } = task;
+  const { workflowId, schedule, traceParent } = task;
   return (
     <Facts
       of={[
@@ -214,14 +219,13 @@ function Details({ task }: { readonly task: TaskData }) {
           task.state === "leased" ? task.leaseUntil && <RelativeTime at={task.leaseUntil} /> : null,
         ],
         ["Tags", task.tags?.join(", ")],
-        ["Key", task.key],
+        ["Fairness key", task.fairnessKey],
         [
-          "Workflow",
-          workflow && (
-            <a href={routeHref(["workflows", workflow])}>{`${workflow}, ${task.step}`}</a>
-          ),
+          "Workflow id",
+          workflowId && <Name of={workflowId} href={routeHref(["workflows", workflowId])} />,
         ],
-        ["Schedule", schedule && <a href={routeHref(["schedules", schedule])}>{schedule}</a>],
+        ["Name in the workflow", task.workflowTask],
+        ["Schedule", schedule && <Name of={schedule} href={routeHref(["schedules", schedule])} />],
         ["Webhook", task.webhook && <WebhookCalls task={task} />],
         ["Trace", traceParent && <code>{traceParent}</code>],
       ]}

@@ -18,6 +18,7 @@ import {
   stateWord,
   TaskIdLink,
 } from "../parts/basic.tsx";
+import { Choice } from "../parts/choice.tsx";
 import { run } from "../parts/dialog.tsx";
 import { QueueFilter } from "../parts/queue-filter.tsx";
 import { SearchField } from "../parts/search-field.tsx";
@@ -25,8 +26,10 @@ import { type Column, Table } from "../parts/table.tsx";
 import { usePolling } from "../polling.ts";
 import { writeExact } from "../pure/exact-json.ts";
 import { bytes, count, plural } from "../pure/format.ts";
+import { headline, shownException } from "../pure/stack.ts";
 import { isFinishedState } from "../pure/timeline.ts";
 import {
+  countedTaskStates,
   displayedTaskStates,
   type TaskJson,
   type TaskPageJson,
@@ -34,6 +37,7 @@ import {
 } from "../pure/types.ts";
 import { summary } from "../summary.ts";
 import { actOnTasks, type Bulk, createTask } from "../task-actions.tsx";
+import { findById } from "../task-search.ts";
 
 const pageTasks = 200;
 /** The server may return short pages; keep reading until there are this many tasks. */
@@ -61,29 +65,46 @@ function filterNow({ made, ...filter }: Filter): Filter {
     : { ...filter, from: new Date(Date.now() - span[1]).toISOString() };
 }
 
+/** Lists the tasks with the id that was searched for, or else those that match the filter. */
+async function search(
+  filter: Filter,
+  order: string,
+  signal: AbortSignal,
+): Promise<TaskPageJson & { isById?: true }> {
+  const tasks = await findById(filter["text"] ?? "", signal);
+  return tasks.length > 0
+    ? { tasks: [...tasks], isById: true }
+    : readPage(filter, order, undefined, signal);
+}
+
 async function readPage(
   filter: Filter,
+  order: string,
   after?: string,
   signal?: AbortSignal,
 ): Promise<TaskPageJson> {
   const tasks: TaskJson[] = [];
   let cursor = after;
+  let isExact = true;
   for (let i = 0; i < maxCalls; i++) {
-    const query = { ...filterNow(filter), payloadBytes, limit: pageTasks, cursor };
+    const query = { ...filterNow(filter), order, payloadBytes, limit: pageTasks, cursor };
     const page: TaskPageJson = await call<TaskPageJson>("tasks", {
       query,
       ...(signal && { signal }),
     });
     tasks.push(...page.tasks);
     cursor = page.cursor;
+    isExact &&= page.isExact !== false;
     if (cursor === undefined || tasks.length >= enoughTasks) break;
   }
-  return { tasks, ...(cursor !== undefined && { cursor }) };
+  return { tasks, isExact, ...(cursor !== undefined && { cursor }) };
 }
 
 /** Shows a failed task's error, otherwise its payload. */
 function Preview({ task }: { readonly task: TaskJson }) {
-  if (task.error) return <span class="preview error">{task.error.slice(0, previewChars)}</span>;
+  const exception = task.state === "completed" ? null : shownException(task);
+  if (exception)
+    return <span class="preview error">{headline(exception).slice(0, previewChars)}</span>;
   if (task.payloadBytes !== undefined) {
     return <span class="preview">{`${bytes(Number(task.payloadBytes))} of payload`}</span>;
   }
@@ -97,7 +118,7 @@ const times: Readonly<Record<string, readonly [string, (task: TaskJson) => strin
   delayed: ["Runs", ({ runAt }) => runAt],
   leased: ["Started", ({ updatedAt }) => updatedAt],
 };
-const ended = ["Ended", ({ updatedAt }: TaskJson) => updatedAt] as const;
+const ended = ["Finished", ({ updatedAt }: TaskJson) => updatedAt] as const;
 
 function timeColumn(state: string | undefined): Column<TaskJson> {
   const [title, timeOf] = state === undefined ? ["Changed", ended[1]] : (times[state] ?? ended);
@@ -109,26 +130,27 @@ function timeColumn(state: string | undefined): Column<TaskJson> {
 }
 
 /** Omits the columns that the filter makes constant. */
-function columnsFor(
-  queue: string | undefined,
-  state: string | undefined,
-): readonly Column<TaskJson>[] {
+function columnsFor(queue?: string, state?: string): readonly Column<TaskJson>[] {
   const all: readonly (Column<TaskJson> | false)[] = [
     {
       id: "id",
       title: "Task",
-      cell: ({ id, command }) => (
+      cell: (task) => (
         <>
-          <TaskIdLink id={id} />
-          {!queue && <small class="narrow soft">{command}</small>}
+          <TaskIdLink id={task.id} />
+          {!queue && (
+            <small class="narrow soft" title={task.queue}>
+              {task.queue}
+            </small>
+          )}
         </>
       ),
     },
     !queue && {
-      id: "command",
+      id: "queue",
       title: "Queue",
       isExtra: true,
-      cell: ({ command }) => <QueueLink name={command} />,
+      cell: (task) => <QueueLink name={task.queue} />,
     },
     !state && { id: "state", title: "State", cell: (task) => <StateBadge of={task.state} /> },
     {
@@ -155,26 +177,35 @@ function columnsFor(
   return all.filter((column) => column !== false);
 }
 
-/** Describes the number of matching tasks, if the queue list provides it. */
-function countText({ command, state, tag, text, made }: Filter): string | undefined {
-  const queues = (summary.value?.list ?? []).filter(
-    (queue) => !command || queue.command === command,
-  );
-  const known = ["ready", "delayed", "leased", "dead"].includes(state ?? "");
-  if (tag || text || made || !known || queues.length === 0) return undefined;
-  const all = queues.reduce((sum, queue) => sum + queue[state as "ready"], 0);
-  return `${count(all)} ${stateWord(state ?? "").toLowerCase()}${command ? ` in ${command}` : ""}, oldest first`;
+/** Describes the order, and the number of matching tasks if the queue list provides it. */
+function describe({ queue, state, ...others }: Filter, order: string): string {
+  const queues = (summary.value?.list ?? []).filter((stats) => !queue || stats.queue === queue);
+  const counted = countedTaskStates.find((one) => one === state);
+  if (Object.values(others).some(Boolean) || counted === undefined || queues.length === 0) {
+    return order === "oldest" ? "Oldest first" : "Newest first";
+  }
+  const all = queues.reduce((sum, stats) => sum + stats[counted], 0);
+  return `${count(all)} ${stateWord(counted).toLowerCase()}, ${order} first`;
 }
 
 export function TasksPage() {
-  const { queue, state, tag, text, made } = route.value.query;
-  const filter: Filter = { command: queue, state, tag, text, made };
-  const about = JSON.stringify(filter);
+  const {
+    queue,
+    state,
+    tag,
+    text,
+    made,
+    error: errorFingerprint,
+    order = "newest",
+  } = route.value.query;
+  const filter: Filter = { queue, state, tag, text, made, errorFingerprint };
+  const about = JSON.stringify([filter, order]);
   const { data, error, reload } = usePolling(
-    (signal) => readPage(filter, undefined, signal),
+    (signal) => search(filter, order, signal),
     about,
     everyMs,
   );
+  const isById = data?.isById === true;
   const [more, setMore] = useState<TaskPageJson | null>(null);
   const [selected, setSelected] = useState<readonly string[]>([]);
   useEffect(() => setMore(null), [about]);
@@ -185,23 +216,31 @@ export function TasksPage() {
   const cursor = more === null ? data?.cursor : more.cursor;
   const readMore = () =>
     run(async () => {
-      const next = await readPage(filter, cursor);
+      const next = await readPage(filter, order, cursor);
       setMore({ ...next, tasks: [...(more?.tasks ?? []), ...next.tasks] });
       return `${plural(next.tasks.length, "more task")}`;
     });
-  const shown = useMemo(() => columnsFor(queue, state), [queue, state]);
+  const shown = useMemo(
+    () => (isById ? columnsFor() : columnsFor(queue, state)),
+    [queue, state, isById],
+  );
   const chosen = tasks.filter(({ id }) => selected.includes(id));
   const onSelect = hasRole("admin") || hasRole("producer") ? setSelected : undefined;
   return (
     <>
-      <PageHead title="Tasks" about={countText(filter) ?? "Oldest first"}>
-        {hasRole("producer") && (
-          <Button onClick={() => createTask({ command: queue })}>New task</Button>
-        )}
+      <PageHead title="Tasks" about={isById ? "Found by id" : describe(filter, order)}>
+        {hasRole("producer") && <Button onClick={() => createTask({ queue })}>New task</Button>}
       </PageHead>
       <Filters>
-        {chosen.length === 0 && tasks.length > 0 && <MatchBar filter={filter} onDone={reload} />}
+        {chosen.length === 0 && tasks.length > 0 && !isById && (
+          <MatchBar filter={filter} onDone={reload} />
+        )}
       </Filters>
+      {data?.isExact === false && (
+        <p class="soft caveat">
+          There are too many tasks to sort them all, so some may be missing. Narrow the filter.
+        </p>
+      )}
       {data === null && <Loading error={error} />}
       {tasks.length > 0 && (
         <Table
@@ -232,14 +271,18 @@ export function TasksPage() {
   );
 }
 
+const stateOptions = ["", ...displayedTaskStates].map(
+  (one) => [one, stateWord(one) || "All"] as const,
+);
+
 function Filters({ children }: { readonly children: ComponentChildren }) {
-  const { state = "", tag = "", text = "", made = "" } = route.value.query;
+  const { state = "", tag = "", text = "", made = "", order = "", error } = route.value.query;
   return (
     <div class="filters">
       <QueueFilter />
       <SearchField label="Tag" value={tag} onChange={(value) => filterBy({ tag: value })} />
       <SearchField
-        label="Text in payload or error"
+        label="Id, or text in payload or error"
         value={text}
         onChange={(value) => filterBy({ text: value })}
       />
@@ -256,20 +299,24 @@ function Filters({ children }: { readonly children: ComponentChildren }) {
           </option>
         ))}
       </select>
-      <fieldset class="choice">
-        <legend class="hidden">State</legend>
-        {["", ...displayedTaskStates].map((one) => (
-          <label key={one}>
-            <input
-              type="radio"
-              name="state"
-              checked={one === state}
-              onChange={() => filterBy({ state: one })}
-            />
-            <span data-state={one || undefined}>{one === "" ? "All" : stateWord(one)}</span>
-          </label>
-        ))}
-      </fieldset>
+      <select
+        class="button choose"
+        aria-label="Order"
+        value={order}
+        onChange={(event) => filterBy({ order: event.currentTarget.value })}
+      >
+        <option value="">Newest first</option>
+        <option value="oldest">Oldest first</option>
+      </select>
+      <Choice
+        label="State"
+        options={stateOptions}
+        value={state}
+        onChange={(one) => filterBy({ state: one })}
+      />
+      {error && (
+        <Button onClick={() => filterBy({ error: undefined })}>Only one error: show all</Button>
+      )}
       {children}
     </div>
   );

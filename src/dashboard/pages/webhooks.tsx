@@ -15,6 +15,7 @@ import {
   StateBadge,
   TaskIdLink,
 } from "../parts/basic.tsx";
+import { Choice } from "../parts/choice.tsx";
 import { openDialog, run } from "../parts/dialog.tsx";
 import { QueueFilter } from "../parts/queue-filter.tsx";
 import { SearchField } from "../parts/search-field.tsx";
@@ -24,6 +25,7 @@ import { count, plural } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
 import type { QueueJson, TaskJson } from "../pure/types.ts";
 import { type ActionOutcome, repeatAction, stepTasks } from "../queue-actions.tsx";
+import { findById } from "../task-search.ts";
 
 /** The API's name for the queue in which each delivery is a task. */
 const calls = "$webhook";
@@ -45,7 +47,9 @@ const words: Readonly<Record<string, string>> = {
   dead: "Given up",
   completed: "Delivered",
 };
-const choices = ["dead", "delayed", "completed"] as const;
+const choices = ["", "dead", "delayed", "completed"].map(
+  (one) => [one, words[one] ?? "All"] as const,
+);
 
 interface Deliveries {
   readonly tasks: readonly TaskJson[];
@@ -55,14 +59,17 @@ interface Deliveries {
 
 async function load(signal: AbortSignal): Promise<Deliveries> {
   const { state, queue, task } = route.value.query;
+  // Every stored body has codeQ's name for the queue, even one from an earlier release.
   const text = queue && `"eventType":"${queue}"`;
+  // A call is tagged with its task's full id.
+  const tag = task && ((await findById(task, signal))[0]?.id ?? task);
   // Without a state filter, undelivered calls come first.
   const wanted = state ? [state] : ["dead", "delayed", undefined];
   const pages = wanted.map((one) => {
-    const query = { command: calls, state: one, tag: task, text, limit: pageCalls };
+    const query = { queue: calls, state: one, tag, order: "newest", text, limit: pageCalls };
     return call<{ tasks: readonly TaskJson[] }>("tasks", { query, signal });
   });
-  const totals = call<QueueJson>(`admin/queues/${pathOf(calls)}`, { signal }).catch((thrown) => {
+  const totals = call<QueueJson>(`queues/${pathOf(calls)}/stats`, { signal }).catch((thrown) => {
     if (thrown instanceof ApiError && thrown.code === "not_found") return null;
     throw thrown;
   });
@@ -74,7 +81,7 @@ async function load(signal: AbortSignal): Promise<Deliveries> {
 function retry(task: TaskJson, reload: () => void): Promise<void> {
   return run(async () => {
     const action = task.state === "delayed" ? "run-now" : "redrive";
-    await changeAll({ command: calls, action, ids: [task.id] }, () => undefined);
+    await changeAll({ queue: calls, action, ids: [task.id] }, () => undefined);
     reload();
     return "The call will be retried";
   });
@@ -86,7 +93,7 @@ function redriveAll(dead: number, reload: () => void): void {
     text: "The attempts of each call are reset.",
     action: "Call again",
     run: async (_, report) => {
-      const path = `admin/queues/${pathOf(calls)}/redrive`;
+      const path = `queues/${pathOf(calls)}/redrive`;
       const step = () => send<{ redriven: number } & ActionOutcome>(path, { limit: stepTasks });
       const all = await repeatAction(step, ({ redriven }) => redriven, report);
       reload();
@@ -132,7 +139,7 @@ function columnsFor(reload: () => void): readonly Column<TaskJson>[] {
     { id: "to", title: "Receiver", cell: ({ webhook }) => <Receiver url={webhook} /> },
     {
       id: "task",
-      title: "Ended task",
+      title: "Finished task",
       isExtra: true,
       cell: (task) => <TaskIdLink id={bodyOf(task).taskId ?? ""} />,
     },
@@ -206,7 +213,7 @@ export function WebhooksPage() {
           title={isFiltered ? "No such call" : "No webhook was called yet"}
         >
           <p>A webhook calls a URL when a task finishes:</p>
-          <pre>quorumq queue set mail --webhook https://example.org/ended</pre>
+          <pre>quorumq queue set mail --webhook https://example.org/finished</pre>
         </EmptyState>
       )}
     </>
@@ -219,20 +226,12 @@ function Filters() {
     <div class="filters">
       <QueueFilter />
       <SearchField label="Task id" value={task} onChange={(value) => filterBy({ task: value })} />
-      <fieldset class="choice">
-        <legend class="hidden">State</legend>
-        {["", ...choices].map((one) => (
-          <label key={one}>
-            <input
-              type="radio"
-              name="state"
-              checked={one === state}
-              onChange={() => filterBy({ state: one })}
-            />
-            <span data-state={one || undefined}>{one === "" ? "All" : words[one]}</span>
-          </label>
-        ))}
-      </fieldset>
+      <Choice
+        label="State"
+        options={choices}
+        value={state}
+        onChange={(one) => filterBy({ state: one })}
+      />
     </div>
   );
 }

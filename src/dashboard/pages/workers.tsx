@@ -5,6 +5,7 @@ import { call } from "../api.ts";
 import {
   EmptyState,
   Loading,
+  Name,
   PageHead,
   QueueLink,
   RelativeTime,
@@ -12,7 +13,7 @@ import {
 } from "../parts/basic.tsx";
 import { type Column, Table } from "../parts/table.tsx";
 import { usePolling } from "../polling.ts";
-import { plural, span } from "../pure/format.ts";
+import { count, plural, span } from "../pure/format.ts";
 import type { WorkersJson } from "../pure/types.ts";
 
 type Worker = WorkersJson["workers"][number];
@@ -21,9 +22,10 @@ type Worker = WorkersJson["workers"][number];
 const longMs = 600_000;
 /** Number of oldest tasks shown per worker. */
 const shownTasks = 2;
+const shownQueues = 3;
 
 const sinceMs = ({ oldest: [first] }: Worker): number =>
-  first === undefined ? 0 : Date.now() - Date.parse(first.since);
+  first === undefined ? -1 : Date.now() - Date.parse(first.since);
 
 const columns: readonly Column<Worker>[] = [
   {
@@ -31,11 +33,12 @@ const columns: readonly Column<Worker>[] = [
     title: "Worker",
     isWide: true,
     sort: ({ workerId }) => workerId,
-    cell: ({ workerId }) => <span class="strong">{workerId || "without a name"}</span>,
+    cell: ({ workerId }) => <Name of={workerId || "without a name"} />,
   },
   {
     id: "tasks",
     title: "Tasks",
+    isExtra: true,
     isNumber: true,
     sort: ({ tasks }) => tasks,
     cell: ({ tasks }) => tasks,
@@ -45,19 +48,37 @@ const columns: readonly Column<Worker>[] = [
     title: "Busy for",
     isNumber: true,
     sort: sinceMs,
-    cell: (worker) => (
-      <span class={sinceMs(worker) > longMs ? "mark" : ""}>{span(sinceMs(worker))}</span>
-    ),
+    cell: (worker) =>
+      worker.tasks === 0 ? (
+        <span class="soft">idle</span>
+      ) : (
+        <span class={sinceMs(worker) > longMs ? "mark" : ""}>{span(sinceMs(worker))}</span>
+      ),
   },
   {
     id: "queue",
-    title: "Queue",
-    isExtra: true,
-    cell: ({ oldest: [first] }) => first && <QueueLink name={first.command} />,
+    title: "Queues",
+    cell: ({ queues }) =>
+      queues === undefined ? (
+        <span class="soft">all</span>
+      ) : (
+        <span class="with-marks">
+          {queues.slice(0, shownQueues).map((name) => (
+            <QueueLink key={name} name={name} />
+          ))}
+          {queues.length > shownQueues && (
+            <span
+              class="soft"
+              title={queues.join(", ")}
+            >{`and ${queues.length - shownQueues}`}</span>
+          )}
+        </span>
+      ),
   },
   {
     id: "task",
     title: "Works on",
+    isExtra: true,
     cell: ({ oldest, tasks }) => (
       <span class="with-marks">
         {oldest.slice(0, shownTasks).map(({ id }) => (
@@ -65,6 +86,14 @@ const columns: readonly Column<Worker>[] = [
         ))}
         {tasks > shownTasks && <span class="soft">{`and ${tasks - shownTasks}`}</span>}
       </span>
+    ),
+  },
+  {
+    id: "node",
+    title: "Connected to",
+    isMinor: true,
+    cell: ({ node, address, client }) => (
+      <span title={address && `From ${address} ${client}`}>{node ?? "–"}</span>
     ),
   },
   {
@@ -77,10 +106,14 @@ const columns: readonly Column<Worker>[] = [
 ];
 
 export function WorkersPage() {
-  const load = (signal: AbortSignal) => call<WorkersJson>("admin/workers", { signal });
+  const load = (signal: AbortSignal) =>
+    call<WorkersJson>("admin/workers", { query: { limit: 1_000 }, signal });
   const { data, error } = usePolling(load, "workers");
   const tasks = (data?.workers ?? []).reduce((sum, worker) => sum + worker.tasks, 0);
-  const all = data && `${plural(data.workers.length, "worker")} with ${plural(tasks, "task")}`;
+  const idle = (data?.workers ?? []).filter((worker) => worker.tasks === 0).length;
+  const all =
+    data &&
+    `${plural(data.workers.length, "worker")}, ${count(idle)} idle, with ${plural(tasks, "task")}`;
   return (
     <>
       <PageHead title="Workers" about={data?.isComplete === false ? `${all}, and more` : all} />
@@ -95,8 +128,8 @@ export function WorkersPage() {
         />
       )}
       {data?.workers.length === 0 && (
-        <EmptyState icon={Users} title="No active workers">
-          <p>A worker is listed while it holds a task. Start one from a shell:</p>
+        <EmptyState icon={Users} title="No workers">
+          <p>A worker is listed while it holds a task or waits for one. Start one from a shell:</p>
           <pre>quorumq work mail --exec 'cat'</pre>
         </EmptyState>
       )}

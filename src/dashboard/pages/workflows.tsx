@@ -2,19 +2,25 @@
 import { Workflow as WorkflowIcon } from "lucide-preact";
 import { useMemo } from "preact/hooks";
 import { call, hasRole, pathOf, send } from "../api.ts";
+import { filterBy, route } from "../navigation.ts";
 import {
   Button,
   EmptyState,
   Loading,
   LoadingPage,
+  Name,
   PageHead,
   Panel,
+  QueueLink,
   RelativeTime,
   StateBadge,
   stateWord,
 } from "../parts/basic.tsx";
+import { Choice } from "../parts/choice.tsx";
+import { now } from "../parts/clock.ts";
 import { openDialog } from "../parts/dialog.tsx";
 import { readAll } from "../parts/pagination.ts";
+import { SearchField } from "../parts/search-field.tsx";
 import { type Column, Table } from "../parts/table.tsx";
 import { usePolling } from "../polling.ts";
 import { plural, span } from "../pure/format.ts";
@@ -27,7 +33,7 @@ import type {
 } from "../pure/types.ts";
 
 const everyMs = 3_000;
-/** Larger workflows are shown as a list instead of a graph. */
+/** Larger workflows are shown without a graph. */
 const drawnTasks = 300;
 const box = { width: 152, height: 48, gapX: 46, gapY: 18 };
 
@@ -48,17 +54,21 @@ function Completion({ counts }: { readonly counts: WorkflowSummaryJson["counts"]
   );
 }
 
+function durationMs(from: string, to: string | undefined): number {
+  return (to === undefined ? now.value : Date.parse(to)) - Date.parse(from);
+}
+
+/** @param to - omitted while it lasts */
+function Duration({ from, to }: { readonly from: string; readonly to?: string }) {
+  return <span class={to === undefined ? "soft" : undefined}>{span(durationMs(from, to))}</span>;
+}
+
 const columns: readonly Column<WorkflowSummaryJson>[] = [
   {
-    id: "key",
-    title: "Workflow",
-    isWide: true,
-    sort: ({ key }) => key,
-    cell: ({ key }) => (
-      <a class="strong" href={routeHref(["workflows", key])}>
-        {key}
-      </a>
-    ),
+    id: "id",
+    title: "Workflow id",
+    sort: ({ id }) => id,
+    cell: ({ id }) => <Name of={id} href={routeHref(["workflows", id])} />,
   },
   {
     id: "state",
@@ -66,7 +76,19 @@ const columns: readonly Column<WorkflowSummaryJson>[] = [
     sort: ({ state }) => state,
     cell: ({ state }) => <StateBadge of={state} />,
   },
-  { id: "tasks", title: "Tasks", cell: ({ counts }) => <Completion counts={counts} /> },
+  {
+    id: "tasks",
+    title: "Tasks",
+    isExtra: true,
+    cell: ({ counts }) => <Completion counts={counts} />,
+  },
+  {
+    id: "error",
+    title: "Error",
+    isWide: true,
+    isExtra: true,
+    cell: ({ error }) => error && <span class="preview error">{error}</span>,
+  },
   {
     id: "created",
     title: "Created",
@@ -77,33 +99,52 @@ const columns: readonly Column<WorkflowSummaryJson>[] = [
   },
   {
     id: "took",
-    title: "Took",
+    title: "Duration",
     isNumber: true,
-    isExtra: true,
-    cell: ({ createdAt, endedAt }) =>
-      endedAt === undefined ? "–" : span(Date.parse(endedAt) - Date.parse(createdAt)),
+    sort: ({ createdAt, finishedAt }) => durationMs(createdAt, finishedAt),
+    cell: ({ createdAt, finishedAt }) => <Duration from={createdAt} to={finishedAt} />,
   },
 ];
 
+const stateOptions = ["", "active", "completed", "failed", "canceled", "expired"].map(
+  (one) => [one, stateWord(one) || "All"] as const,
+);
+
 export function WorkflowsPage() {
+  const { state = "", text = "" } = route.value.query;
+  const filter = { state, text: text.trim(), order: "newest" };
   const load = (signal: AbortSignal) =>
-    readAll<WorkflowSummaryJson>("workflows", "workflows", signal);
-  const { data, error } = usePolling(load, "workflows", everyMs);
+    readAll<WorkflowSummaryJson>("workflows", "workflows", signal, filter);
+  const { data, error } = usePolling(load, JSON.stringify(filter), everyMs);
+  const isFiltered = state + text !== "";
   return (
     <>
       <PageHead title="Workflows" about={data && plural(data.length, "workflow")} />
+      <div class="filters">
+        <SearchField
+          label="Text in the workflow id"
+          value={text}
+          onChange={(value) => filterBy({ text: value })}
+        />
+        <Choice
+          label="State"
+          options={stateOptions}
+          value={state}
+          onChange={(one) => filterBy({ state: one })}
+        />
+      </div>
       {data === null && <Loading error={error} />}
       {data !== null && data.length > 0 && (
         <Table
           label="Workflows"
           columns={columns}
           rows={data}
-          keyOf={({ key }) => key}
+          keyOf={({ id }) => id}
           sortBy={{ id: "created", desc: true }}
         />
       )}
       {data?.length === 0 && (
-        <EmptyState icon={WorkflowIcon} title="No workflow yet">
+        <EmptyState icon={WorkflowIcon} title={isFiltered ? "No such workflow" : "No workflow yet"}>
           <p>A workflow is a set of tasks with dependencies.</p>
           <pre>quorumq workflow create video.json</pre>
         </EmptyState>
@@ -125,7 +166,8 @@ export function WorkflowDetailPage({ name }: { readonly name: string }) {
       <Completion counts={data.counts} />
       <span>
         created <RelativeTime at={data.createdAt} />
-        {data.endedAt && `, took ${span(Date.parse(data.endedAt) - Date.parse(data.createdAt))}`}
+        {data.finishedAt &&
+          `, took ${span(Date.parse(data.finishedAt) - Date.parse(data.createdAt))}`}
       </span>
     </span>
   );
@@ -141,13 +183,12 @@ export function WorkflowDetailPage({ name }: { readonly name: string }) {
           </Button>
         )}
       </PageHead>
-      <Panel title="Tasks">
-        {data.tasks.length <= drawnTasks ? (
+      {data.tasks.length <= drawnTasks && (
+        <Panel title="Dependencies">
           <Graph tasks={data.tasks} />
-        ) : (
-          <List tasks={data.tasks} />
-        )}
-      </Panel>
+        </Panel>
+      )}
+      <Table label="Tasks" columns={taskColumns} rows={data.tasks} keyOf={(task) => task.name} />
     </>
   );
 }
@@ -217,23 +258,64 @@ function Step(props: {
       class="step"
       data-state={state}
       href={routeHref(["tasks", task.taskId])}
-      title={`${task.name} in ${task.command}: ${stateWord(state)}`}
+      title={`${task.name} in ${task.queue}: ${stateWord(state)}`}
     >
       <b>{task.name}</b>
-      <small>{stateWord(state)}</small>
+      <small>
+        {stateWord(state)}
+        {task.startedAt &&
+          task.finishedAt &&
+          `, ${span(durationMs(task.startedAt, task.finishedAt))}`}
+      </small>
     </a>
   );
 }
 
-function List({ tasks }: { readonly tasks: readonly WorkflowTaskJson[] }) {
-  return (
-    <ul class="rows">
-      {tasks.map((task) => (
-        <li key={task.name}>
-          <a href={routeHref(["tasks", task.taskId])}>{task.name}</a>
-          <StateBadge of={task.state} />
-        </li>
-      ))}
-    </ul>
-  );
-}
+const taskColumns: readonly Column<WorkflowTaskJson>[] = [
+  {
+    id: "name",
+    title: "Task",
+    sort: ({ name }) => name,
+    cell: ({ name, taskId }) => <Name of={name} href={routeHref(["tasks", taskId])} />,
+  },
+  { id: "queue", title: "Queue", isExtra: true, cell: ({ queue }) => <QueueLink name={queue} /> },
+  {
+    id: "state",
+    title: "State",
+    sort: ({ state }) => state,
+    cell: ({ state }) => <StateBadge of={state} />,
+  },
+  {
+    id: "error",
+    title: "Error",
+    isWide: true,
+    cell: ({ error, taskId, state }) =>
+      error && (
+        <a
+          class={state === "canceled" ? "preview" : "preview error"}
+          href={routeHref(["tasks", taskId])}
+        >
+          {error}
+        </a>
+      ),
+  },
+  {
+    id: "started",
+    title: "Started",
+    isNumber: true,
+    isExtra: true,
+    cell: ({ startedAt }) => (startedAt ? <RelativeTime at={startedAt} /> : "–"),
+  },
+  {
+    id: "duration",
+    title: "Duration",
+    isNumber: true,
+    isExtra: true,
+    cell: ({ state, startedAt, finishedAt }) =>
+      startedAt && (finishedAt || state === "leased") ? (
+        <Duration from={startedAt} to={finishedAt} />
+      ) : (
+        "–"
+      ),
+  },
+];

@@ -1,11 +1,13 @@
 /** Small components that all pages use. */
 import { type LucideIcon, SearchX } from "lucide-preact";
-import type { ComponentChildren } from "preact";
+import { type ComponentChildren, Fragment } from "preact";
 import { useEffect } from "preact/hooks";
+import { shortTaskId } from "../../base/task/id.ts";
 import { hasRole } from "../api.ts";
 import type { ApiError } from "../api-error.ts";
-import { exactTime, localTime, plannedTime, relative } from "../pure/format.ts";
+import { exactTime, localTime, nameParts, plannedTime, relative } from "../pure/format.ts";
 import { routeHref } from "../pure/route.ts";
+import { zonedTime } from "../pure/zones.ts";
 import { now } from "./clock.ts";
 
 const stateWords: Readonly<Record<string, string>> = {
@@ -22,7 +24,7 @@ const stateWords: Readonly<Record<string, string>> = {
   active: "Active",
   blocked: "Blocked",
   paused: "Paused",
-  ended: "Ended",
+  finished: "Finished",
 };
 
 export function stateWord(state: string): string {
@@ -62,15 +64,48 @@ export function ExactTime({ at }: { readonly at: string }) {
   );
 }
 
-/** A scheduled time, both absolute and relative. */
-export function PlannedTime({ at }: { readonly at: string }) {
+/**
+ * A scheduled time, both absolute and relative. The local time shows on hover.
+ * @param zone - an IANA time zone; default: the browser's
+ */
+export function PlannedTime({ at, zone }: { readonly at: string; readonly zone?: string }) {
+  const date = new Date(at);
   return (
     <span class="planned">
-      {plannedTime(new Date(at))}{" "}
+      <time dateTime={at} title={localTime(date)}>
+        {zone === undefined ? plannedTime(date) : zonedTime(date, zone)}
+      </time>{" "}
       <span class="soft">
         <RelativeTime at={at} />
       </span>
     </span>
+  );
+}
+
+/**
+ * A text with names in it, whose lines can break after the separators in the names.
+ * @param isPath - breaks only after slashes, so that a file's name and line number stay together
+ */
+export function Words({ of: text, isPath }: { readonly of: string; readonly isPath?: boolean }) {
+  return (
+    <>
+      {(isPath ? text.split(/(?<=[\\/])/u) : nameParts(text)).map((part, i) => (
+        <Fragment key={i}>
+          {i > 0 && <wbr />}
+          {part}
+        </Fragment>
+      ))}
+    </>
+  );
+}
+
+/** A name that never breaks inside a word. A word that is too long is cut, and shows on hover. */
+export function Name({ of: name, href }: { readonly of: string; readonly href?: string }) {
+  const Tag = href === undefined ? "span" : "a";
+  return (
+    <Tag class="strong name" href={href} title={name}>
+      <Words of={name} />
+    </Tag>
   );
 }
 
@@ -90,10 +125,12 @@ export function PageHead(props: {
       <div>
         {up && (
           <a class="up" href={up[1]}>
-            {up[0]}
+            <Words of={up[0]} />
           </a>
         )}
-        <h1 tabIndex={-1}>{title}</h1>
+        <h1 tabIndex={-1} title={title}>
+          <Words of={title} />
+        </h1>
         {about && <p>{about}</p>}
       </div>
       <div class="actions">{children}</div>
@@ -156,25 +193,13 @@ export function Loading({ error }: { readonly error: ApiError | null }) {
 }
 
 export function QueueLink({ name }: { readonly name: string }) {
-  if (!hasRole("admin")) {
-    return (
-      <span class="strong" title={name}>
-        {name}
-      </span>
-    );
-  }
-  return (
-    <a class="strong" href={routeHref(["queues", name])} title={name}>
-      {name}
-    </a>
-  );
+  return <Name of={name} href={hasRole("admin") ? routeHref(["queues", name]) : undefined} />;
 }
 
-/** Shows the end of the id, because ids created at the same time share their prefix. */
 export function TaskIdLink({ id }: { readonly id: string }) {
   return (
     <a class="id" href={routeHref(["tasks", id])} title={id}>
-      {id.slice(-8)}
+      {shortTaskId(id)}
     </a>
   );
 }

@@ -1,4 +1,4 @@
-/** The keys of an ordered queue that a dead or failed task blocks, with the ways to unblock them. */
+/** The fairness keys of an ordered queue that a dead or failed task blocks, with the ways to unblock them. */
 import { call, pathOf, send } from "../api.ts";
 import { usePolling } from "../polling.ts";
 import { count } from "../pure/format.ts";
@@ -6,7 +6,7 @@ import { Button, Panel, RelativeTime, TaskIdLink } from "./basic.tsx";
 import { openDialog } from "./dialog.tsx";
 
 interface BlockedKey {
-  readonly key: string;
+  readonly fairnessKey: string;
   readonly taskId: string;
   readonly state: "dead" | "failed";
   readonly since: string;
@@ -17,7 +17,7 @@ const pollMs = 5_000;
 const keysShown = 20;
 
 export function BlockedKeys({ queue }: { readonly queue: string }) {
-  const path = `admin/queues/${pathOf(queue)}`;
+  const path = `queues/${pathOf(queue)}`;
   const load = (signal: AbortSignal) =>
     call<{ readonly keys: readonly BlockedKey[] }>(`${path}/blocked-keys`, {
       query: { limit: keysShown },
@@ -36,21 +36,29 @@ export function BlockedKeys({ queue }: { readonly queue: string }) {
         return `${key} continues`;
       },
     });
-  const redrive = ({ key, taskId, state }: BlockedKey) =>
-    unblock(key, "Run again", "The task runs again, before the tasks behind it.", "redrive", {
-      ids: [taskId],
-      states: [state],
+  const redrive = ({ fairnessKey, taskId, state }: BlockedKey) =>
+    unblock(
+      fairnessKey,
+      "Run again",
+      "The task runs again, before the tasks behind it.",
+      "redrive",
+      {
+        ids: [taskId],
+        states: [state],
+      },
+    );
+  const skip = ({ fairnessKey, state }: BlockedKey) =>
+    unblock(fairnessKey, "Skip", `The task stays ${state}, and the tasks behind it run.`, "skip", {
+      fairnessKey,
     });
-  const skip = ({ key, state }: BlockedKey) =>
-    unblock(key, "Skip", `The task stays ${state}, and the tasks behind it run.`, "skip", { key });
   return (
-    <Panel title="Blocked keys">
+    <Panel title="Blocked fairness keys">
       <ul class="rows">
         {data.keys.map((blocked) => (
           <li key={blocked.taskId}>
             <TaskIdLink id={blocked.taskId} />
             <span class="preview">
-              {`${blocked.key}: ${blocked.state}, ${count(blocked.waiting)} waiting`}
+              {`${blocked.fairnessKey}: ${blocked.state}, ${count(blocked.waiting)} waiting`}
             </span>
             <span class="soft number">
               <RelativeTime at={blocked.since} />

@@ -1,17 +1,19 @@
 /** A time series chart. */
 import { useEffect, useRef } from "preact/hooks";
 import { afterPaint } from "../after-paint.ts";
-import type { Line, Sample } from "../pure/samples.ts";
+import { localOffset } from "../pure/format.ts";
+import { type Line, type Sample, sampleIndex } from "../pure/samples.ts";
 import type { Plot } from "./plot.ts";
 import { theme } from "./theme.tsx";
 
 export const throughput: readonly Line[] = [
-  { label: "Coming in", color: "--ready", value: 0 },
-  { label: "Done", color: "--completed", value: 1 },
+  { label: "Coming in", color: "--ready", value: sampleIndex("createdPerSecond") },
+  { label: "Completed", color: "--completed", value: sampleIndex("completedPerSecond") },
+  { label: "Errors", color: "--dead", value: sampleIndex("failedPerSecond") },
 ];
 export const backlog: readonly Line[] = [
-  { label: "Ready", color: "--ready", value: 2 },
-  { label: "Running", color: "--leased", value: 3 },
+  { label: "Ready", color: "--ready", value: sampleIndex("ready") },
+  { label: "Running", color: "--leased", value: sampleIndex("leased") },
 ];
 
 /** @param unit - formats a value for the axis and the legend */
@@ -61,6 +63,7 @@ export function Chart(props: {
         ))}
       </figcaption>
       <div ref={container} role="img" aria-label={`${label}: ${description}`} />
+      <small class="zone">{localOffset(new Date()).name}</small>
     </figure>
   );
 }

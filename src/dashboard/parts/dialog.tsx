@@ -4,7 +4,8 @@ import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ApiError } from "../api-error.ts";
-import { Button } from "./basic.tsx";
+import { Button, Words } from "./basic.tsx";
+import { rejectedField } from "./field.tsx";
 
 export interface DialogOptions {
   readonly title: string;
@@ -14,9 +15,10 @@ export interface DialogOptions {
   readonly isDangerous?: boolean;
   /** An informational dialog, which has no cancel button. */
   readonly isInfo?: boolean;
+  readonly isWide?: boolean;
   /** Fields of the dialog's form. */
   readonly fields?: ComponentChildren;
-  /** @returns the toast's text; a rejection is shown in the dialog */
+  /** @returns the toast's text; a rejection is shown at the field that it names, if there is one */
   readonly run: (form: FormData, report: (progress: string) => void) => Promise<string>;
 }
 
@@ -71,7 +73,7 @@ export function Toasts() {
     <div class="notes" role="status" aria-live="polite">
       {toasts.value.map(({ id, text, isError }) => (
         <p key={id} data-error={isError}>
-          {text}
+          <Words of={text} />
         </p>
       ))}
     </div>
@@ -92,26 +94,31 @@ function OpenDialog({ options }: { readonly options: DialogOptions }) {
     event.preventDefault();
     setProgress("");
     setError("");
+    rejectedField.value = null;
+    const form = event.currentTarget as HTMLFormElement;
     try {
-      const form = new FormData(event.currentTarget as HTMLFormElement);
-      const done = await options.run(form, setProgress);
+      const done = await options.run(new FormData(form), setProgress);
       if (!options.isInfo) toast(done);
       element.current?.close();
     } catch (thrown) {
-      setError(textOf(thrown));
+      if (!showAtField(form, thrown)) setError(textOf(thrown));
       setProgress(null);
     }
   };
   return (
     <dialog
       ref={element}
+      class={options.isWide ? "wide" : undefined}
       aria-labelledby="dialog-title"
       onClose={() => {
         current.value = null;
+        rejectedField.value = null;
       }}
     >
-      <form onSubmit={submit} onKeyDown={submitFromList}>
-        <h2 id="dialog-title">{options.title}</h2>
+      <form onSubmit={submit} onKeyDown={submitFromList} onInput={clearFieldError}>
+        <h2 id="dialog-title">
+          <Words of={options.title} />
+        </h2>
         {options.text && <div class="dialog-text">{options.text}</div>}
         {options.fields}
         {error !== "" && (
@@ -136,6 +143,24 @@ function OpenDialog({ options }: { readonly options: DialogOptions }) {
       </form>
     </dialog>
   );
+}
+
+/** Shows an error at the `Field` that it names, and focuses it. @returns false if there is none */
+function showAtField(form: HTMLFormElement, thrown: unknown): boolean {
+  if (!(thrown instanceof ApiError)) return false;
+  // The server names an item of a list as `tags[2]`.
+  const name = /^\w+/u.exec(thrown.field ?? "")?.[0];
+  const input = name && form.querySelector<HTMLElement>(`#field-${name}`);
+  if (!input) return false;
+  rejectedField.value = { name, text: thrown.message };
+  input.closest("details")?.setAttribute("open", "");
+  input.focus();
+  input.scrollIntoView({ block: "center" });
+  return true;
+}
+
+function clearFieldError({ target }: Event): void {
+  if ((target as HTMLInputElement).name === rejectedField.value?.name) rejectedField.value = null;
 }
 
 /** Makes Enter submit the form from a select element, which browsers do not do. */

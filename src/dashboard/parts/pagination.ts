@@ -1,5 +1,5 @@
 /** Reads paginated lists. */
-import { call } from "../api.ts";
+import { call, type FetchOptions } from "../api.ts";
 
 /** Page size, and the maximum number of pages to read. */
 const pageEntries = 1_000;
@@ -10,11 +10,12 @@ export async function readAll<T>(
   path: string,
   field: string,
   signal: AbortSignal,
+  filter: FetchOptions["query"] = {},
 ): Promise<readonly T[]> {
   const all: T[] = [];
   let cursor: string | undefined;
   for (let page = 0; page < maxPages; page++) {
-    const query = { limit: pageEntries, cursor };
+    const query = { ...filter, limit: pageEntries, cursor };
     const response = await call<Record<string, unknown>>(path, { query, signal });
     all.push(...((response[field] ?? []) as readonly T[]));
     cursor = response["cursor"] as string | undefined;

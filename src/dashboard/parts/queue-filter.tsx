@@ -8,7 +8,7 @@ export function QueueFilter() {
     <SearchField
       label="Queue"
       value={route.value.query["queue"] ?? ""}
-      names={(summary.value?.list ?? []).map(({ command }) => command)}
+      names={(summary.value?.list ?? []).map(({ queue }) => queue)}
       onChange={(queue) => filterBy({ queue })}
     />
   );

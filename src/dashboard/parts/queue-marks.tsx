@@ -7,7 +7,7 @@ export function QueueMarks({ queue }: { readonly queue: QueueJson }) {
     <>
       {queue.paused && <span class="mark">paused</span>}
       {queue.closed && <span class="mark">closed</span>}
-      {queue.restsUntil && (
+      {queue.breakerOpenUntil && (
         <span class="mark" data-kind="problem">
           breaker open
         </span>

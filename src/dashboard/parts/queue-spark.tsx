@@ -8,12 +8,19 @@ import { Spark } from "./spark.tsx";
 const waitMs = 300;
 
 export function QueueSpark({ queue }: { readonly queue: QueueJson }) {
-  const { command, createdPerSecond, settledPerSecond } = queue;
+  const { queue: name, createdPerSecond, settledPerSecond } = queue;
   const isBusy = createdPerSecond + settledPerSecond > 0;
   useEffect(() => {
     if (!isBusy) return undefined;
-    const timer = setTimeout(() => loadRowPast(command), waitMs);
+    const timer = setTimeout(() => loadRowPast(name), waitMs);
     return () => clearTimeout(timer);
-  }, [command, isBusy]);
-  return <Spark samples={samples.of(`q ${command}`)} value={1} color="--completed" width={110} />;
+  }, [name, isBusy]);
+  return (
+    <Spark
+      samples={samples.of(`q ${name}`)}
+      value="completedPerSecond"
+      color="--completed"
+      width={110}
+    />
+  );
 }

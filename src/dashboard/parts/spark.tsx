@@ -1,15 +1,16 @@
-import { linePoints, type Sample } from "../pure/samples.ts";
+import { linePoints, type Sample, type SampledNumber, sampleIndex } from "../pure/samples.ts";
 
 /** A sparkline. It is decorative: the number beside it has the same information. */
 export function Spark(props: {
   readonly samples: readonly Sample[];
-  /** Index of the line's value in each sample. */
-  readonly value: number;
+  readonly value: SampledNumber;
   readonly color?: string;
   readonly width?: number;
   readonly height?: number;
 }) {
-  const { samples, value, color = "--accent", width = 96, height: high = 26 } = props;
+  const { color = "--accent", width = 96, height: high = 26 } = props;
+  const value = sampleIndex(props.value);
+  const samples = props.samples.filter(({ values }) => value < values.length);
   if (samples.length < 2) return <span class="spark" style={{ width: `${width}px` }} />;
   const points = linePoints(samples, value, { width, height: high });
   return (

@@ -28,6 +28,8 @@ export interface Column<T> {
   readonly isNumber?: boolean;
   /** Hidden on narrow screens. */
   readonly isExtra?: boolean;
+  /** Hidden on all but large screens. */
+  readonly isMinor?: boolean;
   /** Takes the remaining width. */
   readonly isWide?: boolean;
 }
@@ -85,57 +87,59 @@ export function Table<T extends RowData>(props: TableProps<T>) {
   useEffect(() => onSelect?.(selected === "" ? [] : selected.split(",")), [selected]);
   const width = columns.length + (onSelect ? 1 : 0);
   return (
-    <table class="table" aria-label={label} aria-rowcount={shown.length + 1}>
-      <thead>
-        <tr>
-          {onSelect && (
-            <th class="select">
-              <input
-                type="checkbox"
-                aria-label="Select all rows"
-                checked={shown.length > 0 && table.getIsAllRowsSelected()}
-                onClick={() => table.toggleAllRowsSelected()}
+    <div class="table-box">
+      <table class="table" aria-label={label} aria-rowcount={shown.length + 1}>
+        <thead>
+          <tr>
+            {onSelect && (
+              <th class="select">
+                <input
+                  type="checkbox"
+                  aria-label="Select all rows"
+                  checked={shown.length > 0 && table.getIsAllRowsSelected()}
+                  onClick={() => table.toggleAllRowsSelected()}
+                />
+              </th>
+            )}
+            {columns.map((column) => (
+              <Head
+                key={column.id}
+                column={column}
+                direction={table.state.sorting.find(({ id }) => id === column.id)?.desc}
+                onSort={() => table.getColumn(column.id)?.toggleSorting()}
               />
-            </th>
-          )}
-          {columns.map((column) => (
-            <Head
-              key={column.id}
-              column={column}
-              direction={table.state.sorting.find(({ id }) => id === column.id)?.desc}
-              onSort={() => table.getColumn(column.id)?.toggleSorting()}
-            />
-          ))}
-        </tr>
-      </thead>
-      <tbody ref={body}>
-        <Gap height={before} width={width} />
-        {items.map((index) => {
-          const row = shown[index];
-          if (row === undefined) return null;
-          return (
-            <tr key={row.id} aria-rowindex={index + 2} data-selected={row.getIsSelected()}>
-              {onSelect && (
-                <td class="select">
-                  <input
-                    type="checkbox"
-                    aria-label={`Select ${row.id}`}
-                    checked={row.getIsSelected()}
-                    onClick={row.getToggleSelectedHandler()}
-                  />
-                </td>
-              )}
-              {columns.map((column) => (
-                <td key={column.id} {...attributesOf(column)}>
-                  {column.cell(row.original as T)}
-                </td>
-              ))}
-            </tr>
-          );
-        })}
-        <Gap height={after} width={width} />
-      </tbody>
-    </table>
+            ))}
+          </tr>
+        </thead>
+        <tbody ref={body}>
+          <Gap height={before} width={width} />
+          {items.map((index) => {
+            const row = shown[index];
+            if (row === undefined) return null;
+            return (
+              <tr key={row.id} aria-rowindex={index + 2} data-selected={row.getIsSelected()}>
+                {onSelect && (
+                  <td class="select">
+                    <input
+                      type="checkbox"
+                      aria-label={`Select ${row.id}`}
+                      checked={row.getIsSelected()}
+                      onClick={row.getToggleSelectedHandler()}
+                    />
+                  </td>
+                )}
+                {columns.map((column) => (
+                  <td key={column.id} {...attributesOf(column)}>
+                    {column.cell(row.original as T)}
+                  </td>
+                ))}
+              </tr>
+            );
+          })}
+          <Gap height={after} width={width} />
+        </tbody>
+      </table>
+    </div>
   );
 }
 
@@ -163,8 +167,13 @@ function Head<T>(props: {
   );
 }
 
-function attributesOf<T>({ isNumber, isExtra, isWide }: Column<T>) {
-  return { "data-number": isNumber, "data-extra": isExtra, "data-wide": isWide };
+function attributesOf<T>({ isNumber, isExtra, isMinor, isWide }: Column<T>) {
+  return {
+    "data-number": isNumber,
+    "data-extra": isExtra,
+    "data-minor": isMinor,
+    "data-wide": isWide,
+  };
 }
 
 /** A spacer for the rows that are not rendered. */

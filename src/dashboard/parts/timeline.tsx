@@ -1,10 +1,12 @@
 /** A task's timeline drawn to scale, and the list of its attempts. */
 import type { ComponentChildren } from "preact";
 import { span } from "../pure/format.ts";
+import { headline, shownException } from "../pure/stack.ts";
 import { attemptsOf, isFinishedState, phasesOf } from "../pure/timeline.ts";
 import type { AttemptJson, TaskJson } from "../pure/types.ts";
 import { ExactTime, PlannedTime, stateWord } from "./basic.tsx";
 import { now } from "./clock.ts";
+import { Exception } from "./exception.tsx";
 
 /** Minimum width of a phase, so that a short attempt is visible between days of waiting. */
 const minFraction = 0.012;
@@ -19,8 +21,8 @@ const outcomes: Readonly<Record<string, string>> = {
 };
 
 /** Returns the task state whose color represents the attempt's outcome. */
-function stateOf({ endedAt, outcome }: AttemptJson): string {
-  if (endedAt === undefined) return "leased";
+function stateOf({ finishedAt, outcome }: AttemptJson): string {
+  if (finishedAt === undefined) return "leased";
   return outcome === "completed" || outcome === "canceled" ? outcome : "dead";
 }
 
@@ -56,7 +58,7 @@ export function Timeline({ task }: { readonly task: TaskJson }) {
           <b>Created</b>
         </Step>
         {attempts.map((attempt) => (
-          <AttemptStep key={attempt.number} attempt={attempt} shownError={task.error} />
+          <AttemptStep key={attempt.number} attempt={attempt} />
         ))}
         {isFinishedState(task.state) ? (
           <End task={task} hasAttempts={attempts.length > 0} />
@@ -92,15 +94,13 @@ function Step(props: {
   );
 }
 
-function AttemptStep(props: {
-  readonly attempt: AttemptJson;
-  /** The task's error, which the page already shows. */
-  readonly shownError: string | undefined;
-}) {
-  const { attempt, shownError } = props;
-  const { number, workerId, startedAt, endedAt, outcome, error } = attempt;
+function AttemptStep({ attempt }: { readonly attempt: AttemptJson }) {
+  const { number, workerId, startedAt, finishedAt, outcome } = attempt;
+  const exception = shownException(attempt);
+  const hasDetails = Boolean(exception?.stack ?? exception?.causes);
   const startedMs = startedAt === undefined ? null : Date.parse(startedAt);
-  const tookMs = startedMs === null ? 0 : (endedAt ? Date.parse(endedAt) : now.value) - startedMs;
+  const tookMs =
+    startedMs === null ? 0 : (finishedAt ? Date.parse(finishedAt) : now.value) - startedMs;
   const verb = outcome === undefined ? "is running" : (outcomes[outcome] ?? outcome);
   return (
     <Step state={stateOf(attempt)} at={startedAt}>
@@ -109,7 +109,13 @@ function AttemptStep(props: {
         ? ` ${verb}`
         : ` ${verb} ${outcome === undefined ? "for" : "after"} ${span(tookMs)}`}
       {workerId && <span class="soft">{` on ${workerId}`}</span>}
-      {error && !shownError?.startsWith(error) && <pre class="error-text">{error}</pre>}
+      {exception && !hasDetails && <pre class="error-text">{headline(exception)}</pre>}
+      {exception && hasDetails && (
+        <details>
+          <summary class="error-text">{headline(exception) || "Stack trace"}</summary>
+          <Exception of={exception} />
+        </details>
+      )}
     </Step>
   );
 }

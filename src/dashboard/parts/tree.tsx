@@ -21,16 +21,29 @@ export function Tree({ value }: { readonly value: unknown }) {
   );
 }
 
-export function CopyButton({ text }: { readonly text: () => string }) {
+/** Also works on a page that was loaded without TLS, which has no `navigator.clipboard`. */
+export async function copyText(text: string): Promise<void> {
+  if (isSecureContext) return navigator.clipboard.writeText(text);
+  const write = (event: ClipboardEvent): void => {
+    event.clipboardData?.setData("text/plain", text);
+    event.preventDefault();
+  };
+  document.addEventListener("copy", write, { once: true });
+  document.execCommand("copy");
+  document.removeEventListener("copy", write);
+}
+
+export function CopyButton(props: { readonly text: () => string; readonly label?: string }) {
+  const { text, label = "Copy" } = props;
   const [isDone, setDone] = useState(false);
   const copy = async (): Promise<void> => {
-    await navigator.clipboard?.writeText(text());
+    await copyText(text());
     setDone(true);
     setTimeout(() => setDone(false), 1_500);
   };
   const Icon = isDone ? Check : Copy;
   return (
-    <button type="button" class="icon-button copy" aria-label="Copy" onClick={copy}>
+    <button type="button" class="icon-button copy" aria-label={label} title={label} onClick={copy}>
       <Icon size={14} aria-hidden="true" />
     </button>
   );

@@ -47,6 +47,34 @@ export function writeExact(value: unknown, indent = 2): string {
   return text.replace(new RegExp(`"${escaped}([^"]*)"`, "gu"), "$1");
 }
 
+const stringsAndPunctuation = /"(?:[^"\\]|\\.)*"|[[\]{},:]/gu;
+
+/**
+ * Returns the original text of a member of a JSON object. Parsing would lose its whitespace, its
+ * escapes and the order of numeric keys.
+ */
+export function rawMember(object: string, name: string): string | undefined {
+  let depth = 0;
+  let previous = "";
+  let from = -1;
+  for (const { 0: token, index } of object.matchAll(stringsAndPunctuation)) {
+    if (depth === 1 && from >= 0 && (token === "," || token === "}")) {
+      return object.slice(from, index).trim();
+    }
+    if (depth === 1 && token === ":" && previous === JSON.stringify(name)) from = index + 1;
+    if (token === "{" || token === "[") depth++;
+    if (token === "}" || token === "]") depth--;
+    previous = token;
+  }
+  return undefined;
+}
+
+/** Serializes an object with one more member, whose value is given as JSON text. */
+export function withRawMember(object: object, name: string, raw: string): string {
+  const others = writeExact(object, 0).slice(1, -1);
+  return `{${others}${others && ","}${JSON.stringify(name)}:${raw}}`;
+}
+
 /** Returns a control character that the JSON text does not contain. JSON always escapes these. */
 function freeMark(text: string): { readonly plain: string; readonly escaped: string } {
   for (let code = 0x0e; code < 0x1f; code++) {

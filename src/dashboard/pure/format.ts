@@ -7,30 +7,56 @@ function whole(value: number): string {
 
 const two = (value: number): string => String(value).padStart(2, "0");
 
-/** 13:05:09, in local time. */
+/** A time zone at one instant. */
+interface ZoneOffset {
+  /** In minutes east of UTC. */
+  readonly offset: number;
+  readonly name: string;
+}
+
+/** The browser's zone at a time, named UTC, UTC+1 or UTC-3:30. This needs no `Intl` either. */
+export function localOffset(date: Date): ZoneOffset {
+  const offset = -date.getTimezoneOffset();
+  const [hours, minutes] = [Math.floor(Math.abs(offset) / 60), Math.abs(offset) % 60];
+  const distance = `${offset < 0 ? "-" : "+"}${hours}${minutes === 0 ? "" : `:${two(minutes)}`}`;
+  return { offset, name: offset === 0 ? "UTC" : `UTC${distance}` };
+}
+
+/** Returns the date whose UTC fields are the wall clock of the zone. */
+const wallClock = (date: Date, { offset }: ZoneOffset): Date =>
+  new Date(date.getTime() + offset * 60_000);
+
+/** 2026-12-31 13:05:09.120 */
+const wallText = (date: Date, zone = localOffset(date)): string =>
+  wallClock(date, zone).toISOString().slice(0, -1).replace("T", " ");
+
+/** 13:05:09, in local time. The caller must name the zone. */
 export function clockTime(date: Date): string {
-  return [date.getHours(), date.getMinutes(), date.getSeconds()].map(two).join(":");
+  return wallText(date).slice(-12, -4);
 }
 
-/** 2026-12-31 13:05:09, in local time. */
+/** 2026-12-31 13:05:09 UTC+1, in local time. */
 export function localTime(date: Date): string {
-  const day = [date.getFullYear(), two(date.getMonth() + 1), two(date.getDate())].join("-");
-  return `${day} ${clockTime(date)}`;
+  return `${wallText(date).slice(0, -4)} ${localOffset(date).name}`;
 }
 
-/** 13:05:09.120, in local time; with the date unless it is today. */
+/** 13:05:09.120 UTC+1, in local time; with the date unless it is today. */
 export function exactTime(date: Date, nowMs: number): string {
   const isToday = date.toDateString() === new Date(nowMs).toDateString();
-  const ms = String(date.getMilliseconds()).padStart(3, "0");
-  return `${isToday ? clockTime(date) : localTime(date)}.${ms}`;
+  return `${wallText(date).slice(isToday ? -12 : 0)} ${localOffset(date).name}`;
 }
 
 const days = ["Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"];
 
-/** Thu 2026-12-31 13:05, for scheduled times. */
-export function plannedTime(date: Date): string {
-  const text = localTime(date);
-  return `${days[date.getDay()]} ${date.getSeconds() === 0 ? text.slice(0, -3) : text}`;
+/** Thu 2026-12-31 13:05 UTC+1, for scheduled times. */
+export function plannedTime(date: Date, zone = localOffset(date)): string {
+  const text = wallText(date, zone).replace(/(?::00)?\.\d+$/u, "");
+  return `${days[wallClock(date, zone).getUTCDay()]} ${text} ${zone.name}`;
+}
+
+/** Splits a text after the separators in names, where a line may break. */
+export function nameParts(text: string): readonly string[] {
+  return text.split(/(?<=[._:/-])(?=[A-Za-z]|(?<!\d[.:])\d)/u);
 }
 
 /** 1,234; from 100,000 abbreviated as 123k or 1.23M. */

@@ -31,22 +31,26 @@ export function findHealthIssues({
   unserved,
   queues,
 }: HealthInput): readonly HealthIssue[] {
-  const cluster = { text: "View the cluster", href: routeHref(["cluster"]) };
-  const names = unserved.map(({ queue: command }) => `queue ${command}: `);
-  const ofCluster = problems
-    .filter((text) => !names.some((name) => text.startsWith(name)))
-    .map((text): HealthIssue => {
-      // In "node n1: problem: remedy", the title includes the node or shard.
-      const [, title = text, why = ""] =
-        /^((?:(?:node|shard) \S+: )?.*?): (.*)$/su.exec(text) ?? [];
-      return { kind: "problem", title: capital(title), why: capital(why), next: cluster };
-    });
-  const idle = new Set(unserved.map(({ queue: command }) => command));
+  const idle = new Set(unserved.map(({ queue }) => queue));
+  const ofServer = problems.flatMap((text) => serverIssues(text, idle));
   const ofQueues = [
     ...unserved.map(unservedIssue),
-    ...queues.flatMap((queue) => queueIssues(queue, idle.has(queue.queue))),
+    ...queues.flatMap((stats) => queueIssues(stats, idle.has(stats.queue))),
   ];
-  return [...ofCluster, ...shorten(ofQueues)].sort((a, b) => rank(a) - rank(b));
+  return [...ofServer, ...shorten(ofQueues)].sort((a, b) => rank(a) - rank(b));
+}
+
+/** @param idle - the queues without workers, for which the dashboard has its own text */
+function serverIssues(text: string, idle: ReadonlySet<string>): HealthIssue[] {
+  // In "node n1: problem: remedy", the title includes the node, shard or queue.
+  const [, title = text, why = ""] =
+    /^((?:(?:node|shard|queue) \S+: )?.*?): (.*)$/su.exec(text) ?? [];
+  const [, queue, problem = ""] = /^queue (\S+): (.*)/su.exec(title) ?? [];
+  const issue = { kind: "problem", title: capital(title), why: capital(why) } as const;
+  if (queue === undefined)
+    return [{ ...issue, next: { text: "View the cluster", href: routeHref(["cluster"]) } }];
+  if (/\bfail/u.test(problem)) return [{ ...issue, next: errorsLink(queue) }];
+  return idle.has(queue) && /\bwait/u.test(problem) ? [] : [{ ...issue, next: queueLink(queue) }];
 }
 
 const rank = ({ kind }: HealthIssue): number => (kind === "problem" ? 0 : 1);
@@ -55,36 +59,44 @@ function capital(text: string): string {
   return `${text.charAt(0).toUpperCase()}${text.slice(1)}`;
 }
 
-function queueLink(command: string): HealthIssue["next"] {
-  return { text: `View ${command}`, href: routeHref(["queues", command]) };
+function queueLink(queue: string): HealthIssue["next"] {
+  return { text: `View ${queue}`, href: routeHref(["queues", queue]) };
 }
 
-function unservedIssue({ queue: command, ready, ageMs }: UnservedQueueJson): HealthIssue {
-  const title = `No worker is claiming from ${command}`;
+function errorsLink(queue: string): HealthIssue["next"] {
+  return { text: "See why", href: routeHref(["errors"], { queue }) };
+}
+
+function unservedIssue({ queue, ready, ageMs }: UnservedQueueJson): HealthIssue {
+  const title = `No worker is claiming from ${queue}`;
   const why = `${plural(ready, "task")}, the oldest for ${span(ageMs)}. Start a worker for this queue.`;
-  return { kind: "problem", title, why, next: queueLink(command) };
+  return { kind: "problem", title, why, next: queueLink(queue) };
 }
 
-function queueIssues(queue: QueueJson, isUnserved: boolean): HealthIssue[] {
-  const { queue: command, ready, dead, oldestReadyAgeMs } = queue;
-  const next = queueLink(command);
+function queueIssues(stats: QueueJson, isUnserved: boolean): HealthIssue[] {
+  const { queue, ready, dead, oldestReadyAgeMs } = stats;
+  const next = queueLink(queue);
   const found: HealthIssue[] = [];
-  if (queue.breakerOpenUntil !== undefined) {
+  if (stats.breakerOpenUntil !== undefined) {
     const why =
       "Too many consecutive tasks failed. One task is tried when the breaker becomes half-open.";
-    found.push({ kind: "problem", title: `The circuit breaker of ${command} is open`, why, next });
-  } else if (queue.paused && ready > 0) {
+    found.push({
+      kind: "problem",
+      title: `The circuit breaker of ${queue} is open`,
+      why,
+      next: errorsLink(queue),
+    });
+  } else if (stats.paused && ready > 0) {
     const why = `${plural(ready, "task")} ${ready === 1 ? "waits" : "wait"} until it is resumed.`;
-    found.push({ kind: "notice", title: `${command} is paused`, why, next });
+    found.push({ kind: "notice", title: `${queue} is paused`, why, next });
   } else if (!isUnserved && oldestReadyAgeMs > behindMs) {
     const why = `The oldest task has waited for ${span(oldestReadyAgeMs)}. More workers would help.`;
-    found.push({ kind: "notice", title: `${command} is behind`, why, next });
+    found.push({ kind: "notice", title: `${queue} is behind`, why, next });
   }
   if (dead > 0) {
-    const href = routeHref(["tasks"], { queue: command, state: "dead" });
-    const title = `${plural(dead, "dead task")} in ${command}`;
+    const title = `${plural(dead, "dead task")} in ${queue}`;
     const why = "They used up their attempts. Fix the cause, then run them again.";
-    found.push({ kind: "notice", title, why, next: { text: "See why", href } });
+    found.push({ kind: "notice", title, why, next: errorsLink(queue) });
   }
   return found;
 }

@@ -5,6 +5,24 @@ export interface Sample {
   readonly values: readonly number[];
 }
 
+/** The values of a sample, in order. The node's history has the first eight. */
+export const sampledNumbers = [
+  "createdPerSecond",
+  "settledPerSecond",
+  "ready",
+  "leased",
+  "dead",
+  "oldestReadyAgeMs",
+  "completedPerSecond",
+  "failedPerSecond",
+  "completed",
+  "failed",
+] as const;
+export type SampledNumber = (typeof sampledNumbers)[number];
+
+/** Returns the index of a number in each sample. */
+export const sampleIndex = (name: SampledNumber): number => sampledNumbers.indexOf(name);
+
 /** One line of a chart. */
 export interface Line {
   readonly label: string;

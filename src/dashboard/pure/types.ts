@@ -22,8 +22,10 @@ export type TaskJson = Static<typeof tasks.taskSchema>;
 export type TaskPageJson = Static<typeof tasks.taskPageSchema>;
 export type TaskLogJson = Static<typeof tasks.taskLogSchema>;
 export type TaskWithResultJson = Static<typeof tasks.taskResultSchema>;
-/** An attempt of a task. One that is still running has no `endedAt` or `outcome`. */
+/** An attempt of a task. One that is still running has no `finishedAt` or `outcome`. */
 export type AttemptJson = Partial<Static<typeof tasks.attemptSchema>> & { number: number };
+export type ErrorGroupsJson = Static<typeof tasks.errorGroupsSchema>;
+export type ErrorGroupJson = ErrorGroupsJson["groups"][number];
 export type ScheduleJson = Static<typeof scheduleSchema>;
 export type WorkflowSummaryJson = Static<typeof workflowSummarySchema>;
 export type WorkflowJson = Static<typeof workflowSchema>;
@@ -45,3 +47,13 @@ export const displayedTaskStates = [
   "canceled",
   "expired",
 ] as const satisfies readonly TaskStateJson[];
+
+/** The states whose tasks a queue counts, in display order. */
+export const countedTaskStates = [
+  "ready",
+  "leased",
+  "delayed",
+  "completed",
+  "failed",
+  "dead",
+] as const;

@@ -10,6 +10,7 @@ import { formatTime } from "../../base/rfc3339.ts";
 import { pickTaskFields } from "../../base/task/fields.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import { decodeMetadata, encodeMetadata } from "../../base/task/metadata.ts";
+import { inheritsAttempts } from "../../base/task/queue-settings.ts";
 import {
   checkPayload,
   effectiveAttempts,
@@ -240,6 +241,7 @@ function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
   const tail = JSON.stringify({
     priority: view.priority,
     maxAttempts: effectiveAttempts(call, view.queue, maxAttempts),
+    ...(maxAttempts >= inheritsAttempts && { inheritsMaxAttempts: true }),
     ...(metadata && decodeMetadata(metadata)),
     ...specOf(JSON.parse(view.when) as ScheduleSpec),
     spreadSeconds: view.spreadMs / 1000,

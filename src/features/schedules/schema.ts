@@ -121,6 +121,11 @@ export const scheduleSchema = namedObject("Schedule", {
   payloadBase64: Optional(string("Replaces a payload that is not JSON")),
   priority: count("Priority of the tasks"),
   maxAttempts: count("Maximum number of attempts per task"),
+  inheritsMaxAttempts: Optional(
+    apiField.boolean(
+      "True if maxAttempts is the default of the queue or server; omit it in an edit",
+    ),
+  ),
   ...taskOptionFields,
   cron: Optional(string("Cron expression")),
   rrule: Optional(string("RFC 5545 recurrence rule")),

@@ -13,7 +13,7 @@ test("the dashboard survives a failover and works through any node", needsBrowse
       const response = await fetch(`${node.url}/v1/tasks`, {
         method: "POST",
         headers: { "content-type": "application/json", "quorumq-forward": "yes" },
-        body: '{"command":"mail","payload":1}',
+        body: '{"queue":"mail","payload":1}',
       });
       return response.ok;
     };

@@ -7,6 +7,7 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import type { Browser, Page } from "playwright-core";
+import { shortTaskId } from "../../../src/base/task/id.ts";
 import { isNightly } from "../../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { WebhookReceiver } from "../webhook-receiver.ts";
@@ -51,9 +52,9 @@ interface QueueAnswer {
   readonly paused: boolean;
 }
 
-const create = (command: string, payload = "{}", more = "") =>
-  api<TaskAnswer>("POST", "tasks", `{"command":"${command}","payload":${payload}${more}}`);
-const queue = (name: string) => api<QueueAnswer>("GET", `admin/queues/${name}`);
+const create = (queue: string, payload = "{}", more = "") =>
+  api<TaskAnswer>("POST", "tasks", `{"queue":"${queue}","payload":${payload}${more}}`);
+const statsOf = (name: string) => api<QueueAnswer>("GET", `queues/${name}/stats`);
 
 interface Claimed {
   readonly id: string;
@@ -61,16 +62,20 @@ interface Claimed {
 }
 
 /** Creates a task that has exhausted its attempts. */
-async function createDead(command: string, reason: string): Promise<string> {
-  await create(command, "{}", ',"maxAttempts":1');
-  return failNext(command, reason);
+async function createDead(queue: string, reason: string): Promise<string> {
+  await create(queue, "{}", ',"maxAttempts":1');
+  return failNext(queue, reason);
 }
 
 /** Claims the next task of a queue and fails it. @returns its id */
-async function failNext(command: string, reason: string): Promise<string> {
-  const claim = JSON.stringify({ commands: [command], workerId: "w1" });
+async function failNext(queue: string, reason: string): Promise<string> {
+  const claim = JSON.stringify({ queues: [queue], workerId: "w1" });
   const { id, leaseToken } = await api<Claimed>("POST", "tasks/claim", claim);
-  await api("POST", `tasks/${id}/nack`, JSON.stringify({ reason, leaseToken, workerId: "w1" }));
+  await api(
+    "POST",
+    `tasks/${id}/nack`,
+    JSON.stringify({ error: reason, leaseToken, workerId: "w1" }),
+  );
   return id;
 }
 
@@ -138,15 +143,15 @@ describe("dashboard", () => {
     const { page } = await openPage(browser, `${server.url}/#/queues/broken`);
     await press(page, "Pause", "Pause");
     await page.getByRole("button", { name: "Resume" }).waitFor();
-    assert.equal((await queue("broken")).paused, true);
+    assert.equal((await statsOf("broken")).paused, true);
     await press(page, "Resume");
     await page.getByRole("button", { name: "Pause" }).waitFor();
     await press(page, "Run again", "Run again");
     await see(page, "3 tasks of broken ready again");
-    assert.deepEqual(await queue("broken").then(({ ready, dead }) => [ready, dead]), [4, 0]);
+    assert.deepEqual(await statsOf("broken").then(({ ready, dead }) => [ready, dead]), [4, 0]);
     await press(page, "Delete all", "Delete");
     await see(page, "4 tasks of broken deleted");
-    assert.equal((await queue("broken")).ready, 0);
+    assert.equal((await statsOf("broken")).ready, 0);
   });
 
   test("changes settings, and keeps those that have no field", needsBrowser, async () => {
@@ -155,11 +160,12 @@ describe("dashboard", () => {
     const { page } = await openPage(browser, `${server.url}/#/queues/set`);
     await press(page, "Change");
     await page.getByLabel("Attempts", { exact: true }).fill("7");
-    await page.getByLabel("Lease, in seconds").fill("");
+    await page.getByLabel("Lease", { exact: true }).fill("");
+    await page.getByLabel("First delay").fill("1m30s");
     await page.getByRole("button", { name: "Save" }).click();
     await see(page, "Settings of set saved");
-    const { command: _, ...now } = await api<Record<string, unknown>>("GET", "queues/set");
-    assert.deepEqual(now, { maxAttempts: 7, keyWeights: ["a=2"] });
+    const { queue: _, ...now } = await api<Record<string, unknown>>("GET", "queues/set");
+    assert.deepEqual(now, { maxAttempts: 7, backoffSeconds: 90, keyWeights: ["a=2"] });
   });
 
   test("escapes untrusted strings and preserves numbers", needsBrowser, async () => {
@@ -203,14 +209,14 @@ describe("dashboard", () => {
   test("counts the tasks that match a filter, then acts on all of them", needsBrowser, async () => {
     for (let i = 0; i < 3; i++) await createDead("all", `broken ${i % 2}`);
     const { page } = await openPage(browser, `${server.url}/#/tasks?queue=all&state=dead`);
-    await page.getByLabel("Text in payload or error").fill("broken 0");
+    await page.getByLabel("text in payload or error").fill("broken 0");
     await page.getByLabel("Created").selectOption("hour");
     await page.waitForURL(/text=broken.*made=hour|made=hour.*text=broken/u);
     await press(page, "Run all again");
     await see(page, "Run 2 tasks again?");
     await page.getByRole("dialog").getByRole("button", { name: "Run all again" }).click();
     await see(page, "2 tasks ready again");
-    const { ready, dead } = await queue("all");
+    const { ready, dead } = await statsOf("all");
     assert.deepEqual([ready, dead], [2, 1]);
   });
 
@@ -218,7 +224,7 @@ describe("dashboard", () => {
     "changes the priority and due time of tasks that were created together",
     needsBrowser,
     async () => {
-      const tasks = [0, 1, 2].map((payload) => ({ command: "order", payload }));
+      const tasks = [0, 1, 2].map((payload) => ({ queue: "order", payload }));
       const body = JSON.stringify({ tasks });
       const made = await api<{ results: { task: TaskAnswer }[] }>("POST", "tasks/batch", body);
       const [first, second, third] = made.results.map(({ task }) => task.id);
@@ -233,7 +239,7 @@ describe("dashboard", () => {
       await page.getByLabel("Not before").fill("2030-01-01T12:00");
       await page.getByRole("dialog").getByRole("button", { name: "Change" }).click();
       await see(page, "1 task delayed until 2030-01-01 12:00");
-      const claim = '{"commands":["order"],"workerId":"w1"}';
+      const claim = '{"queues":["order"],"workerId":"w1"}';
       const claimed = [];
       for (let i = 0; i < 2; i++) claimed.push(await api<TaskAnswer>("POST", "tasks/claim", claim));
       assert.deepEqual(
@@ -274,7 +280,7 @@ describe("dashboard", () => {
       };
       await open("link", /^Dead \d/u);
       await page.waitForURL(/state=dead/u);
-      await open("link", id.slice(-8));
+      await open("link", shortTaskId(id));
       await see(page, "the first reason");
       await open("button", "Run again");
       await page.getByRole("dialog").waitFor();
@@ -287,7 +293,7 @@ describe("dashboard", () => {
 
   test("shows the newest lines of a log", needsBrowser, async () => {
     await create("wordy");
-    const claim = '{"commands":["wordy"],"workerId":"w1"}';
+    const claim = '{"queues":["wordy"],"workerId":"w1"}';
     const { id, leaseToken } = await api<Claimed>("POST", "tasks/claim", claim);
     const say = (text: string) => {
       const log = Array.from({ length: 60 }, (_, i) => `${text} ${i}`);
@@ -332,17 +338,17 @@ describe("dashboard", () => {
     const dead = await createDead("axe", "why");
     await create("axe");
     await api("PUT", "limits/axe", '{"concurrency":3,"rate":5}');
-    await api("PUT", "schedules/axe", '{"command":"axe","payload":1,"cron":"0 6 * * *"}');
+    await api("PUT", "schedules/axe", '{"queue":"axe","payload":1,"cron":"0 6 * * *"}');
     const steps = [
-      { name: "a", command: "flow", payload: 1 },
-      { name: "b", command: "flow", payload: 1, after: ["a"] },
+      { name: "a", queue: "flow", payload: 1 },
+      { name: "b", queue: "flow", payload: 1, after: ["a"] },
     ];
-    await api("POST", "workflows", JSON.stringify({ key: "axe", tasks: steps }));
+    await api("POST", "workflows", JSON.stringify({ id: "axe", tasks: steps }));
     const elections = [{ election: "axe", candidate: "c1", ttlSeconds: 60 }];
     await api("POST", "elections/campaign", JSON.stringify({ elections }));
     const few = ["", "queues/axe", `tasks/${dead}`];
     const others = ["queues", "tasks", "workers", "schedules", "schedules/axe", "workflows"];
-    others.push("workflows/axe", "limits", "elections", "cluster");
+    others.push("workflows/axe", "errors", "limits", "elections", "cluster");
     // a page takes a second or two
     const pages = isNightly ? [...few, ...others] : few;
     const layouts = [
@@ -390,7 +396,7 @@ describe("with tokens", () => {
         const menu = await page.getByRole("navigation").getByRole("link").allInnerTexts();
         assert.equal(menu.includes("Tasks") && !menu.includes("Queues"), true, menu.join());
         assert.ok(asked.every((url) => !url.includes(token)));
-        const task = { command: "mail", payload: "for the guest", maxAttempts: 1 };
+        const task = { queue: "mail", payload: "for the guest", maxAttempts: 1 };
         const made = await fetch(`${closed.url}/v1/tasks`, {
           method: "POST",
           headers: { "content-type": "application/json", authorization: `Bearer ${token}` },

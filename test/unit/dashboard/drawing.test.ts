@@ -26,11 +26,11 @@ function phases(overrides: object, nowSeconds: number): string[] {
 
 describe("task timeline", () => {
   test("alternates waiting and running phases across attempts", () => {
-    const attemptList = [
-      { number: 1, startedAt: at(2), endedAt: at(5), outcome: "failed", error: "no" },
+    const attemptHistory = [
+      { number: 1, startedAt: at(2), finishedAt: at(5), outcome: "failed", error: "no" },
       { number: 2, startedAt: at(9) },
     ];
-    assert.deepEqual(phases({ state: "leased", attemptList }, 20), [
+    assert.deepEqual(phases({ state: "leased", attemptHistory }, 20), [
       "waiting 0-2",
       "running 2-5",
       "waiting 5-9",
@@ -39,8 +39,10 @@ describe("task timeline", () => {
   });
 
   test("stops when the task finished, regardless of the current time", () => {
-    const attemptList = [{ number: 1, startedAt: at(1), endedAt: at(3), outcome: "completed" }];
-    const finished = { state: "completed", updatedAt: at(3), attemptList } as const;
+    const attemptHistory = [
+      { number: 1, startedAt: at(1), finishedAt: at(3), outcome: "completed" },
+    ];
+    const finished = { state: "completed", updatedAt: at(3), attemptHistory } as const;
     assert.deepEqual(phases(finished, 1_000), ["waiting 0-1", "running 1-3"]);
   });
 
@@ -53,11 +55,11 @@ describe("task timeline", () => {
   });
 
   test("has no gaps or negative durations under clock skew", () => {
-    const attemptList = [
-      { number: 1, startedAt: at(8), endedAt: at(6) },
-      { number: 2, startedAt: at(7), endedAt: at(99) },
+    const attemptHistory = [
+      { number: 1, startedAt: at(8), finishedAt: at(6) },
+      { number: 2, startedAt: at(7), finishedAt: at(99) },
     ];
-    const finished = { state: "dead", updatedAt: at(10), attemptList } as const;
+    const finished = { state: "dead", updatedAt: at(10), attemptHistory } as const;
     assert.deepEqual(phases(finished, 10), ["waiting 0-8", "running 8-8", "running 8-10"]);
   });
 });

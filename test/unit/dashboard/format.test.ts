@@ -7,6 +7,7 @@ import {
   count,
   exactTime,
   localTime,
+  nameParts,
   plannedTime,
   plural,
   rate,
@@ -61,13 +62,37 @@ describe("format", () => {
     assert.equal(relative(10, 500), "now");
   });
 
-  test("formats timestamps in the local time zone", () => {
-    const date = new Date(2026, 0, 2, 3, 4, 5);
-    assert.deepEqual([localTime(date), clockTime(date)], ["2026-01-02 03:04:05", "03:04:05"]);
-    assert.equal(exactTime(date, date.getTime()), "03:04:05.000");
-    assert.equal(exactTime(date, date.getTime() + 86_400_000), "2026-01-02 03:04:05.000");
-    assert.equal(plannedTime(date), "Fri 2026-01-02 03:04:05");
-    assert.equal(plannedTime(new Date(2026, 0, 2, 3, 4)), "Fri 2026-01-02 03:04");
+  test("formats timestamps in the local time zone, and names it", () => {
+    for (const [minutes, zone] of [
+      [0, "UTC"],
+      [-120, "UTC+2"],
+      [210, "UTC-3:30"],
+    ] as const) {
+      const at = (seconds: number) => {
+        const date = new Date(Date.UTC(2026, 0, 2, 3, 4 + minutes, seconds));
+        return Object.assign(date, { getTimezoneOffset: () => minutes });
+      };
+      const date = at(5);
+      assert.deepEqual(
+        [localTime(date), clockTime(date)],
+        [`2026-01-02 03:04:05 ${zone}`, "03:04:05"],
+      );
+      assert.equal(exactTime(date, date.getTime()), `03:04:05.000 ${zone}`);
+      assert.equal(exactTime(date, date.getTime() + 86_400_000), `2026-01-02 03:04:05.000 ${zone}`);
+      assert.equal(plannedTime(date), `Fri 2026-01-02 03:04:05 ${zone}`);
+      assert.equal(plannedTime(at(0)), `Fri 2026-01-02 03:04 ${zone}`);
+    }
+  });
+
+  test("splits names only after separators", () => {
+    assert.deepEqual(nameParts("mail.eu_west:signUp--2"), [
+      "mail.",
+      "eu_",
+      "west:",
+      "signUp--",
+      "2",
+    ]);
+    assert.deepEqual(nameParts("took 1.5 s"), ["took 1.5 s"]);
   });
 
   test("pluralizes nouns", () => {

@@ -54,7 +54,7 @@ describe("health issues", () => {
       ready: 9,
       dead: 1,
       oldestReadyAgeMs: 90_000,
-      restsUntil: "2026-01-01",
+      breakerOpenUntil: "2026-01-01",
     };
     assert.deepEqual(titles({ queues: [open] }), [
       "problem: The circuit breaker of mail is open",
@@ -80,6 +80,19 @@ describe("health issues", () => {
           "They used up their attempts. Fix the cause, then run them again.",
         ],
       ],
+    );
+  });
+
+  test("failures link to the queue's errors, even if it also has no workers", () => {
+    const problems = [
+      "queue a:b: 300 of its last 300 attempts failed: fix it",
+      "queue c: a lease is old: check it",
+    ];
+    const unserved = [{ queue: "a:b", ready: 1, ageMs: 70_000 }];
+    const found = findHealthIssues({ problems, unserved, queues: [{ ...queue, dead: 1 }] });
+    assert.deepEqual(
+      found.map(({ next }) => next?.href),
+      ["#/errors?queue=a%3Ab", "#/queues/c", "#/queues/a%3Ab", "#/errors?queue=mail"],
     );
   });
 

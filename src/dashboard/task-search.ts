@@ -1,0 +1,50 @@
+/** Finds tasks by what a user types: an id, the short id that the pages show, or a key. */
+import { call, pathOf } from "./api.ts";
+import { ApiError } from "./api-error.ts";
+import { navigate } from "./navigation.ts";
+import { run } from "./parts/dialog.tsx";
+import { routeHref } from "./pure/route.ts";
+import type { TaskJson, TaskPageJson } from "./pure/types.ts";
+
+const fullIdPattern = /^[0-9a-f]{8}-[0-9a-f-]{27}$/u;
+const shortIdPattern = /^[0-9a-f]{8,12}$/u;
+/** Maximum requests of one search. The server reads a bounded number of tasks for each. */
+const maxCalls = 50;
+
+function orNone(found: Promise<TaskJson>): Promise<readonly TaskJson[]> {
+  return found.then(
+    (task) => [task],
+    (thrown) =>
+      thrown instanceof ApiError && thrown.code === "not_found" ? [] : Promise.reject(thrown),
+  );
+}
+
+/** Returns the tasks with an id or short id, in any queue and state; none for another text. */
+export async function findById(text: string, signal?: AbortSignal): Promise<readonly TaskJson[]> {
+  const id = text.trim().toLowerCase();
+  if (fullIdPattern.test(id)) return orNone(call(`tasks/${pathOf(id)}`, { signal }));
+  if (!shortIdPattern.test(id)) return [];
+  let cursor: string | undefined;
+  for (let i = 0; i < maxCalls; i++) {
+    const query = { shortId: id, order: "newest", payloadBytes: 2_000, cursor };
+    const page: TaskPageJson = await call("tasks", { query, signal });
+    cursor = page.cursor;
+    if (page.tasks.length > 0 || cursor === undefined) return page.tasks;
+  }
+  return [];
+}
+
+/** Shows the task with an id, short id or idempotency key, or the list if several have the id. */
+export function openTask(text: string): Promise<void> {
+  return run(async () => {
+    const byId = await findById(text);
+    const query = { idempotencyKey: text };
+    const [task, other] =
+      byId.length > 0 ? byId : await orNone(call("tasks/by-idempotency-key", { query }));
+    if (task === undefined) {
+      throw new ApiError("not_found", 404, `No task has the id or idempotency key ${text}.`);
+    }
+    navigate(other ? routeHref(["tasks"], { text }) : routeHref(["tasks", task.id]));
+    return other ? "Several tasks have this short id" : `Task of ${task.queue}`;
+  });
+}
