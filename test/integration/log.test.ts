@@ -193,7 +193,9 @@ test("every admin action is logged with its caller, successful or not", async ()
     .filter(([path]) => adminAction.test(path))
     .flatMap(([path, methods]) =>
       Object.entries(methods).flatMap(([method, operation]) =>
-        method === "get" ? [] : [{ path, method: method.toUpperCase(), operation }],
+        ["get", "servers"].includes(method)
+          ? []
+          : [{ path, method: method.toUpperCase(), operation }],
       ),
     );
   assert.ok(actions.length >= 8, `${actions.length} actions`);

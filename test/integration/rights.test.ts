@@ -7,6 +7,7 @@
  * Each caller has two tokens, a static one and a signed one (JWT). Each route has two paths, and
  * the signed token is used for those below /v1/codeq.
  */
+
 import assert from "node:assert/strict";
 import { chmodSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -18,6 +19,7 @@ import * as grpc from "@grpc/grpc-js";
 import { type AnyDefinition, loadSync } from "@grpc/proto-loader";
 import type { JWK } from "jose";
 import type { Reference } from "../../src/base/task/references.ts";
+import { type OldNames, oldCommonNames, oldRoutes } from "../../src/edge/http/deprecated/names.ts";
 import { eachItem, type NamedField } from "../../src/edge/http/named-fields.ts";
 import type { HttpRoute } from "../../src/edge/http/route.ts";
 import { allRoutes } from "../../src/edge/http/routes/index.ts";
@@ -410,6 +412,17 @@ function withValue(object: unknown, [name, ...rest]: readonly string[], value: s
   return { ...fields, [name]: withValue(fields[name], rest, value) };
 }
 
+/** Returns a query or a body with codeQ's names and values. */
+function withOldNames(value: unknown, names: OldNames = {}): unknown {
+  if (Array.isArray(value)) return value.map((item) => withOldNames(item, names));
+  if (typeof value !== "object" || value === null) return value;
+  const entries = Object.entries(value).map(([name, field]) => {
+    const { was = name, values, fields } = names[name] ?? {};
+    return [was, values?.[field] ?? withOldNames(field, fields)];
+  });
+  return Object.fromEntries(entries);
+}
+
 /** Sends the route's example for the queue `open`, with one field replaced. */
 function sendProbe(
   prefix: string,
@@ -417,7 +430,9 @@ function sendProbe(
   [location, { path }]: readonly [Location, Pick<NamedField, "path">],
   { value, who = "guest" }: Omit<Probe, "expected">,
 ): Promise<Reply> {
-  const [method = "", pattern = ""] = route.endpoint.split(" ");
+  const [method = "", current = ""] = route.endpoint.split(" ");
+  const old = prefix === "/v1/codeq" ? { ...oldRoutes[route.endpoint] } : null;
+  const pattern = old?.path ?? current;
   const given = (wanted: Location) => (location === wanted ? { [path.join()]: value } : {});
   const parameters = {
     id: pattern.startsWith("/workflows") ? "mixed" : nobody,
@@ -425,7 +440,11 @@ function sendProbe(
   } as Record<string, string>;
   const url = pattern.replace(/:(\w+)/gu, (_, name) => parameters[name] ?? "open");
   const ending = url.endsWith("/events") ? { seconds: "0" } : {};
-  const query = new URLSearchParams({ ...ending, ...given("query") });
+  const values = withOldNames(
+    { ...ending, ...given("query") },
+    old ? { ...oldCommonNames, ...old.query } : {},
+  );
+  const query = new URLSearchParams(values as Record<string, string>);
   let body = route.body && aim(route.example ?? {}, {});
   if (location === "body") body = withValue(body, path, value);
   if (location === "item") {
@@ -436,7 +455,13 @@ function sendProbe(
   }
   if (route.id === "extendWorkflow" && path[0] === "taskId")
     body = { ...Object(body), leaseToken: "1" };
-  return send(method, `${prefix}${url}?${query}`, who, body, given("header"));
+  return send(
+    method,
+    `${prefix}${url}?${query}`,
+    who,
+    withOldNames(body, old?.body),
+    given("header"),
+  );
 }
 
 const routes = allRoutes(features).filter(({ role }) => role !== "none");
@@ -482,7 +507,10 @@ describe("each field that names something", () => {
     };
     probeOf = ({ reference, path }) => {
       const name = path.findLast((part) => part !== eachItem);
-      const denied = new RegExp(`"permission_denied".*"field":"[^"]*${name}`, "u");
+      const oldName = name
+        ?.replace(/^queue$/u, "command")
+        .replace("queues", "(commands|eventTypes)");
+      const denied = new RegExp(`"permission_denied".*"field":"[^"]*(${name}|${oldName})`, "u");
       const [forbidden, absent] = [/"permission_denied"/u, /"not_found"/u];
       const step = name === "taskId" ? (flow.tasks[0]?.taskId ?? "") : "hidden";
       const probes: Readonly<Record<Exclude<Reference, "nothing">, Probe>> = {

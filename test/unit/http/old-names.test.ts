@@ -1,9 +1,12 @@
 /** The table of old names: every row works, and nothing else uses an old name. */
+
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync } from "node:fs";
 import { after, before, describe, test } from "node:test";
+import { withUniqueFields } from "../../../src/api/protobuf/client-create-frame.ts";
 import { parseTokensFile } from "../../../src/auth/token-entries.ts";
 import { present } from "../../../src/base/assert.ts";
+import { decodeQueueSettings, encodeQueueSettings } from "../../../src/base/task/queue-settings.ts";
 import { type OldName, type OldNames, oldRoutes } from "../../../src/edge/http/deprecated/names.ts";
 import { ResponseTranslator } from "../../../src/edge/http/deprecated/responses.ts";
 import { createOpenApi } from "../../../src/edge/http/openapi.ts";
@@ -95,8 +98,8 @@ describe("every row of the table", () => {
       ];
       for (const [names, schema] of parts) {
         for (const [path, { was }] of rowsOf(names)) {
-          // A dependency's outcome has no schema, and a workflow's tasks had no times.
-          if (path.at(-1) === "omitted" || path.join() === "tasks,finishedAt") continue;
+          // A dependency's outcome has no schema.
+          if (path.at(-1) === "omitted") continue;
           let fields = propertiesOf(schema as Schema);
           for (const name of path.slice(0, -1)) fields = propertiesOf(fields[name] as Schema);
           const at = `${route.endpoint} ${path.join(".")}`;
@@ -319,6 +322,20 @@ test("an entry of the tokens file lists its queues under either name, but not bo
       ?.queues;
   assert.deepEqual([parse({ queues: ["a"] }), parse({ eventTypes: ["a"] })], [["a"], ["a"]]);
   assert.throws(() => parse({ queues: ["a"], eventTypes: ["a"] }), /eventTypes is the deprecated/u);
+});
+
+test("stored settings and the gRPC wire keep their spelling", () => {
+  const settings = {
+    webhook: "https://a.example",
+    webhookStates: ["dead"],
+    ordered: true,
+  } as const;
+  const row = encodeQueueSettings(settings);
+  assert.ok(row.includes('{"webhook":"https://a.example","webhookEnds":["dead"],"ordered":true}'));
+  assert.deepEqual(decodeQueueSettings(row), settings);
+  const unique = { uniqueKey: "k", uniqueFor: "unfinished", onDuplicate: "reject" } as const;
+  const frame = Buffer.from(withUniqueFields(new Uint8Array(0), unique, 0));
+  assert.ok(frame.includes("unended") && frame.includes("refuse"));
 });
 
 describe("old names", () => {

@@ -52,7 +52,7 @@ export function withOldNames(
 
 function translating(route: MountedRoute, url: string, isOldPath: boolean): RouteOptions {
   const { options, declared, prefix, context } = route;
-  const { params, query, body, response = {} } = oldRoutes[declared.endpoint] ?? {};
+  const { params, query, body, response } = oldRoutes[declared.endpoint] ?? {};
   const isCodeq = prefix === "/v1/codeq";
   const queries = new RequestTranslator({ ...oldCommonNames, ...query }, !isCodeq);
   const bodies = body && new RequestTranslator(body, !isCodeq);
@@ -102,7 +102,7 @@ class OldCaller {
   /** The query and the body as they were sent, if they were translated. */
   query: Values | null = null;
   body: Values | null = null;
-  private readonly names: Readonly<Record<"request" | "response", OldNames>>;
+  private readonly names: { readonly request: OldNames; readonly response: OldNames | undefined };
   private readonly keepsCurrent: boolean;
 
   constructor(names: OldCaller["names"], keepsCurrent: boolean) {
@@ -112,7 +112,7 @@ class OldCaller {
 
   translateEvent(json: string): string {
     const rules = { keepsCurrent: this.keepsCurrent, translateFailure: String };
-    return new ResponseTranslator(json, rules).translate(this.names.response);
+    return new ResponseTranslator(json, rules).translate(this.names.response ?? {});
   }
 
   /** Passes the translated body of a response to `done`; a long one after several time slices. */
@@ -138,6 +138,8 @@ class OldCaller {
     };
     if (statusCode >= 400) {
       done(null, rules.translateFailure(json.toString()));
+    } else if (response === undefined) {
+      done(null, json);
     } else if (json.length <= translationStepChars) {
       done(null, new ResponseTranslator(json.toString(), rules).translate(response));
     } else {

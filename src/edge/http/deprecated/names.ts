@@ -98,7 +98,7 @@ const schedule: OldNames = {
 };
 
 const workflowKey = { id: { was: "key" } };
-const workflow: OldNames = { ...workflowKey, finishedAt, tasks: { fields: { queue, finishedAt } } };
+const workflow: OldNames = { ...workflowKey, finishedAt, tasks: { fields: { queue } } };
 const workflowTasks = { tasks: { fields: taskOptions } };
 
 const limitKey: OldNames = { fairnessKey, expiresAt, overrides: { fields: { expiresAt } } };
