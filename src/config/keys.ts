@@ -26,6 +26,7 @@ import {
   peers,
   peerUrls,
   seconds,
+  texts,
   type ValueType,
   wholeSeconds,
 } from "./value-types.ts";
@@ -77,6 +78,11 @@ export const configKeys = {
     origins(constants.corsOrigins),
     [],
     "origins allowed to call the HTTP API (CORS): https://host:port,…, or *; none by default",
+  ),
+  "http.oldUserAgents": key(
+    texts(16),
+    [],
+    "User-Agent prefixes, such as node or curl/, whose responses also get the deprecated names",
   ),
   "http.dashboard": key(boolean(), true, "serve the dashboard at / of the HTTP listener"),
   "http.slowMs": key(

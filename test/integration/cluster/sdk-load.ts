@@ -34,7 +34,8 @@ export class SdkLoad {
   slowestMs = 0;
   readonly producer: Producer;
   readonly worker: Worker;
-  readonly http: HttpClient;
+  /** Can be replaced before `start`. */
+  http: Pick<HttpClient, "create" | "getResult">;
   private readonly cluster: Cluster;
   private readonly running: Promise<void>[] = [];
   private isOver = false;

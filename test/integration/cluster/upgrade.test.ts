@@ -2,8 +2,10 @@
  * Performs a rolling upgrade under load, from the last build without feature levels. While the
  * level is pinned, the nodes are rolled back once and then upgraded for good.
  */
+
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
+import { pathToFileURL } from "node:url";
 import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { isNightly, requires } from "../../prerequisites.ts";
 import { type Env, entry } from "../process.ts";
@@ -17,7 +19,9 @@ const needsHistory = requires({
   name: "the full Git history",
   isPresent: hasCommit(lastOfFirstLevel),
 });
-const isHeld: Env = { QUORUMQ_FEATURE_LEVEL_MAX: "1" };
+/** The earlier SDK sends the User-Agent of Node's `fetch`. */
+const withOldNames: Env = { QUORUMQ_HTTP_OLD_USER_AGENTS: "node,undici" };
+const isHeld: Env = { ...withOldNames, QUORUMQ_FEATURE_LEVEL_MAX: "1" };
 
 let earlier: EarlierBuild | null = null;
 let cluster: Cluster | null = null;
@@ -35,6 +39,24 @@ async function replace(node: ClusterNode, script: string, env: Env = {}): Promis
   await node.start(env);
 }
 
+/**
+ * Returns the HTTP client of the earlier build, because servers are upgraded before clients. Its
+ * failover is not under test, so failed calls are repeated.
+ */
+async function earlierHttpClient(cluster: Cluster, script: string): Promise<SdkLoad["http"]> {
+  const sdk = await import(new URL("client/index.js", pathToFileURL(script)).href);
+  const http = sdk.createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
+  const repeated =
+    (name: string) =>
+    (...args: unknown[]) =>
+      cluster.until<never>(
+        `${name} of the earlier SDK`,
+        () => http[name](...args).catch(() => null),
+        60_000,
+      );
+  return { create: repeated("create"), getResult: repeated("getResult") };
+}
+
 /** The feature level of all shards, as each node reports it. */
 async function levels(nodes: readonly ClusterNode[]): Promise<readonly (number | undefined)[]> {
   const groups = await Promise.all(nodes.map((node) => node.groups()));
@@ -50,6 +72,7 @@ test(
     cluster = await Cluster.start({ shards: 2, script });
     const { nodes } = cluster;
     const load = new SdkLoad(cluster);
+    load.http = await earlierHttpClient(cluster, script);
     await load.start();
     for (let round = 0; round < (isNightly ? 5 : 1); round++) {
       for (const node of nodes) {
@@ -65,7 +88,7 @@ test(
     }
     for (const node of nodes) {
       await load.progress();
-      await replace(node, entry);
+      await replace(node, entry, withOldNames);
     }
     await cluster.until("the feature level is raised", async () =>
       (await levels(nodes)).join() === String(newestFeatureLevel) ? true : null,
@@ -78,7 +101,7 @@ test(
     await node.launch();
     assert.equal((await node.server?.ended)?.code, 78, "the earlier build rejects the store");
     node.script = entry;
-    await node.start();
+    await node.start(withOldNames);
     await load.progress();
     await load.verify();
     const late = await cluster.prepare("n4", { QUORUMQ_STORAGE_NUM_SHARDS: "2" });

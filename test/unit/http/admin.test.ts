@@ -121,9 +121,13 @@ describe("GET /queues", () => {
       delayed: 2,
       leased: 3,
       dead: 4,
+      completed: 6,
+      failed: 7,
       paused: false,
       closed: false,
       oldestReadyAgeMs: 5,
+      completedPerSecond: 0.25,
+      failedPerSecond: 0,
       createdPerSecond: 0.5,
       settledPerSecond: 0.25,
     });

@@ -74,8 +74,7 @@ function translating(route: MountedRoute, url: string, isOldPath: boolean): Rout
     ...options,
     url,
     onRequest(request, reply, done) {
-      const isOld = isCodeq || isOldPath || request.headers["user-agent"]?.startsWith(oldUserAgent);
-      if (isOld) markAsOld(request, reply);
+      if (isCodeq || isOldPath || isOldClient(request, context)) markAsOld(request, reply);
       if (request.url.includes("?")) translate(request, reply, "query");
       options.onRequest.call(this, request, reply, done);
     },
@@ -95,6 +94,13 @@ function translating(route: MountedRoute, url: string, isOldPath: boolean): Rout
     ];
   }
   return hooks;
+}
+
+function isOldClient({ headers }: FastifyRequest, { options }: HttpContext): boolean {
+  const agent = headers["user-agent"] ?? "";
+  return (
+    agent.startsWith(oldUserAgent) || options.oldUserAgents.some((one) => agent.startsWith(one))
+  );
 }
 
 /** A request whose response must use the old names. */

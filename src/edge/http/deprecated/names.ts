@@ -238,7 +238,7 @@ export const oldPhrases: readonly (readonly [current: string, old: string])[] = 
   ["requires onDuplicate", "requires onRepeat"],
 ];
 
-/** How the User-Agent of the SDK and the CLI of release 0.1 begins. */
+/** The User-Agent of earlier SDKs and CLIs. Those of 0.1.0 send Node's: see `http.oldUserAgents`. */
 export const oldUserAgent = "quorumq-sdk/";
 
 /** The `Deprecation` header (RFC 9745): when the names were deprecated, in Unix seconds. */
