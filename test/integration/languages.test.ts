@@ -1,6 +1,6 @@
 /**
  * The programs in proto/examples, with code that the tools of each language generate. Each program
- * creates a task, claims it and completes it.
+ * creates a task, claims it and completes it, through each node of a cluster.
  *
  * The Python test installs from PyPI. The Go test, which compiles for a minute, runs nightly.
  */
@@ -11,7 +11,8 @@ import { delimiter, join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { isNightly, program, requires } from "../prerequisites.ts";
-import { makeDirectory, type Server, startServer } from "./process.ts";
+import { Cluster } from "./cluster/cluster.ts";
+import { makeDirectory } from "./process.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const readme = readFileSync(join(root, "proto/README.md"), "utf8");
@@ -19,7 +20,7 @@ const directory = makeDirectory();
 const environment = join(directory.path, "python");
 const python = join(environment, "bin/python");
 const files = ["producerpb.proto", "workerpb.proto"];
-let server: Server;
+let cluster: Cluster;
 const needsPython = requires(program("python3"));
 
 function run(command: string, args: readonly string[], cwd = directory.path) {
@@ -47,21 +48,23 @@ function generate(options: string, cwd: string): void {
   runsWell(python, [...args, ...files], cwd);
 }
 
-function assertCycle(output: string): void {
-  const [, created, completed] = /^created (\S+)\ncompleted (\S+)\n$/.exec(output) ?? [];
-  assert.ok(created !== undefined && created === completed, output);
+function assertCycles(command: string, args: readonly string[], cwd: string): void {
+  for (const { ports } of cluster.nodes) {
+    const output = runsWell(command, [...args, `127.0.0.1:${ports.grpc}`], cwd);
+    const [, created, completed] = /^created (\S+)\ncompleted (\S+)\n$/.exec(output) ?? [];
+    assert.ok(created !== undefined && created === completed, output);
+  }
 }
 
 before(async () => {
-  server = await startServer(join(directory.path, "data"));
+  cluster = await Cluster.start();
   if (needsPython.skip) return;
   runsWell("python3", ["-m", "venv", environment], directory.path);
   runsWell(python, ["-m", "pip", "install", "--quiet", "grpcio-tools"], directory.path);
 });
 
 after(async () => {
-  server.signal("SIGTERM");
-  await server.ended;
+  await cluster.stop();
   directory.remove();
 });
 
@@ -70,7 +73,7 @@ test("Python", needsPython, () => {
   mkdirSync(cwd);
   generate("--python_out=. --grpc_python_out=.", cwd);
   const program = join(root, "proto/examples/cycle.py");
-  assertCycle(runsWell(python, [program, `127.0.0.1:${server.ports.grpc}`], cwd));
+  assertCycles(python, [program], cwd);
 });
 
 if (isNightly) test("Go", requires(program("python3"), program("go", "version")), runGoExample);
@@ -87,5 +90,5 @@ function runGoExample(): void {
   generate("--go_out=. --go-grpc_out=.", cwd);
   runsWell("go", ["mod", "init", "example"], cwd);
   runsWell("go", ["mod", "tidy"], cwd);
-  assertCycle(runsWell("go", ["run", ".", `127.0.0.1:${server.ports.grpc}`], cwd));
+  assertCycles("go", ["run", "."], cwd);
 }
