@@ -16,11 +16,11 @@ import { makeDirectory, runQuorumq, startServer } from "./process.ts";
 const run = promisify(execFile);
 const root = fileURLToPath(new URL("../..", import.meta.url));
 /**
- * Pages whose examples are run by operations.test.ts, telemetry.test.ts, identity-providers.test.ts
- * and long/containers.test.ts.
+ * Pages whose examples are run by operations.test.ts, telemetry.test.ts, identity-providers.test.ts,
+ * python/python.test.ts and long/containers.test.ts.
  */
 const testedElsewhere =
-  /\/internals\/|\/operations\/(running|backup|upgrading|tracing|identity-providers)\.md$/;
+  /\/internals\/|\/python\.md$|\/operations\/(running|backup|upgrading|tracing|identity-providers)\.md$/;
 const pages = markdownFiles(root, "src/docs").filter((page) => !testedElsewhere.test(page));
 const blocks = new DocumentBlocks(...pages);
 

@@ -1,0 +1,217 @@
+"""The calls of a producer, shared by the blocking and the asyncio client."""
+
+import math
+import time
+import uuid
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from ._definition import NewTask, Schema, TaskDefinition
+from ._errors import QuorumQError, TaskFailedError
+from ._options import Duration, encode_json, to_seconds
+from ._records import Json, Task, parse_task, value_of
+from ._transport import Request, Retries, Transport, error_of_body
+
+_BATCH_TASKS = 1000
+_BATCH_BYTES = 1024 * 1024
+_BATCH_PATIENCE_SECONDS = 10
+# A shorter poll notices a hung node sooner.
+_RESULT_WAIT_SECONDS = 5
+_RESULT_POLL_SECONDS = 0.1
+
+
+@dataclass(frozen=True)
+class Created:
+    """What a handle knows about its task."""
+
+    id: str
+    result_schema: Schema
+    duplicate: bool = False
+    outcome: str | None = None
+
+
+def definition_of(task: "str | TaskDefinition[Any, Any]") -> TaskDefinition[Any, Any]:
+    return task if isinstance(task, TaskDefinition) else TaskDefinition(task)
+
+
+def task_path(task_id: str, action: str = "") -> str:
+    return f"/tasks/{uuid.UUID(str(task_id))}{action}"
+
+
+class _Create:
+    """One task to create. A generated idempotency key makes it safe to send again."""
+
+    def __init__(self, task: NewTask[Any] | Mapping[str, Any]) -> None:
+        if isinstance(task, Mapping) and {"queue", "payload"} <= task.keys():
+            options = dict(task)
+            task = definition_of(options.pop("queue")).with_(**options)
+        if not isinstance(task, NewTask):
+            raise TypeError("a task must come from with_(), or be a dict with queue and payload")
+        fields = dict(task.fields)
+        # A unique key excludes an idempotency key, and its task may release it before a retry.
+        self.is_repeatable = "uniqueKey" not in fields
+        self._has_generated_key = self.is_repeatable and "idempotencyKey" not in fields
+        if self._has_generated_key:
+            fields["idempotencyKey"] = str(uuid.uuid4())
+        self.body = encode_json(fields)
+        self._schema = task.result_schema
+
+    def created(self, record: Json) -> Created:
+        duplicate = record.get("duplicate", False) and not self._has_generated_key
+        return Created(record["id"], self._schema, duplicate, record.get("outcome"))
+
+
+async def enqueue(transport: Transport, task: NewTask[Any]) -> Created:
+    create = _Create(task)
+    request = Request("POST", "/tasks", create.body, is_repeatable=create.is_repeatable)
+    return create.created(await transport.request(request))
+
+
+async def enqueue_many(
+    transport: Transport, tasks: Sequence[NewTask[Any] | Mapping[str, Any]]
+) -> list[Created | QuorumQError]:
+    """Validates all tasks, and then sends one batch after the other."""
+    creates = [_Create(one) for one in tasks]
+    results: list[Created | QuorumQError] = []
+    for batch in _batches(creates):
+        deadline = time.monotonic() + transport.cluster.timeout_seconds
+        results += await _send_batch(transport, batch, deadline)
+        if all(isinstance(one, QuorumQError) and _is_outage(one) for one in results[-len(batch) :]):
+            # Each further batch would wait for its whole timeout too.
+            unsent = QuorumQError("unavailable", f"not sent after an earlier error: {results[-1]}")
+            return results + [unsent] * (len(creates) - len(results))
+    return results
+
+
+def _is_outage(error: QuorumQError) -> bool:
+    return error.code in ("unavailable", "unknown_outcome", "no_leader", "draining")
+
+
+def _batches(creates: Sequence[_Create]) -> Iterator[list[_Create]]:
+    batch: list[_Create] = []
+    size = 0
+    for create in creates:
+        if batch and (len(batch) == _BATCH_TASKS or size + len(create.body) > _BATCH_BYTES):
+            yield batch
+            batch, size = [], 0
+        batch.append(create)
+        size += len(create.body)
+    if batch:
+        yield batch
+
+
+async def _send_batch(
+    transport: Transport, batch: Sequence[_Create], deadline: float
+) -> list[Created | QuorumQError]:
+    """Each task has its own retries, because a batch can fail in part."""
+    results: dict[_Create, Created | QuorumQError] = {}
+    pending = {
+        one: Retries(deadline, is_repeatable=one.is_repeatable, reports_doubt=True) for one in batch
+    }
+    failures = 0
+    while pending:
+        delay = 0.0
+        items = await _attempt_batch(transport, list(pending), deadline, failures)
+        for (create, retries), item in zip(list(pending.items()), items, strict=True):
+            try:
+                if isinstance(item, QuorumQError):
+                    delay = max(delay, retries.delay_after(item))
+                    continue
+                results[create] = create.created(item)
+            except QuorumQError as error:
+                results[create] = error.with_traceback(None)
+            del pending[create]
+        failures += 1
+        await transport.io.sleep(delay)
+    return [results[one] for one in batch]
+
+
+async def _attempt_batch(
+    transport: Transport, batch: Sequence[_Create], deadline: float, failures: int
+) -> list[Json | QuorumQError]:
+    request = Request(
+        "POST",
+        "/tasks/batch",
+        b'{"tasks":[%b]}' % b",".join(one.body for one in batch),
+        is_repeatable=all(one.is_repeatable for one in batch),
+        patience_seconds=_BATCH_PATIENCE_SECONDS,
+    )
+    try:
+        response = await transport.attempt(request, deadline, failures)
+    except QuorumQError as error:
+        if error.code != "payload_too_large" or len(batch) == 1:
+            return [error] * len(batch)
+        # The node, or a proxy, accepts less than _BATCH_BYTES.
+        halves = (batch[: len(batch) // 2], batch[len(batch) // 2 :])
+        first, second = [await _attempt_batch(transport, h, deadline, failures) for h in halves]
+        return first + second
+    return [item.get("task") or error_of_body(item) for item in response["results"]]
+
+
+async def get(transport: Transport, task_id: str) -> Task:
+    return parse_task(await transport.request(Request("GET", task_path(task_id))))
+
+
+async def cancel(transport: Transport, task_id: str) -> Task:
+    request = Request("POST", task_path(task_id, "/cancel"))
+    try:
+        return parse_task(await transport.request(request))
+    except QuorumQError as error:
+        cause = error.__cause__
+        if not isinstance(cause, QuorumQError) or cause.code != "already_settled":
+            raise
+    # A retry found the task finished, possibly because of the first attempt.
+    task = await get(transport, task_id)
+    if task.state != "canceled":
+        raise cause
+    return task
+
+
+async def result(transport: Transport, task: Created, timeout_seconds: Duration | None) -> Any:
+    limit = math.inf if timeout_seconds is None else to_seconds("timeout_seconds", timeout_seconds)
+    deadline = time.monotonic() + limit
+    while True:
+        wait = int(min(max(deadline - time.monotonic(), 0), _RESULT_WAIT_SECONDS))
+        request = Request(
+            "GET", task_path(task.id, f"/result?waitSeconds={wait}"), wait_seconds=wait
+        )
+        timeout = min(transport.cluster.timeout_seconds, max(deadline - time.monotonic() - wait, 2))
+        response = await transport.request(request, timeout)
+        if response["result"] is not None:
+            break
+        if time.monotonic() >= deadline:
+            state = response["task"]["state"]
+            raise TimeoutError(f"task {task.id} is still {state} after {limit} seconds")
+        if wait == 0:
+            await transport.io.sleep(_RESULT_POLL_SECONDS)
+    value = value_of(response["result"], "result")
+    if response["task"]["state"] == "completed":
+        return task.result_schema.decode(value)
+    raise TaskFailedError(await _with_history(transport, parse_task(response["task"])), value)
+
+
+async def _with_history(transport: Transport, task: Task) -> Task:
+    """Adds the attempts and their exceptions, unless the task was deleted or redriven meanwhile."""
+    try:
+        current = await get(transport, task.id)
+    except QuorumQError:
+        return task
+    return current if current.state == task.state else task
+
+
+async def request(
+    transport: Transport, method: str, path: str, body: object, query: Mapping[str, object] | None
+) -> Any:
+    if not path.startswith("/") or path.startswith("/v1/") or "?" in path:
+        raise ValueError(f'path: must be like "/queues", without /v1 and a query, not {path!r}')
+    method = method.upper()
+    path = quote(path, safe="/%:") + (f"?{urlencode(query)}" if query else "")
+    content = None if body is None else encode_json(body)
+    # The server may take long, for example for a bulk operation.
+    patience = transport.cluster.timeout_seconds / 2
+    is_repeatable = method in ("GET", "PUT")
+    return await transport.request(
+        Request(method, path, content, is_repeatable=is_repeatable, patience_seconds=patience)
+    )

@@ -1,0 +1,267 @@
+"""The blocking and the asyncio client. Both are thin layers over the same coroutines."""
+
+import ssl
+import weakref
+from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sequence
+from typing import Any, Generic, TypeVar, overload
+
+from typing_extensions import Self, Unpack
+
+from . import _calls
+from ._calls import Created, definition_of
+from ._cluster import Cluster, Token
+from ._definition import NewTask, P, R, TaskDefinition
+from ._engine import Engine
+from ._errors import BatchError, QuorumQError
+from ._io import AsyncIO, BlockingIO, Tls, run_blocking
+from ._options import Duration, EnqueueOptions, WorkerOptions
+from ._records import Task
+from ._transport import Transport
+from ._worker import AsyncWorker, Worker, handlers_of
+
+H = TypeVar("H", bound="_Handle")
+
+
+class _Handle:
+    def __init__(self, transport: Transport, created: Created) -> None:
+        self._transport = transport
+        self._created = created
+        self.id = created.id
+        self.duplicate = created.duplicate
+        """Whether the idempotency key or the unique key matched an existing task."""
+        self.outcome = created.outcome
+        """For a unique task: created, kept, replaced or postponed."""
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.id}>"
+
+
+class TaskHandle(_Handle, Generic[R]):
+    """Refers to a task whose result has the type R."""
+
+    def result(self, timeout_seconds: Duration | None = None) -> R:
+        """Waits until the task has finished, by default without a time limit.
+
+        Raises TaskFailedError unless it completed, and TimeoutError if the time is up first.
+        """
+        value: R = run_blocking(_calls.result(self._transport, self._created, timeout_seconds))
+        return value
+
+    def get(self) -> Task:
+        return run_blocking(_calls.get(self._transport, self.id))
+
+    def cancel(self) -> Task:
+        return run_blocking(_calls.cancel(self._transport, self.id))
+
+
+class AsyncTaskHandle(_Handle, Generic[R]):
+    """Like TaskHandle, for asyncio."""
+
+    async def result(self, timeout_seconds: Duration | None = None) -> R:
+        value: R = await _calls.result(self._transport, self._created, timeout_seconds)
+        return value
+
+    async def get(self) -> Task:
+        return await _calls.get(self._transport, self.id)
+
+    async def cancel(self) -> Task:
+        return await _calls.cancel(self._transport, self.id)
+
+
+def _handles(
+    kind: type[H], transport: Transport, results: Sequence[Created | QuorumQError]
+) -> list[H]:
+    handles = [kind(transport, one) if isinstance(one, Created) else one for one in results]
+    created = [one for one in handles if not isinstance(one, QuorumQError)]
+    if len(created) < len(handles):
+        raise BatchError(handles)
+    return created
+
+
+class Tasks:
+    """`Client.tasks`. Its calls raise QuorumQError, and TypeError or ValueError for arguments."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    @overload
+    def enqueue(
+        self, task: TaskDefinition[P, R], payload: P, **options: Unpack[EnqueueOptions]
+    ) -> TaskHandle[R]: ...
+    @overload
+    def enqueue(
+        self, task: str, payload: object, **options: Unpack[EnqueueOptions]
+    ) -> TaskHandle[Any]: ...
+    def enqueue(
+        self, task: str | TaskDefinition[Any, Any], payload: Any, **options: Unpack[EnqueueOptions]
+    ) -> TaskHandle[Any]:
+        """Creates a task of a definition or queue, at most once. It is durable on return."""
+        new = definition_of(task).with_(payload, **options)
+        return TaskHandle(self._transport, run_blocking(_calls.enqueue(self._transport, new)))
+
+    def enqueue_many(self, tasks: Iterable[NewTask[R] | Mapping[str, Any]]) -> list[TaskHandle[R]]:
+        """Creates any number of tasks, each from `with_` or a dict with queue, payload and options.
+
+        Returns their handles in order. Raises BatchError if some were not created.
+        """
+        results = run_blocking(_calls.enqueue_many(self._transport, list(tasks)))
+        return _handles(TaskHandle, self._transport, results)
+
+    def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> TaskHandle[R]:
+        """Returns the handle of a known task, without a request."""
+        return TaskHandle(self._transport, Created(task_id, definition_of(task).schemas[1]))
+
+    def get(self, task_id: str) -> Task:
+        """Reads a task with its progress and attempt history."""
+        return run_blocking(_calls.get(self._transport, task_id))
+
+    def cancel(self, task_id: str) -> Task:
+        """Cancels a task. Fails with `already_settled` if it has finished."""
+        return run_blocking(_calls.cancel(self._transport, task_id))
+
+
+class AsyncTasks:
+    """Like Tasks, for asyncio."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+
+    @overload
+    async def enqueue(
+        self, task: TaskDefinition[P, R], payload: P, **options: Unpack[EnqueueOptions]
+    ) -> AsyncTaskHandle[R]: ...
+    @overload
+    async def enqueue(
+        self, task: str, payload: object, **options: Unpack[EnqueueOptions]
+    ) -> AsyncTaskHandle[Any]: ...
+    async def enqueue(
+        self, task: str | TaskDefinition[Any, Any], payload: Any, **options: Unpack[EnqueueOptions]
+    ) -> AsyncTaskHandle[Any]:
+        new = definition_of(task).with_(payload, **options)
+        return AsyncTaskHandle(self._transport, await _calls.enqueue(self._transport, new))
+
+    async def enqueue_many(
+        self,
+        tasks: Iterable[NewTask[R] | Mapping[str, Any]]
+        | AsyncIterable[NewTask[R] | Mapping[str, Any]],
+    ) -> list[AsyncTaskHandle[R]]:
+        items = [one async for one in tasks] if isinstance(tasks, AsyncIterable) else list(tasks)
+        results = await _calls.enqueue_many(self._transport, items)
+        return _handles(AsyncTaskHandle, self._transport, results)
+
+    def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> AsyncTaskHandle[R]:
+        return AsyncTaskHandle(self._transport, Created(task_id, definition_of(task).schemas[1]))
+
+    async def get(self, task_id: str) -> Task:
+        return await _calls.get(self._transport, task_id)
+
+    async def cancel(self, task_id: str) -> Task:
+        return await _calls.cancel(self._transport, task_id)
+
+
+class Client:
+    """A blocking client. Threads can share it, and it remains usable after a fork.
+
+    Args:
+        url: One or more nodes of a cluster. Defaults to QUORUMQ_URL, then http://localhost:8080.
+        token: A bearer token, or a function that returns one. Defaults to QUORUMQ_TOKEN.
+        tls: The certificates for https URLs. By default, those of the system are trusted.
+        timeout_seconds: The time limit of a call, including its retries.
+    """
+
+    def __init__(
+        self,
+        url: str | Sequence[str] | None = None,
+        *,
+        token: Token | None = None,
+        tls: Tls | ssl.SSLContext | None = None,
+        timeout_seconds: Duration = 30,
+    ) -> None:
+        cluster = Cluster(url, token, tls, timeout_seconds)
+        self._transport = Transport(cluster, BlockingIO(cluster.tls))
+        # A running engine is kept alive by its thread.
+        self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
+        self.tasks = Tasks(self._transport)
+
+    def create_worker(
+        self,
+        *,
+        tasks: Iterable[TaskDefinition[Any, Any]] = (),
+        queues: Iterable[str] = (),
+        handler: Callable[..., Any] | None = None,
+        **options: Unpack[WorkerOptions],
+    ) -> Worker:
+        """Creates a worker for definitions, or for `queues` with one untyped `handler`."""
+        handlers = handlers_of(tasks, queues, handler, options)
+        for name, one in handlers.items():
+            if one.is_async:
+                raise TypeError(f"the handler of {name} is async: use the worker of an AsyncClient")
+        self._engines.add(engine := Engine(self._transport.cluster, handlers, options))
+        return Worker(engine)
+
+    def request(
+        self, method: str, path: str, body: object = None, query: Mapping[str, object] | None = None
+    ) -> Any:
+        """Calls any route below /v1 with the JSON of the HTTP API, and returns its response."""
+        return run_blocking(_calls.request(self._transport, method, path, body, query))
+
+    def close(self) -> None:
+        """Stops the client's workers, and closes its connections."""
+        for engine in (engines := list(self._engines)):
+            engine.stop()
+        for engine in engines:
+            Worker(engine).stop()
+        run_blocking(self._transport.close())
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class AsyncClient:
+    """Like Client, for asyncio. It can be created outside an event loop, and used in several."""
+
+    def __init__(
+        self,
+        url: str | Sequence[str] | None = None,
+        *,
+        token: Token | None = None,
+        tls: Tls | ssl.SSLContext | None = None,
+        timeout_seconds: Duration = 30,
+    ) -> None:
+        cluster = Cluster(url, token, tls, timeout_seconds)
+        self._transport = Transport(cluster, AsyncIO(cluster.tls))
+        self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
+        self.tasks = AsyncTasks(self._transport)
+
+    def create_worker(
+        self,
+        *,
+        tasks: Iterable[TaskDefinition[Any, Any]] = (),
+        queues: Iterable[str] = (),
+        handler: Callable[..., Any] | None = None,
+        **options: Unpack[WorkerOptions],
+    ) -> AsyncWorker:
+        handlers = handlers_of(tasks, queues, handler, options)
+        self._engines.add(engine := Engine(self._transport.cluster, handlers, options))
+        return AsyncWorker(engine)
+
+    async def request(
+        self, method: str, path: str, body: object = None, query: Mapping[str, object] | None = None
+    ) -> Any:
+        return await _calls.request(self._transport, method, path, body, query)
+
+    async def close(self) -> None:
+        for engine in (engines := list(self._engines)):
+            engine.stop()
+        for engine in engines:
+            await AsyncWorker(engine).stop()
+        await self._transport.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

@@ -1,0 +1,191 @@
+"""Task definitions: a queue with the types of its payload and result, options and a handler."""
+
+import inspect
+import json
+import re
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, Generic, Protocol, get_type_hints, overload
+
+from typing_extensions import TypeVar, Unpack
+
+from ._context import Context
+from ._options import EnqueueOptions, encode_json, encode_options
+
+if TYPE_CHECKING:
+    from pydantic import TypeAdapter
+
+P = TypeVar("P", default=Any)
+R = TypeVar("R", default=Any)
+
+_QUEUE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,128}")
+
+
+class Schema:
+    """Converts the values of a type to and from JSON. Invalid values raise ValueError."""
+
+    def __init__(self, name: str, annotation: Any = Any) -> None:
+        self._name = name
+        self._adapter: TypeAdapter[Any] | None = None
+        if annotation is not Any:
+            # Importing pydantic takes longer than everything else, so untyped programs skip it.
+            import pydantic
+
+            self._adapter = pydantic.TypeAdapter(annotation)
+
+    def decode(self, value: Any) -> Any:
+        if self._adapter is None:
+            return value
+        try:
+            if isinstance(value, bytes):
+                return self._adapter.validate_python(value)
+            return self._adapter.validate_json(json.dumps(value))
+        except ValueError as error:
+            raise self._invalid(error) from error
+
+    def encode(self, value: Any) -> Any:
+        try:
+            if self._adapter is not None:
+                value = self._adapter.validate_python(value)
+                value = self._adapter.dump_python(
+                    value, mode="json", by_alias=True, round_trip=True, warnings=False
+                )
+            encoded = encode_json(value)
+            if self._adapter is not None:
+                # Pydantic has so far trusted the fields of a dataclass instance.
+                self._adapter.validate_json(encoded)
+        except (TypeError, ValueError) as error:
+            raise self._invalid(error) from error
+        return value
+
+    def _invalid(self, error: Exception) -> ValueError:
+        if not hasattr(error, "errors"):
+            return ValueError(f"{self._name}: {error}")
+        faults = ((".".join(map(str, (self._name, *e["loc"]))), e["msg"]) for e in error.errors())
+        return ValueError("; ".join(f"{path}: {rule}" for path, rule in faults))
+
+
+@dataclass(frozen=True)
+class NewTask(Generic[R]):
+    """A validated task for `enqueue_many`, from `TaskDefinition.with_`."""
+
+    fields: Mapping[str, Any]
+    result_schema: Schema
+
+
+class TaskDefinition(Generic[P, R]):
+    """A kind of task with payload type P and result type R. See `task` and `define_task`."""
+
+    def __init__(
+        self,
+        name: str,
+        types: Callable[[], tuple[Any, Any]] = lambda: (Any, Any),
+        options: Mapping[str, object] | None = None,
+        options_of: Callable[[P], EnqueueOptions] | None = None,
+        handler: Callable[..., Any] | None = None,
+    ) -> None:
+        check_queue_name(name)
+        self.name = name
+        """The name of its queue."""
+        self.handler = handler
+        """The undecorated function, or None if only producers use the definition."""
+        self._types = types
+        self._fields = encode_options(options or {})
+        self._options_of = options_of
+
+    def __repr__(self) -> str:
+        return f"<TaskDefinition {self.name}>"
+
+    @cached_property
+    def schemas(self) -> tuple[Schema, Schema]:
+        """Of the payload and the result. Built on first use, after forward references resolve."""
+        payload, result = self._types()
+        return Schema("payload", payload), Schema("result", result)
+
+    def with_(self, payload: P, **options: Unpack[EnqueueOptions]) -> NewTask[R]:
+        """Describes one task. Raises TypeError for an unknown option, ValueError for a value."""
+        payload_schema, result_schema = self.schemas
+        value = payload_schema.encode(payload)
+        fields = {"queue": self.name, "payload": value, **self._fields}
+        if self._options_of is not None:
+            fields |= encode_options(self._options_of(payload_schema.decode(value)))
+        return NewTask(fields | encode_options(options), result_schema)
+
+
+def check_queue_name(name: object) -> None:
+    if not isinstance(name, str):
+        raise TypeError(f'expected the name of a queue, such as "mail", not {name!r}')
+    if not _QUEUE_NAME.fullmatch(name):
+        raise ValueError(f"queue: must have 1 to 128 letters, digits or ._:-, not {name!r}")
+
+
+def takes_context(handler: Callable[..., Any]) -> bool:
+    """Raises TypeError unless the handler accepts (payload) or (payload, context)."""
+    signature = inspect.signature(handler)
+    for arguments in (("payload", "context"), ("payload",)):
+        try:
+            signature.bind(*arguments)
+        except TypeError:
+            continue
+        return len(arguments) == 2
+    raise TypeError(f"a handler takes (payload) or (payload, context), not {signature}")
+
+
+def _annotated_types(handler: Callable[..., Any]) -> tuple[Any, Any]:
+    """Resolves only these two annotations: others may name types that only mypy imports."""
+    signature = inspect.signature(handler)
+    first = next(iter(signature.parameters.values()))
+    given = {"payload": first.annotation, "result": signature.return_annotation}
+    hints = get_type_hints(
+        SimpleNamespace(__annotations__={k: v for k, v in given.items() if v is not first.empty}),
+        getattr(inspect.unwrap(handler), "__globals__", {}),
+        include_extras=True,
+    )
+    return hints.get("payload", Any), hints.get("result", Any)
+
+
+class _Decorator(Protocol):
+    @overload
+    def __call__(
+        self, handler: Callable[[P, Context], Awaitable[R]], /
+    ) -> TaskDefinition[P, R]: ...
+    @overload
+    def __call__(self, handler: Callable[[P], Awaitable[R]], /) -> TaskDefinition[P, R]: ...
+    @overload
+    def __call__(self, handler: Callable[[P, Context], R], /) -> TaskDefinition[P, R]: ...
+    @overload
+    def __call__(self, handler: Callable[[P], R], /) -> TaskDefinition[P, R]: ...
+
+
+def task(
+    name: str,
+    *,
+    options: Callable[[Any], EnqueueOptions] | None = None,
+    **defaults: Unpack[EnqueueOptions],
+) -> _Decorator:
+    """Defines the tasks of the queue `name` by their handler.
+
+    The handler's annotations are the types of the payload and the result. `options` computes
+    options from a payload. They override `defaults`, and the options of a call override both.
+    """
+    check_queue_name(name)
+
+    def define(handler: Callable[..., Any], /) -> TaskDefinition[Any, Any]:
+        takes_context(handler)
+        return TaskDefinition(name, lambda: _annotated_types(handler), defaults, options, handler)
+
+    return define
+
+
+def define_task(
+    name: str,
+    *,
+    payload: type[P] | None = None,
+    result: type[R] | None = None,
+    options: Callable[[P], EnqueueOptions] | None = None,
+    **defaults: Unpack[EnqueueOptions],
+) -> TaskDefinition[P, R]:
+    """Like `task`, for a producer that does not have the handler."""
+    return TaskDefinition(name, lambda: (payload or Any, result or Any), defaults, options)

@@ -1,0 +1,218 @@
+"""The worker's core. It has its own thread and event loop, so no handler can delay a heartbeat.
+
+A stop with the default grace period ends within the 30 s that Kubernetes allows:
+
+     0 s  claims stop, and the tasks of a claim in flight are returned when it ends
+    20 s  running handlers are aborted, and each task is returned when its handler ends
+    22 s  the remaining tasks are returned
+    27 s  requests that are still in flight are dropped
+"""
+
+import asyncio
+import contextvars
+import math
+import os
+import socket
+import threading
+from collections.abc import Coroutine, Mapping, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any
+
+from ._cluster import Cluster
+from ._errors import QuorumQError
+from ._io import AsyncIO
+from ._lease import ABORT_SECONDS, Lease, logger, release
+from ._options import Duration, WorkerOptions, encode_json, to_seconds
+from ._records import Json, parse_task
+from ._runner import Execution, Handler, ThreadPool
+from ._transport import VERSION, Request, Transport
+
+# A claim is never dropped while its node responds, because its tasks could be on their way. Its
+# wait is therefore short: it delays a stop.
+_CLAIM_WAIT_SECONDS = 2
+_CLAIM_PATIENCE_SECONDS = 4
+_CLAIM_RETRY_SECONDS = 2
+_STOP_SECONDS = 5
+_CONCURRENCY_MAX = 1000
+_DAY_SECONDS = 86_400
+
+
+class Engine:
+    def __init__(
+        self, cluster: Cluster, handlers: Mapping[str, Handler], options: WorkerOptions
+    ) -> None:
+        given: dict[str, Any] = {name: one for name, one in options.items() if one is not None}
+        self._concurrency: int = given.get("concurrency", 10)
+        if type(self._concurrency) is not int or not 1 <= self._concurrency <= _CONCURRENCY_MAX:
+            raise ValueError(f"concurrency: must be an integer from 1 to {_CONCURRENCY_MAX}")
+        self._grace = to_seconds("grace_seconds", given.get("grace_seconds", 20))
+        self._time_limit = _seconds_of(given, "time_limit_seconds", 0.001)
+        lease = _seconds_of(given, "lease_seconds", 1)
+        self._claim_fields = {"queues": list(handlers), "leaseSeconds": lease and math.ceil(lease)}
+        self._worker_id: str | None = given.get("worker_id")
+        self._handlers = handlers
+        self._transport = Transport(cluster, AsyncIO(cluster.tls))
+        self._threads = ThreadPool()
+        self._leases: set[Lease] = set()
+        self._jobs: set[asyncio.Task[None]] = set()
+        # Handlers that still run although their tasks are settled. A thread cannot be killed.
+        self._overrunning: list[Execution] = []
+        self._changed = asyncio.Event()
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._grace_ends_at = math.inf
+        self._is_stopping = False
+        self.pid: int | None = None
+        """The process in which the worker was started."""
+        self.started: Future[None] = Future()
+        self.stopped: Future[None] = Future()
+        for future in (self.started, self.stopped):
+            future.set_running_or_notify_cancel()
+
+    def start(self, application_loop: asyncio.AbstractEventLoop | None) -> None:
+        if self.pid is not None or self._is_stopping:
+            raise RuntimeError("a worker can be started only once")
+        self.pid = os.getpid()
+        self._worker_id = (
+            self._worker_id or f"{socket.gethostname()[:64]}:{self.pid} python/{VERSION}"
+        )
+        self._application_loop = application_loop
+        self._variables = contextvars.copy_context()
+        threading.Thread(target=self._run_thread, name="quorumq-worker", daemon=True).start()
+
+    def stop(self, grace_seconds: Duration | None = None) -> None:
+        """Begins the stop, or shortens it. Takes no lock, so that a signal handler can call it."""
+        grace = self._grace if grace_seconds is None else to_seconds("grace_seconds", grace_seconds)
+        self._is_stopping = True
+        if self._loop is not None and self.pid == os.getpid():
+            with suppress(RuntimeError):  # It has stopped already.
+                self._loop.call_soon_threadsafe(self._begin_stop, grace)
+
+    def _begin_stop(self, grace: float) -> None:
+        self._is_stopping = True
+        self._grace_ends_at = min(self._grace_ends_at, asyncio.get_running_loop().time() + grace)
+        for lease in self._leases:
+            lease.is_stopping = True
+        self._changed.set()
+
+    def _run_thread(self) -> None:
+        try:
+            asyncio.run(self._main())
+        except BaseException as error:
+            if self.started.done():
+                logger.exception("the worker has failed")
+            else:
+                self.started.set_exception(error)
+            self.stopped.set_exception(error)
+        else:
+            if not self.started.done():
+                self.started.set_result(None)
+            self.stopped.set_result(None)
+
+    async def _main(self) -> None:
+        self._loop = loop = asyncio.get_running_loop()
+        if self._is_stopping:
+            self._begin_stop(0)
+        claims = self._spawn(self._claim_forever())
+        try:
+            while self._grace_ends_at == math.inf and not claims.done():
+                await self._wait()
+            if self._grace_ends_at == math.inf:
+                self._begin_stop(self._grace)
+            logger.info("worker %s is stopping, with %d tasks", self._worker_id, len(self._leases))
+            while self._jobs and loop.time() < self._grace_ends_at:
+                await self._wait(self._grace_ends_at - loop.time())
+            for lease in self._leases:
+                lease.abort("closed")
+            deadline = loop.time() + ABORT_SECONDS + _STOP_SECONDS
+            while self._jobs and loop.time() < deadline:
+                await self._wait(deadline - loop.time())
+            if self._leases:
+                logger.warning("%d tasks stay leased until their leases expire", len(self._leases))
+            if claims.done():
+                claims.result()
+        finally:
+            self._threads.close()
+            for job in self._jobs:
+                job.cancel()
+            await asyncio.gather(*self._jobs, return_exceptions=True)
+            await self._transport.close()
+
+    async def _wait(self, seconds: float | None = None) -> None:
+        """Waits until a job ends or a stop is requested. Callers check their condition again."""
+        self._changed.clear()
+        with suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(self._changed.wait(), seconds)
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        def finish(job: asyncio.Task[None]) -> None:
+            self._jobs.discard(job)
+            self._changed.set()
+
+        job = asyncio.create_task(coroutine)
+        self._jobs.add(job)
+        job.add_done_callback(finish)
+        return job
+
+    def _free_slots(self) -> int:
+        """Up to `concurrency` overrunning handlers are tolerated. Further ones occupy slots."""
+        self._overrunning = [one for one in self._overrunning if not one.done.done()]
+        excess = max(len(self._overrunning) - self._concurrency, 0)
+        return self._concurrency - len(self._leases) - excess
+
+    async def _claim_forever(self) -> None:
+        # The first claim does not wait, and its errors are those of `start`.
+        self._accept(await self._claim(self._concurrency, 0))
+        logger.info("worker %s has started: %s", self._worker_id, ", ".join(self._handlers))
+        self.started.set_result(None)
+        while not self._is_stopping:
+            if (count := self._free_slots()) <= 0:
+                await self._wait(1)
+                continue
+            try:
+                self._accept(await self._claim(count, _CLAIM_WAIT_SECONDS))
+            except QuorumQError as error:
+                logger.warning("could not claim tasks: %s", error)
+                if not self._is_stopping:
+                    await self._wait(max(_CLAIM_RETRY_SECONDS, error.retry_after_seconds))
+
+    async def _claim(self, count: int, wait: int) -> Sequence[Json]:
+        fields = {"workerId": self._worker_id, "count": count, "waitSeconds": wait}
+        request = Request(
+            "POST",
+            "/tasks/claim/batch",
+            encode_json(self._claim_fields | fields),
+            reports_doubt=False,
+            wait_seconds=wait,
+            patience_seconds=_CLAIM_PATIENCE_SECONDS,
+        )
+        response = await self._transport.request(request, is_wanted=lambda: not self._is_stopping)
+        return response["tasks"] if response else ()
+
+    def _accept(self, records: Sequence[Json]) -> None:
+        if self._application_loop is not None and self._application_loop.is_closed():
+            self._begin_stop(0)
+        for record in records:
+            if self._is_stopping:
+                self._spawn(release(self._transport, record))
+                continue
+            task = parse_task(record)
+            execution = Execution(task, self._handlers[task.queue], self._application_loop)
+            execution.start(self._threads, self._variables.copy())
+            lease = Lease(self._transport, execution, self._time_limit)
+            self._leases.add(lease)
+            self._spawn(self._supervise(lease, execution))
+
+    async def _supervise(self, lease: Lease, execution: Execution) -> None:
+        try:
+            await lease.run()
+        except Exception:
+            logger.exception("could not settle task %s", execution.context.task.id)
+        finally:
+            self._leases.discard(lease)
+            if not execution.done.done():
+                self._overrunning.append(execution)
+
+
+def _seconds_of(options: Mapping[str, object], name: str, low: float) -> float | None:
+    return to_seconds(name, options[name], low, _DAY_SECONDS) if name in options else None

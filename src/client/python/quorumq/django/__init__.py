@@ -1,0 +1,1 @@
+"""A backend for django.tasks, and the management command `quorumq_worker`."""

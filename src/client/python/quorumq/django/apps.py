@@ -1,0 +1,6 @@
+from django.apps import AppConfig
+
+
+class QuorumQConfig(AppConfig):
+    name = "quorumq.django"
+    label = "quorumq"

@@ -1,0 +1,221 @@
+/**
+ * The Python client (src/client/python): its checks, the unittest modules of this folder, and the
+ * examples of its reference. Installs the packages of requirements.txt from PyPI.
+ */
+import assert from "node:assert/strict";
+import { execFile, spawnSync } from "node:child_process";
+import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { homedir } from "node:os";
+import { dirname, join } from "node:path";
+import { after, before, describe, type TestContext, test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { errorCodes } from "../../../src/base/errors.ts";
+import { createHttpClient, createWorker } from "../../../src/client/index.ts";
+import { program, requires } from "../../prerequisites.ts";
+import { Cluster } from "../cluster/cluster.ts";
+import { DocumentBlocks } from "../document-blocks.ts";
+import { type Env, makeDirectory, runQuorumq, type Server, startServer } from "../process.ts";
+
+const here = fileURLToPath(new URL(".", import.meta.url));
+const root = join(here, "../../..");
+const source = join(root, "src/client/python");
+const page = "src/docs/reference/python.md";
+const blocks = new DocumentBlocks(page);
+const directory = makeDirectory();
+const environment = join(directory.path, "venv");
+const timeoutMs = 300_000;
+let server: Server;
+
+/** Django needs Python 3.12. .ci/install-tools puts one into the cache if the system's is older. */
+const cache = process.env["XDG_CACHE_HOME"] || join(homedir(), ".cache");
+const recentPython = ["python3", join(cache, "quorumq-python/bin/python3")].find(
+  (name) => spawnSync(name, ["-c", "import sys; assert sys.version_info >= (3, 12)"]).status === 0,
+);
+const needsRecentPython = requires({
+  name: "Python 3.12 or later",
+  isPresent: recentPython !== undefined,
+  isOptional: !program("micromamba").isPresent,
+});
+
+/** Starts a shell command in the virtual environment. `ended` never rejects. */
+function launch(command: string, cwd: string, more: Env = {}) {
+  const env = {
+    ...process.env,
+    PATH: `${join(environment, "bin")}:${process.env["PATH"]}`,
+    PYTHONPATH: here,
+    PYTHONPYCACHEPREFIX: join(directory.path, "bytecode"),
+    PYTHONDONTWRITEBYTECODE: "",
+    QUORUMQ_URL: server.url,
+    QUORUMQ_TOKEN: "",
+    ...more,
+  };
+  const options = { cwd, env, timeout: timeoutMs, killSignal: "SIGKILL" } as const;
+  let kill = (_: NodeJS.Signals): boolean => false;
+  const ended = new Promise<{ isOk: boolean; stdout: string; stderr: string }>((resolve) => {
+    const child = execFile("sh", ["-c", `exec ${command}`], options, (error, stdout, stderr) =>
+      resolve({ isOk: error === null, stdout, stderr }),
+    );
+    kill = (signal) => child.kill(signal);
+  });
+  return { ended, kill };
+}
+
+async function run(command: string, cwd = directory.path, env: Env = {}): Promise<string> {
+  const { isOk, stdout, stderr } = await launch(command, cwd, env).ended;
+  assert.ok(isOk, `${command}\n${stdout}${stderr}`);
+  return stdout;
+}
+
+/** Runs `use` while a worker runs, which must then exit cleanly on SIGTERM. */
+async function withWorker(worker: ReturnType<typeof launch>, use: () => Promise<unknown>) {
+  try {
+    await use();
+  } finally {
+    worker.kill("SIGTERM");
+    const { isOk, stderr } = await worker.ended;
+    assert.ok(isOk, stderr);
+  }
+}
+
+/** Writes the examples whose first lines name these files, and returns their folder. */
+function writeExamples(folder: string, ...names: readonly string[]): string {
+  const cwd = join(directory.path, folder);
+  for (const name of names) {
+    mkdirSync(dirname(join(cwd, name)), { recursive: true });
+    writeFileSync(join(cwd, name), blocks.take("python", `# ${name}\n`));
+  }
+  return cwd;
+}
+
+async function stop(node: Server): Promise<void> {
+  node.signal("SIGTERM");
+  await node.ended;
+}
+
+async function checkTls(t: TestContext): Promise<void> {
+  const cwd = writeExamples("tls", "secure.py");
+  const made = await runQuorumq(["certs", "--out", "certs", "n1", "billing", "shop"], {}, cwd);
+  assert.equal(made.code, 0, made.stderr);
+  const token = "a-long-random-text-of-32-bytes-or-more";
+  const entries = [
+    { token, subject: "by-token" },
+    { certificate: "billing", subject: "billing" },
+    { certificate: "shop", subject: "shop" },
+  ].map((entry) => ({ ...entry, roles: ["producer", "worker"] }));
+  writeFileSync(join(cwd, "tokens.yaml"), JSON.stringify(entries), { mode: 0o600 });
+  writeFileSync(join(cwd, "token"), `${token}\n`);
+  const node = await startServer(join(cwd, "data"), {
+    QUORUMQ_TLS_CERT: join(cwd, "certs/n1.pem"),
+    QUORUMQ_TLS_KEY: join(cwd, "certs/n1-key.pem"),
+    QUORUMQ_TLS_CA: join(cwd, "certs/ca.pem"),
+    QUORUMQ_TLS_CLIENTS: "optional",
+    AUTH_TOKENS_FILE: join(cwd, "tokens.yaml"),
+  });
+  t.after(() => stop(node));
+  const url = node.url.replace("http:", "https:");
+  await run("python -m unittest test_tls", cwd, { QUORUMQ_URL: url });
+  const example = readFileSync(join(cwd, "secure.py"), "utf8");
+  writeFileSync(join(cwd, "secure.py"), example.replace("https://localhost:8080", url));
+  assert.equal(await run("python secure.py", cwd), "by-token\n");
+}
+
+describe("the Python client", requires(program("python3")), () => {
+  before(async () => {
+    server = await startServer(join(directory.path, "data"), { QUORUMQ_STORAGE_NUM_SHARDS: "4" });
+    await run(`${recentPython ?? "python3"} -m venv ${environment}`);
+    const pinned = `--quiet --no-compile --requirement ${join(here, "requirements.txt")}`;
+    await run(`${blocks.take("sh", "pip install").trim()} ${pinned}`, root);
+  });
+  after(async () => {
+    await stop(server);
+    directory.remove();
+  });
+
+  // These tests mostly wait, for leases and for the last claim of each worker.
+  describe("with one node", { concurrency: 3 }, () => {
+    for (const name of [
+      "test_worker.AbortTest",
+      "test_worker.AsyncTest",
+      "test_worker.OutcomeTest",
+      "test_faults",
+      "test_client",
+    ]) {
+      test(name, async () => void (await run(`python -m unittest ${name}`)));
+    }
+
+    test("TLS, client certificates and tokens", checkTls);
+
+    test("the examples run, and exchange tasks with the TypeScript client", async (t) => {
+      const names = [
+        "tasks.py",
+        "worker.py",
+        "produce.py",
+        "invoices.py",
+        "failure.py",
+        "pages.py",
+      ];
+      const cwd = writeExamples("examples", ...names);
+      const client = createHttpClient({ endpoints: server.url });
+      await withWorker(launch("python worker.py", cwd), async () => {
+        assert.equal(await run("python produce.py", cwd), "sent to ada@example.org\n");
+        const { id } = await client.create("mail", { to: "node" });
+        const { result } = await client.getResult(id, { waitSeconds: 60 });
+        assert.equal(result?.result, "sent to node");
+      });
+      const endpoints = `127.0.0.1:${server.ports.grpc}`;
+      const worker = createWorker(
+        { endpoints },
+        { queues: ["node"], handler: () => ({ from: "Node" }) },
+      );
+      t.after(() => worker.stop());
+      await worker.start();
+      const script = "print(quorumq.Client().tasks.enqueue('node', 1).result(60))";
+      assert.equal(await run(`python -c "import quorumq; ${script}"`), "{'from': 'Node'}\n");
+      assert.equal(await run("python invoices.py", cwd), "created\nkept\n");
+      assert.equal(await run("python failure.py", cwd), "failed no such account KeyError\n");
+      assert.equal(await run("python pages.py", cwd), "2 pages\n");
+    });
+
+    test("the Django recipe", needsRecentPython, async () => {
+      const cwd = writeExamples("django", "shop/tasks.py", "shop/accounts.py");
+      await run("django-admin startproject config .", cwd);
+      const settings = blocks.take("python", "# settings.py");
+      const url = "http://localhost:8080";
+      appendFileSync(join(cwd, "config/settings.py"), settings.replace(url, server.url));
+      const env = { DJANGO_SETTINGS_MODULE: "config.settings" };
+      await withWorker(launch(blocks.take("sh", "quorumq_worker"), cwd), () =>
+        run("python -m unittest test_django", cwd, env),
+      );
+    });
+  });
+
+  test("three nodes, whose leader is killed under load", async (t) => {
+    const cluster = await Cluster.start();
+    t.after(() => cluster.stop());
+    await cluster.newestLevel();
+    const leader = await cluster.leader();
+    const env = { QUORUMQ_URL: leader.url, LEADER_PID: String(leader.server?.pid) };
+    await run("python -m unittest test_failover", directory.path, env);
+  });
+
+  test("ruff and mypy --strict accept the package and the examples", async () => {
+    await run("ruff check --no-cache", source);
+    await run("ruff format --no-cache --check", source);
+    const examples = writeExamples("typed", "produce.py", "tasks.py", "invoices.py", "pages.py");
+    const paths = `quorumq ${join(here, "typed_usage.py")} ${examples}`;
+    await run(`mypy --python-version 3.10 --cache-dir /dev/null ${paths}`, source);
+  });
+
+  test("the retry rules are those of the error table", async () => {
+    const sets = "sorted(t.AMBIGUOUS | t._LATER | t._ELSEWHERE)";
+    const retried = await run(`python -c "import quorumq._transport as t; print(*${sets})"`);
+    // As in the TypeScript client, errors that can last for hours are reported at once.
+    const longLasting = ["insufficient_storage", "upgrading"];
+    const expected = Object.entries(errorCodes)
+      .filter(([code, { retry }]) => retry !== "never" && !longLasting.includes(code))
+      .map(([code]) => code);
+    assert.deepEqual(retried.trim().split(" "), [...expected, "unavailable"].sort());
+  });
+
+  test("every example has a test", needsRecentPython, () => assert.deepEqual(blocks.left(), []));
+});

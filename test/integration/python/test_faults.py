@@ -1,0 +1,151 @@
+"""The retry rules, with proxies in front of a real node that play the members of a cluster."""
+
+import json
+import os
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest import mock
+
+import httpx
+from support import DEADLINE, Case, until
+
+from quorumq import BatchError, Client, QuorumQError, _io
+
+upstream = httpx.Client(base_url=os.environ["QUORUMQ_URL"], trust_env=False, timeout=DEADLINE)
+
+
+class Proxy(ThreadingHTTPServer):
+    """Applies the next of its `faults` to each request whose path ends with `route`."""
+
+    def __init__(self, faults=(), route="", cluster_id="one"):
+        super().__init__(("127.0.0.1", 0), Forwarder)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        self.faults, self.route, self.cluster_id = list(faults), route, cluster_id
+        self.members = [self]
+        self.tokens = []
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+
+
+class Forwarder(BaseHTTPRequestHandler):
+    def do_GET(self):
+        proxy = self.server
+        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        proxy.tokens += self.headers.get_all("authorization", [])
+        if self.path == "/v1/cluster/nodes":
+            nodes = [{"http": one.url} for one in proxy.members]
+            return self.respond(200, {"cluster_id": proxy.cluster_id, "nodes": nodes})
+        fault = proxy.faults.pop(0) if proxy.faults and self.path.endswith(proxy.route) else None
+        if isinstance(fault, tuple):
+            return self.respond(fault[0], {"code": fault[1], "error": "injected", **fault[2]})
+        headers = {"content-type": "application/json"} if body else {}
+        response = upstream.request(self.command, self.path, content=body, headers=headers)
+        if fault == "hang":
+            self.rfile.read()
+        elif fault != "drop":
+            self.respond(response.status_code, response.json() if response.content else None)
+
+    do_POST = do_GET
+
+    def respond(self, status, body):
+        self.send_response(status)
+        self.send_header("retry-after", "7")
+        self.end_headers()
+        self.wfile.write(b"" if body is None else json.dumps(body).encode())
+
+    def log_message(self, *_):
+        pass
+
+
+class FaultTest(Case):
+    def through(self, proxy, **options):
+        client = Client(proxy.url, **{"token": "secret", "timeout_seconds": DEADLINE, **options})
+        self.addCleanup(client.close)
+        return client
+
+    def code_of(self, call, *arguments, **options):
+        with self.assertRaises(QuorumQError) as raised:
+            call(*arguments, **options)
+        return raised.exception.code
+
+    def test_a_lost_response_creates_no_second_task(self):
+        proxy = Proxy(["drop", "drop", None, "drop"])
+        tasks = self.through(proxy).tasks
+        self.assertFalse(tasks.enqueue(self.queue, 1).duplicate)
+        tasks.enqueue_many([{"queue": self.queue, "payload": 2}] * 2)
+        self.assertEqual(sorted(one["payload"] for one in self.stored()), [1, 2, 2])
+
+    def test_a_unique_task_is_sent_again_only_if_that_is_safe(self):
+        tasks = self.through(Proxy([(503, "no_leader", {}), "drop", "drop"])).tasks
+        self.assertEqual(
+            self.code_of(tasks.enqueue, self.queue, 1, unique_key="a"), "unknown_outcome"
+        )
+        plain = {"queue": self.queue, "payload": 2}
+        with self.assertRaises(BatchError) as raised:
+            tasks.enqueue_many([plain | {"unique_key": "b"}, plain])
+        error, handle = raised.exception.results
+        self.assertEqual((error.code, handle.get().payload), ("unknown_outcome", 2))
+        self.assertEqual(len(self.stored()), 3)
+
+    def test_a_lost_response_does_not_fail_a_cancel_or_a_result(self):
+        client = self.through(Proxy(["drop"], "/cancel"))
+        self.assertEqual(client.tasks.enqueue(self.queue, 1).cancel().state, "canceled")
+        proxy = Proxy([(503, "draining", {}), "drop"], "/result")
+        with self.through(proxy).create_worker(queues=[self.queue], handler=lambda p: p):
+            handle = self.client.tasks.enqueue(self.queue, 2)
+            self.assertEqual((handle.result(DEADLINE), handle.get().attempts), (2, 1))
+
+    def test_errors_are_retried_as_the_table_says(self):
+        internal = (500, "internal", {})
+        for faults, code in [
+            ([(507, "insufficient_storage", {})], "insufficient_storage"),
+            ([(401, "unauthenticated", {})], "unauthenticated"),
+            ([internal, internal], "unknown_outcome"),
+            (["drop", (403, "permission_denied", {})], "unknown_outcome"),
+        ]:
+            tasks = self.through(Proxy(faults)).tasks
+            self.assertEqual(self.code_of(tasks.enqueue, self.queue, 1), code)
+        proxy = Proxy([(429, "rate_limited", {}), (503, "no_leader", {}), internal])
+        with mock.patch.object(_io.BlockingIO, "sleep") as sleep:
+            self.through(proxy).tasks.enqueue(self.queue, 1)
+        delays = [call.args[0] for call in sleep.call_args_list]
+        self.assertEqual((delays[0], max(delays[1:]) < 7), (7, True))
+
+    def test_a_batch_that_is_too_large_is_split(self):
+        tasks = self.through(Proxy([(413, "payload_too_large", {})])).tasks
+        handles = tasks.enqueue_many({"queue": self.queue, "payload": i} for i in range(3))
+        self.assertEqual([one.get().payload for one in handles], [0, 1, 2])
+
+    def test_a_hung_node_is_left_for_a_discovered_one(self):
+        first, second = Proxy(["hang"] * 100), Proxy()
+        first.members = second.members = [first, second]
+        self.through(first).tasks.enqueue(self.queue, 1)
+        self.assertEqual((len(self.stored()), bool(second.tokens)), (1, True))
+
+    def test_the_token_is_sent_only_to_members(self):
+        unlisted, foreign, leader = Proxy(), Proxy(cluster_id="other"), Proxy()
+        first = Proxy([(307, "not_leader", {"leader": one.url}) for one in (unlisted, foreign)])
+        first.faults += [(307, "not_leader", {"leader": leader.url})] * 100
+        first.members = [first, foreign, leader]
+        self.through(first).tasks.enqueue(self.queue, 1)
+        self.assertEqual((unlisted.tokens, foreign.tokens), ([], []))
+        self.assertEqual(set(leader.tokens), {"Bearer secret"})
+
+    def test_a_rejected_token_is_renewed(self):
+        proxy, tokens = Proxy([(401, "unauthenticated", {})]), ["old"]
+        client = self.through(proxy, token=lambda: tokens.pop() if tokens else "new\n")
+        client.tasks.enqueue(self.queue, 1)
+        self.assertEqual(proxy.tokens[:2], ["Bearer old", "Bearer new"])
+
+    def test_a_handler_is_aborted_when_its_lease_cannot_be_renewed(self):
+        reasons = []
+
+        def handler(payload, context):
+            reasons.append(until(lambda: context.abort_reason))
+
+        proxy = Proxy([(503, "no_leader", {})] * 1000, "/heartbeat")
+        self.client.tasks.enqueue(self.queue, 1, max_attempts=1)
+        worker = self.through(proxy).create_worker(
+            queues=[self.queue], handler=handler, lease_seconds=1, grace_seconds=0
+        )
+        with worker:
+            self.assertEqual(until(lambda: reasons)[0], "lease_lost")

@@ -1,0 +1,31 @@
+"""Checked by mypy, which also reports each `type: ignore` that is not needed."""
+
+from typing import Any
+
+from typing_extensions import assert_type
+
+from quorumq import AsyncClient, Client, Context, TaskDefinition, define_task, task
+
+
+@task("length")
+def length(text: str, context: Context) -> int:
+    return len(text)
+
+
+@task("words")
+async def words(text: str) -> list[str]:
+    return text.split()
+
+
+def blocking(client: Client) -> None:
+    assert_type(client.tasks.enqueue(length, "a").result(), int)
+    assert_type(client.tasks.enqueue("length", "a").result(), Any)
+    assert_type(client.tasks.enqueue_many([length.with_("a")])[0].result(), int)
+    assert_type(client.tasks.handle(words, "id").result(), list[str])
+    assert_type(define_task("a", payload=int), TaskDefinition[int, Any])
+    client.tasks.enqueue(length, 7)  # type: ignore[misc]
+    client.tasks.enqueue(length, "a", delay=1)  # type: ignore[call-overload]
+
+
+async def with_asyncio(client: AsyncClient) -> None:
+    assert_type(await (await client.tasks.enqueue(words, "a")).result(), list[str])
