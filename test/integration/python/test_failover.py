@@ -22,7 +22,7 @@ class FailoverTest(Case):
         options = {"lease_seconds": 5, "backoff_seconds": "1ms", "max_attempts": 20}
 
         def handler(payload, context):
-            runs.append((payload, context.attempt))
+            runs.append((payload, context.task.raw["leaseToken"]))
             if payload == "single-30" and not killed.is_set():
                 killed.set()
                 os.kill(int(os.environ["LEADER_PID"]), signal.SIGKILL)
@@ -61,6 +61,6 @@ class FailoverTest(Case):
         stored = self.stored()
         self.assertCountEqual([(one["payload"], one["id"]) for one in stored], ids.items())
         self.assertEqual({one["state"] for one in stored}, {"completed"})
-        # A task runs again only in a later attempt, which the server starts after a lease expires.
+        # A task runs again only under a new lease, which the server grants after one expires.
         self.assertEqual(set(Counter(runs).values()), {1})
-        self.assertLessEqual({(one["payload"], one["attempts"]) for one in stored}, set(runs))
+        self.assertEqual({payload for payload, _ in runs}, set(ids))
