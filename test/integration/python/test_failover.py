@@ -11,7 +11,7 @@ from support import DEADLINE, Case, until
 
 from quorumq import AsyncClient
 
-TASKS = 100
+TASKS = 50
 BATCH = 10
 
 

@@ -34,6 +34,7 @@ class Command(BaseCommand):
         queues = options["queue"] or sorted(backend.queues)
         if not queues:
             raise CommandError("--queue is required, because the backend's QUEUES is empty")
+        self.stdout.write(f"Starting a worker for the queues {', '.join(queues)}.")
         try:
             backend.client.create_worker(
                 queues=queues,
