@@ -1,4 +1,4 @@
-/** The interfaces of the client, and of the handlers that receive it. */
+/** The interfaces of the client. */
 
 import type { LeaderElector, LeaderElectorOptions } from "./coordination/leader-elector.ts";
 import type { Owner, OwnerOptions } from "./coordination/owner.ts";
@@ -16,22 +16,9 @@ import type { TaskCalls } from "./namespaces/tasks.ts";
 import type { WebhookCalls } from "./namespaces/webhooks.ts";
 import type { LeaseCalls, WorkerCalls } from "./namespaces/workers.ts";
 import type { WorkflowCalls } from "./namespaces/workflows.ts";
-import type { TaskDefinition } from "./tasks/definition.ts";
 import type { TaskCreation } from "./tasks/enqueue.ts";
-import type { HandlerTools, WorkerSettings } from "./worker/handler.ts";
+import type { ClientWorkerOptions } from "./worker/client-worker.ts";
 import type { Worker } from "./worker/options.ts";
-
-/** The second argument of a handler. */
-export interface HandlerContext<Results = unknown> extends HandlerTools {
-  /** The results of the tasks in the definition's `after`. */
-  readonly results: Results;
-  /** The client that created the worker. */
-  readonly client: Client;
-}
-
-export interface ClientWorkerOptions extends WorkerSettings {
-  readonly tasks?: readonly TaskDefinition[] | undefined;
-}
 
 /** `client.elections` */
 export interface ElectionCalls extends ElectionAdmin {

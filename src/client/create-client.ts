@@ -5,10 +5,11 @@ import type { Client, MultiClusterClient } from "./client.ts";
 import type { ClientOptions, MultiClusterOptions, ServerUrl } from "./client-options.ts";
 import { createLeaderElector } from "./coordination/leader-elector.ts";
 import { createOwner } from "./coordination/owner.ts";
-import { invalidArgument } from "./errors.ts";
 import { createGrpcFinder } from "./grpc/discovery.ts";
 import { AutoTaskStream } from "./producer/auto-stream.ts";
 import { HttpTaskStream } from "./producer/http-stream.ts";
+import { createClientWorker } from "./worker/client-worker.ts";
+import { nodeWorkerPlatform } from "./worker/node-platform.ts";
 
 const runtime: ClientRuntime = {
   isShortLived: false,
@@ -17,9 +18,7 @@ const runtime: ClientRuntime = {
     connection.settings.transport === "http"
       ? new HttpTaskStream(connection.http)
       : new AutoTaskStream(connection, events),
-  createWorker() {
-    throw invalidArgument("createWorker: not available yet");
-  },
+  createWorker: (...args) => createClientWorker(nodeWorkerPlatform, ...args),
   createLeaderElector,
   createOwner,
 };

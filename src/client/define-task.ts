@@ -2,7 +2,6 @@
 
 import type { StandardSchemaV1 } from "@standard-schema/spec";
 import { checkOptions, namesOf } from "./check-options.ts";
-import type { HandlerContext } from "./client.ts";
 import { invalidArgument } from "./errors.ts";
 import { checkQueueName, taskOptionNames } from "./producer/create-input.ts";
 import type {
@@ -14,6 +13,9 @@ import type {
   TaskDefinition,
 } from "./tasks/definition.ts";
 import { isTaskDefinition } from "./tasks/definition.ts";
+import type { HandlerContext } from "./worker/handler-context.ts";
+import { serveKey } from "./worker/sandbox/messages.ts";
+import { serveSandbox } from "./worker/sandbox/serve.ts";
 
 /** The argument of `defineTask`. */
 export interface TaskConfig<Payload, Input, ResultSchema, Returned, After extends Dependencies> {
@@ -65,7 +67,7 @@ const configNames = namesOf<TaskConfig<unknown, unknown, unknown, unknown, Depen
   "sandbox",
   "handler",
 ]);
-const sandboxNames = namesOf<SandboxOptions>()(["kind", "module", "memoryMb"]);
+const sandboxNames = namesOf<SandboxOptions>()(["kind", "module", "memoryMb", "env"]);
 
 /**
  * Defines a kind of task once, for producers, workers, schedules and workflows.
@@ -125,6 +127,7 @@ export function defineTask(given: object): TaskDefinition {
     handler,
     with: (payload, own) => ({ definition, payload, options: own }),
   };
+  if (sandbox) Object.defineProperty(definition, Symbol.for(serveKey), { value: serveSandbox });
   return Object.freeze(definition);
 }
 
@@ -140,7 +143,14 @@ function checkSandbox(given: SandboxOptions): SandboxOptions {
   if (kind !== "thread" && kind !== "process") {
     throw invalidArgument('sandbox.kind: must be "thread" or "process"');
   }
-  if (!module) throw invalidArgument("sandbox.module: missing; pass import.meta.url");
+  if (!/^(file:|[/\\]|[A-Za-z]:[/\\])/u.test(String(module))) {
+    throw invalidArgument(
+      "sandbox.module: must be a file URL or an absolute path; pass import.meta.url",
+    );
+  }
+  if (typeof (sandbox.env ?? {}) !== "object" || Array.isArray(sandbox.env)) {
+    throw invalidArgument("sandbox.env: must be an object with the variables by name");
+  }
   if (!(Number.isInteger(memoryMb) && memoryMb > 0)) {
     throw invalidArgument("sandbox.memoryMb: must be a positive integer");
   }

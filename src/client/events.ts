@@ -10,7 +10,10 @@ export type ClusterMember = WireNode;
 /** The events that producers and workers emit about their connection, by name. */
 export interface ConnectionEvents {
   /** Emitted when the first connection is established, and after each reconnect. */
-  connected: { readonly nodeId: string };
+  connected: {
+    /** The node of a gRPC connection; "" over HTTP, where each request may use another. */
+    readonly nodeId: string;
+  };
   /** Emitted when the connection is lost. The client reconnects automatically. */
   disconnected: { readonly error: QuorumQError };
   /**

@@ -137,6 +137,8 @@ export const clientConstants = {
    * systemd and Heroku signal all processes, in no fixed order.
    */
   clientSignalWaitMs: 2_000,
+  /** How long a stopping worker lets an HTTP claim last before it aborts the request. */
+  clientClaimGraceMs: 100,
   /** The longest delay between the connection attempts of a stopping worker. */
   clientStopBackoffMsMax: 250,
   /**
@@ -171,6 +173,20 @@ export const clientConstants = {
    * Tasks that enqueueStream has read from its source but whose outcome it has not yet reported.
    */
   clientStreamTasks: 4096,
+  /** How long a sandboxed handler has to end after its signal is aborted, before it is killed. */
+  sandboxKillMs: 500,
+  /** The time limit for loading a sandbox's module, and how long an idle sandbox is kept. */
+  sandboxLoadMs: 60_000,
+  sandboxIdleMs: 60_000,
+  /** The interval at which a sandbox process checks its memory, and whether the worker is alive. */
+  sandboxWatchMs: 50,
+  /**
+   * The resident memory that a sandbox process may use beyond its limit, for the young generation,
+   * the threads of Node.js, and Buffers that await collection.
+   */
+  sandboxSlackMb: 128,
+  /** Progress reports and log lines that a sandbox sends. Further ones are merged or dropped. */
+  sandboxReportsPerSecond: 2_000,
   /** Links per span. OpenTelemetry keeps 128 by default. */
   clientSpanLinks: 127,
 } as const;

@@ -285,7 +285,8 @@ export class HttpSender {
     const { method, body, signal, endMs } = request;
     const abort = new AbortController();
     const cancel = (): void => abort.abort();
-    const timer = timers.after(endMs - clock.monotonicMs(), cancel);
+    // After the event loop was blocked, the response may be waiting to be read.
+    const timer = timers.after(endMs - clock.monotonicMs(), () => timers.soon(cancel));
     const { probeAfterMs } = request;
     const unwatch =
       probeAfterMs === undefined

@@ -7,6 +7,7 @@ import { QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import type { ClientEffects } from "../system.ts";
 import type { Worker, WorkerOptions } from "../worker/options.ts";
+import type { StopOptions } from "../worker/shutdown.ts";
 import { defaultConcurrency, StreamWorker } from "../worker/stream-worker.ts";
 import type { WorkerConnection } from "../worker/transport.ts";
 import { SharedSlots } from "./shared-slots.ts";
@@ -23,12 +24,25 @@ export class MultiClusterWorker extends Emitter<WorkerEvents> implements Worker 
   private isStopped = false;
   private started: Promise<void> | null = null;
 
-  /** @param connections - one for each cluster, and at least one */
-  constructor(connections: readonly WorkerConnection[], options: WorkerOptions) {
+  /**
+   * @param connections - one for each cluster, and at least one
+   * @param handlers - the handler for each cluster, if they differ
+   */
+  constructor(
+    connections: readonly WorkerConnection[],
+    options: WorkerOptions,
+    handlers?: readonly WorkerOptions["handler"][],
+  ) {
     super();
     this.effects = (connections[0] as WorkerConnection).effects;
     const slots = new SharedSlots(options.concurrency ?? defaultConcurrency, connections.length);
-    this.workers = connections.map((connection) => new StreamWorker(connection, options, slots));
+    this.workers = connections.map((connection, i) => {
+      return new StreamWorker(
+        connection,
+        { ...options, handler: handlers?.[i] ?? options.handler },
+        slots,
+      );
+    });
   }
 
   override on<Name extends EventName>(event: Name, listener: Listener<WorkerEvents[Name]>): this {
@@ -55,7 +69,7 @@ export class MultiClusterWorker extends Emitter<WorkerEvents> implements Worker 
     }
   }
 
-  async stop(options: { readonly graceSeconds?: number } = {}): Promise<void> {
+  async stop(options: StopOptions = {}): Promise<void> {
     const isFirst = !this.isStopped;
     this.isStopped = true;
     // Avoid an unhandled rejection in a program that calls `stop` without awaiting `start`.

@@ -27,8 +27,13 @@ export interface SandboxOptions {
   readonly kind: "thread" | "process";
   /** The URL or absolute path of a module that exports the definition: `import.meta.url`. */
   readonly module: string | URL;
-  /** The memory limit in MiB. Defaults to that of Node.js. */
+  /**
+   * The limit of the JavaScript heap in MiB. A process is also killed when its resident memory has
+   * grown by 128 MiB more than that. Defaults to the limit of Node.js.
+   */
   readonly memoryMb?: number | undefined;
+  /** Its environment variables, besides a few that configure the runtime, such as `PATH`. */
+  readonly env?: Readonly<Record<string, string | undefined>> | undefined;
 }
 
 /**

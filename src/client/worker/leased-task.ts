@@ -16,7 +16,7 @@ import { describeThrown } from "../error-text.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { type ClientLogger, warnOnce } from "../logger.ts";
 import type { WorkSpan } from "./spans.ts";
-import { createTaskContext } from "./task-context.ts";
+import { createTaskContext, type TimeLimit } from "./task-context.ts";
 import type { Claim } from "./transport.ts";
 import {
   type ProgressReporter,
@@ -72,6 +72,8 @@ export class LeasedTask implements ProgressReporter {
   outcome: unknown;
   /** When the handler started, in monotonic ms; 0 if it has not. */
   startedMs = 0;
+  /** The timer of the running handler, if it has a time limit. */
+  timeLimit: TimeLimit | null = null;
   /** The timeout error once the handler has exceeded its time limit, otherwise null. */
   timeoutError: QuorumQError | null = null;
   /** The actual cost reported by the handler, or 0 for none. */

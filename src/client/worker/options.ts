@@ -7,6 +7,7 @@ import { invalidArgument, type QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import { checkQueueName } from "../producer/create-input.ts";
 import type { AnyTasks, QueueOf } from "../task-map.ts";
+import type { StopOptions } from "./shutdown.ts";
 import type { TaskHandler } from "./worker-task.ts";
 
 /** @typeParam Tasks - the payload type of each queue; by default any queue has any payload */
@@ -19,7 +20,7 @@ export interface WorkerOptions<Tasks extends object = AnyTasks> {
   /**
    * The number of tasks to claim ahead of a free handler, 0..1000. Their leases are renewed too.
    * Tasks of queues that are ordered, or have a limit or a tripped circuit breaker, are claimed only
-   * for a free handler. Defaults to 0.
+   * for a free handler, and so are all tasks over HTTP. Defaults to 0.
    */
   readonly prefetch?: number | undefined;
   /** The maximum number of tasks per claim, 1..1000. Defaults to 100. */
@@ -87,7 +88,7 @@ export interface Worker<Tasks extends object = AnyTasks> extends Emits<WorkerEve
    * the grace period if no server responds. The default thus fits the 30 s after which Kubernetes,
    * ECS and Heroku kill a process. A second call can only shorten the grace period.
    */
-  stop(options?: { readonly graceSeconds?: number }): Promise<void>;
+  stop(options?: StopOptions): Promise<void>;
 }
 
 /** @throws QuorumQError invalid_argument */

@@ -9,15 +9,22 @@
  *   28 s  the connection is closed
  */
 import { constants } from "../../base/constants/index.ts";
+import { type Duration, parseDuration } from "../../base/task/duration.ts";
 import { describeThrown } from "../error-text.ts";
+
+export interface StopOptions {
+  /** How long running handlers may take to finish. Defaults to 20 s. */
+  readonly graceSeconds?: Duration | undefined;
+}
 
 /**
  * Returns the grace period in ms. An invalid value, such as NaN from an unset variable, falls back
  * to the default instead of throwing, so that the shutdown stays graceful.
  */
-export function graceMsOf(options: { readonly graceSeconds?: number } | null): number {
-  const graceSeconds = options?.graceSeconds ?? constants.clientGraceSeconds;
-  return (graceSeconds >= 0 ? graceSeconds : constants.clientGraceSeconds) * 1000;
+export function graceMsOf(options: StopOptions | null): number {
+  const given = options?.graceSeconds ?? constants.clientGraceSeconds;
+  const seconds = typeof given === "string" ? (parseDuration(given) ?? Number(given)) : given;
+  return (seconds >= 0 ? seconds : constants.clientGraceSeconds) * 1000;
 }
 
 /** A shutdown signal by name, or as the exit code that shells and the JVM report: 128 + its number. */

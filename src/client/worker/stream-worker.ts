@@ -30,8 +30,9 @@ import {
   type WorkerOptions,
 } from "./options.ts";
 import { type SettlementResult, Settler, type SettlerEvents } from "./settler.ts";
-import { graceMsOf, isTerminatedChild } from "./shutdown.ts";
+import { graceMsOf, isTerminatedChild, type StopOptions } from "./shutdown.ts";
 import { WorkSpans } from "./spans.ts";
+import type { TimeLimit } from "./task-context.ts";
 import type { Claim, DeliveredTasks, WorkerConnection, WorkerTransport } from "./transport.ts";
 import { workerName } from "./worker-name.ts";
 import {
@@ -153,7 +154,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     return this.started;
   }
 
-  stop(options: { readonly graceSeconds?: number } = {}): Promise<void> {
+  stop(options: StopOptions = {}): Promise<void> {
     this.limitGrace(graceMsOf(options));
     if (this.stopping !== null) return this.stopping.promise;
     let idle = (): void => undefined;
@@ -446,7 +447,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     held.span = span;
     const context = held.context(this.leases, this.logger);
     if (this.has("started")) this.emit("started", { task: held.workerTask });
-    const limit = this.limitTime(held);
+    held.timeLimit = this.limitTime(held);
     let outcome: unknown;
     let settlement: TaskSettlement | null = null;
     try {
@@ -461,7 +462,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
         ? settlementOfTimeout(timeoutError, error)
         : settlementOfError(error);
     }
-    limit?.cancel();
+    held.timeLimit?.cancel();
     if (settlement?.kind === "nack" && !settlement.postpone && held.timeoutError === null) {
       const { isShutdownError = isTerminatedChild } = options;
       if (isShutdownError(outcome)) {
@@ -549,11 +550,11 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   }
 
   /** Enforces the handler's time limit. Returns null if it has none. */
-  private limitTime(held: LeasedTask): Pick<TimerHandle, "cancel"> | null {
+  private limitTime(held: LeasedTask): TimeLimit | null {
     const seconds = held.task.fields?.timeLimitSeconds ?? this.options.timeLimitSeconds;
     if (seconds === undefined) return null;
     const { timers } = this.effects;
-    let timer = timers.after(seconds * 1000, () => {
+    const expire = () => {
       const error = timeLimitError(seconds);
       held.timeoutError = error;
       timer = timers.after(constants.clientAbortGraceMs, () => {
@@ -561,8 +562,13 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       });
       held.abort(error);
       this.emit("timedOut", { task: held.workerTask, timeLimitSeconds: seconds });
-    });
-    return { cancel: () => timer.cancel() };
+    };
+    let timer = timers.after(seconds * 1000, expire);
+    const restart = () => {
+      if (held.timeoutError === null) timer = timers.after(seconds * 1000, expire);
+    };
+    const cancel = () => timer.cancel();
+    return { cancel, restart };
   }
 
   private settle(held: LeasedTask, settlement: TaskSettlement): void {

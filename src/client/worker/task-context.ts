@@ -10,10 +10,18 @@ import type { ClientLogger } from "../logger.ts";
 import type { WorkSpan } from "./spans.ts";
 import type { TaskContext } from "./worker-task.ts";
 
+/** The timer of a handler's time limit. */
+export interface TimeLimit {
+  cancel(): void;
+  /** Starts the limit again from now, after `cancel`. */
+  restart(): void;
+}
+
 /** The parts of a task that its context needs. */
 export interface ContextTask extends Pick<TaskContext, "heartbeat" | "setCost"> {
   readonly task: ReceivedTask;
   readonly span: WorkSpan | null;
+  readonly timeLimit: TimeLimit | null;
   signal(): AbortSignal;
 }
 
@@ -51,6 +59,13 @@ const trace = getter(({ held }) => {
     ...(traceState === undefined ? {} : { traceState }),
   };
 });
+
+/** Returns the time limit of the task of a context, or null if it has none. */
+export function timeLimitOf(context: TaskContext): TimeLimit | null {
+  return (
+    (context as Partial<Record<typeof partsKey, () => Parts>>)[partsKey]?.().held.timeLimit ?? null
+  );
+}
 
 /** @param parent - the connection's logger */
 export function createTaskContext(held: ContextTask, parent: ClientLogger): TaskContext {

@@ -185,6 +185,11 @@ function outcomesOf(results: readonly DependencyResult[]): TaskOutcomes {
   return Object.fromEntries(outcomes);
 }
 
+/** Returns a payload as the handler of a definition receives it: as JSON, or else as bytes. */
+export function payloadValueOf(payload: Buffer): unknown {
+  return jsonOrBytes(payload) ?? null;
+}
+
 /** Parses the bytes as JSON, or returns them unchanged if they are not JSON. */
 function jsonOrBytes(bytes: Buffer | null): unknown {
   if (bytes === null || bytes.length === 0) return undefined;
@@ -261,7 +266,7 @@ function nackFor(reason: string, exception: TaskException): TaskSettlement {
  * attempt would repeat the work and fail in the same way.
  */
 export function failureOfResult(error: QuorumQError): TaskSettlement {
-  const reason = `finished, but its result cannot be stored: ${error.message}`;
+  const reason = unstorableResultError(error).message;
   return {
     kind: "fail",
     error: reasonOf(reason),
@@ -270,12 +275,17 @@ export function failureOfResult(error: QuorumQError): TaskSettlement {
   };
 }
 
+export function unstorableResultError(error: unknown): FailTask {
+  return new FailTask(`finished, but its result cannot be stored: ${describeThrown(error, 0)}`);
+}
+
 /** @param fallback - returned if the delay is not positive */
 function wholeSeconds(delaySeconds: number, fallback: number): number {
   return delaySeconds > 0 ? Math.min(Math.ceil(delaySeconds), constants.delaySecondsMax) : fallback;
 }
 
-function encodeResultValue(value: unknown): Uint8Array | null {
+/** @throws QuorumQError invalid_argument if the value cannot be a result */
+export function encodeResultValue(value: unknown): Uint8Array | null {
   return value === undefined ? null : encodeValue(value, warnDataLoss);
 }
 

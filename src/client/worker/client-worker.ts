@@ -1,0 +1,216 @@
+/** `client.createWorker`: checks the options, and connects the definitions to a worker. */
+import { checkList, checkOptions, namesOf } from "../check-options.ts";
+import type { Client, MultiClusterClient } from "../client.ts";
+import type { ClusterConnection } from "../connection.ts";
+import { invalidArgument } from "../errors.ts";
+import type { ConnectOptions } from "../grpc/connect.ts";
+import { MultiClusterWorker } from "../multi-cluster/worker.ts";
+import type { ClientEffects } from "../system.ts";
+import {
+  isTaskDefinition,
+  type SandboxOptions,
+  type TaskDefinition,
+  type WithDurations,
+} from "../tasks/definition.ts";
+import { ClientTracer } from "../tracing.ts";
+import { Connector } from "./connector.ts";
+import { DeferredTransport } from "./deferred-transport.ts";
+import { hasDependencies, runDefinition } from "./definition-handler.ts";
+import {
+  extendContext,
+  type HandlerContext,
+  type OpenContext,
+  readResults,
+} from "./handler-context.ts";
+import { HttpTransport } from "./http-transport.ts";
+import type { Worker, WorkerOptions } from "./options.ts";
+import { sandboxMark } from "./sandbox/messages.ts";
+import { StreamWorker } from "./stream-worker.ts";
+import type { WorkerConnection } from "./transport.ts";
+import { payloadValueOf, type TaskHandler, type WorkerTask } from "./worker-task.ts";
+
+/** The options of a worker besides its tasks. */
+export interface WorkerSettings extends WithDurations<Omit<WorkerOptions, "queues" | "handler">> {}
+
+/** The options of a worker for task definitions. */
+export interface TypedWorkerOptions extends WorkerSettings {
+  /** The definitions whose tasks the worker processes. Each needs a handler and its own name. */
+  readonly tasks: readonly TaskDefinition[];
+  readonly queues?: undefined;
+  readonly handler?: undefined;
+}
+
+/** The options of a worker with one handler for all its queues, which validates nothing. */
+export interface UntypedWorkerOptions extends WorkerSettings {
+  /** The queues to claim from. Defaults to all that the token allows. */
+  readonly queues?: readonly string[] | undefined;
+  /** Processes one task and returns its result. `task.json()` parses the payload. */
+  readonly handler: (task: WorkerTask, context: Omit<HandlerContext, "results">) => unknown;
+  readonly tasks?: undefined;
+}
+
+export type ClientWorkerOptions = TypedWorkerOptions | UntypedWorkerOptions;
+
+/** The sandboxes of one definition. See sandbox/pool.ts. */
+export interface Sandboxes {
+  prepare(): Promise<void>;
+  run(context: OpenContext): Promise<unknown>;
+  close(): void;
+}
+
+/** The parts of a worker that need Node.js. */
+export interface WorkerPlatform {
+  connectGrpc(connect: ConnectOptions): WorkerConnection;
+  /** @throws QuorumQError invalid_argument if the runtime has no sandboxes */
+  createSandboxes(name: string, options: SandboxOptions, effects: ClientEffects): Sandboxes;
+}
+
+const optionNames = namesOf<UntypedWorkerOptions>()([
+  "tasks",
+  "queues",
+  "handler",
+  "concurrency",
+  "prefetch",
+  "batch",
+  "leaseSeconds",
+  "timeLimitSeconds",
+  "workerId",
+  "isShutdownError",
+  "failureDelayMs",
+  "onError",
+]);
+
+/** @throws QuorumQError invalid_argument */
+export function createClientWorker(
+  platform: WorkerPlatform,
+  clusters: readonly ClusterConnection[],
+  client: Client | MultiClusterClient,
+  given: ClientWorkerOptions,
+): Worker {
+  if (Symbol.for(sandboxMark) in globalThis) {
+    const advice = "export the definition from a module that does not create a worker";
+    throw invalidArgument(`createWorker: called in a sandbox; ${advice}`);
+  }
+  const { tasks, queues, handler, ...settings } = checkOptions(given, optionNames);
+  checkTaskSource({ tasks, queues, handler });
+  const { effects } = clusters[0] as ClusterConnection;
+  const dispatcher = new Dispatcher(tasks ?? [], (name, sandbox) => {
+    return platform.createSandboxes(name, sandbox, effects);
+  });
+  const handlers = clusters.map(({ name = "" }): TaskHandler => {
+    const own = "clusters" in client ? (client.clusters.get(name) as Client) : client;
+    if (handler) return (task, context) => handler(task, extendContext(context, task, own));
+    return (task, context) => dispatcher.run(extendContext(context, task, own));
+  });
+  const connections = clusters.map((one) => connectionOf(platform, one, dispatcher));
+  const options = {
+    ...settings,
+    queues: tasks?.map(({ name }) => name) ?? queues,
+    handler: handlers[0] as TaskHandler,
+  };
+  const worker: Worker =
+    "clusters" in client
+      ? new MultiClusterWorker(connections, options, handlers)
+      : new StreamWorker(connections[0] as WorkerConnection, options);
+  return worker.once("stopped", () => dispatcher.close());
+}
+
+function checkTaskSource(options: Record<"tasks" | "queues" | "handler", unknown>): void {
+  const { tasks, queues, handler } = options;
+  if (tasks === undefined) {
+    if (handler === undefined) throw invalidArgument("tasks: missing; pass the task definitions");
+    if (typeof handler !== "function") throw invalidArgument("handler: must be a function");
+    if (queues !== undefined) checkList("queues", queues);
+    return;
+  }
+  if (handler !== undefined || queues !== undefined) {
+    throw invalidArgument("tasks: cannot be combined with queues or handler");
+  }
+  checkList("tasks", tasks);
+  const definitions = tasks as readonly unknown[];
+  if (definitions.length === 0) throw invalidArgument("tasks: must not be empty");
+  const names = new Set<string>();
+  for (const [i, definition] of definitions.entries()) {
+    if (!isTaskDefinition(definition)) {
+      throw invalidArgument(`tasks[${i}]: must be a definition from defineTask`);
+    }
+    const { name } = definition;
+    if (!definition.handler) throw invalidArgument(`tasks[${i}]: ${name} has no handler`);
+    if (names.has(name)) throw invalidArgument(`tasks[${i}]: ${name} is defined twice`);
+    names.add(name);
+  }
+}
+
+function connectionOf(
+  platform: WorkerPlatform,
+  cluster: ClusterConnection,
+  dispatcher: Dispatcher,
+): WorkerConnection {
+  const { effects, logger, tracing } = cluster;
+  return {
+    effects,
+    logger,
+    tracer: tracing === undefined ? null : new ClientTracer(tracing),
+    open: (settings, events) =>
+      new DeferredTransport(new Connector(cluster, events), async () => {
+        await dispatcher.prepare();
+        const grpc = await cluster.findGrpc();
+        if (grpc === null) return new HttpTransport(cluster, settings, events);
+        return platform.connectGrpc({ ...grpc, effects }).open(settings, events);
+      }),
+  };
+}
+
+interface Route {
+  readonly definition: TaskDefinition;
+  readonly hasResults: boolean;
+  readonly sandboxes: Sandboxes | undefined;
+}
+
+/** Runs each task with the definition of its queue. */
+class Dispatcher {
+  private readonly routes = new Map<string, Route>();
+  private preparing: Promise<unknown> | null = null;
+
+  constructor(
+    definitions: readonly TaskDefinition[],
+    createSandboxes: (name: string, options: SandboxOptions) => Sandboxes,
+  ) {
+    for (const definition of definitions) {
+      const { name, sandbox } = definition;
+      const sandboxes = sandbox && createSandboxes(name, sandbox);
+      this.routes.set(name, { definition, hasResults: hasDependencies(definition), sandboxes });
+    }
+  }
+
+  /** Loads the modules of the sandboxes. @throws QuorumQError invalid_argument */
+  prepare(): Promise<unknown> {
+    const routes = [...this.routes.values()];
+    this.preparing ??= Promise.all(routes.map(({ sandboxes }) => sandboxes?.prepare())).catch(
+      (error: unknown) => {
+        this.preparing = null;
+        throw error;
+      },
+    );
+    return this.preparing;
+  }
+
+  run(context: OpenContext): unknown {
+    const route = this.routes.get(context.task.queue);
+    if (route === undefined) throw new Error(`no definition has the name ${context.task.queue}`);
+    if (!route.hasResults) return runRoute(route, context);
+    return readResults(route.definition, context).then((results) => {
+      context.results = results;
+      return runRoute(route, context);
+    });
+  }
+
+  close(): void {
+    for (const { sandboxes } of this.routes.values()) sandboxes?.close();
+  }
+}
+
+function runRoute({ definition, sandboxes }: Route, context: OpenContext): unknown {
+  if (sandboxes !== undefined) return sandboxes.run(context);
+  return runDefinition(definition, payloadValueOf(context.task.payload), context);
+}

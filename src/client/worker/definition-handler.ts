@@ -1,0 +1,75 @@
+/** Runs the handler of a task definition, and validates what goes in and what comes out. */
+import type { StandardSchemaV1 } from "@standard-schema/spec";
+import { FailTask, QuorumQError } from "../errors.ts";
+import type { TaskDefinition } from "../tasks/definition.ts";
+import { isThenable, parseWith } from "../tasks/validate.ts";
+
+/**
+ * Validates the payload and the results of the dependencies, calls the handler, and validates its
+ * result. It returns a Promise only if the handler or a schema does.
+ * @param payload - the input of the payload's schema
+ * @param context - its `results` are the inputs of their schemas, and are replaced by the outputs
+ * @returns what the handler returned, which is the input of the result's schema
+ * @throws FailTask if a value is invalid, since another attempt would fail in the same way
+ */
+export function runDefinition(
+  definition: TaskDefinition,
+  payload: unknown,
+  context: { results: Readonly<Record<string, unknown>> },
+): unknown {
+  const parsed = hasDependencies(definition)
+    ? parseResults(definition, context).then(() =>
+        parseOrFail(definition.payload, "payload", payload),
+      )
+    : parseOrFail(definition.payload, "payload", payload);
+  if (!isThenable(parsed)) return callHandler(definition, parsed, context);
+  return parsed.then((value) => callHandler(definition, value, context));
+}
+
+function callHandler({ handler, result }: TaskDefinition, payload: unknown, context: object) {
+  const returned = handler?.(payload as never, context as never);
+  if (result === undefined) return returned;
+  const check = (value: unknown) => {
+    const parsed = parseOrFail(result, "result", value);
+    return isThenable(parsed) ? parsed.then(() => value) : value;
+  };
+  return isThenable(returned) ? returned.then(check) : check(returned);
+}
+
+export function hasDependencies({ after }: TaskDefinition): boolean {
+  // Unlike Object.keys, this allocates nothing.
+  for (const _ in after) return true;
+  return false;
+}
+
+async function parseResults(
+  { after }: TaskDefinition,
+  context: Parameters<typeof runDefinition>[2],
+): Promise<void> {
+  const results: [string, unknown][] = [];
+  for (const [name, { result }] of Object.entries(after)) {
+    results.push([name, await parseOrFail(result, `results.${name}`, context.results[name])]);
+  }
+  context.results = Object.fromEntries(results);
+}
+
+/** Like `parseWith`, but an invalid value fails the task permanently. */
+export function parseOrFail(
+  schema: StandardSchemaV1 | undefined,
+  subject: string,
+  value: unknown,
+): unknown {
+  if (schema === undefined) return value;
+  try {
+    const parsed = parseWith(schema, subject, value);
+    return isThenable(parsed) ? parsed.then(undefined, failIfInvalid) : parsed;
+  } catch (error) {
+    return failIfInvalid(error);
+  }
+}
+
+/** An error of the schema itself, as from a query in a refinement, only fails the attempt. */
+function failIfInvalid(error: unknown): never {
+  const isInvalid = error instanceof QuorumQError && error.code === "invalid_argument";
+  throw isInvalid ? new FailTask(`invalid ${error.message}`) : error;
+}

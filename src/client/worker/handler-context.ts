@@ -1,0 +1,137 @@
+/** The context that the handlers of `client.createWorker` receive. */
+import type { TaskState } from "../../base/task/state.ts";
+import type { Client } from "../client.ts";
+import { FailTask, invalidArgument, TaskWaits } from "../errors.ts";
+import type { CallOptions } from "../http/types/common.ts";
+import type { WorkflowTasks } from "../namespaces/workflows.ts";
+import type { BoundTask, NoDependencies, TaskDefinition } from "../tasks/definition.ts";
+import { isBoundTask } from "../tasks/prepare.ts";
+import { parseOrFail } from "./definition-handler.ts";
+import type { TaskContext, TaskOf, TaskOutcome } from "./worker-task.ts";
+
+type CurrentTask = TaskOf<string, unknown>;
+
+/**
+ * The second argument of a handler.
+ * @typeParam Results - the results of the tasks in the definition's `after`
+ */
+export interface HandlerContext<Results = NoDependencies>
+  extends TaskContext,
+    Pick<CurrentTask, "progress" | "log"> {
+  /** The task that is being processed. */
+  readonly task: CurrentTask;
+  /** The results of the tasks in the definition's `after`, parsed by their schemas. */
+  readonly results: Results;
+  /** The client of the task's cluster, for enqueueing further tasks. A sandbox has none. */
+  readonly client: Client;
+  /**
+   * Adds child tasks to this task's workflow, and returns their outcomes. If they have not
+   * finished, it throws `TaskWaits`, which the handler must not catch: the task gives up its lease
+   * and its slot, and the handler runs again from the start when they have. That attempt does not
+   * count. The task must belong to a workflow, and cannot run in a sandbox.
+   *
+   * @example
+   * const { cover } = await waitForTasks({ cover: render.with({ page: 1 }) });
+   * if (cover.state === "completed") return cover.result.url;
+   * @throws QuorumQError invalid_argument
+   */
+  waitForTasks<Tasks extends WorkflowTasks>(
+    tasks: Tasks,
+    options?: CallOptions,
+  ): Promise<ChildOutcomes<Tasks>>;
+}
+
+/** The outcomes of child tasks, by name. */
+export type ChildOutcomes<Tasks> = {
+  readonly [Name in keyof Tasks]: ChildOutcome<
+    Tasks[Name] extends BoundTask<unknown, infer Result> ? Result : unknown
+  >;
+};
+
+/** How a child task has finished. */
+export type ChildOutcome<Result = unknown> = { readonly taskId: string | undefined } & (
+  | { readonly state: "completed"; readonly result: Result; readonly error: undefined }
+  | {
+      readonly state: Exclude<TaskState, "completed">;
+      readonly result: undefined;
+      readonly error: string | undefined;
+    }
+);
+
+/** A context before its `results` are final. */
+export type OpenContext = {
+  -readonly [Name in keyof HandlerContext]: HandlerContext<Readonly<Record<string, unknown>>>[Name];
+};
+
+const noResults = Object.freeze({});
+
+/** Extends the worker's context in place, because a copy would evaluate its getters. */
+export function extendContext(base: TaskContext, task: CurrentTask, client: Client): OpenContext {
+  const context = base as OpenContext;
+  context.task = task;
+  context.progress = task.progress;
+  context.log = task.log;
+  context.results = noResults;
+  context.client = client;
+  context.waitForTasks = (tasks, options) => waitForTasks(context, tasks, options) as never;
+  return context;
+}
+
+/**
+ * Returns the stored results of a definition's dependencies.
+ * @throws FailTask if one is missing
+ */
+export async function readResults(
+  { after }: TaskDefinition,
+  { task, client }: OpenContext,
+): Promise<Record<string, unknown>> {
+  const entries = Object.keys(after).map(async (name) => {
+    const outcome = outcomeOf(task, name);
+    if (outcome === undefined) {
+      throw new FailTask(`results.${name}: missing; the task must follow ${name} in a workflow`);
+    }
+    if (outcome.state !== "completed") {
+      throw new FailTask(`results.${name}: that task is ${outcome.state}`);
+    }
+    return [name, await resultOf(client, name, outcome)] as const;
+  });
+  return Object.fromEntries(await Promise.all(entries));
+}
+
+function outcomeOf({ results }: CurrentTask, name: string): TaskOutcome | undefined {
+  return Object.hasOwn(results, name) ? results[name] : undefined;
+}
+
+/** Fetches a result that was too large to be delivered with the task. */
+async function resultOf(client: Client, name: string, outcome: TaskOutcome): Promise<unknown> {
+  const { taskId, isLeftOut, error, result } = outcome;
+  if (!isLeftOut) return result;
+  if (taskId === undefined || error === "PURGED") {
+    throw new FailTask(`results.${name}: that task was purged`);
+  }
+  return client.tasks.handle(name, taskId).result();
+}
+
+async function waitForTasks(
+  { task, client }: OpenContext,
+  tasks: WorkflowTasks,
+  options: CallOptions | undefined,
+): Promise<object> {
+  const { id: taskId, leaseToken, workflowId } = task;
+  if (workflowId === undefined) {
+    throw invalidArgument("waitForTasks: the task does not belong to a workflow");
+  }
+  if (Object.keys(tasks).some((name) => outcomeOf(task, name) === undefined)) {
+    await client.workflows.addTasks(workflowId, tasks, { ...options, taskId, leaseToken });
+    throw new TaskWaits();
+  }
+  const entries = Object.entries(tasks).map(async ([name, child]) => {
+    const outcome = outcomeOf(task, name) as TaskOutcome;
+    const known = { taskId: outcome.taskId, state: outcome.state, error: outcome.error };
+    if (outcome.state !== "completed") return [name, { ...known, result: undefined }] as const;
+    const schema = isBoundTask(child) ? child.definition.result : undefined;
+    const stored = await resultOf(client, name, outcome);
+    return [name, { ...known, result: await parseOrFail(schema, `results.${name}`, stored) }];
+  });
+  return Object.fromEntries(await Promise.all(entries));
+}

@@ -1,0 +1,175 @@
+/**
+ * The inside of a sandbox, which runs the tasks of one definition, one at a time. The definition
+ * carries this function, so a sandbox needs no file of the SDK besides those that its module imports,
+ * and also works in a bundled program.
+ */
+
+import { constants } from "../../../base/constants/index.ts";
+import type { Duration } from "../../../base/task/duration.ts";
+import { LineCollector } from "../../../base/task/progress.ts";
+import { describeThrown } from "../../error-text.ts";
+import { invalidArgument, QuorumQError } from "../../errors.ts";
+import type { ClientLogger } from "../../logger.ts";
+import { createClientEffects } from "../../system.ts";
+import type { TaskDefinition } from "../../tasks/definition.ts";
+import { runDefinition } from "../definition-handler.ts";
+import { payloadValueOf, unstorableResultError } from "../worker-task.ts";
+import {
+  copyThrown,
+  copyValue,
+  type FromSandbox,
+  type HandlerReport,
+  type LogLevel,
+  type ToSandbox,
+} from "./messages.ts";
+
+/** What the bootstrap script (launch.ts) provides. */
+export interface SandboxPort {
+  /** @throws if the message cannot be cloned */
+  send(message: FromSandbox): void;
+  onMessage(listener: (message: ToSandbox) => void): void;
+  onUncaught(listener: (thrown: unknown) => void): void;
+}
+
+export function serveSandbox(definition: TaskDefinition, port: SandboxPort): void {
+  let current: SandboxedRun | null = null;
+  port.onUncaught((thrown) => port.send({ kind: "crashed", thrown: copyThrown(thrown) }));
+  port.onMessage((message) => {
+    if (message.kind === "run") {
+      current = new SandboxedRun(port, message.run);
+      void current.execute(definition, message);
+    } else if (message.run === current?.number) current.receive(message);
+  });
+  port.send({ kind: "ready" });
+}
+
+class SandboxedRun {
+  readonly number: number;
+  private readonly port: SandboxPort;
+  private readonly clock = createClientEffects().clock;
+  private readonly abort = new AbortController();
+  private readonly heartbeats = new Map<number, (error: QuorumQError | null) => void>();
+  private calls = 0;
+  private isFinished = false;
+  /** The reports in the current second, and those that were held back beyond the bound. */
+  private window = { endMs: 0, reports: 0 };
+  private heldProgress: HandlerReport | null = null;
+  private readonly heldLines = new LineCollector();
+
+  constructor(port: SandboxPort, number: number) {
+    this.port = port;
+    this.number = number;
+  }
+
+  /** Never rejects. */
+  async execute(definition: TaskDefinition, message: ToSandbox & { kind: "run" }): Promise<void> {
+    const context = this.contextOf(message);
+    let end: HandlerReport;
+    try {
+      const value = await runDefinition(definition, payloadValueOf(context.task.payload), context);
+      end = { kind: "returned", value: copyResult(value) };
+    } catch (thrown) {
+      end = { kind: "threw", thrown: copyThrown(thrown) };
+    }
+    this.sendHeld();
+    this.send(end);
+    this.isFinished = true;
+  }
+
+  receive(message: Exclude<ToSandbox, { kind: "run" }>): void {
+    if (message.kind === "abort") {
+      this.abort.abort(new QuorumQError(message.reason.code, message.reason.message));
+      return;
+    }
+    const { call, error } = message;
+    this.heartbeats.get(call)?.(error && new QuorumQError(error.code, error.message));
+    this.heartbeats.delete(call);
+  }
+
+  private contextOf({ task, payload: bytes, results, trace }: ToSandbox & { kind: "run" }) {
+    const payload = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+    const progress = (share: number, text = "") => {
+      const shown = String(text).slice(0, constants.progressTextChars);
+      this.heldProgress = { kind: "progress", share: Number(share), text: shown };
+      if (this.mayReport()) this.sendHeld();
+    };
+    const log = (line: string) => {
+      const text = typeof line === "string" ? line : describeThrown(line);
+      this.heldLines.add(text.slice(0, constants.taskLogLineChars));
+      if (this.mayReport()) this.sendHeld();
+    };
+    const json = () => (payload.length === 0 ? null : JSON.parse(payload.toString()));
+    return {
+      task: { ...task, payload, json, progress, log },
+      results,
+      trace,
+      progress,
+      log,
+      signal: this.abort.signal,
+      logger: this.loggerWith({}),
+      setCost: (cost: number) => this.send({ kind: "cost", cost: Number(cost) }),
+      heartbeat: (extension?: Duration) => this.heartbeat(extension),
+      client: new Proxy({}, { get: (_, name) => unavailable(`client.${String(name)}`) }),
+      waitForTasks: async () => unavailable("waitForTasks"),
+    };
+  }
+
+  private heartbeat(extension: Duration | undefined): Promise<void> {
+    const renewed = new Promise<void>((resolve, reject) => {
+      if (this.isFinished) throw new QuorumQError("closed", "the handler has finished");
+      const call = this.calls++;
+      this.heartbeats.set(call, (error) => (error === null ? resolve() : reject(error)));
+      this.send({ kind: "heartbeat", call, extension });
+    });
+    // A handler need not await it.
+    renewed.catch(() => undefined);
+    return renewed;
+  }
+
+  private loggerWith(bound: object): ClientLogger {
+    const at = (level: LogLevel) => (given: object | string, text?: string) => {
+      if (!this.mayReport()) return;
+      // Like pino, this also accepts a message without fields.
+      const isText = typeof given === "string";
+      const own = given instanceof Error ? { err: given } : given;
+      const fields = isText ? bound : { ...bound, ...(own as object) };
+      const line = { kind: "logger", level, text: String((isText ? given : text) ?? "") } as const;
+      try {
+        this.send({ ...line, fields });
+      } catch {
+        this.send({ ...line, fields: { fields: describeThrown(fields, 0) } });
+      }
+    };
+    const child = (fields: object) => this.loggerWith({ ...bound, ...fields });
+    return { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error"), child };
+  }
+
+  /** Reports are sent at once, since the handler may never yield, but must not flood the worker. */
+  private mayReport(): boolean {
+    const nowMs = this.clock.monotonicMs();
+    if (nowMs >= this.window.endMs) this.window = { endMs: nowMs + 1000, reports: 0 };
+    return ++this.window.reports <= constants.sandboxReportsPerSecond;
+  }
+
+  private sendHeld(): void {
+    if (this.heldProgress !== null) this.send(this.heldProgress);
+    this.heldProgress = null;
+    if (!this.heldLines.isEmpty) this.send({ kind: "log", lines: this.heldLines.take().log ?? [] });
+  }
+
+  private send(report: HandlerReport): void {
+    if (!this.isFinished) this.port.send({ ...report, run: this.number });
+  }
+}
+
+function copyResult(value: unknown) {
+  try {
+    return copyValue(value);
+  } catch (error) {
+    throw unstorableResultError(error);
+  }
+}
+
+function unavailable(name: string): never {
+  throw invalidArgument(`${name}: not available in a sandbox, which has no token`);
+}

@@ -1,0 +1,70 @@
+/** Sandboxed definitions for sandbox.test.ts. As a program, it is a worker for `in-process`. */
+import { spawn } from "node:child_process";
+import { fileURLToPath } from "node:url";
+import { threadId } from "node:worker_threads";
+import { createClient, defineTask, FailTask, RetryTask } from "../../../dist/client/index.js";
+
+function spin() {
+  for (;;);
+}
+
+function parseInvoice() {
+  throw new TypeError("no total", { cause: new RangeError("no lines") });
+}
+
+const actions = {
+  where: () => ({ place: `${process.pid} ${threadId}`, env: process.env }),
+  async report({ task, progress, log, logger, heartbeat }) {
+    progress(0.5, "half");
+    log("a line");
+    logger.child({ part: 1 }).info({ unclonable: undefined }, "from inside");
+    await heartbeat("1m");
+    return task.attempt;
+  },
+  spin({ logger }) {
+    logger.info({}, "spinning");
+    spin();
+  },
+  spinWithChild() {
+    const child = spawn("sleep", ["600"]);
+    console.log(`${process.pid} ${child.pid}`);
+    spin();
+  },
+  exit: () => process.exit(3),
+  uncaught: () => new Promise(() => setImmediate(parseInvoice)),
+  heap() {
+    for (const all = []; ; ) all.push(new Array(10_000).fill(all.length));
+  },
+  buffers() {
+    const all = [];
+    while (all.length < 40) all.push(Buffer.alloc(10_000_000, 1));
+    for (;;) all.reverse();
+  },
+  throw: parseInvoice,
+  fail() {
+    throw new FailTask("no account", { result: { account: 7 } });
+  },
+  retry({ task }) {
+    if (task.attempt === 1) throw new RetryTask("again", { delaySeconds: 0 });
+    return task.attempt;
+  },
+};
+
+function define(kind) {
+  return defineTask({
+    name: `in-${kind}`,
+    sandbox: { kind, module: import.meta.url, memoryMb: 64, env: { GIVEN: "yes" } },
+    handler: (action, context) => actions[action](context),
+  });
+}
+
+export const thread = define("thread");
+const inProcess = define("process");
+
+export { inProcess as process };
+
+if (process.argv[1] === fileURLToPath(import.meta.url)) {
+  await createClient(process.argv[2])
+    .createWorker({ tasks: [inProcess] })
+    .start();
+}
