@@ -9,7 +9,7 @@
 /** The schemas of the HTTP API, from which clients derive their types. */
 const schemas = ["api/schemas/", "features/[^/]+/schema\\.ts"];
 const edge = ["api/", "auth/", "router/"];
-const belowFeatures = "(?!node/|features/|client/|cli/|dashboard/|main)";
+const belowFeatures = "(?!node/|features/|client/|testing/|cli/|dashboard/|main)";
 
 /**
  * What each folder may import besides itself and base/: other `src` paths, Node's `core` modules
@@ -55,8 +55,10 @@ const layers = {
   // Offline tools open a store the way a node does, with the modules of all features.
   ops: { src: [belowFeatures, "node/(features|node-tls|open-replica)\\.ts"] },
   features: { src: [belowFeatures], core: ["crypto", "net"], npm: ["fastify", "typebox"] },
-  node: { src: ["(?!client/|cli/|dashboard/|main)"] },
+  node: { src: ["(?!client/|testing/|cli/|dashboard/|main)"] },
   client: { src: ["api/", ...schemas], npm: ["@grpc/grpc-js", "@opentelemetry/api", "typebox"] },
+  // Runs a node and its clients in one process.
+  testing: { src: ["(?!cli/|dashboard/|main)"], npm: ["fastify"] },
   cli: {
     src: ["api/", "client/", "object-store/", "platform/(directories|system)\\.ts", ...schemas],
     npm: ["commander", "@bomb.sh/tab"],

@@ -4,6 +4,7 @@
  *   main.cjs, node/, cli/, chunks/   the server and CLI, with all libraries but the native ones
  *   client/index.cjs, index.js       the SDK; each file is self-contained
  *   client/examples/                 the SDK's example programs
+ *   testing/                         the test kit (test-kit.mjs)
  *   types/                           the SDK's types
  *   dashboard/                       the dashboard's static files, precompressed
  *   THIRD-PARTY.txt                  licenses of the bundled libraries
@@ -21,6 +22,7 @@ import { fileURLToPath } from "node:url";
 import { decode, encode } from "@jridgewell/sourcemap-codec";
 import { build } from "esbuild";
 import { buildDashboard } from "./dashboard.mjs";
+import { buildTestKit } from "./test-kit.mjs";
 import { writeThirdParty } from "./third-party.mjs";
 import { builtValidators } from "./validators.mjs";
 
@@ -142,7 +144,7 @@ function buildTypes() {
   const args = [join(compiler, "bin/tsc"), "-p", "src", ...options];
   execFileSync(process.execPath, args, { cwd: root, stdio: "inherit" });
   const types = join(dist, "types");
-  const files = new Set([join(all, "client/index.d.ts")]);
+  const files = new Set([join(all, "client/index.d.ts"), join(all, "testing/index.d.ts")]);
   for (const file of files) {
     const text = readFileSync(file, "utf8").replace(
       /(["'])(\.\.?\/[^"']+)\.ts\1/g,
@@ -190,6 +192,7 @@ const results = await Promise.all([
   buildProgram(),
   buildClient("cjs", "dist/client/index.cjs", [withoutProtoLoader]),
   buildClient("esm", "dist/client/index.js", [withoutProtoLoader, importedBuiltins]),
+  ...buildTestKit({ ...shared, inject: [realTimers] }, importedBuiltins),
   buildExamples(),
   buildDashboard(),
 ]);

@@ -6,7 +6,7 @@ import { invalidArgument } from "./errors.ts";
 import { environmentValue } from "./host.ts";
 import { parseUrls } from "./http/send.ts";
 import type { ClientLogger } from "./logger.ts";
-import type { ClientEffects } from "./system.ts";
+import { type ClientEffects, testServerEffects } from "./system.ts";
 import type { TlsSource } from "./tls.ts";
 import type { TokenSource } from "./token.ts";
 import type { TracingOptions } from "./tracing.ts";
@@ -149,5 +149,16 @@ function settingsOf(name: string | undefined, url: ServerUrl, options: ClientOpt
     throw invalidArgument("logger: must have the methods debug, info, warn, error and child");
   }
   const given = typeof url === "object" && "href" in url ? url.href : url;
-  return { ...options, name, urls: parseUrls(given as string, "url") };
+  const urls = parseUrls(given as string, "url");
+  const effects = options.effects ?? testServerEffects().get(urls[0] ?? "");
+  if (effects?.testServer === undefined) return { ...options, name, urls };
+  return {
+    ...options,
+    name,
+    urls,
+    effects,
+    transport: "http",
+    grpc: undefined,
+    discover: false,
+  } as const;
 }

@@ -15,6 +15,52 @@ export interface ClientEffects {
   readonly clock: Clock;
   readonly timers: Timers;
   readonly random: Random;
+  /** Set for the clients of a test server, which then use neither sockets nor gRPC. */
+  readonly testServer?: TestServerLink | undefined;
+}
+
+/** A handler that a worker has started. */
+export interface RunningHandler {
+  readonly queue: string;
+  readonly taskId: string;
+  /** When its time limit ends, in ms since the epoch; Infinity if it has none. */
+  readonly deadlineMs: number;
+}
+
+/** What a client needs of a test server in the same process (`quorumq/testing`). */
+export interface TestServerLink {
+  /** Serves an HTTP request. Rejects when the signal is aborted. */
+  send(request: {
+    readonly method: string;
+    /** The absolute path, including the query. */
+    readonly path: string;
+    readonly headers: Readonly<Record<string, string>>;
+    readonly body: string | undefined;
+    readonly signal: AbortSignal;
+  }): Promise<{
+    readonly status: number;
+    readonly headers: Record<string, string>;
+    readonly text: string;
+  }>;
+  /** @returns the function to call when the handler has ended */
+  trackHandler(handler: RunningHandler): () => void;
+  /**
+   * Reports that a caller waits for a task's result.
+   * @param abort - called if the wait cannot end, because time stands still
+   * @returns the function to call when the wait has ended
+   */
+  trackResultWait(taskId: string, abort: (reason: unknown) => void): () => void;
+}
+
+/**
+ * Returns the effects of the clients of each running test server, by URL. The map is global, so that
+ * every copy of the SDK finds the servers.
+ */
+export function testServerEffects(): Map<string, ClientEffects> {
+  const holder = globalThis as { [key: symbol]: Map<string, ClientEffects> | undefined };
+  const key = Symbol.for("quorumq.testServers");
+  holder[key] ??= new Map();
+  return holder[key];
 }
 
 /** The longest delay of setTimeout, 24.8 days. Time limits and grace periods are far shorter. */

@@ -15,7 +15,12 @@ import {
 import { type RequestOptions, Agent as SecureAgent, request as secureRequest } from "node:https";
 import { isIP, type LookupFunction } from "node:net";
 import type { Duplex } from "node:stream";
-import { type ConnectionOptions, connect as connectTls, createSecureContext } from "node:tls";
+import {
+  type ConnectionOptions,
+  connect as connectTls,
+  createSecureContext,
+  type SecureContext,
+} from "node:tls";
 import { urlToHttpOptions } from "node:url";
 import { constants } from "../base/constants/index.ts";
 import type { Timers } from "../base/effects.ts";
@@ -91,7 +96,7 @@ export class OutboundConnections {
   private forwards: PlainAgent | null = null;
   private tunnels: TunnelAgent | null = null;
   /** Created at startup, because loading the root certificates blocks the event loop for 30 ms. */
-  private readonly secureContext = createSecureContext();
+  private readonly secureContext = defaultSecureContext();
 
   /** @param idleMax - the maximum number of idle connections */
   constructor(
@@ -322,4 +327,11 @@ function checkAddresses(
   if (blocked === undefined) return;
   const name = blocked === host ? host : `${host} (${blocked ?? "an internal name"})`;
   throw new Error(`${name}: webhooks may not call this address (webhooks.allow)`);
+}
+
+let sharedContext: SecureContext | undefined;
+
+function defaultSecureContext(): SecureContext {
+  sharedContext ??= createSecureContext();
+  return sharedContext;
 }

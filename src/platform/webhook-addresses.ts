@@ -119,7 +119,8 @@ function listOf(networks: readonly string[]): BlockList {
   const list = new BlockList();
   for (const network of networks) {
     const [address = "", bits] = network.split("/");
-    const family = isIP(address) === 6 ? "ipv6" : "ipv4";
+    // The first `isIP` of an IPv6 address would add 5 ms to the start.
+    const family = address.includes(":") ? "ipv6" : "ipv4";
     list.addSubnet(
       address,
       bits === undefined ? (family === "ipv6" ? 128 : 32) : Number(bits),

@@ -52,6 +52,8 @@ export class LeaderJobScheduler {
   private ticket: JobTicket | undefined;
   private timer: TimerHandle | null = null;
   private timerAt = Number.POSITIVE_INFINITY;
+  /** The leader time at which the next job is due, as of the last poll. */
+  nextJobMs = Number.POSITIVE_INFINITY;
 
   constructor(deps: LeaderJobSchedulerDeps) {
     this.deps = deps;
@@ -68,6 +70,7 @@ export class LeaderJobScheduler {
     // Expiry continues on a full disk, because nothing else can free space there.
     const isDiskFull = this.ticket?.isDiskFull() === true;
     let wait = isDiskFull ? constants.admissionRetryMs : Number.POSITIVE_INFINITY;
+    this.nextJobMs = now.queueMs + wait;
     for (const job of isDiskFull ? [expireJob] : this.jobs) {
       if (this.busy.has(job)) continue;
       const isCreating = job.admission === "create";
@@ -80,6 +83,7 @@ export class LeaderJobScheduler {
       if (dueInMs <= 0) this.submit(job, job.command(state, time) as Command);
       else if (dueInMs < Number.POSITIVE_INFINITY) {
         wait = Math.min(wait, dueInMs, job === expireJob ? dueInMs : wallClockPollMs);
+        this.nextJobMs = Math.min(this.nextJobMs, now.queueMs + dueInMs);
       }
     }
     if (wait < Number.POSITIVE_INFINITY) this.sleep(now.queueMs + wait, wait);
@@ -108,6 +112,7 @@ export class LeaderJobScheduler {
     // No slice need follow a command that was rejected.
     const failed = () => {
       done();
+      this.nextJobMs = this.deps.clock.now() + retryMs;
       if (this.deps.isServing()) this.sleep(this.deps.clock.now() + retryMs, retryMs);
     };
     this.deps.submit(command, { done, failed });

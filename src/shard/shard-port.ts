@@ -49,6 +49,8 @@ export interface Shard extends Pick<ShardData, "inSteps"> {
   readonly leads: boolean;
   /** Whether no submitted command is still in flight. */
   readonly isIdle: boolean;
+  /** On a leader, the leader time at which its next job is due; Infinity if none is. */
+  readonly nextJobMs: number;
   /** Returns the leader time, in ms since the epoch. */
   now(): number;
   /** Returns the shard's wall time, which follows the clocks of a majority of its voters. */

@@ -362,6 +362,10 @@ export class LiveShard implements Shard, ShardData {
     return this.closed || (this.proposer.isEmpty && this.proposals.size === 0);
   }
 
+  get nextJobMs(): number {
+    return this.jobs.nextJobMs;
+  }
+
   /** Returns the current leader time. */
   now(): number {
     return this.leaderClock.now();

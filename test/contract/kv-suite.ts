@@ -53,7 +53,7 @@ export function runKvSuite(name: string, createHarness: () => Promise<KvHarness>
   });
 }
 
-function readsAndWrites(fresh: () => Promise<Kv>): void {
+export function readsAndWrites(fresh: () => Promise<Kv>): void {
   it("returns undefined for missing keys", async () => {
     const kv = await fresh();
     assert.equal(kv.getSync(k("a")), undefined);
@@ -161,7 +161,7 @@ function readsAndWrites(fresh: () => Promise<Kv>): void {
   });
 }
 
-function ranges(fresh: () => Promise<Kv>): void {
+export function ranges(fresh: () => Promise<Kv>): void {
   it("returns a range in byte order, with its start and without its end", async () => {
     const kv = await fresh();
     await put(kv, { "\x00": "0", "\x7f": "1", "\x80": "2", "\xff": "3", "\xff\x00": "4" });

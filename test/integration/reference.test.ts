@@ -17,10 +17,10 @@ const run = promisify(execFile);
 const root = fileURLToPath(new URL("../..", import.meta.url));
 /**
  * Pages whose examples are run by operations.test.ts, telemetry.test.ts, identity-providers.test.ts,
- * python/python.test.ts, worker/sandbox.test.ts and long/containers.test.ts.
+ * python/python.test.ts, worker/sandbox.test.ts, testing/runners.test.ts and long/containers.test.ts.
  */
 const testedElsewhere =
-  /\/internals\/|\/(python|workers)\.md$|\/operations\/(running|backup|upgrading|tracing|identity-providers)\.md$/;
+  /\/internals\/|\/(python|workers)\.md$|\/reference\/testing\.md$|\/operations\/(running|backup|upgrading|tracing|identity-providers)\.md$/;
 const pages = markdownFiles(root, "src/docs").filter((page) => !testedElsewhere.test(page));
 const blocks = new DocumentBlocks(...pages);
 

@@ -3,7 +3,7 @@
  * Far simpler than test/sim/memory-kv.ts, and fast enough for thousands of sequences.
  */
 import type { Kv, KvBatch, KvRange, KvRow } from "../../src/storage/kv.ts";
-import { SortedRows } from "../sim/sorted-rows.ts";
+import { SortedRows } from "../../src/testing/node/sorted-rows.ts";
 
 export class TestKv implements Kv {
   readonly rows = new SortedRows();

@@ -3,8 +3,9 @@
  * the batches since the last flush. Every batch is synced. After a crash, the in-flight batch is
  * either complete or absent.
  */
+
+import { SortedRows } from "../../src/testing/node/sorted-rows.ts";
 import { flipBit } from "./flip-bit.ts";
-import { SortedRows } from "./sorted-rows.ts";
 
 /** The functions that a store needs from its disk. */
 export interface StoreHost {

@@ -55,6 +55,12 @@ type ItemsKey<Response> = {
 
 type ItemIn<List> = List extends readonly (infer Item)[] ? Item : never;
 
+interface OpenWait {
+  readonly signal: AbortSignal;
+  abort(reason: unknown): void;
+  end(): void;
+}
+
 /** The calls in progress of one client. */
 export class OpenCalls {
   private readonly requests = new Set<Promise<unknown>>();
@@ -78,7 +84,7 @@ export class OpenCalls {
    * @returns the call's signal, and a function to call when it has finished
    * @throws QuorumQError closed, or the reason of an aborted signal
    */
-  beginWait(own: AbortSignal | undefined): { readonly signal: AbortSignal; end(): void } {
+  beginWait(own: AbortSignal | undefined): OpenWait {
     if (this.isClosed) throw clientClosed();
     own?.throwIfAborted();
     const wait = new AbortController();
@@ -89,13 +95,16 @@ export class OpenCalls {
       own?.removeEventListener("abort", abort);
       this.waits.delete(wait);
     };
-    return { signal: wait.signal, end };
+    return { signal: wait.signal, abort: (reason) => wait.abort(reason), end };
   }
 
   /** Runs a call between `beginWait` and its end. */
-  async wait<Value>(own: AbortSignal | undefined, call: (signal: AbortSignal) => Promise<Value>) {
-    const { signal, end } = this.beginWait(own);
-    return call(signal).finally(end);
+  async wait<Value>(
+    own: AbortSignal | undefined,
+    call: (signal: AbortSignal, abort: OpenWait["abort"]) => Promise<Value>,
+  ) {
+    const { signal, abort, end } = this.beginWait(own);
+    return call(signal, abort).finally(end);
   }
 
   /** Rejects further calls, aborts the waits, and resolves when the other calls have finished. */

@@ -281,12 +281,15 @@ export class HttpSender {
     request: AttemptRequest,
     { token, tls }: { readonly token: string; readonly tls: ClientTls | undefined },
   ): Promise<Sent> {
-    const { clock, timers } = this.effects;
+    const { clock, timers, testServer } = this.effects;
     const { method, body, signal, endMs } = request;
     const abort = new AbortController();
     const cancel = (): void => abort.abort();
+    // A test server always responds, and its time would stop at each deadline.
+    const direct = request.isStream ? undefined : testServer;
     // After the event loop was blocked, the response may be waiting to be read.
-    const timer = timers.after(endMs - clock.monotonicMs(), () => timers.soon(cancel));
+    const expire = () => timers.soon(cancel);
+    const timer = direct ? null : timers.after(endMs - clock.monotonicMs(), expire);
     const { probeAfterMs } = request;
     const unwatch =
       probeAfterMs === undefined
@@ -299,7 +302,8 @@ export class HttpSender {
     if (body !== undefined) headers["content-type"] = "application/json";
     const init = { method, headers, body, timers, tls, signal: abort.signal };
     try {
-      const response = await (request.isStream ? fetchStream(url, init) : fetchText(url, init));
+      const response = await (direct?.send({ ...init, path: url.pathname + url.search }) ??
+        (request.isStream ? fetchStream(url, init) : fetchText(url, init)));
       const { text } = response;
       const header = (name: string) => response.headers[name]?.toString() ?? null;
       return {
@@ -322,7 +326,7 @@ export class HttpSender {
       });
       return { kind: neverConnected(thrown) ? "unsent" : "lost", cause };
     } finally {
-      timer.cancel();
+      timer?.cancel();
       unwatch?.();
       signal?.removeEventListener("abort", cancel);
     }

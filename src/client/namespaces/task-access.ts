@@ -103,11 +103,11 @@ async function waitForResult(
   options: Parameters<TaskAccess["getResult"]>[1],
 ) {
   const { fields, call } = inputOf(options, ["consistency", "waitSeconds"]);
-  const { clock, random } = http.effects;
+  const { clock, random, testServer } = http.effects;
   let leftMs = (fields.waitSeconds ?? 0) * 1000;
   if (!(leftMs >= 0)) throw invalidArgument("waitSeconds: must be 0 or more");
   const endMs = clock.monotonicMs() + leftMs;
-  return calls.wait(call.signal, async (signal) => {
+  const poll = async (signal: AbortSignal) => {
     // A node that shuts down ends its long polls early, so the rest of the wait goes to another.
     for (let round = 0; ; round++) {
       const waitSeconds = Math.floor(leftMs / 1000);
@@ -120,5 +120,8 @@ async function waitForResult(
       await http.pause(Math.min(pauseMs, leftMs), signal);
       leftMs = Math.max(0, endMs - clock.monotonicMs());
     }
-  });
+  };
+  return calls.wait(call.signal, (signal, abort) =>
+    poll(signal).finally(leftMs > 0 ? testServer?.trackResultWait(id, abort) : undefined),
+  );
 }

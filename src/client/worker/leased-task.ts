@@ -82,6 +82,8 @@ export class LeasedTask implements ProgressReporter {
   span: WorkSpan | null = null;
   /** Whether its handler occupies a concurrency slot. */
   hasSlot = false;
+  /** Reports the end of the handler to a test server. */
+  untrack: (() => void) | undefined = undefined;
   /** Whether the server has ended the lease, and may be waiting for the handler to end. */
   isRevoked = false;
   /** Whether the settlement was sent on the current stream. */

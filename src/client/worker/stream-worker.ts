@@ -419,7 +419,18 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     held.hasSlot = true;
     this.running++;
     this.starts++;
+    held.untrack = this.effects.testServer?.trackHandler({
+      queue: held.task.queue,
+      taskId: held.task.id,
+      deadlineMs:
+        this.effects.clock.wallMs() +
+        1000 * (this.limitSecondsOf(held) ?? Number.POSITIVE_INFINITY),
+    });
     void this.run(held);
+  }
+
+  private limitSecondsOf({ task }: LeasedTask): number | undefined {
+    return task.fields?.timeLimitSeconds ?? this.options.timeLimitSeconds;
   }
 
   /**
@@ -510,6 +521,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   private freeSlot(held: LeasedTask, outcome: unknown, settlement: TaskSettlement): void {
     held.hasSlot = false;
+    held.untrack?.();
     held.outcome = outcome;
     held.span?.end(outcome, settlement);
     this.running--;
@@ -551,7 +563,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   /** Enforces the handler's time limit. Returns null if it has none. */
   private limitTime(held: LeasedTask): TimeLimit | null {
-    const seconds = held.task.fields?.timeLimitSeconds ?? this.options.timeLimitSeconds;
+    const seconds = this.limitSecondsOf(held);
     if (seconds === undefined) return null;
     const { timers } = this.effects;
     const expire = () => {

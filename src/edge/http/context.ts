@@ -212,6 +212,16 @@ declare module "fastify" {
   }
 }
 
+/** The initial values of the fields that requests have in addition to Fastify's. */
+export const requestFields = {
+  identity: null,
+  waitMs: 0,
+  linkUntilMs: 0,
+  heldBytes: 0,
+  endBatch: null,
+  oldCaller: null,
+} satisfies Partial<FastifyRequest>;
+
 export function sendJson(reply: FastifyReply, status: number, text: string | Buffer): void {
   reply.code(status).header("content-type", jsonType).send(offHeap(text));
 }

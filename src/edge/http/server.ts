@@ -18,6 +18,7 @@ import {
   type HttpDeps,
   type HttpOptions,
   type HttpServerLimits,
+  requestFields,
 } from "./context.ts";
 import { addDashboard } from "./dashboard.ts";
 import { handleErrors, handleUnknownRoutes, sendThrown } from "./error-handler.ts";
@@ -137,12 +138,7 @@ function createApp(context: HttpContext, connections: HttpConnections): FastifyI
     schemaController: { compilersFactory: { buildValidator: createValidators } },
     frameworkErrors: (error, request, reply) => sendThrown(context, error, request, reply),
   });
-  app.decorateRequest("identity", null);
-  app.decorateRequest("waitMs", 0);
-  app.decorateRequest("linkUntilMs", 0);
-  app.decorateRequest("heldBytes", 0);
-  app.decorateRequest("endBatch", null);
-  app.decorateRequest("oldCaller", null);
+  for (const [name, value] of Object.entries(requestFields)) app.decorateRequest(name, value);
   const { httpBodiesBytes } = deps.router.nodeBudget.buffers;
   readBodies(app, Math.max(httpBodiesBytes, 2 * options.bodyBytes), requestBudget);
   handleErrors(app, context);

@@ -5,7 +5,7 @@
 import { toShardId } from "../../../src/base/brand.ts";
 import { keyBytes, prefixes, readU64 } from "../../../src/queue/state/keys.ts";
 import { readRecord } from "../../../src/storage/record.ts";
-import type { SortedRows } from "../sorted-rows.ts";
+import type { SortedRows } from "../../../src/testing/node/sorted-rows.ts";
 import { must } from "../violation.ts";
 import { type LogRow, ShardOracle } from "./shard-oracle.ts";
 

@@ -11,8 +11,8 @@ import { keyBytes, prefixes } from "../../../src/queue/state/keys.ts";
 import type { State } from "../../../src/queue/state/state.ts";
 import { RecordCursor } from "../../../src/queue/state/task-record.ts";
 import { readRecord } from "../../../src/storage/record.ts";
+import type { SortedRows } from "../../../src/testing/node/sorted-rows.ts";
 import type { Model, ModelTask } from "../../queue/model/model.ts";
-import type { SortedRows } from "../sorted-rows.ts";
 import { must } from "../violation.ts";
 
 const names = Object.keys(taskState);

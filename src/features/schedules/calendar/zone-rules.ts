@@ -24,23 +24,21 @@ export interface Zone {
 
 export class ZoneRules {
   readonly version: string;
-  private readonly packed = new Map<string, string>();
+  private readonly source: PackedZones;
+  /** The packed zones by name, indexed on first use. */
+  private packed: ReadonlyMap<string, string> | null = null;
   private readonly zones = new Map<string, Zone>();
 
-  constructor({ version, zones, links }: PackedZones) {
-    this.version = version;
-    for (const zone of zones) this.packed.set(nameOf(zone), zone);
-    for (const link of links) {
-      const [to = "", from = ""] = link.split("|");
-      const zone = this.packed.get(to);
-      if (zone !== undefined) this.packed.set(from, zone);
-    }
+  constructor(source: PackedZones) {
+    this.version = source.version;
+    this.source = source;
   }
 
   /** @throws QueueError invalid_argument if the zone is unknown */
   zone(name: string): Zone {
     let zone = this.zones.get(name);
     if (zone) return zone;
+    this.packed ??= indexZones(this.source);
     const packed = this.packed.get(name);
     if (packed === undefined) {
       const rule = "timeZone must be a name of the IANA database, like Europe/Berlin";
@@ -50,6 +48,16 @@ export class ZoneRules {
     this.zones.set(name, zone);
     return zone;
   }
+}
+
+function indexZones({ zones, links }: PackedZones): Map<string, string> {
+  const packed = new Map(zones.map((zone) => [nameOf(zone), zone]));
+  for (const link of links) {
+    const [to = "", from = ""] = link.split("|");
+    const zone = packed.get(to);
+    if (zone !== undefined) packed.set(from, zone);
+  }
+  return packed;
 }
 
 function nameOf(packed: string): string {

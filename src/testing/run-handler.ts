@@ -1,0 +1,135 @@
+/** Calls one handler as a worker would, but without a server. */
+import type { TaskFields } from "../base/task/fields.ts";
+import { checkOptions, namesOf } from "../client/check-options.ts";
+import type { Client } from "../client/client.ts";
+import { invalidArgument } from "../client/errors.ts";
+import { jsonOfValue } from "../client/http/encode.ts";
+import { type ClientLogger, silentLogger } from "../client/logger.ts";
+import {
+  isTaskDefinition,
+  type PayloadOf,
+  type ResultOf,
+  type TaskDefinition,
+} from "../client/tasks/definition.ts";
+import { parseWith } from "../client/tasks/validate.ts";
+import { runDefinition } from "../client/worker/definition-handler.ts";
+import { extendContext } from "../client/worker/handler-context.ts";
+import type { TaskContext, TaskOf } from "../client/worker/worker-task.ts";
+
+export interface RunHandlerOptions {
+  /** The number of the attempt. Defaults to 1. */
+  readonly attempt?: number | undefined;
+  /** Defaults to 5, or to `attempt` if that is higher. */
+  readonly maxAttempts?: number | undefined;
+  /** Further fields of `context.task`, such as `id`, `priority` or `fairnessKey`. */
+  readonly task?: (TaskFields & { readonly id?: string; readonly priority?: number }) | undefined;
+  /** What the handlers in the definition's `after` have returned, by name. */
+  readonly results?: Readonly<Record<string, unknown>> | undefined;
+  /** The handler's `signal`. By default it is never aborted. */
+  readonly signal?: AbortSignal | undefined;
+  /** The handler's `client`, such as that of a test server. Without it, any use is an error. */
+  readonly client?: Client | undefined;
+  /** The handler's `logger`. By default, nothing is printed. */
+  readonly logger?: ClientLogger | undefined;
+}
+
+/** The promise of a handler's result, with what the handler has reported so far. */
+export interface HandlerRun<Result> extends Promise<Result> {
+  /** The calls of `progress`, in order. The text is "" if there was none. */
+  readonly progress: readonly { readonly share: number; readonly text: string }[];
+  /** The lines of `log`, in order. */
+  readonly log: readonly string[];
+}
+
+const optionNames = namesOf<RunHandlerOptions>()([
+  "attempt",
+  "maxAttempts",
+  "task",
+  "results",
+  "signal",
+  "client",
+  "logger",
+]);
+
+/**
+ * Calls a definition's handler in this thread, even if it has a sandbox. The payload and the result
+ * pass through JSON and their schemas, as they do on their way through a server.
+ *
+ * @example
+ * const run = runHandler(sendMail, { to: "ada@example.org" }, { attempt: 2 });
+ * expect(await run).toEqual({ messageId: "7" });
+ * expect(run.log).toEqual(["sent"]);
+ *
+ * @returns what `handle.result()` would return
+ * @throws whatever the handler throws; FailTask if the payload or the result is invalid
+ */
+export function runHandler<Definition extends TaskDefinition>(
+  definition: Definition,
+  payload: PayloadOf<Definition>,
+  options?: RunHandlerOptions,
+): HandlerRun<ResultOf<Definition>> {
+  const progress: HandlerRun<unknown>["progress"][number][] = [];
+  const log: string[] = [];
+  const reporter: Reporter = {
+    progress: (share, text = "") => void progress.push({ share, text }),
+    log: (line) => void log.push(line),
+  };
+  const result = run(definition, payload, options, reporter) as Promise<ResultOf<Definition>>;
+  return Object.assign(result, { progress, log });
+}
+
+type Reporter = Pick<TaskOf<string, unknown>, "progress" | "log">;
+
+async function run(
+  definition: TaskDefinition,
+  payload: unknown,
+  given: RunHandlerOptions | undefined,
+  reporter: Reporter,
+): Promise<unknown> {
+  if (!isTaskDefinition(definition) || definition.handler === undefined)
+    throw invalidArgument("definition: must come from defineTask, and have a handler");
+  const options = checkOptions<RunHandlerOptions>(given, optionNames) as RunHandlerOptions;
+  const { attempt = 1, maxAttempts = Math.max(attempt, 5), client = absentClient } = options;
+  for (const [name, value] of Object.entries({ attempt, maxAttempts })) {
+    if (!Number.isInteger(value) || value < 1)
+      throw invalidArgument(`${name}: must be an integer, 1 or more`);
+  }
+  const bytes = Buffer.from(jsonOfValue("payload", payload ?? {}));
+  const task: TaskOf<string, unknown> = {
+    id: "00000000-0000-7000-8000-000000000000",
+    queue: definition.name,
+    payload: bytes,
+    json: () => JSON.parse(bytes.toString()),
+    priority: 0,
+    attempt,
+    maxAttempts,
+    tenant: "default",
+    createdAtMs: Date.now(),
+    leaseToken: attempt,
+    results: {},
+    ...options.task,
+    ...reporter,
+  };
+  const base: TaskContext = {
+    signal: options.signal ?? new AbortController().signal,
+    logger: options.logger ?? silentLogger,
+    heartbeat: async () => undefined,
+    setCost: () => undefined,
+    trace: {},
+  };
+  const context = extendContext(base, task, client);
+  context.results = stored(options.results ?? {}) as typeof context.results;
+  const returned = await runDefinition(definition, task.json(), context);
+  return parseWith(definition.result, "result", stored(returned));
+}
+
+/** Returns a result as it comes back from the server. */
+function stored(result: unknown): unknown {
+  return result === undefined ? result : JSON.parse(jsonOfValue("result", result));
+}
+
+const absentClient = new Proxy({} as Client, {
+  get() {
+    throw invalidArgument("client: the handler uses it; pass that of a test server to runHandler");
+  },
+});

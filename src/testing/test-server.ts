@@ -1,0 +1,284 @@
+/** A real node in the test's own process, with its client and its worker. */
+import { once } from "node:events";
+import { type AddressInfo, createServer, type Server, type Socket } from "node:net";
+import type { Random } from "../base/effects.ts";
+import type { Duration } from "../base/task/duration.ts";
+import { checkOptions } from "../client/check-options.ts";
+import {
+  type Client,
+  createClient,
+  type PayloadOf,
+  QuorumQError,
+  type TaskDefinition,
+  type TaskRecord,
+  type TaskRecordOf,
+  type TaskState,
+} from "../client/index.ts";
+import { realWallMs } from "../client/real-time.ts";
+import { type ClientEffects, type TestServerLink, testServerEffects } from "../client/system.ts";
+import { Driver } from "./driver.ts";
+import { TestNode, type TestNodeOptions } from "./node/test-node.ts";
+import {
+  checkSettingGroups,
+  durationMsOf,
+  epochMsOf,
+  invalidOption,
+  type TestServerOptions,
+  testServerOptionNames,
+  timeRule,
+} from "./options.ts";
+import { ResultWaits } from "./result-waits.ts";
+import { VirtualClock } from "./virtual-time.ts";
+
+/** A server whose time stands still until the test moves it. */
+export interface TestServer extends AsyncDisposable {
+  /** A client of this server. `close` closes it, together with its workers. */
+  readonly client: Client;
+  /**
+   * The server's HTTP address on loopback. A client that `createClient` makes from it in this
+   * process behaves like `client`, and any other program can connect to it.
+   */
+  readonly url: string;
+  /** Returns the server's time. */
+  now(): Date;
+  /**
+   * Runs handlers until nothing is due, including the tasks that they create. No time passes.
+   * @throws QuorumQError timeout if tasks keep creating tasks, or a handler does not finish
+   */
+  drain(): Promise<void>;
+  /**
+   * Moves time forward, and drains at every instant at which something is due.
+   * @param duration - in seconds, or a string such as `"1d"`
+   * @throws QuorumQError like `drain`
+   */
+  advance(duration: Duration): Promise<void>;
+  /** Like `advance`, up to a time: a `Date`, an RFC 3339 string, or ms since the epoch. */
+  advanceTo(time: Date | string | number): Promise<void>;
+  /** Returns the retained tasks of a definition, oldest first. */
+  enqueued<Definition extends TaskDefinition>(
+    task: Definition,
+    filter?: EnqueuedFilter,
+  ): Promise<TaskRecordOf<PayloadOf<Definition>>[]>;
+  /** Returns the retained tasks of a queue, or of all queues, oldest first. */
+  enqueued(queue?: string, filter?: EnqueuedFilter): Promise<TaskRecord[]>;
+  /** Stops the server, its client and their workers, and discards all data. */
+  close(): Promise<void>;
+}
+
+export interface EnqueuedFilter {
+  /** Defaults to all states. */
+  readonly state?: TaskState | undefined;
+}
+
+/**
+ * Starts a server in this process, with a store in memory and a clock of its own.
+ *
+ * @example
+ * const server = await createTestServer({ tasks: [sendMail] });
+ * const handle = await server.client.tasks.enqueue(sendMail, { to: "ada@example.org" });
+ * await server.advance("1d");
+ * expect(await handle.result()).toEqual({ messageId: "7" });
+ * await server.close();
+ *
+ * @throws QuorumQError invalid_argument
+ */
+export async function createTestServer(given?: TestServerOptions): Promise<TestServer> {
+  const options: TestServerOptions = checkOptions(given, new Set(testServerOptionNames));
+  const listener = createServer({ pauseOnConnect: true }).unref();
+  await once(listener.listen({ host: "127.0.0.1", port: 0, exclusive: true }), "listening");
+  let server: InProcessServer | undefined;
+  try {
+    server = new InProcessServer(listener, options);
+    await server.start();
+  } catch (error) {
+    await (server?.close() ?? once(listener.close(), "close"));
+    throw error;
+  }
+  const started = server;
+  const close = () => started.close();
+  // Plain functions, so that tests can destructure them.
+  return {
+    client: started.client,
+    url: started.url,
+    now: () => new Date(started.clock.wallMs()),
+    drain: () => started.advance(0),
+    advance: (duration) => started.advance(duration),
+    advanceTo: (time) => started.advanceTo(time),
+    enqueued: (task?: TaskDefinition | string, filter?: EnqueuedFilter) =>
+      started.enqueued(task, filter),
+    close,
+    // Before Node.js 22, the symbol is missing in the realms that Jest creates.
+    [(Symbol.asyncDispose ?? Symbol.for("nodejs.asyncDispose")) as typeof Symbol.asyncDispose]:
+      close,
+  };
+}
+
+class InProcessServer {
+  readonly url: string;
+  readonly clock: VirtualClock;
+  readonly client: Client;
+  /** The client of the server's own worker, whose claims pass `Driver.ownGate`. */
+  private readonly workerClient: Client;
+  private readonly worker: { start(): Promise<unknown> } | null;
+  private readonly options: TestServerOptions;
+  private readonly effects: ClientEffects;
+  private readonly listener: Server;
+  private readonly sockets = new Set<Socket>();
+  private readonly node: TestNode;
+  private readonly driver: Driver;
+  private readonly waits: ResultWaits;
+  private workerStarted: Promise<unknown> | null = null;
+  private closed: Promise<void> | null = null;
+  private isNodeStopped = false;
+
+  constructor(listener: Server, options: TestServerOptions) {
+    const { tasks = [], concurrency = 10, maxFollowUps = 1000, idleSeconds = 1, logger } = options;
+    if (!(maxFollowUps >= 0)) throw invalidOption("maxFollowUps", "must be a number, 0 or more");
+    const idleMs = durationMsOf("idleSeconds", idleSeconds);
+    const { port } = listener.address() as AddressInfo;
+    this.url = `http://127.0.0.1:${port}`;
+    this.listener = listener;
+    this.options = options;
+    const clock = new VirtualClock(startMsOf(options));
+    this.clock = clock;
+    // The same start time gives the same task ids, and so the same jitter of every backoff.
+    const random = seededRandom(
+      clock.wallMs() + (options.startAt === undefined ? port / 65_536 : 0),
+    );
+    this.node = createNode({ clock, timers: clock.nodeTimers, random, port }, options);
+    const startWorker = async () => {
+      this.workerStarted ??= this.worker?.start() ?? null;
+      await this.workerStarted;
+    };
+    this.driver = new Driver(this.node, clock, { maxFollowUps, idleMs, startWorker });
+    this.waits = new ResultWaits({
+      idleMs,
+      drain: () => this.advance(0),
+      isRunning: () => this.driver.isRunning,
+      hasConnections: () => this.sockets.size > 0,
+      getTask: (id) => this.workerClient.tasks.get(id),
+    });
+    const send = this.driver.sharedGate.guard((request) => this.send(request));
+    const base = { clock, timers: clock.clientTimers, random };
+    this.effects = { ...base, testServer: this.linkFor(send) };
+    const own = { ...base, testServer: this.linkFor(this.driver.ownGate.guard(send)) };
+    this.client = createClient(this.url, { effects: this.effects, logger });
+    this.workerClient = createClient(this.url, { effects: own, logger });
+    this.worker = tasks.length > 0 ? this.workerClient.createWorker({ tasks, concurrency }) : null;
+  }
+
+  async start(): Promise<void> {
+    await this.node.start();
+    await this.clock.settle();
+    testServerEffects().set(this.url, this.effects);
+    this.listener.on("connection", (socket) => {
+      this.sockets.add(socket);
+      socket.on("error", () => socket.destroy()).once("close", () => this.sockets.delete(socket));
+      void this.node.adopt(socket);
+    });
+    for (const [name, settings] of Object.entries(this.options.queues ?? {}))
+      await this.client.queues.set(name, settings);
+  }
+
+  private linkFor(send: TestServerLink["send"]): TestServerLink {
+    return {
+      send: (request) =>
+        new Promise((resolve, reject) => {
+          request.signal.throwIfAborted();
+          request.signal.addEventListener("abort", () => reject(request.signal.reason));
+          (this.isNodeStopped ? this.send(request) : send(request)).then(resolve, reject);
+        }),
+      trackHandler: (handler) => this.driver.trackHandler(handler),
+      trackResultWait: (taskId, abort) => this.waits.add(taskId, abort),
+    };
+  }
+
+  private readonly send: TestServerLink["send"] = async (request) => {
+    if (!this.isNodeStopped) return this.node.send(request);
+    // An error that clients do not retry.
+    const text = '{"code":"precondition_failed","error":"the test server is closed"}';
+    return { status: 412, headers: {}, text };
+  };
+
+  async advance(duration: Duration): Promise<void> {
+    const ms = durationMsOf("duration", duration);
+    return this.driver.run(() => {
+      const endMs = epochMsOf(this.clock.wallMs() + ms);
+      if (endMs === null) throw invalidOption("duration", `its end ${timeRule}`);
+      return endMs;
+    });
+  }
+
+  async advanceTo(time: Date | string | number): Promise<void> {
+    const endMs = epochMsOf(time);
+    if (endMs === null) throw invalidOption("time", timeRule);
+    return this.driver.run(() => {
+      if (endMs < this.clock.wallMs()) throw invalidOption("time", "must not be before now()");
+      return endMs;
+    });
+  }
+
+  async enqueued(task?: TaskDefinition | string, filter?: EnqueuedFilter): Promise<TaskRecord[]> {
+    const { state } = checkOptions<EnqueuedFilter>(filter, new Set(["state"]));
+    const queue = typeof task === "object" ? task.name : task;
+    const found: TaskRecord[] = [];
+    for await (const one of this.workerClient.tasks.list({ queue, state })) found.push(one);
+    return found;
+  }
+
+  close(): Promise<void> {
+    this.closed ??= this.stop();
+    return this.closed;
+  }
+
+  private async stop(): Promise<void> {
+    testServerEffects().delete(this.url);
+    const released = once(this.listener.close(), "close");
+    for (const socket of this.sockets) socket.destroy();
+    const stopNode = () => {
+      this.isNodeStopped = true;
+      return this.node.stop();
+    };
+    await this.driver.close([
+      () => Promise.all([this.client.close(), this.workerClient.close()]),
+      stopNode,
+    ]);
+    this.clock.release();
+    await released;
+  }
+}
+
+function startMsOf({ startAt }: TestServerOptions): number {
+  // A test that has faked the date expects the server to agree. node:test fakes it as 1970.
+  if (startAt === undefined) return epochMsOf(Date.now()) ?? realWallMs();
+  const startMs = epochMsOf(startAt);
+  if (startMs === null) throw invalidOption("startAt", timeRule);
+  return startMs;
+}
+
+/** @throws QuorumQError invalid_argument if a setting is invalid */
+function createNode(
+  effects: Omit<TestNodeOptions, "settings">,
+  { settings }: TestServerOptions,
+): TestNode {
+  checkSettingGroups(settings);
+  try {
+    return new TestNode({ ...effects, settings });
+  } catch (error) {
+    const { name, message } = error as Error;
+    if (name !== "ConfigError") throw error;
+    throw new QuorumQError("invalid_argument", message, { field: "settings" });
+  }
+}
+
+/** The generator Mulberry32. Nothing in a test server needs secure random numbers. */
+function seededRandom(seed: number): Random {
+  let state = seed ^ ((seed % 1) * 2 ** 31) ^ (seed / 2 ** 32);
+  const unit = () => {
+    state = (state + 0x6d2b79f5) | 0;
+    let mixed = Math.imul(state ^ (state >>> 15), state | 1);
+    mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61);
+    return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
+  };
+  return { unit, fill: (bytes) => bytes.set(bytes.map(() => unit() * 256)) };
+}

@@ -1,0 +1,142 @@
+/**
+ * The built SDK and test kit in real Vitest, Jest and node:test, around their fake timers. The test
+ * files are generated, because each runner needs its own imports.
+ */
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { DocumentBlocks } from "../document-blocks.ts";
+import { makeDirectory, type Server, startServer } from "../process.ts";
+
+const root = fileURLToPath(new URL("../../..", import.meta.url));
+const directory = makeDirectory();
+const project = join(directory.path, "project");
+let server: Server;
+
+before(async () => {
+  // A copy, because runners transform the files of a linked package.
+  for (const path of ["package.json", "dist/client", "dist/testing"])
+    cpSync(join(root, path), join(project, "node_modules/quorumq", path), { recursive: true });
+  symlinkSync(join(root, "node_modules/vitest"), join(project, "node_modules/vitest"));
+  writeFileSync(join(project, "package.json"), "{}");
+  server = await startServer(join(directory.path, "data"));
+});
+
+after(async () => {
+  server.signal("SIGKILL");
+  await server.ended;
+  directory.remove();
+});
+
+function run(args: readonly string[]): Promise<string> {
+  const env = { PATH: process.env["PATH"] ?? "", REAL_URL: server.url, NO_COLOR: "1" };
+  return new Promise((resolve, reject) => {
+    execFile(process.execPath, args, { cwd: project, env, timeout: 240_000 }, (error, out, err) =>
+      error ? reject(new Error(`${error.message}\n${out}`)) : resolve(out + err),
+    );
+  });
+}
+
+/** Uses `test`, `assert`, `fake`, `restore`, `sdk` and `kit`. */
+const body = `
+const mail = sdk.defineTask({
+  name: "mail",
+  options: { backoffPolicy: "fixed", backoffSeconds: "10m" },
+  handler: ({ to }, { task }) => {
+    if (task.attempt < 3) throw new TypeError("down");
+    return to;
+  },
+});
+
+test("the test kit works before, during and after fake timers", async () => {
+  const lasting = await kit.createTestServer({ tasks: [mail] });
+  for (const change of [() => undefined, restore, fake, restore]) {
+    change();
+    const fresh = await kit.createTestServer({ tasks: [mail] });
+    for (const server of [lasting, fresh]) {
+      const handle = await server.client.tasks.enqueue(mail, { to: "ada" });
+      await server.advance("1d");
+      assert.equal(await handle.result().catch((error) => error.code), "ada");
+      assert.equal((await handle.get()).attemptHistory[0].exception.type, "TypeError");
+    }
+    assert.equal(await kit.runHandler(mail, { to: "bob" }, { attempt: 3 }), "bob");
+    await assert.rejects(fresh.advance("soon"), sdk.QuorumQError);
+    await fresh.close();
+  }
+  assert.equal((await fetch(lasting.url + "/readyz")).status, 200);
+  await lasting.close();
+});
+`;
+
+/** Like `body`, for a real server. */
+const sdkBody = `
+test("a client of a real server works before, during and after fake timers", async () => {
+  const echo = sdk.defineTask({ name: "echo-" + Math.random().toString(36).slice(2), handler: (n) => n });
+  const clients = ["grpc", "http"].map((transport) => sdk.createClient(process.env.REAL_URL, { transport }));
+  await clients[0].createWorker({ tasks: [echo] }).start();
+  for (const change of [() => undefined, restore, fake, restore]) {
+    const pending = clients.map((client) => client.tasks.enqueue(echo, 1));
+    change();
+    pending.push(...clients.map((client) => client.tasks.enqueue(echo, 1)));
+    for (const handle of await Promise.all(pending)) assert.equal(await handle.result(), 1);
+  }
+  fake();
+  await Promise.all(clients.map((client) => client.close()));
+  restore();
+});
+`;
+
+/** Writes two test files: one installs fake timers before the import, and one only after it. */
+function writeTests(folder: string, extension: string, head: string): string[] {
+  mkdirSync(join(project, folder));
+  const load = extension === "mjs" ? "await import" : "require";
+  const imports = `const sdk = ${load}("quorumq"); const kit = ${load}("quorumq/testing");`;
+  return Object.entries({ early: "fake();", late: "" }).map(([name, first]) => {
+    const path = join(folder, `${name}.test.${extension}`);
+    writeFileSync(join(project, path), [head, first, imports, sdkBody, first, body].join("\n"));
+    return path;
+  });
+}
+
+test("Vitest, with threads and with forks", async () => {
+  const head = `import assert from "node:assert/strict"; import { test, vi } from "vitest";
+const fake = () => vi.useFakeTimers(); const restore = () => vi.useRealTimers();`;
+  writeTests("vitest", "mjs", head);
+  const vitest = [join(root, "node_modules/vitest/vitest.mjs"), "run", "--dir", "vitest"];
+  for (const pool of ["threads", "forks"]) {
+    const output = await run([...vitest, "--pool", pool, "--testTimeout", "100000"]);
+    assert.match(output, /Tests {2}4 passed/);
+  }
+});
+
+test("Jest, whose fake timers include nextTick and queueMicrotask", async () => {
+  const head = `const assert = require("node:assert/strict");
+const fake = () => jest.useFakeTimers(); const restore = () => jest.useRealTimers();`;
+  writeTests("jest", "js", head);
+  const config = JSON.stringify({ roots: ["jest"], transform: {}, testTimeout: 100_000 });
+  const flags = ["--config", config, "--runInBand", "--cacheDirectory", join(project, "cache")];
+  const output = await run([join(root, "node_modules/jest/bin/jest.js"), ...flags]);
+  assert.match(output, /Tests: +4 passed/);
+  assert.doesNotMatch(output, /did not exit/);
+});
+
+test("node:test, which exits only if nothing is left open", async () => {
+  const head = `import assert from "node:assert/strict"; import { mock, test } from "node:test";
+const restore = () => mock.timers.reset(); const fake = () => { restore(); mock.timers.enable(); };`;
+  for (const path of writeTests("node", "mjs", head))
+    assert.match(await run(["--test-reporter", "tap", path]), /# pass 2\n/);
+});
+
+test("the documented example passes, and may write no file", async () => {
+  const blocks = new DocumentBlocks("src/docs/reference/testing.md");
+  writeFileSync(join(project, "example.mjs"), blocks.take("js", "createTestServer"));
+  const permission = ["--permission", "--experimental-permission"].find((flag) =>
+    process.allowedNodeEnvironmentFlags.has(flag),
+  );
+  const flags = [permission as string, "--allow-fs-read=*", "--test-reporter", "tap"];
+  assert.match(await run([...flags, "example.mjs"]), /# pass 2\n/);
+  assert.deepEqual(blocks.left(), []);
+});
