@@ -20,7 +20,7 @@ export const uniqueBugs: readonly Planted[] = [
     id: "K3",
     what: "a task can be debounced forever",
     file: "src/features/unique/commands.ts",
-    find: "Math.min(due, firstMs + rule.latestMs)",
+    find: "Math.min(due, firstMs + rule.maxDelayMs)",
     put: "Math.max(due, firstMs)",
   },
 ];
