@@ -144,6 +144,7 @@ class Counts {
 
   add(block: TaskBlock): void {
     const more = diagnosticCountsOf(block);
+    assert(more.untilMs <= block.queue.unindexedUntilMs, "time of unindexed tasks", more.untilMs);
     for (const name of diagnosticCounts) this[name] += more[name];
     for (const [priority, ready] of readyByPriority(block)) {
       this.ready[priority] = (this.ready[priority] as number) + ready;

@@ -149,7 +149,8 @@ export function encodeQueue(queue: Queue, featureLevel: number): Buffer {
   }
   if (featureLevel >= featureLevels.diagnostics) {
     const counts = new ByteWriter(24);
-    for (const count of [queue.completed, queue.failed, queue.unindexed]) counts.varint(count);
+    for (const count of [queue.completed, queue.failed, queue.unindexed, queue.unindexedUntilMs])
+      counts.varint(count);
     out.u8(queueRowFields.diagnosticCounts);
     out.sized(counts.finish());
   }
@@ -229,7 +230,7 @@ export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: S
       const counts = new ByteReader(value);
       queue.completed = counts.varint();
       queue.failed = counts.varint();
-      queue.addUnindexed(counts.varint());
+      queue.addUnindexed(counts.varint(), counts.varint());
       isCounted = true;
     } else throw new UnsupportedFormatError(`queue with field ${field}`);
   }

@@ -152,7 +152,7 @@ export function create(
   state.addBlock(block);
   if (block.hasPayloadRow)
     state.overlay.put(block.payloadKey, inline ? noRecords : command.records);
-  if (!isIndexedByCreation(block)) queue.addUnindexed(1);
+  if (!isIndexedByCreation(block)) queue.addUnindexed(1, block.createdAt);
   const runAt = enqueue(state, block, command.records, at === null);
   if (at !== null && queue.settings?.copyTo) createCopies(state, block, command, at);
   return { kind: "created", code: 0, duplicate: false, createdAt: state.wallMs, runAt };

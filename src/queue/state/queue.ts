@@ -21,8 +21,9 @@ export class Tenant {
   tasks = 0;
   /** The sum of its queues' `leased`. */
   leased = 0;
-  /** The sum of its queues' `unindexed`. */
+  /** The sum of its queues' `unindexed`, and the maximum of their `unindexedUntilMs`. */
   unindexed = 0;
+  unindexedUntilMs = 0;
   dirty = false;
 
   constructor(name: string) {
@@ -90,6 +91,8 @@ export class Queue {
   failed = 0;
   /** The number of its blocks and failures that the indexes by time lack (time-indexes.ts). */
   unindexed = 0;
+  /** None of them is from after this queue time. */
+  unindexedUntilMs = 0;
   /** The ready lists that are in memory, linked by `next`. */
   lists: ReadyList | null = null;
   /** A short list that was not used recently (`ReadyList.pack`); "" = none. */
@@ -161,9 +164,12 @@ export class Queue {
     return this.leased + this.revoked;
   }
 
-  addUnindexed(count: number): void {
-    this.unindexed += count;
-    this.tenant.unindexed += count;
+  /** @param untilMs - the time of the latest one that is added */
+  addUnindexed(count: number, untilMs = 0): void {
+    for (const owner of [this, this.tenant]) {
+      owner.unindexed += count;
+      owner.unindexedUntilMs = Math.max(owner.unindexedUntilMs, untilMs);
+    }
   }
 
   /** Sets the ready count of a priority, and returns the previous one. */

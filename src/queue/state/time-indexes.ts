@@ -45,7 +45,7 @@ export function failureKeys(block: TaskBlock, offset: number): string[] {
 /** Call it when a task has become failed or dead, after its columns are updated. */
 export function indexFailure(state: State, block: TaskBlock, offset: number): void {
   if (!hasLevel(state, "diagnostics")) {
-    block.queue.addUnindexed(1);
+    block.queue.addUnindexed(1, state.counters.timeMs);
     return;
   }
   markInFailureIndex(state, block, offset, true);
@@ -62,21 +62,24 @@ export function unindexFailure(state: State, block: TaskBlock, offset: number): 
 /** Returns what a block adds to the counts that queue rows have from `featureLevels.diagnostics` on. */
 export function diagnosticCountsOf(block: TaskBlock) {
   let unindexed = isIndexedByCreation(block) ? 0 : 1;
+  let untilMs = unindexed > 0 ? block.createdAt : 0;
   for (let i = 0; i < block.count; i++) {
-    if (isFailedOrDead(block.get(col.STATE, i)) && !isInFailureIndex(block, i)) unindexed++;
+    if (!isFailedOrDead(block.get(col.STATE, i)) || isInFailureIndex(block, i)) continue;
+    unindexed++;
+    untilMs = Math.max(untilMs, block.get(col.UPDATED, i));
   }
   const [completed, failed] = [
     block.countState(taskState.completed),
     block.countState(taskState.failed),
   ];
-  return { completed, failed, unindexed };
+  return { completed, failed, unindexed, untilMs };
 }
 
 /** Adds a block that was read from the store to the diagnostic counts of its queue. */
 export function addDiagnosticCounts(block: TaskBlock): void {
   const { queue } = block;
-  const { completed, failed, unindexed } = diagnosticCountsOf(block);
+  const { completed, failed, unindexed, untilMs } = diagnosticCountsOf(block);
   queue.completed += completed;
   queue.failed += failed;
-  queue.addUnindexed(unindexed);
+  queue.addUnindexed(unindexed, untilMs);
 }

@@ -159,7 +159,8 @@ export class AdminRouter implements Admin {
       for (const source of readers) scans.push(await source.query(newestQuery, args));
       const { found, end } = mergeScans(scans, query.limit, (a, b) => a > b);
       const page = await this.readPage(tenant, query, found, end);
-      return { ...page, isExact: scans.every(({ isExact }) => isExact) };
+      const reached = page.next?.toString("latin1") ?? "";
+      return { ...page, isExact: scans.every(({ inexactBelow }) => reached >= inexactBelow) };
     }
     const scans: Scan[] = [];
     for (const source of readers) scans.push(await source.query(scanQuery, { filter, bounds }));

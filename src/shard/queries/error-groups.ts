@@ -72,7 +72,10 @@ async function readErrorGroups(
     left -= tasks.length;
     if (left < 0) isExact = false;
   }
-  return { groups: [...groups.values()], isExact: isExact && walk.isExact && walk.end === null };
+  return {
+    groups: [...groups.values()],
+    isExact: isExact && walk.inexactBelow === "" && walk.end === null,
+  };
 }
 
 /** Adds a group, or merges it with the one that has its fingerprint. */

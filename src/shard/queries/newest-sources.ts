@@ -22,8 +22,6 @@ const retentionStepMs = 60_000;
 
 /** The floor of a source that has no more leads. */
 export const endOfList = "";
-/** The floor of a source whose tasks are older than those of all others, at an unknown position. */
-export const belowOthers = "\0";
 
 export interface Lead {
   /** Null for a row that leads to no task. */
@@ -57,9 +55,10 @@ export function creationSources(shard: ShardData, wanted: BlockFilter, before: s
     return { blockKey: key.length > taskIdBytes ? key.slice(timeChars) : null, floor: key };
   });
   const sources: Source[] = [blocks, keyed].map((leads) => ({ floor: before, leads }));
-  if ((wanted.queue ?? wanted.tenant).unindexed === 0) return sources;
-  const all = leadsOf(shard, prefixes.block, null, (blockKey) => ({ blockKey, floor: before }));
-  return [...sources, { floor: before, leads: all, isUnordered: true }];
+  const floor = unindexedFloor(wanted);
+  if (floor === endOfList) return sources;
+  const all = leadsOf(shard, prefixes.block, null, (blockKey) => ({ blockKey, floor }));
+  return [...sources, { floor, leads: all, isUnordered: true }];
 }
 
 /** Returns the sources of a list of failed or dead tasks by finish time. */
@@ -82,8 +81,14 @@ export function failureSources(shard: ShardData, wanted: BlockFilter, before: st
       );
       return { floor: before, leads };
     });
-  if ((queue ?? tenant).unindexed === 0) return sources;
-  return [...sources, retainedSource(shard, wanted, before, belowOthers)];
+  const floor = unindexedFloor(wanted);
+  return floor === endOfList ? sources : [...sources, retainedSource(shard, wanted, before, floor)];
+}
+
+/** Returns the floor of the tasks that the indexes lack. */
+function unindexedFloor({ tenant, queue }: BlockFilter): string {
+  const { unindexed, unindexedUntilMs } = queue ?? tenant;
+  return unindexed === 0 ? endOfList : u48String(unindexedUntilMs + 1);
 }
 
 /** Returns the sources of a list of completed, canceled or expired tasks by finish time. */

@@ -21,7 +21,6 @@ import {
   type TaskRef,
 } from "./listing.ts";
 import {
-  belowOthers,
   creationSources,
   endOfList,
   failureSources,
@@ -44,8 +43,8 @@ export interface WireFilter extends Omit<ScanFilter, "allowed"> {
 }
 
 export interface NewestScan extends Scan {
-  /** False if the list had to give up a scan, so that tasks may be missing. */
-  readonly isExact: boolean;
+  /** The position below which tasks may be missing, because a scan was given up; "" = none. */
+  readonly inexactBelow: string;
 }
 
 /** The refs have positions, which also are the values of `after` and `end`. */
@@ -58,7 +57,7 @@ export const newestQuery: Query<WireFilter & ScanBounds, NewestScan> = {
 async function scanNewest(shard: ShardData, args: WireFilter & ScanBounds): Promise<NewestScan> {
   const filter = { ...args, allowed: args.allowed && new Set(args.allowed) };
   const wanted = blockFilterOf(shard.state, filter);
-  if (!wanted) return { refs: [], end: null, isExact: true };
+  if (!wanted) return { refs: [], end: null, inexactBelow: endOfList };
   const matcher = TaskMatcher.of(shard, filter);
   const walk = new NewestWalk(shard, wanted, {
     ...args,
@@ -75,12 +74,12 @@ async function scanNewest(shard: ShardData, args: WireFilter & ScanBounds): Prom
       const matches = matcher ? await matcher.select(block, ascending) : ascending();
       for (const ref of matches.reverse()) {
         if (refs.push(ref) === args.limit)
-          return { refs, end: ref.position as string, isExact: walk.isExact };
+          return { refs, end: ref.position as string, inexactBelow: walk.inexactBelow };
       }
-      if (matcher?.isSpent) return { refs, end: position, isExact: walk.isExact };
+      if (matcher?.isSpent) return { refs, end: position, inexactBelow: walk.inexactBelow };
     }
   }
-  return { refs, end: walk.end, isExact: walk.isExact };
+  return { refs, end: walk.end, inexactBelow: walk.inexactBelow };
 }
 
 /** Splits tasks into runs of one block with descending offsets. */
@@ -102,7 +101,8 @@ export interface PositionedTask {
 
 /** Visits the tasks that a block filter selects, newest first. */
 export class NewestWalk {
-  isExact = true;
+  /** See `NewestScan`. */
+  inexactBelow = endOfList;
   private readonly shard: ShardData;
   private readonly wanted: BlockFilter;
   private readonly isByFinish: boolean;
@@ -151,7 +151,7 @@ export class NewestWalk {
     else if (source) this.rowsLeft -= await this.read(source);
     let reached = this.highestSource()?.floor ?? endOfList;
     if (reached < this.cutoff) reached = this.cutoff;
-    if (reached >= this.before || reached === belowOthers) return [];
+    if (reached >= this.before) return [];
     this.before = reached;
     const tasks = [...this.pending.values()].filter(({ position }) => position >= reached);
     for (const { position } of tasks) this.pending.delete(position);
@@ -168,7 +168,7 @@ export class NewestWalk {
   private async readUnordered(source: Source): Promise<void> {
     for (let rows = 0; source.floor !== endOfList; rows += await this.read(source)) {
       if (rows < this.unorderedRows) continue;
-      this.isExact = false;
+      this.inexactBelow = source.floor;
       source.floor = endOfList;
       return;
     }

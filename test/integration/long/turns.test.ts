@@ -219,6 +219,8 @@ async function tasksAndQueues(): Promise<void> {
   await measureAtOnce("list of queues", "GET /queues?limit=1000");
   await measureAtOnce("overview", "GET /admin/overview");
   await measureAtOnce("workers", "GET /admin/workers");
+  await measureAtOnce("newest tasks", "GET /tasks?order=newest&limit=1000");
+  await measureAtOnce("error groups", "GET /tasks/errors?state=leased");
   await measureAtOnce("OpenAPI document", "GET /openapi.json");
   await measure("event streams", async () => {
     const headers = { authorization: `Bearer ${tokens.attacker}` };

@@ -94,8 +94,8 @@ test("the newest tasks are found among more rows than a page examines", async ()
     return api.product.loop.finish(reading);
   };
   const first = async (state: TaskState | null) => {
-    const { refs, isExact } = await scan(state);
-    return [refs.map(formatRef).join(), isExact];
+    const { refs, inexactBelow } = await scan(state);
+    return [refs.map(formatRef).join(), inexactBelow === ""];
   };
   await api.create("q", { idempotencyKey: "failure" });
   const failed = await api.fail("q");
@@ -108,7 +108,7 @@ test("the newest tasks are found among more rows than a page examines", async ()
   await api.restart("clean");
   assert.deepEqual(await first("failed"), [failed, true]);
   assert.deepEqual(await first(null), [created, true]);
-  assert.equal((await scan("completed")).isExact, false);
+  assert.notEqual((await scan("completed")).inexactBelow, "");
   // Pages without a match still advance.
   let pages = 0;
   for (let after: string | null = ""; after !== null; pages++)

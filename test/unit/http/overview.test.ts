@@ -23,6 +23,10 @@ test("the overview reports problems, the backlog and the most failing queues", a
     delayed: 4,
     leased: 5,
     dead: 6,
+    completed: 0,
+    failed: 0,
+    completedPerSecond: 0,
+    failedPerSecond: 0,
     createdPerSecond: 7.5,
     settledPerSecond: 8,
     oldest: { queue: "mail", ageMs: 9 },
@@ -52,7 +56,7 @@ test("workers are listed with the tasks that they hold", async () => {
     attempts: 1,
   };
   assert.deepEqual(body, {
-    workers: [{ workerId: "w1", tasks: 1, oldest: [task] }],
+    workers: [{ workerId: "w1", queues: ["mail"], tasks: 1, oldest: [task] }],
     isComplete: false,
   });
   const rejected = await http.get("/v1/admin/workers?limit=0");
