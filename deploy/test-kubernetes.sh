@@ -111,7 +111,7 @@ try_chart() {
   notes=$(tokens="[$entry, {token: $revoked, subject: old, roles: [operator]}]" chart install | grep kubectl)
   start_load
   QUORUMQ_TOKEN=$revoked wait_for bash -c "$notes"
-  quorumq member list --http "$(quorumq status | grep -o 'http://quorumq-1[^ ]*')"
+  quorumq member list --url "$(quorumq status | grep -o 'http://quorumq-1[^ ]*')"
   held "install, the command of the notes, an advertised address"
 
   refused "shards: fixed" chart upgrade --set shards=2
@@ -182,7 +182,7 @@ try_manifest() {
   sed -e "s|quorumq:local|$image|" -e 's|kubernetes.io/hostname|none|' -e 's|cpu: "1"|cpu: 100m|' \
     kubernetes/quorumq.yaml | kube apply -f -
   start_load
-  quorumq member list --http "$(quorumq status | grep -o 'http://quorumq-1[^ ]*')"
+  quorumq member list --url "$(quorumq status | grep -o 'http://quorumq-1[^ ]*')"
   kube rollout restart statefulset/quorumq
   held "the manifest, and a rolling restart"
   lose_volume quorumq-0

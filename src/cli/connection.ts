@@ -1,5 +1,5 @@
 /**
- * Resolves the server's addresses and the token. Precedence: flags, environment, profile, then a
+ * Resolves the server's URL and the token. Precedence: flags, environment, profile, then a
  * node on this machine. The token itself is never a flag, because other users can see command
  * lines. A token file or command is read again when the token expires, and PEM files before new
  * connections.
@@ -15,6 +15,8 @@ import { type Profile, Profiles } from "./profiles.ts";
 import { printable, type Terminal } from "./terminal.ts";
 
 export interface ConnectionFlags {
+  readonly url?: string;
+  /** Deprecated, like `grpc`. deprecated.ts also sets both from their variables. */
   readonly http?: string;
   readonly grpc?: string;
   readonly tokenFile?: string;
@@ -28,8 +30,10 @@ export interface ConnectionFlags {
 }
 
 export interface CliConnection {
-  readonly http: string;
-  readonly grpc: string;
+  /** Comma-separated base URLs. */
+  readonly url: string;
+  /** Comma-separated gRPC addresses; undefined if they are discovered. */
+  readonly grpc: string | undefined;
   /**
    * Returns the token for a service; "" if none. A profile's token is sent only to its addresses.
    */
@@ -40,7 +44,6 @@ export interface CliConnection {
 }
 
 const defaultHttp = "//127.0.0.1:8080";
-const defaultGrpc = "127.0.0.1:9092";
 const defaultTimeoutSeconds = 10;
 const timeoutSecondsMax = 3600;
 /** How often, and at which interval, unusable PEM files are read in case a rotation is under way. */
@@ -62,18 +65,22 @@ export async function resolveConnection(
   const profile = name === undefined ? {} : profiles.read(name);
   const files = await tlsFiles(env, flags, profile);
   const scheme = files === undefined ? "http:" : "https:";
-  const http = flags.http ?? (env["QUORUMQ_HTTP"] || (profile.http ?? `${scheme}${defaultHttp}`));
-  const grpc = flags.grpc ?? (env["QUORUMQ_GRPC"] || (profile.grpc ?? defaultGrpc));
+  const given =
+    flags.http === undefined ? (flags.url ?? (env["QUORUMQ_URL"] || undefined)) : undefined;
+  const url = given ?? flags.http ?? profile.url ?? profile.http ?? `${scheme}${defaultHttp}`;
+  // A URL selects the server for both protocols.
+  const grpc = flags.grpc ?? (given === undefined ? profile.grpc : undefined);
   const { token, isFromProfile } = await tokenOf(terminal, flags, profile);
   return {
-    http,
+    url,
     grpc,
-    tls: files ?? (/^\s*https:/u.test(http) ? {} : undefined),
+    tls: files ?? (/^\s*https:/u.test(url) ? {} : undefined),
     tokenFor(service) {
+      if (token === "" || !isFromProfile) return token;
       const foreign =
-        token !== "" && isFromProfile
-          ? foreignAddress(profile, service, { http, grpc }[service])
-          : undefined;
+        service === "grpc" && grpc !== undefined
+          ? foreignAddress(profile, profile.grpc, grpc)
+          : foreignAddress(profile, profile.url ?? profile.http, url);
       if (foreign === undefined) return token;
       terminal.note(
         `quorumq: the token of profile ${name} is not sent to ${printable(foreign)}, which is not one of its addresses; use --token-file`,
@@ -96,11 +103,10 @@ export function profileNames({ env }: Terminal, { profile }: ConnectionFlags): r
 }
 
 /** @throws CliError usage if an address is given, because it would apply to every profile */
-export function rejectAddresses({ env }: Terminal, { http, grpc }: ConnectionFlags): void {
-  const given = { "--http": http, "--grpc": grpc, ...env } as Readonly<Record<string, unknown>>;
-  const names = ["--http", "--grpc", "QUORUMQ_HTTP", "QUORUMQ_GRPC"];
-  const name = names.find((one) => (given[one] ?? "") !== "");
-  if (name !== undefined) throw usageError(`${name}: cannot be used with several profiles`);
+export function rejectAddresses({ env }: Terminal, { url, http, grpc }: ConnectionFlags): void {
+  if (url || http || grpc || env["QUORUMQ_URL"]) {
+    throw usageError("--url, QUORUMQ_URL: an address cannot be used with several profiles");
+  }
 }
 
 /**
@@ -152,12 +158,14 @@ async function tlsFiles(
  */
 function foreignAddress(
   profile: Profile,
-  service: "http" | "grpc",
+  ofService: string | undefined,
   given: string,
 ): string | undefined {
-  const own = addressesOf(profile[service]);
+  const own = addressesOf(ofService);
   if (own.length > 0) return addressesOf(given).find((address) => !own.includes(address));
-  const hosts = [...addressesOf(profile.http), ...addressesOf(profile.grpc)].map(hostOf);
+  const hosts = [profile.url, profile.http, profile.grpc]
+    .flatMap((list) => addressesOf(list))
+    .map(hostOf);
   if (hosts.length === 0) return undefined;
   return addressesOf(given).find((address) => !hosts.includes(hostOf(address)));
 }

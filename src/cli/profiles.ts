@@ -3,7 +3,7 @@
  * atomically, so concurrent writers cannot corrupt it.
  *
  *   $QUORUMQ_PROFILES, or $XDG_CONFIG_HOME/quorumq, or ~/.config/quorumq
- *     profiles/<name>.json   {http?, grpc?, tokenFile?, token?, tlsCa?, tlsCert?, tlsKey?}, mode 0600
+ *     profiles/<name>.json   {url?, tokenFile?, token?, tlsCa?, tlsCert?, tlsKey?}, mode 0600
  *     current                the name of the default profile
  */
 
@@ -25,8 +25,9 @@ import { CliError, cliExitCodes, usageError } from "./exit-codes.ts";
 
 export interface Profile {
   /** Comma-separated URLs. */
+  readonly url?: string;
+  /** From the deprecated flags `--http` and `--grpc`. */
   readonly http?: string;
-  /** Comma-separated host:port addresses. */
   readonly grpc?: string;
   readonly tokenFile?: string;
   readonly token?: string;
@@ -45,7 +46,7 @@ function defaultConfigFolder(home: () => string): string {
   }
 }
 
-const fields = ["http", "grpc", "tokenFile", "token", "tlsCa", "tlsCert", "tlsKey"] as const;
+const fields = ["url", "http", "grpc", "tokenFile", "token", "tlsCa", "tlsCert", "tlsKey"] as const;
 const namePattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/u;
 
 export class Profiles {

@@ -1,6 +1,7 @@
 /** The root command: global options, subcommands and error handling. */
 import tab from "@bomb.sh/tab/commander";
 import { Command, CommanderError, Option, type OptionValues } from "commander";
+import { acceptDeprecated } from "./deprecated.ts";
 import { CliError, cliExitCodes, usageError } from "./exit-codes.ts";
 import { Output } from "./output.ts";
 import { registerCluster } from "./register/cluster.ts";
@@ -18,9 +19,10 @@ import type { Terminal } from "./terminal.ts";
 
 const about = `A durable task queue: one process with its own store, or a cluster of three.
 
-Addresses and token come from flags, then QUORUMQ_HTTP, QUORUMQ_GRPC, and
-QUORUMQ_TOKEN or QUORUMQ_TOKEN_FILE, then a profile, then a node on this machine
-without a token.`;
+The URL and token come from flags, then QUORUMQ_URL and QUORUMQ_TOKEN or
+QUORUMQ_TOKEN_FILE, then a profile, then a node on this machine without a token.
+
+A duration is a number of seconds, or has units, as in 500ms, 5m or 1h30m.`;
 
 const exits = `
 Exit codes: 0 success, 1 failure, 4 not found, 5 conflict, 64 usage, 65 bad data, 66 no such file,
@@ -61,10 +63,11 @@ export async function runProgram(
   registerElections(registry);
   registerGroups(registry);
   registerCluster(registry);
+  const args = acceptDeprecated(registry, terminal, argv);
   tab(program, { completionCommandName: "completion" });
   try {
     if (argv.length === 0) program.help({ error: true });
-    await program.parseAsync([...argv], { from: "user" });
+    await program.parseAsync([...args], { from: "user" });
     return exitCode;
   } catch (error) {
     if (error instanceof CommanderError) return exitOfParser(error, terminal, argv);
@@ -78,8 +81,7 @@ function createRoot(terminal: Terminal, version: string): Command {
   return new Command("quorumq")
     .description(about)
     .version(version, "-v, --version", "print the version")
-    .option("--http <url>", "base URL of the HTTP API (comma-separated list)")
-    .option("--grpc <address>", "host:port of the gRPC API (comma-separated list)")
+    .option("--url <url>", "base URL of a node, or a comma-separated list (QUORUMQ_URL)")
     .option("--token-file <path>", "file with the token, - for standard input")
     .option("--token-command <command>", "shell command that prints the token; run again on expiry")
     .option("--tls-ca <path>", "PEM file with the CAs of the servers (QUORUMQ_TLS_CA)")
@@ -89,7 +91,7 @@ function createRoot(terminal: Terminal, version: string): Command {
       "--profile <name>",
       "profile to use (see quorumq profile); enqueue and work accept a comma-separated list",
     )
-    .option("--timeout <seconds>", "request timeout (default: 10)")
+    .option("--timeout <duration>", "request timeout (default: 10s)")
     .option("--json", "print results and errors as JSON")
     .option("--no-color", "disable colors, like NO_COLOR")
     .addOption(new Option("--token [text]").hideHelp())

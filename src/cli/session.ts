@@ -1,10 +1,11 @@
 /** The context of one command: terminal, output and clients. */
 
-import type { HttpClient } from "../client/deprecated/http-client.ts";
-import { createHttpClient } from "../client/deprecated/http-client.ts";
+import type { Client, MultiClusterClient } from "../client/client.ts";
+import { createClient } from "../client/create-client.ts";
 import { QuorumQError } from "../client/errors.ts";
 import type { ConnectOptions } from "../client/grpc/connect.ts";
-import type { ClusterAddress, ClustersOptions } from "../client/multi-cluster/clusters.ts";
+import { createGrpcFinder } from "../client/grpc/discovery.ts";
+import { HttpRequester } from "../client/http/request.ts";
 import { type ClientEffects, createClientEffects } from "../client/system.ts";
 import { type ClientTls, TlsLoader } from "../client/tls.ts";
 import {
@@ -20,6 +21,14 @@ import type { Terminal } from "./terminal.ts";
 
 export interface GlobalFlags extends ConnectionFlags {
   readonly json?: boolean;
+}
+
+interface ClientOverrides {
+  /** One node of the cluster, in place of the configured URL. */
+  readonly url?: string;
+  readonly timeoutMs?: number;
+  /** Whether to fail over to the cluster's other nodes, which costs a request. */
+  readonly discover?: boolean;
 }
 
 export class CliSession {
@@ -47,23 +56,40 @@ export class CliSession {
   }
 
   /**
-   * Returns the connection options for producers and workers, for one cluster or for several
-   * (`--profile east,west`).
+   * Creates the client that enqueues or works, for one cluster or for several
+   * (`--profile east,west`). It prefers gRPC, and must be closed.
    * @throws CliError
    */
-  async clients(): Promise<ConnectOptions | ClustersOptions> {
-    const { effects } = this;
+  async streamClient(): Promise<Client | MultiClusterClient> {
+    const { effects, timeoutMs } = this;
     const names = profileNames(this.terminal, this.flags);
-    if (names.length < 2) return { ...(await this.addresses()), effects };
+    if (names.length < 2) {
+      const { url, ...options } = await this.streamAddress();
+      return createClient(url, { ...options, effects, timeoutMs });
+    }
     rejectAddresses(this.terminal, this.flags);
-    const clusters: ClusterAddress[] = [];
-    for (const name of names) clusters.push({ name, ...(await this.at(name).addresses()) });
-    return { clusters, effects };
+    const clusters = [];
+    for (const name of names) clusters.push({ name, ...(await this.at(name).streamAddress()) });
+    return createClient({ clusters, effects, timeoutMs });
   }
 
-  private async addresses(): Promise<Omit<ClusterAddress, "name">> {
-    const { grpc, tokenFor, tls } = await this.connection();
-    return { endpoints: grpc, token: tokenFor("grpc"), tls };
+  /**
+   * Returns the options for gRPC streams that bypass the client.
+   * @throws QuorumQError timeout if no gRPC port can be reached
+   */
+  async grpcOptions(): Promise<ConnectOptions> {
+    const { effects, timeoutMs } = this;
+    const { url, grpc, token, tls } = await this.streamAddress();
+    const urls = url.split(",").map((one) => one.trim());
+    const options = { token, tls, timeoutMs, effects };
+    const http = new HttpRequester({ ...options, endpoints: urls, discover: true });
+    const settings = { ...options, name: undefined, urls, grpc, transport: "grpc" } as const;
+    return (await createGrpcFinder(settings, http)()) as ConnectOptions;
+  }
+
+  private async streamAddress() {
+    const { url, grpc, tokenFor, tls } = await this.connection();
+    return { url, grpc, token: tokenFor("grpc"), tls };
   }
 
   /** Returns the current TLS settings for a request that bypasses the SDK's clients. */
@@ -76,11 +102,20 @@ export class CliSession {
     return profile === undefined ? this : new CliSession(this.terminal, { ...this.flags, profile });
   }
 
-  /** @throws CliError; QuorumQError invalid_argument for a malformed address */
-  async http(): Promise<HttpClient> {
-    const { http, timeoutMs, tokenFor, tls } = await this.connection();
-    const token = tokenFor("http");
-    return createHttpClient({ endpoints: http, token, tls, timeoutMs, effects: this.effects });
+  /**
+   * Returns a client that uses only HTTP, and need not be closed.
+   * @throws CliError; QuorumQError invalid_argument for a malformed address
+   */
+  async client(own: ClientOverrides = {}): Promise<Client> {
+    const { url, timeoutMs, tokenFor, tls } = await this.connection();
+    return createClient(own.url ?? url, {
+      token: tokenFor("http"),
+      tls,
+      timeoutMs: own.timeoutMs ?? timeoutMs,
+      transport: "http",
+      discover: own.discover ?? false,
+      effects: this.effects,
+    });
   }
 
   /**

@@ -1,4 +1,5 @@
 /** The task fields of base/task/fields.ts as options of a command. */
+import { Option } from "commander";
 import {
   describeFieldRule,
   findInvalidField,
@@ -7,22 +8,43 @@ import {
   taskFieldList,
 } from "../base/task/fields.ts";
 import { usageError } from "./exit-codes.ts";
+import { parseSeconds } from "./flags.ts";
 import type { Registry } from "./registry.ts";
+
+/** Returns a field's flag: its name in kebab case, without `Seconds`. */
+export function flagOf({ name }: TaskField): string {
+  // `--backoff` once took the policy.
+  const short = name === "backoffSeconds" ? name : name.replace(/Seconds$/u, "");
+  return `--${short.replace(/[A-Z]/gu, (letter) => `-${letter.toLowerCase()}`)}`;
+}
+
+function isDuration({ name }: TaskField): boolean {
+  return name.endsWith("Seconds");
+}
+
+function optionOf(field: TaskField): Option {
+  const flag = flagOf(field);
+  if (field.form === "texts") {
+    const doc = `${field.doc}; comma-separated or repeated`;
+    return new Option(`${flag} <list>`, doc).argParser(append);
+  }
+  if (isDuration(field)) {
+    return new Option(`${flag} <duration>`, field.doc.replace(/,? in seconds/u, ""));
+  }
+  return new Option(`${flag} ${field.form === "number" ? "<n>" : "<text>"}`, field.doc);
+}
+
+function append(text: string, before: readonly string[] = []): readonly string[] {
+  return [...before, ...text.split(",")];
+}
 
 /** Adds an option for each field. */
 export function addTaskOptions(
   command: Registry["program"],
   fields: readonly TaskField[] = taskFieldList,
 ): Registry["program"] {
-  for (const field of fields) {
-    if (field.form === "texts") command.option(field.flag, `${field.doc}; may be repeated`, append);
-    else command.option(field.flag, field.doc);
-  }
+  for (const field of fields) command.addOption(optionOf(field));
   return command;
-}
-
-function append(text: string, before: readonly string[] = []): readonly string[] {
-  return [...before, text];
 }
 
 /**
@@ -33,17 +55,16 @@ function append(text: string, before: readonly string[] = []): readonly string[]
 export function taskFieldsOf(flags: object): TaskFields {
   const fields: Record<string, unknown> = {};
   for (const field of taskFieldList) {
-    const given = (flags as Readonly<Record<string, unknown>>)[attributeOf(field)];
-    if (given !== undefined) fields[field.name] = field.form === "number" ? Number(given) : given;
+    const given = (flags as Readonly<Record<string, unknown>>)[optionOf(field).attributeName()];
+    if (given === undefined) continue;
+    if (field.form !== "number") fields[field.name] = given;
+    else if (!isDuration(field)) fields[field.name] = Number(given);
+    else {
+      const range = { min: field.minimum, max: field.maximum };
+      fields[field.name] = parseSeconds(flagOf(field), String(given), range);
+    }
   }
   const broken = findInvalidField(fields);
-  if (broken !== null)
-    throw usageError(`${broken.flag.split(" ")[0]}: ${describeFieldRule(broken)}`);
+  if (broken !== null) throw usageError(`${flagOf(broken)}: ${describeFieldRule(broken)}`);
   return fields;
-}
-
-/** Converts `--trace-parent <text>` to `traceParent`. */
-function attributeOf({ flag }: TaskField): string {
-  const [name = ""] = flag.slice(2).split(" ");
-  return name.replace(/-[a-z]/gu, (part) => part.slice(1).toUpperCase());
 }

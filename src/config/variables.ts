@@ -44,7 +44,7 @@ const unusedCodeqVariables: Readonly<Record<string, string>> = {
   IDENTITY_SERVICE_URL: "configure token issuers in auth.issuersFile",
   IDENTITY_SERVICE_API_KEY: "configure token issuers in auth.issuersFile",
   RESULT_WEBHOOK_MAX_ATTEMPTS: `${webhookCalls} --max-attempts`,
-  RESULT_WEBHOOK_BASE_BACKOFF_SECONDS: `${webhookCalls} --backoff-base`,
+  RESULT_WEBHOOK_BASE_BACKOFF_SECONDS: `${webhookCalls} --backoff-seconds`,
   RESULT_WEBHOOK_MAX_BACKOFF_SECONDS: `${webhookCalls} --backoff-max`,
   SUBSCRIPTION_CLEANUP_INTERVAL_SECONDS: "subscriptions expire automatically",
   TRACING_SAMPLE_RATIO: "spans are created for tasks whose traces are sampled",

@@ -606,7 +606,7 @@ class GroupCallback implements CommandCallback {
 }
 
 export const queueClosedMessage =
-  "the queue is drained and accepts no new tasks here (quorumq queue open reopens it)";
+  "the queue is closed and accepts no new tasks here (quorumq queue open reopens it)";
 
 export const invalidPriorityMessage =
   "priority: the settings of the queue do not allow this priority";

@@ -193,10 +193,10 @@ test("Entra ID: a token of 16 KiB works on every node, with the SDK and the comm
   const token = await entraTokenOf(16_384);
   for (const node of cluster.nodes) await expectCreate(token, /^tenant default$/, node);
   const grpc = { endpoints: `127.0.0.1:${nodeAt(1).ports.grpc}`, token };
-  const env = { QUORUMQ_HTTP: urlOf(nodeAt(2)), QUORUMQ_GRPC: grpc.endpoints };
+  const env = { QUORUMQ_URL: urlOf(nodeAt(2)) };
   const file = save("entra-token", `${token}\n`);
   for (const source of [{ QUORUMQ_TOKEN_FILE: file }, { QUORUMQ_TOKEN_COMMAND: `cat ${file}` }]) {
-    const { code, stderr } = await runCli(["enqueue", "mail", "1", "--key", "cli"], {
+    const { code, stderr } = await runCli(["enqueue", "mail", "1", "--idempotency-key", "cli"], {
       env: { ...env, ...source },
     });
     assert.equal(code, 0, stderr);
@@ -206,7 +206,7 @@ test("Entra ID: a token of 16 KiB works on every node, with the SDK and the comm
   try {
     const { id } = await producer.enqueue("large", 1, { idempotencyKey: "large" });
     await worker.start();
-    const http = createHttpClient({ endpoints: env.QUORUMQ_HTTP, token });
+    const http = createHttpClient({ endpoints: env.QUORUMQ_URL, token });
     const deadline = performance.now() + 60_000;
     while ((await http.getTask(id)).state !== "completed") {
       assert.ok(performance.now() < deadline, "the task is not completed");
@@ -224,12 +224,11 @@ test("Entra ID: a larger token is rejected for its size", async () => {
   const huge = await tokenOf(entra, entraClaims(700));
   await expectCreate(huge, /^headers_too_large: .* 16384 for a bearer token/);
   const env = {
-    QUORUMQ_GRPC: `127.0.0.1:${nodeAt(0).ports.grpc}`,
-    QUORUMQ_HTTP: urlOf(nodeAt(0)),
+    QUORUMQ_URL: urlOf(nodeAt(0)),
     QUORUMQ_TOKEN_FILE: save("large-token", token),
   };
   assert.match((await runCli(["enqueue", "mail", "1"], { env })).stderr, reason);
-  const producer = createProducer({ endpoints: env.QUORUMQ_GRPC, token: huge });
+  const producer = createProducer({ endpoints: `127.0.0.1:${nodeAt(0).ports.grpc}`, token: huge });
   await assert.rejects(producer.enqueue("mail", 1), { code: "unauthenticated", message: /large/ });
   await producer.close();
 });

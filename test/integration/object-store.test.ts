@@ -90,10 +90,7 @@ test("a node is backed up, the newest backups are retained, and one is verified 
   const folder = `s3://${bucket}/queue/`;
   const saved: string[] = [];
   for (let i = 0; i < 3; i++) {
-    const backup = await runQuorumq(
-      ["backup", folder, "--keep", "2", "--json", "--http", url],
-      env,
-    );
+    const backup = await runQuorumq(["backup", folder, "--keep", "2", "--json", "--url", url], env);
     assert.equal(backup.code, 0, backup.stderr);
     saved.push((JSON.parse(backup.stdout) as { readonly file: string }).file);
     // Backup names have a resolution of one second.
@@ -136,7 +133,7 @@ test("tasks of a purged queue are restored next to the existing ones, once", asy
   });
   await post("/tasks/batch", { tasks });
   const file = join(directory.path, "orders.tar.gz");
-  assert.equal((await runQuorumq(["backup", file, "--http", url])).code, 0);
+  assert.equal((await runQuorumq(["backup", file, "--url", url])).code, 0);
   await post("/queues/orders/purge", { states: ["ready", "delayed"] });
   await post("/tasks", { queue: "orders", payload: "new" });
   const restore = () =>
@@ -199,7 +196,7 @@ test("each restored task keeps its own payload and fields", async () => {
   await post("/tasks/batch", { tasks: [12, 13, 14, 15].map(taskOf) });
   const before = await list();
   const file = join(directory.path, "mixed.tar.gz");
-  assert.equal((await runQuorumq(["backup", file, "--http", url])).code, 0);
+  assert.equal((await runQuorumq(["backup", file, "--url", url])).code, 0);
   await post("/queues/mixed/purge", { states: ["ready", "delayed"] });
   const args = ["restore", file, "--queue", "mixed", "--to", url];
   const restored = await runQuorumq(args, { QUORUMQ_DEV: "true" });

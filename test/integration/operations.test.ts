@@ -71,7 +71,7 @@ describe("src/docs/operations", () => {
       .replaceAll("/backup", directory.path)
       .replace("/var/lib/quorumq/restored", restored)
       .replace("http://127.0.0.1:8080", first.url);
-    const env = { PATH: process.env["PATH"] ?? "", QUORUMQ_HTTP: first.url, QUORUMQ_DEV: "true" };
+    const env = { PATH: process.env["PATH"] ?? "", QUORUMQ_URL: first.url, QUORUMQ_DEV: "true" };
     await promisify(execFile)("bash", ["-euc", script], { env });
     first.signal("SIGTERM");
     assert.equal((await first.ended).code, 0);

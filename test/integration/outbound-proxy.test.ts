@@ -84,7 +84,7 @@ test("a webhook is delivered through the proxy, unless its address is private", 
 });
 
 test("a backup is saved and read through the proxy, and the node is contacted directly", async () => {
-  const saved = await runQuorumq(["backup", "s3://backups/one", "--http", server.url], env);
+  const saved = await runQuorumq(["backup", "s3://backups/one", "--url", server.url], env);
   assert.equal(saved.code, 0, saved.stderr);
   const checked = await runQuorumq(["backup", "verify", "s3://backups/one"], env);
   assert.equal(checked.code, 0, checked.stderr);

@@ -198,7 +198,7 @@ test("the SDK is there", () => expect(typeof createProducer).toBe("function"));`
   });
 
   test("runs its command by npx, also where install scripts are off", () => {
-    const args = ["--no-install", "quorumq", "--http", server.url, "queue", "list"];
+    const args = ["--no-install", "quorumq", "--url", server.url, "queue", "list"];
     assert.match(runsWell("npx", args), /mail/);
   });
 });

@@ -146,8 +146,7 @@ describe("the examples in src/docs", () => {
     const script = blocks.take("sh", "limit set stripe").replace(/^quorumq/gm, "npx quorumq");
     const env = {
       ...process.env,
-      QUORUMQ_HTTP: node.url,
-      QUORUMQ_GRPC: `127.0.0.1:${node.ports.grpc}`,
+      QUORUMQ_URL: node.url,
     };
     const sets = (blocks.take("sh", "--breaker") + blocks.take("sh", "--copy-to")).replace(
       /^quorumq/gm,
@@ -172,8 +171,7 @@ describe("the examples in src/docs", () => {
     const script = blocks.take("sh", "--ordered").replace(/^quorumq/gm, "node dist/main.cjs");
     const env = {
       ...process.env,
-      QUORUMQ_HTTP: node.url,
-      QUORUMQ_GRPC: `127.0.0.1:${node.ports.grpc}`,
+      QUORUMQ_URL: node.url,
     };
     const { stdout } = await run("bash", ["-euc", script], { cwd: root, env });
     const id = stdout.trim().split("\n").at(-1);

@@ -94,7 +94,7 @@ test("connections go to all processes, and status, health and metrics show one n
     health.shards.map(({ shard, role }) => `${shard} ${role}`),
     ["0 leader", "1 leader", "2 leader"],
   );
-  const status = await runQuorumq(["status"], { QUORUMQ_HTTP: node.url });
+  const status = await runQuorumq(["status"], { QUORUMQ_URL: node.url });
   assert.equal(status.code, 0, status.stdout + status.stderr);
   assert.doesNotMatch(status.stdout, /shard-\d/);
 });
@@ -204,9 +204,9 @@ test("a directory can alternate between one process and several, and a backup ha
   for (const producer of await start()) await producer.close();
   const check = await createFeatureState(() => node.url);
   const file = `${directory.path}/backup.tar.gz`;
-  const saved = await runQuorumq(["backup", file], { QUORUMQ_HTTP: node.url });
+  const saved = await runQuorumq(["backup", file], { QUORUMQ_URL: node.url });
   assert.equal(saved.code, 0, saved.stderr);
-  const compacted = await runQuorumq(["compact"], { QUORUMQ_HTTP: node.url });
+  const compacted = await runQuorumq(["compact"], { QUORUMQ_URL: node.url });
   assert.equal(compacted.code, 0, compacted.stderr);
   for (const processes of ["one", "shards"]) {
     node.signal("SIGTERM");

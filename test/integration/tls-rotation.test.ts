@@ -80,7 +80,7 @@ test("every kind of client follows a change of certificate, key and CA", async (
     { queues: ["sdk"], handler: () => "done", onError: () => undefined },
   );
   await http.clusterNodes();
-  const cli = startCli(["--grpc", grpc, ...flagsOf(files), "work", "cli", "--exec", "echo done"]);
+  const cli = startCli(["--url", url, ...flagsOf(files), "work", "cli", "--exec", "echo done"]);
   const elector = createLeaderElector({ endpoints: url, tls: read, lock: "l", ttlSeconds: 5 });
   t.after(async () => {
     cli.child.kill("SIGKILL");
@@ -162,7 +162,7 @@ test("a client that cannot connect says why", async (t) => {
   await Promise.all(reports);
   const anonymous = createHttpClient({ endpoints: url, tls: { caFile: files.caFile } });
   await assert.rejects(anonymous.health(), /may require a client certificate/u);
-  const { code, stderr } = await runCli(["--http", url, ...flagsOf(mismatched), "status"]);
+  const { code, stderr } = await runCli(["--url", url, ...flagsOf(mismatched), "status"]);
   assert.equal(code, 78);
   assert.match(stderr, /is not the key of/u);
 });

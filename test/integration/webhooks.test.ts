@@ -74,7 +74,7 @@ test("a URL with a private address is rejected wherever it is submitted", async 
   });
   const target = targetOf(server.url, server.ports.grpc);
   const { http } = target;
-  const env = { QUORUMQ_HTTP: target.url, QUORUMQ_GRPC: target.grpc };
+  const env = { QUORUMQ_URL: target.url };
   const task = { queue: "a", payload: 1 };
   const step = { name: "first", queue: "a", payload: 1 };
   await http.createWorkflow([step], { key: "w" });

@@ -170,7 +170,7 @@ test("a redrive passes over the dead tasks of a canceled workflow, and reports t
   });
   const notRedriven = [{ id: charge, state: "dead", refused: true }];
   assert.deepEqual(await response.json(), { redriven: 0, refused: 1, notRedriven });
-  const { stdout } = await runQuorumq(["queue", "redrive", "pay"], { QUORUMQ_HTTP: server.url });
+  const { stdout } = await runQuorumq(["queue", "redrive", "pay"], { QUORUMQ_URL: server.url });
   assert.match(stdout, /^0 redriven: 1 refused because the workflow was canceled/);
   assert.equal((await http.workflow(made.key)).state, "canceled");
 });
@@ -211,10 +211,10 @@ test("a unique task is created once, postponed, and created again after it has s
   assert.equal((await http.createUnique("index", { n: 5 }, rule)).outcome, "created");
   const whole = await http.createUnique("index", { n: 6 }, { uniqueKey: "c7" });
   assert.equal(whole.outcome, "kept");
-  const { code, stdout } = await runQuorumq(["unique", "index", "c7"], {
-    QUORUMQ_HTTP: server.url,
+  const { code, stdout } = await runQuorumq(["enqueue", "index", "7", "--unique-key", "c7"], {
+    QUORUMQ_URL: server.url,
   });
-  assert.deepEqual([code, stdout.split(" ")[0]], [0, "first"]);
+  assert.deepEqual([code, stdout.trim()], [0, whole.id]);
 });
 
 test("tasks are rerun by the time at which they finished", async () => {
@@ -239,8 +239,16 @@ test("a timed pause expires", async () => {
 });
 
 test("a breaker opens after consecutive failures, admits one probe task, and closes", async () => {
-  const env = { QUORUMQ_HTTP: server.url };
-  const flags = ["--breaker", "2", "--breaker-rest", "1", "--copy-to", "copies", "tagged=red"];
+  const env = { QUORUMQ_URL: server.url };
+  const flags = [
+    "--breaker-failures",
+    "2",
+    "--breaker-seconds",
+    "1",
+    "--copy-to",
+    "copies",
+    "tagged=red",
+  ];
   const set = await runQuorumq(["queue", "set", "breaks", ...flags], env);
   assert.equal(set.code, 0, set.stderr);
   for (let i = 0; i < 5; i++) await http.create("breaks", i, { tags: [i === 0 ? "red" : "blue"] });
@@ -261,12 +269,12 @@ test("a breaker opens after consecutive failures, admits one probe task, and clo
 });
 
 test("the CLI creates and shows workflows", async () => {
-  const env = { QUORUMQ_HTTP: server.url };
+  const env = { QUORUMQ_URL: server.url };
   const list = `${directory.path}/tasks.json`;
   writeFileSync(list, JSON.stringify([item("a", "cli"), item("b", "cli", ["a"])]));
-  const made = await runQuorumq(["workflow", "create", list, "--key", "cli"], env);
+  const made = await runQuorumq(["workflow", "create", list, "--id", "cli"], env);
   assert.equal(made.code, 0, made.stderr);
   assert.match(made.stdout, /waiting/u);
-  const shown = await runQuorumq(["--json", "workflow", "show", "cli"], env);
+  const shown = await runQuorumq(["--json", "workflow", "get", "cli"], env);
   assert.equal(JSON.parse(shown.stdout).counts.tasks, 2);
 });

@@ -116,8 +116,6 @@ interface FieldSpec {
   readonly protoName?: string;
   /** Whether a create with the same idempotency key and a different value is a conflict. */
   readonly isCompared: boolean;
-  /** The option of `quorumq enqueue`. */
-  readonly flag: string;
   /**
    * Set if the queue acts on the field. With `queue`, a queue can define a default for its tasks
    * (queue-settings.ts).
@@ -144,7 +142,6 @@ export const taskFields: {
     create: 5,
     task: 5,
     isCompared: true,
-    flag: "--webhook <url>",
     doc: "URL to call when the task finishes",
   },
   traceParent: {
@@ -156,7 +153,6 @@ export const taskFields: {
     create: 10,
     task: 21,
     isCompared: false,
-    flag: "--trace-parent <text>",
     doc: "W3C trace context, passed to the worker",
   },
   traceState: {
@@ -168,7 +164,6 @@ export const taskFields: {
     create: 11,
     task: 22,
     isCompared: false,
-    flag: "--trace-state <text>",
     doc: "W3C trace state, passed to the worker",
   },
   timeLimitSeconds: {
@@ -178,7 +173,6 @@ export const taskFields: {
     create: 21,
     task: 23,
     isCompared: true,
-    flag: "--time-limit <seconds>",
     doc: "Time limit of one attempt, in seconds",
   },
   tags: {
@@ -191,7 +185,6 @@ export const taskFields: {
     create: 22,
     task: 24,
     isCompared: true,
-    flag: "--tag <text>",
     doc: "Label for finding tasks",
   },
   schedule: {
@@ -203,7 +196,6 @@ export const taskFields: {
     create: 30,
     task: 30,
     isCompared: false,
-    flag: "--schedule <name>",
     doc: "Name of the schedule that created the task",
   },
   scheduledAt: {
@@ -215,7 +207,6 @@ export const taskFields: {
     create: 31,
     task: 31,
     isCompared: false,
-    flag: "--scheduled-at <time>",
     doc: "Time for which the task was scheduled",
   },
   workflowId: {
@@ -228,7 +219,6 @@ export const taskFields: {
     create: 32,
     task: 32,
     isCompared: false,
-    flag: "--workflow <key>",
     doc: "ID of the workflow that the task belongs to",
   },
   workflowTask: {
@@ -241,14 +231,12 @@ export const taskFields: {
     create: 33,
     task: 33,
     isCompared: false,
-    flag: "--step <name>",
     doc: "Name of the task in its workflow",
   },
   leaseSeconds: {
     ...secondsOf(1, 86_400),
     create: 40,
     task: 40,
-    flag: "--lease <seconds>",
     doc: "Lease duration in seconds if the worker specifies none",
   },
   backoffPolicy: {
@@ -262,42 +250,36 @@ export const taskFields: {
     task: 41,
     isCompared: true,
     rule: "queue",
-    flag: "--backoff <policy>",
     doc: `How the delay between attempts grows: ${backoffPolicies.join(", ")}`,
   },
   backoffSeconds: {
     ...secondsOf(0.001, 604_800),
     create: 42,
     task: 42,
-    flag: "--backoff-base <seconds>",
     doc: "Delay before the second attempt, in seconds",
   },
   backoffMaxSeconds: {
     ...secondsOf(0.001, 604_800),
     create: 43,
     task: 43,
-    flag: "--backoff-max <seconds>",
     doc: "Maximum delay between attempts, in seconds",
   },
   doneRetentionSeconds: {
     ...secondsOf(1, tenYearsSeconds),
     create: 44,
     task: 44,
-    flag: "--keep-done <seconds>",
     doc: "Retention of a finished task, in seconds",
   },
   deadRetentionSeconds: {
     ...secondsOf(1, tenYearsSeconds),
     create: 45,
     task: 45,
-    flag: "--keep-dead <seconds>",
     doc: "Retention of a dead letter, in seconds",
   },
   startWithinSeconds: {
     ...secondsOf(0.001, tenYearsSeconds),
     create: 46,
     task: 46,
-    flag: "--start-within <seconds>",
     doc: "Expire the task unless it starts within this many seconds of becoming ready",
   },
   maxCrashes: {
@@ -309,7 +291,6 @@ export const taskFields: {
     rule: "queue",
     create: 47,
     task: 47,
-    flag: "--max-crashes <n>",
     doc: "Consecutive lease expirations after which the task is dead",
   },
   fairnessKey: {
@@ -323,7 +304,6 @@ export const taskFields: {
     task: 60,
     isCompared: true,
     rule: "task",
-    flag: "--for <key>",
     doc: "Key for per-key limits and round-robin delivery, such as a customer id",
   },
   cost: {
@@ -335,7 +315,6 @@ export const taskFields: {
     task: 61,
     isCompared: true,
     rule: "task",
-    flag: "--cost <n>",
     doc: "Amount that the task consumes of its rate limits",
   },
 };

@@ -108,13 +108,13 @@ async function backUp(session: CliSession, destination: BackupDestination): Prom
 
 /** Opens the archive stream of the first address that provides one. */
 async function open(session: CliSession): Promise<Readable> {
-  const { http, tokenFor } = await session.connection();
+  const { url: urls, tokenFor } = await session.connection();
   const tls = await session.loadTls();
   const token = await tokenText(tokenFor("http"));
   const headers = token === "" ? {} : { authorization: `Bearer ${token}` };
   let failure: unknown = null;
-  for (const base of http.split(",").map((text) => text.trim().replace(/\/+$/u, ""))) {
-    if (!URL.canParse(base)) throw usageError(`--http: ${base} is not a URL`);
+  for (const base of urls.split(",").map((text) => text.trim().replace(/\/+$/u, ""))) {
+    if (!URL.canParse(base)) throw usageError(`--url: ${base} is not a URL`);
     const abort = new AbortController();
     try {
       const given = { headers, signal: abort.signal };

@@ -6,12 +6,11 @@
 import { createHistogram, type RecordableHistogram } from "node:perf_hooks";
 import { constants } from "../../base/constants/index.ts";
 import { QuorumQError } from "../../client/errors.ts";
+import type { ConnectOptions } from "../../client/grpc/connect.ts";
 import {
   createProducerStream,
   type ProducerStream,
 } from "../../client/producer/producer-stream.ts";
-import type { ClientTls } from "../../client/tls.ts";
-import type { TokenSource } from "../../client/token.ts";
 import { createWorkerStream, type WorkerStream } from "../../client/worker/worker-stream.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseCount, parseSeconds } from "../flags.ts";
@@ -19,7 +18,7 @@ import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
 
 export interface BenchFlags {
-  readonly seconds?: string;
+  readonly duration?: string;
   readonly warmUp?: string;
   readonly batch?: string;
   readonly size?: string;
@@ -47,12 +46,11 @@ const drainMs = 30_000;
 /** @returns 0, or 1 if tasks were lost or rejected */
 export async function runBench(session: CliSession, flags: BenchFlags): Promise<number> {
   const plan = planOf(flags);
-  const { grpc, tokenFor, tls } = await session.connection();
-  const token = tokenFor("grpc");
+  const connect = await session.grpcOptions();
   const nonce = Buffer.alloc(6);
   session.effects.random.fill(nonce);
   const queue = `quorumq-bench-${nonce.toString("hex")}`;
-  const bench = new Bench(session, plan, { queue, grpc, token, tls });
+  const bench = new Bench(session, plan, { queue, connect });
   const stop = new AbortController();
   session.terminal.onSignal(() => stop.abort());
   const progress = createProgress(session, {
@@ -83,7 +81,7 @@ function planOf(flags: BenchFlags): Plan {
   const count = (name: string, text: string | undefined, orElse: string, max: number): number =>
     parseCount(name, text ?? orElse, { min: 1, max });
   return {
-    seconds: parseSeconds("--seconds", flags.seconds ?? "10", { min: 0.5, max: 3600 }),
+    seconds: parseSeconds("--duration", flags.duration ?? "10", { min: 0.5, max: 3600 }),
     warmUpSeconds: parseSeconds("--warm-up", flags.warmUp ?? "3", { min: 0, max: 600 }),
     batch: count("--batch", flags.batch, "128", constants.blockTasks),
     sizeBytes: parseCount("--size", flags.size ?? "14", { min: 2, max: constants.payloadBytesMax }),
@@ -128,13 +126,13 @@ interface Quantiles {
 interface Counts {
   readonly created: number;
   readonly completed: number;
-  readonly refused: number;
+  readonly rejected: number;
 }
 
 class Bench {
   completed = 0;
   private created = 0;
-  private refused = 0;
+  private rejected = 0;
   private readonly session: CliSession;
   private readonly plan: Plan;
   private readonly target: Target;
@@ -181,8 +179,8 @@ class Bench {
   }
 
   counts(): Counts {
-    const { created, completed, refused } = this;
-    return { created, completed, refused };
+    const { created, completed, rejected } = this;
+    return { created, completed, rejected };
   }
 
   /** @throws QuorumQError if the server has rejected a stream */
@@ -207,8 +205,8 @@ class Bench {
   }
 
   private openProducer(): void {
-    const { grpc: endpoints, token, tls, queue } = this.target;
-    const stream = createProducerStream({ endpoints, token, tls, window: framesInFlight });
+    const { connect, queue } = this.target;
+    const stream = createProducerStream({ ...connect, window: framesInFlight });
     const options = stream.encodeOptions(queue, {});
     const payloads = new Array<Buffer>(this.plan.batch).fill(this.payload);
     const { clock } = this.session.effects;
@@ -217,7 +215,7 @@ class Bench {
         const sentMs = clock.monotonicMs();
         stream.sendBatch(options, payloads, (outcome) => {
           if (outcome.kind !== "acked") this.failure ??= outcome.error;
-          else if (!outcome.acks.areAllOk) this.refused += this.plan.batch;
+          else if (!outcome.acks.areAllOk) this.rejected += this.plan.batch;
           else this.created += this.plan.batch;
           record(this.createUs, clock.monotonicMs() - sentMs);
           pump();
@@ -230,12 +228,12 @@ class Bench {
   }
 
   private openWorker(): Promise<void> {
-    const { grpc: endpoints, token, tls, queue } = this.target;
+    const { connect, queue } = this.target;
     const { clock } = this.session.effects;
     const sent: number[] = [];
     return new Promise((resolve, reject) => {
       const stream = createWorkerStream(
-        { endpoints, token, tls, queues: [queue] },
+        { ...connect, queues: [queue] },
         {
           opened: () => {
             sent.length = 0;
@@ -250,7 +248,7 @@ class Bench {
           resultAcks: (acks) => {
             record(this.completeUs, clock.monotonicMs() - (sent.shift() ?? clock.monotonicMs()));
             if (acks.areAllOk) this.completed += acks.count;
-            else this.refused += acks.count;
+            else this.rejected += acks.count;
             for (const pump of this.pumps) pump();
           },
           ack: () => undefined,
@@ -270,9 +268,7 @@ class Bench {
 
 interface Target {
   readonly queue: string;
-  readonly grpc: string;
-  readonly token: TokenSource;
-  readonly tls: ClientTls | undefined;
+  readonly connect: ConnectOptions;
 }
 
 function record(histogram: RecordableHistogram, ms: number): void {
@@ -290,7 +286,7 @@ function report(
   plan: Plan,
   done: Measured & Counts & { readonly isCut: boolean },
 ): number {
-  const { created, completed, refused, isCut } = done;
+  const { created, completed, rejected, isCut } = done;
   const lost = created - completed;
   session.output.print({ ...plan, ...done, lost }, () =>
     session.output.fields([
@@ -299,12 +295,12 @@ function report(
       ["complete p50, p99, p999 ms", quantileText(done.completeMs)],
       ["tasks per message", plan.batch],
       ["created, completed", `${created}, ${completed}`],
-      ["refused", refused === 0 ? "" : refused],
+      ["rejected", rejected === 0 ? "" : rejected],
       ["lost", lost === 0 ? "" : lost],
     ]),
   );
   if (isCut) return cliExitCodes.interrupted;
-  return lost === 0 && refused === 0 ? cliExitCodes.ok : cliExitCodes.failed;
+  return lost === 0 && rejected === 0 ? cliExitCodes.ok : cliExitCodes.failed;
 }
 
 function quantileText({ p50, p99, p999 }: Quantiles): string {
@@ -313,11 +309,11 @@ function quantileText({ p50, p99, p999 }: Quantiles): string {
 
 /** Purges the benchmark's tasks, which requires an admin token. */
 async function removeTasks(session: CliSession, queue: string): Promise<void> {
-  const http = await session.http();
+  const client = await session.client();
   const states = ["ready", "leased", "completed"] as const;
   try {
     for (let more = true; more; ) {
-      const done = await http.purge(queue, { states, limit: backlogMax });
+      const done = await client.queues.purge(queue, { states, limit: backlogMax });
       more = done.more || done.count === backlogMax;
     }
   } catch (error) {

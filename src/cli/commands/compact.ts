@@ -1,7 +1,5 @@
 /** `quorumq compact`: frees the disk space of deleted data. */
-
-import type { HttpClient } from "../../client/deprecated/http-client.ts";
-import { createHttpClient } from "../../client/deprecated/http-client.ts";
+import type { Client } from "../../client/client.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
 
@@ -11,11 +9,11 @@ export async function runCompact(session: CliSession): Promise<number> {
   const nodes: { node: string; bytesBefore: number; bytesAfter: number }[] = [];
   // One at a time, so that the other replicas are at full speed.
   for (const [node, client] of await clientsByNode(session)) {
-    const started = await client.startCompaction();
+    const started = await client.cluster.startCompaction();
     let state = started;
     while (state.isRunning) {
       await session.sleep(pollMs);
-      state = await client.compaction();
+      state = await client.cluster.getCompaction();
     }
     nodes.push({ node, bytesBefore: started.diskBytes, bytesAfter: state.diskBytes });
   }
@@ -27,13 +25,11 @@ export async function runCompact(session: CliSession): Promise<number> {
 }
 
 /** Without replicas, one request reaches every store. */
-async function clientsByNode(session: CliSession): Promise<[string, HttpClient][]> {
-  const endpoint = await session.http();
-  const { nodes } = await endpoint.clusterNodes();
-  const { groups } = await endpoint.raftStatus();
+async function clientsByNode(session: CliSession): Promise<[string, Client][]> {
+  const endpoint = await session.client();
+  const { nodes } = await endpoint.cluster.getNodes();
+  const { groups } = await endpoint.cluster.getRaftStatus();
   const isReplicated = groups.some(({ voters, learners }) => voters.length + learners.length > 1);
   if (!isReplicated) return [["all", endpoint]];
-  const { timeoutMs, tokenFor, tls } = await session.connection();
-  const options = { token: tokenFor("http"), tls, timeoutMs, effects: session.effects };
-  return nodes.map(({ id, http }) => [id, createHttpClient({ ...options, endpoints: http })]);
+  return Promise.all(nodes.map(async ({ id, http }) => [id, await session.client({ url: http })]));
 }

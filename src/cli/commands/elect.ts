@@ -10,11 +10,7 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import type { Writable } from "node:stream";
 import { constants } from "../../base/constants/index.ts";
-import {
-  createLeaderElector,
-  type LeaderElector,
-  type LeadershipChange,
-} from "../../client/coordination/leader-elector.ts";
+import type { LeaderElector, LeadershipChange } from "../../client/coordination/leader-elector.ts";
 import { inheritedEnvironment } from "../child-environment.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseQueue, parseSeconds } from "../flags.ts";
@@ -75,15 +71,11 @@ export async function runElect(
   const ttlSeconds = parseSeconds("--ttl", flags.ttl ?? String(constants.holdSeconds), bounds);
   const graceSeconds = parseSeconds("--grace", flags.grace ?? "5", { min: 0, max: 3600 });
   const lock = parseQueue(name);
-  const { http: endpoints, tokenFor, tls } = await session.connection();
-  const token = tokenFor("http");
+  const { elections } = await session.client({ discover: true });
   const keepsSecrets = flags.keepSecrets === true;
   const ttlMs = ttlSeconds * 1000;
   const run = new ElectRun(session, { command, lock, ttlMs, graceSeconds, keepsSecrets });
-  const elector = createLeaderElector({
-    endpoints,
-    token,
-    tls,
+  const elector = elections.createLeaderElector({
     lock,
     ttlSeconds,
     ...(value !== undefined && { value }),

@@ -1,55 +1,70 @@
-/** `quorumq elections`: lists elections, deposes holders and redrives notifications. */
+/** `quorumq election`: lists elections, deposes holders and redrives notifications. */
 
+import type { ElectionRecord } from "../../client/http/types/elections.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseQueue } from "../flags.ts";
-import type { ElectionRecord } from "../old-records.ts";
-import { iteratePages } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 
 const columns = [
-  "election",
-  "holder",
-  "token",
-  "since",
-  "value",
-  "candidates",
-  "notices",
-  "failed",
+  "ELECTION",
+  "HOLDER",
+  "TOKEN",
+  "SINCE",
+  "VALUE",
+  "CANDIDATES",
+  "NOTIFICATIONS",
+  "DEAD",
 ];
 
 function rowOf(one: ElectionRecord): readonly Cell[] {
-  const { election, holder = "-", since = "", value, candidates, notices, deadNotices } = one;
+  const {
+    election,
+    holder = "-",
+    since = "",
+    value,
+    candidates,
+    notifications,
+    deadNotifications,
+  } = one;
   const shown = one.isDeposed ? `${holder} (deposed)` : holder;
   const token = one.token === 0 ? "" : String(one.token);
-  return [election, shown, token, since, value, candidates.length, notices, deadNotices];
+  return [
+    election,
+    shown,
+    token,
+    since,
+    value,
+    candidates.length,
+    notifications,
+    deadNotifications,
+  ];
 }
 
 export async function runElections(session: CliSession): Promise<number> {
-  const http = await session.http();
-  const pages = iteratePages("elections", http.listElections);
-  return session.output.list("elections", pages, columns, rowOf);
+  const client = await session.client();
+  return session.output.list("elections", client.elections.list(), columns, rowOf);
 }
 
 export async function runElection(
   session: CliSession,
-  verb: "show" | "depose" | "redrive",
+  verb: "get" | "depose" | "redrive",
   name: string,
 ): Promise<number> {
   const election = parseQueue(name);
   const { output } = session;
-  const http = await session.http();
-  if (verb === "show") {
-    const record = await http.election(election);
+  const client = await session.client();
+  if (verb === "get") {
+    const record = await client.elections.get(election);
     output.print(record, () => [
       output.table(columns, [rowOf(record)]),
       ...record.candidates.map(({ candidate }) => `candidate ${candidate}`),
     ]);
   } else if (verb === "depose") {
-    await http.depose(election);
+    await client.elections.depose(election);
     output.print({ election, deposed: true }, () => [`the term of ${election} ends`]);
   } else {
-    const redriven = await http.redriveNotices(election);
+    const redriven = await client.elections.redriveNotifications(election);
     output.print({ election, redriven }, () => [`${redriven} notifications redriven`]);
   }
   return cliExitCodes.ok;

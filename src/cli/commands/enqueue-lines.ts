@@ -3,19 +3,17 @@
  * the outcomes. Transient errors such as a failover or an overloaded server are retried.
  */
 import { constants } from "../../base/constants/index.ts";
-import type {
-  EnqueueOptions,
-  ProducerOutcome as EnqueueOutcome,
-  Producer,
-} from "../../client/deprecated/producer.ts";
+import type { Client } from "../../client/client.ts";
 import { type ClientErrorCode, QuorumQError } from "../../client/errors.ts";
+import type { NewTaskOptions } from "../../client/tasks/definition.ts";
+import type { EnqueueResult } from "../../client/tasks/enqueue.ts";
 import { CliError, dataError } from "../exit-codes.ts";
 import { jsonBytes } from "../inputs.ts";
 import type { CliSession } from "../session.ts";
 
 export interface LinesJob {
   readonly queue: string;
-  readonly options: EnqueueOptions;
+  readonly options: NewTaskOptions;
   readonly flags: {
     readonly file?: string;
     readonly raw?: boolean;
@@ -23,9 +21,11 @@ export interface LinesJob {
     /**
      * Prefix of each line's idempotency key, so that sending the input again creates no duplicates.
      */
-    readonly once?: string;
+    readonly idempotencyKeyPrefix?: string;
   };
 }
+
+type TaskSink = Pick<Client["tasks"], "enqueueMany">;
 
 interface Line {
   readonly number: number;
@@ -65,14 +65,14 @@ const ambiguousCodes: ReadonlySet<ClientErrorCode> = new Set(["unknown_outcome",
 export class LineSender {
   created = 0;
   duplicates = 0;
-  refused = 0;
+  rejected = 0;
   /** The error that stopped the import. */
   failure: unknown = null;
   private readonly session: CliSession;
-  private readonly producer: Producer;
+  private readonly tasks: TaskSink;
   private readonly job: LinesJob;
   private readonly signal: AbortSignal;
-  private readonly refusals: Rejection[] = [];
+  private readonly rejections: Rejection[] = [];
   private readonly calls = new Set<Promise<void>>();
   private lines: Line[] = [];
   private bytes = 0;
@@ -85,9 +85,9 @@ export class LineSender {
   private left = 0;
 
   /** @param signal - aborts the retries */
-  constructor(session: CliSession, producer: Producer, job: LinesJob, signal: AbortSignal) {
+  constructor(session: CliSession, tasks: TaskSink, job: LinesJob, signal: AbortSignal) {
     this.session = session;
-    this.producer = producer;
+    this.tasks = tasks;
     this.job = job;
     this.signal = signal;
     this.lastAcceptedMs = session.effects.clock.monotonicMs();
@@ -118,18 +118,20 @@ export class LineSender {
   }
 
   report(): void {
-    const { created, duplicates, refused, refusals, left, firstLeft } = this;
+    const { created, duplicates, rejected, rejections, left, firstLeft } = this;
     const { output, terminal } = this.session;
     const rest = left > 0 && { notSent: left, firstNotSent: firstLeft };
-    output.print({ created, duplicates, refused, refusals, ...rest }, () => []);
+    output.print({ created, duplicates, rejected, rejections, ...rest }, () => []);
     if (output.isJson) return;
     const parts = [`${created - duplicates} created`];
     if (duplicates > 0) parts.push(`${duplicates} already existed`);
-    if (refused > 0) parts.push(`${refused} rejected`);
+    if (rejected > 0) parts.push(`${rejected} rejected`);
     if (left > 0) parts.push(`${left} of the lines read not sent, the first is line ${firstLeft}`);
     terminal.note(parts.join(", "));
-    if (left > 0 && this.job.flags.once === undefined) {
-      terminal.note("with --once <name> the command can be repeated without creating duplicates");
+    if (left > 0 && this.job.flags.idempotencyKeyPrefix === undefined) {
+      terminal.note(
+        "with --idempotency-key-prefix, the command can be repeated without duplicates",
+      );
     }
   }
 
@@ -152,7 +154,7 @@ export class LineSender {
       const outcomes = this.failure === null && !this.signal.aborted ? await this.call(rest) : [];
       const again = rest.filter((line, i) => !this.record(line, outcomes[i]));
       if (again.length === 0) return;
-      const failed = outcomes.find((one) => one.kind === "refused")?.error;
+      const failed = outcomes.find((one) => one.kind === "rejected")?.error;
       if (!failed || this.shouldGiveUp(failed)) {
         this.giveUp(again, failed);
         return;
@@ -164,39 +166,38 @@ export class LineSender {
   }
 
   /** Returns one outcome per line, even if the whole call failed. */
-  private async call(lines: readonly Line[]): Promise<readonly EnqueueOutcome[]> {
+  private async call(lines: readonly Line[]): Promise<readonly EnqueueResult[]> {
     const { queue, options, flags } = this.job;
-    const { once } = flags;
-    const payloads = lines.map(({ payload }) => payload);
+    const { idempotencyKeyPrefix: prefix } = flags;
     try {
-      if (once === undefined) return await this.producer.enqueueMany(queue, payloads, options);
-      return await this.producer.enqueueBatch(
+      return await this.tasks.enqueueMany(
         lines.map(({ payload, number }) => {
-          return { ...options, queue, payload, idempotencyKey: `${once}:${number}` };
+          const idempotencyKey = prefix === undefined ? undefined : `${prefix}:${number}`;
+          return { ...options, queue, payload, idempotencyKey };
         }),
       );
     } catch (thrown) {
       const error = thrown instanceof QuorumQError ? thrown : null;
       if (error === null) throw thrown;
-      return lines.map(() => ({ kind: "refused", error }));
+      return lines.map(() => ({ kind: "rejected", error }));
     }
   }
 
   /** Records a line's outcome. @returns false if the line must be retried */
-  private record({ number }: Line, outcome: EnqueueOutcome | undefined): boolean {
+  private record({ number }: Line, outcome: EnqueueResult | undefined): boolean {
     if (outcome === undefined) return false;
     if (outcome.kind === "created") {
       this.created++;
-      if (outcome.duplicate) this.duplicates++;
+      if (outcome.handle.duplicate) this.duplicates++;
       this.lastAcceptedMs = this.session.effects.clock.monotonicMs();
       this.hasWarned = false;
       if (this.job.flags.ids === true && !this.session.output.isJson) {
-        this.session.terminal.out(outcome.id);
+        this.session.terminal.out(outcome.handle.id);
       }
       return true;
     }
     const { code, message } = outcome.error;
-    const isKeyed = this.job.flags.once !== undefined;
+    const isKeyed = this.job.flags.idempotencyKeyPrefix !== undefined;
     if (transientCodes.has(code) || (isKeyed && ambiguousCodes.has(code)) || isFatal(code))
       return false;
     this.reject({ line: number, error: message, code });
@@ -225,15 +226,15 @@ export class LineSender {
   }
 
   private reject(rejection: Rejection): void {
-    this.refused++;
-    if (this.refusals.length >= rejectionsMax) return;
-    this.refusals.push(rejection);
+    this.rejected++;
+    if (this.rejections.length >= rejectionsMax) return;
+    this.rejections.push(rejection);
     if (this.session.output.isJson) return;
     this.session.terminal.note(`line ${rejection.line}: ${rejection.error} (${rejection.code})`);
   }
 }
 
-/** Whether no line at all can be sent with this token or producer. */
+/** Whether no line at all can be sent with this token or client. */
 function isFatal(code: ClientErrorCode): boolean {
   return code === "unauthenticated" || code === "permission_denied" || code === "closed";
 }

@@ -5,10 +5,17 @@ import { createReadStream } from "node:fs";
 import { stat } from "node:fs/promises";
 import { createInterface } from "node:readline";
 import { constants } from "../../base/constants/index.ts";
-import type { EnqueueOptions, Producer } from "../../client/deprecated/producer.ts";
-import { createProducer } from "../../client/deprecated/producer.ts";
+import { duplicateRules, uniqueScopes } from "../../base/task/unique.ts";
+import type { NewTaskOptions } from "../../client/tasks/definition.ts";
 import { cliExitCodes, inputError, usageError } from "../exit-codes.ts";
-import { parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";
+import {
+  definedOf,
+  parseChoice,
+  parseCount,
+  parseQueue,
+  parseSeconds,
+  parseTimeFlag,
+} from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
 import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
@@ -26,9 +33,14 @@ export interface EnqueueFlags {
   readonly delay?: string;
   readonly runAt?: string;
   readonly maxAttempts?: string;
-  readonly key?: string;
+  readonly idempotencyKey?: string;
+  readonly idempotencyKeyPrefix?: string;
+  readonly uniqueKey?: string;
+  readonly uniqueFor?: string;
+  readonly unique?: string;
+  readonly onDuplicate?: string;
+  readonly maxDelay?: string;
   readonly wait?: string;
-  readonly once?: string;
 }
 
 const delaySecondsMax = constants.delaySecondsMax;
@@ -42,33 +54,45 @@ export async function runEnqueue(
   const options = optionsOf(flags);
   if (flags.lines === true) {
     if (args.payload !== undefined) throw usageError("payload: cannot be used with --lines");
-    if (flags.key !== undefined) {
-      throw usageError("--key: cannot be used with --lines; use --once to give each line a key");
+    if (flags.idempotencyKey !== undefined) {
+      throw usageError(
+        "--idempotency-key: cannot be used with --lines; use --idempotency-key-prefix",
+      );
     }
+    if (flags.uniqueKey !== undefined)
+      throw usageError("--unique-key: cannot be used with --lines");
     if (flags.wait !== undefined) throw usageError("--wait: cannot be used with --lines");
     return enqueueLines(session, { queue, options, flags });
   }
-  if (flags.once !== undefined) throw usageError("--once: only with --lines");
+  if (flags.idempotencyKeyPrefix !== undefined) {
+    throw usageError("--idempotency-key-prefix: only with --lines");
+  }
   const payload = await payloadOf(session, args.payload, flags);
   return enqueueOne(session, { queue, payload, options, flags });
 }
 
-function optionsOf(flags: EnqueueFlags): EnqueueOptions {
-  const { priority, delay, runAt, maxAttempts, key } = flags;
-  return {
-    ...(priority !== undefined && {
-      priority: parseCount("--priority", priority, { min: 0, max: 9 }),
-    }),
-    ...(delay !== undefined && {
-      delaySeconds: parseSeconds("--delay", delay, { min: 0, max: delaySecondsMax }),
-    }),
-    ...(runAt !== undefined && { runAt: parseTimeFlag("--run-at", runAt) }),
-    ...(maxAttempts !== undefined && {
-      maxAttempts: parseCount("--max-attempts", maxAttempts, { min: 1, max: 1000 }),
-    }),
-    ...(key !== undefined && { idempotencyKey: key }),
+function optionsOf(flags: EnqueueFlags): NewTaskOptions {
+  const { idempotencyKey, uniqueKey } = flags;
+  const positive = { min: 0.001, max: delaySecondsMax };
+  const unique = definedOf({
+    uniqueFor: parseChoice("--unique-for", flags.uniqueFor, uniqueScopes),
+    uniqueSeconds: parseSeconds("--unique", flags.unique, positive),
+    onDuplicate: parseChoice("--on-duplicate", flags.onDuplicate, duplicateRules),
+    maxDelaySeconds: parseSeconds("--max-delay", flags.maxDelay, positive),
+  });
+  if (uniqueKey === undefined && Object.keys(unique).length > 0) {
+    throw usageError("--unique-for, --unique, --on-duplicate, --max-delay: only with --unique-key");
+  }
+  return definedOf({
+    priority: parseCount("--priority", flags.priority, { min: 0, max: 9 }),
+    delaySeconds: parseSeconds("--delay", flags.delay, { min: 0, max: delaySecondsMax }),
+    runAt: parseTimeFlag("--run-at", flags.runAt),
+    maxAttempts: parseCount("--max-attempts", flags.maxAttempts, { min: 1, max: 1000 }),
+    idempotencyKey,
+    uniqueKey,
+    ...unique,
     ...taskFieldsOf(flags),
-  };
+  });
 }
 
 async function payloadOf(
@@ -91,40 +115,43 @@ async function payloadOf(
 
 async function enqueueOne(
   session: CliSession,
-  task: { queue: string; payload: Buffer; options: EnqueueOptions; flags: EnqueueFlags },
+  task: { queue: string; payload: Buffer; options: NewTaskOptions; flags: EnqueueFlags },
 ): Promise<number> {
-  const waitSeconds =
-    task.flags.wait === undefined
-      ? null
-      : parseSeconds("--wait", task.flags.wait, { min: 0, max: 86_400 });
-  const producer = await connect(session);
+  const waitSeconds = parseSeconds("--wait", task.flags.wait, { min: 0, max: 86_400 });
+  const client = await session.streamClient();
   try {
-    const created = await producer.enqueue(task.queue, task.payload, task.options);
-    const { id, duplicate, cluster } = created;
+    const created = await client.tasks.enqueue(task.queue, task.payload, task.options);
+    const { id, duplicate, outcome, cluster } = created;
     const clusterSession = session.at(cluster);
-    const found = duplicate ? await describeDuplicate(await clusterSession.http(), id) : undefined;
+    const isUnchanged = duplicate && (outcome === undefined || outcome === "kept");
+    const found = isUnchanged
+      ? await describeDuplicate(await clusterSession.client(), id)
+      : undefined;
+    const change =
+      outcome === "replaced" || outcome === "postponed"
+        ? `${outcome} the existing task`
+        : undefined;
+    const note = change ?? found?.text;
     if (cluster !== undefined && !session.output.isJson) session.terminal.note(`in ${cluster}`);
-    if (found !== undefined && !session.output.isJson) session.terminal.note(found.text);
-    if (waitSeconds === null) {
+    if (note !== undefined && !session.output.isJson) session.terminal.note(note);
+    if (waitSeconds === undefined) {
       const { queue } = task;
-      session.output.print({ id, queue, duplicate, cluster, state: found?.state }, () => [id]);
+      session.output.print({ id, queue, duplicate, outcome, cluster, state: found?.state }, () => [
+        id,
+      ]);
       return cliExitCodes.ok;
     }
     return await waitForResult(clusterSession, { id, duplicate, waitSeconds });
   } finally {
-    await producer.close();
+    await client.close();
   }
-}
-
-async function connect(session: CliSession): Promise<Producer> {
-  return createProducer(await session.clients(), { timeoutMs: session.timeoutMs });
 }
 
 async function enqueueLines(session: CliSession, job: LinesJob): Promise<number> {
   const source = await openLines(session, job.flags.file ?? "-");
-  const producer = await connect(session);
+  const client = await session.streamClient();
   const end = new AbortController();
-  const lines = new LineSender(session, producer, job, end.signal);
+  const lines = new LineSender(session, client.tasks, job, end.signal);
   const progress = createProgress(session, { label: "enqueue", total: source.bytes });
   session.terminal.onSignal(() => {
     end.abort();
@@ -144,12 +171,12 @@ async function enqueueLines(session: CliSession, job: LinesJob): Promise<number>
     await lines.finish();
   } finally {
     progress.stop();
-    await producer.close();
+    await client.close();
   }
   lines.report();
   if (lines.failure !== null) throw lines.failure;
   if (end.signal.aborted) return cliExitCodes.interrupted;
-  return lines.refused === 0 ? cliExitCodes.ok : cliExitCodes.data;
+  return lines.rejected === 0 ? cliExitCodes.ok : cliExitCodes.data;
 }
 
 async function openLines(

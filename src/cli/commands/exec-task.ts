@@ -8,7 +8,8 @@
  *          the attempt is not counted
  *   other  retried according to the backoff policy while attempts remain
  *
- * Standard error is also appended to the task's log.
+ * Standard error is also appended to the task's log. The exception of a failed attempt has the exit
+ * code and the end of standard error in place of a stack.
  */
 
 import type { ChildProcess } from "node:child_process";
@@ -45,6 +46,8 @@ const postponeSeconds = 60;
 const resultBytesMax = constants.payloadBytesMax + constants.clientInputSlackBytes;
 /** Characters of standard error that are kept as the reason for a failed attempt. */
 const reasonChars = 500;
+/** Characters of standard error that are kept as the attempt's stack. */
+const stackChars = 4000;
 
 /** The command was ended by a signal that a shutdown sends, and that this process did not send. */
 export class CommandTerminated extends Error {}
@@ -88,12 +91,19 @@ export async function execTask(
   if (stopReason !== null) throw new Error(`command ${stopReason}`);
   if (exit === 0) return output.result();
   const reason = output.lastError() || `exit ${exit}`;
-  if (exit === options.failCode) throw new FailTask(reason);
+  if (exit === options.failCode) throw withOutput(new FailTask(reason), exit, output);
   if (exit === postponeCode) {
     throw new PostponeTask(reason, { delaySeconds: output.lastNumber() ?? postponeSeconds });
   }
   const Failure = terminatedExits.includes(exit) ? CommandTerminated : Error;
-  throw new Failure(`exit ${exit}: ${reason}`);
+  throw withOutput(new Failure(`exit ${exit}: ${reason}`), exit, output);
+}
+
+/** Replaces an error's class and stack, which describe this program, with the command's. */
+function withOutput(error: Error, exit: ShellExit, output: Collected): Error {
+  const name = "CommandError";
+  const end = typeof exit === "number" ? `exit code ${exit}` : `signal ${exit}`;
+  return Object.assign(error, { name, stack: `${output.errorTail()}\n[${end}]`.trimStart() });
 }
 
 function environmentOf(task: WorkerTask): Record<string, string> {
@@ -114,6 +124,8 @@ interface Collected {
   lastNumber(): number | undefined;
   /** The last line of standard error; "" if there is none. */
   lastError(): string;
+  /** The end of standard error. */
+  errorTail(): string;
 }
 
 /** Splits a byte stream into lines. */
@@ -146,6 +158,7 @@ function collect(
 ): Collected {
   const { terminal } = session;
   const chunks: Buffer[] = [];
+  const decoder = new StringDecoder("utf8");
   let size = 0;
   let tail = "";
   let outTail = "";
@@ -157,7 +170,7 @@ function collect(
   child.stderr?.on("data", (chunk: Buffer) => {
     terminal.stderr.write(chunk);
     options.lines.add(chunk);
-    tail = (tail + chunk.toString("utf8")).slice(-2 * reasonChars);
+    tail = (tail + decoder.write(chunk)).slice(-stackChars);
   });
   return {
     result: () => {
@@ -172,6 +185,7 @@ function collect(
       return /^\d+(\.\d+)?$/u.test(last) && Number(last) > 0 ? Number(last) : undefined;
     },
     lastError: () => lastLine(tail).slice(-reasonChars),
+    errorTail: () => tail.trimEnd(),
   };
 }
 

@@ -1,16 +1,14 @@
-/** `quorumq groups`: shows ownership groups and edits their resources. */
+/** `quorumq group`: shows ownership groups and edits their resources. */
 
-import type { GroupRecord, ResourceAction } from "../../client/http/types/ownership.ts";
+import type { GroupRecord } from "../../client/http/types/ownership.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseQueue } from "../flags.ts";
-import { iteratePages } from "../old-records.ts";
 import type { CliSession } from "../session.ts";
 
 export async function runGroups(session: CliSession): Promise<number> {
-  const http = await session.http();
-  const pages = iteratePages("groups", http.listGroups);
-  const columns = ["group", "members", "resources", "without owner"];
-  return session.output.list("groups", pages, columns, (row) => [
+  const client = await session.client();
+  const columns = ["GROUP", "MEMBERS", "RESOURCES", "UNOWNED"];
+  return session.output.list("groups", client.groups.list(), columns, (row) => [
     row.group,
     row.members,
     row.resources,
@@ -19,7 +17,7 @@ export async function runGroups(session: CliSession): Promise<number> {
 }
 
 export async function runGroup(session: CliSession, name: string): Promise<number> {
-  const record = await (await session.http()).group(parseQueue(name));
+  const record = await (await session.client()).groups.get(parseQueue(name));
   session.output.print(record, () => linesOf(session, record));
   return cliExitCodes.ok;
 }
@@ -32,20 +30,20 @@ function linesOf({ output }: CliSession, { memberList, resourceList }: GroupReco
     return [resource, isPaused ? "(paused)" : owner, token === 0 ? "" : String(token), since];
   });
   return [
-    output.table(["member", "owns", "weight", ""], members),
+    output.table(["MEMBER", "OWNED", "WEIGHT", ""], members),
     "",
-    output.table(["resource", "owner", "token", "since"], resources),
+    output.table(["RESOURCE", "OWNER", "TOKEN", "SINCE"], resources),
   ];
 }
 
 export async function runResources(
   session: CliSession,
-  action: ResourceAction,
+  action: "add" | "remove" | "pause" | "resume",
   [name = "", ...resources]: readonly string[],
 ): Promise<number> {
   const group = parseQueue(name);
-  const http = await session.http();
-  const changed = await http.editResources(group, action, resources.map(parseQueue));
+  const client = await session.client();
+  const changed = await client.groups[`${action}Resources`](group, resources.map(parseQueue));
   session.output.print({ group, changed }, () => [`${changed} resources changed`]);
   return cliExitCodes.ok;
 }

@@ -8,9 +8,9 @@ import {
   limitRanges,
   validateLimitRule,
 } from "../../base/limit-rules.ts";
+import type { LimitKeyRecord, LimitRecord } from "../../client/http/types/limits.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount, parseSeconds } from "../flags.ts";
-import type { LimitKeyRecord, LimitRecord } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 
@@ -23,7 +23,7 @@ export interface LimitFlags {
   readonly keyRate?: string;
   readonly keyPeriod?: string;
   readonly keyBurst?: string;
-  readonly for?: string;
+  readonly duration?: string;
   readonly replace?: boolean;
 }
 
@@ -42,51 +42,56 @@ export async function runLimitSet(
   const rule = ruleOf("--", flags);
   const settings = fieldsOfLimit({ ...rule, perKey });
   if (Object.keys(settings).length === 0) throw usageError("--concurrency or --rate is needed");
-  const http = await session.http();
+  const client = await session.client();
   const name = nameOf(args);
   const saved =
     flags.replace === true
-      ? http.setLimit(name, settings)
-      : http.updateLimit(name, (current) => ({ ...current, ...settings }));
+      ? client.limits.set(name, settings)
+      : client.limits.update(name, (current) => ({ ...current, ...settings }));
   show(session, await saved);
   return cliExitCodes.ok;
 }
 
 export async function runLimitList(session: CliSession): Promise<number> {
-  const http = await session.http();
-  return session.output.list("limits", http.allLimits(), columns, row);
+  const client = await session.client();
+  return session.output.list("limits", client.limits.list(), columns, row);
 }
 
 export async function runLimit(
   session: CliSession,
-  verb: "show" | "delete",
+  verb: "get" | "delete",
   args: readonly string[],
 ): Promise<number> {
   const name = nameOf(args);
-  const http = await session.http();
-  if (verb === "show") show(session, await http.limit(name));
+  const client = await session.client();
+  if (verb === "get") show(session, await client.limits.get(name));
   else {
-    await http.deleteLimit(name);
+    await client.limits.delete(name);
     session.output.print({ name, deleted: true }, () => [`${name} is deleted`]);
   }
   return cliExitCodes.ok;
 }
 
+export type LimitKeyVerb = "get-key" | "set-key" | "reset-key";
+
 export async function runLimitKey(
   session: CliSession,
-  verb: "key" | "reset-key",
+  verb: LimitKeyVerb,
   args: readonly string[],
   flags: LimitFlags,
 ): Promise<number> {
   const [name, key = ""] = [nameOf(args), args[1]];
-  const http = await session.http();
+  const client = await session.client();
   const rule = ruleOf("--", flags);
   const range = { min: 0, max: constants.delaySecondsMax };
-  const until = flags.for && { forSeconds: parseSeconds("--for", flags.for, range) };
+  const forSeconds = parseSeconds("--duration", flags.duration, range);
+  if (verb === "set-key" && Object.keys(rule).length === 0) {
+    throw usageError("--concurrency or --rate is needed");
+  }
   let record: LimitKeyRecord;
-  if (verb === "reset-key") record = await http.resetLimitKey(name, key);
-  else if (Object.keys(rule).length === 0) record = await http.limitKey(name, key);
-  else record = await http.setLimitKey(name, key, rule, until || {});
+  if (verb === "reset-key") record = await client.limits.resetKey(name, key);
+  else if (verb === "get-key") record = await client.limits.getKey(name, key);
+  else record = await client.limits.setKey(name, key, { ...rule, forSeconds });
   session.output.print(record, () => [session.output.table(keyColumns, keyRows(record))]);
   return cliExitCodes.ok;
 }
@@ -137,7 +142,7 @@ const columns = [
   "FULL",
   "QUEUES",
 ];
-const keyColumns = ["KEY", "CONCURRENCY", "RATE", "UNTIL", "RUNNING", "USED", "FULL"];
+const keyColumns = ["FAIRNESS KEY", "CONCURRENCY", "RATE", "EXPIRES", "RUNNING", "USED", "FULL"];
 
 function row(limit: LimitRecord): readonly Cell[] {
   const { name, concurrency = "-", running, used, waiting, full, queues } = limit;
@@ -151,10 +156,18 @@ function row(limit: LimitRecord): readonly Cell[] {
 
 /** Returns one row for each override of the key. */
 function keyRows(record: LimitKeyRecord): (readonly Cell[])[] {
-  const { key, overrides = [], running, used, full } = record;
+  const { fairnessKey, overrides = [], running, used, full } = record;
   return (overrides.length > 0 ? overrides : [record]).map((override) => {
-    const { concurrency = "-", until = "-" } = override;
-    return [key, concurrency, rateOf(override), until, running, used, full ? "yes" : "no"];
+    const { concurrency = "-", expiresAt = "-" } = override;
+    return [
+      fairnessKey,
+      concurrency,
+      rateOf(override),
+      expiresAt,
+      running,
+      used,
+      full ? "yes" : "no",
+    ];
   });
 }
 

@@ -1,5 +1,5 @@
 /** `quorumq member`, `leader` and `clock`: the operator's changes to a cluster. */
-import type { HttpClient } from "../../client/deprecated/http-client.ts";
+import type { Client } from "../../client/client.ts";
 import type { Membership } from "../../client/http/types/cluster.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount } from "../flags.ts";
@@ -28,10 +28,10 @@ export async function runMember(
   if (verb === "remove" && flags.yes !== true) {
     throw usageError("remove takes the node out of the cluster; confirm with --yes");
   }
-  const http = await session.http();
+  const client = await session.client();
   switch (verb) {
     case "list": {
-      const { groups } = await http.raftStatus();
+      const { groups } = await client.cluster.getRaftStatus();
       const names = (field: "voters" | "learners") =>
         [...new Set(groups.flatMap((group) => group[field]))].sort();
       return printMembers(session, { voters: names("voters"), learners: names("learners") });
@@ -43,24 +43,26 @@ export async function runMember(
         ...(publicHttp !== undefined && { http: publicHttp }),
         ...(publicGrpc !== undefined && { grpc: publicGrpc }),
       };
-      return change(session, http, `${id} at ${raft}`, () => http.addMember(member));
+      return change(session, client, `${id} at ${raft}`, () => client.cluster.addMember(member));
     }
     case "update":
-      return change(session, http, `${id} at ${raft}`, () => http.updateMember(id, { raft }));
+      return change(session, client, `${id} at ${raft}`, () =>
+        client.cluster.updateMember(id, { raft }),
+      );
     case "remove":
-      return change(session, http, `the removal of ${id}`, () => http.removeMember(id));
+      return change(session, client, `the removal of ${id}`, () => client.cluster.removeMember(id));
   }
 }
 
 /** Runs a membership change, which may take longer than `--timeout`. */
 async function change(
   session: CliSession,
-  http: HttpClient,
+  client: Client,
   awaited: string,
   send: () => Promise<Membership>,
 ): Promise<number> {
   // An endpoint that does not respond fails here, within the timeout.
-  const { leader } = await http.clusterNodes();
+  const { leader } = await client.cluster.getNodes();
   const reason = leader === "" ? "; the cluster has no leader (quorumq status)" : "";
   const timer = session.effects.timers.after(noteMs, () =>
     session.terminal.note(`quorumq: waiting for ${awaited}${reason}`),
@@ -74,8 +76,8 @@ async function change(
 
 export async function runLeaderTransfer(session: CliSession, flags: MemberFlags): Promise<number> {
   const { shard, to } = flags;
-  const http = await session.http();
-  const members = await http.transferLeader({
+  const client = await session.client();
+  const members = await client.cluster.transferLeader({
     ...(shard !== undefined && { shard: parseCount("--shard", shard, { min: 0, max: 255 }) }),
     ...(to !== undefined && { to }),
   });
@@ -83,7 +85,7 @@ export async function runLeaderTransfer(session: CliSession, flags: MemberFlags)
 }
 
 export async function runClockRepair(session: CliSession): Promise<number> {
-  const { rescheduled } = await (await session.http()).repairClock();
+  const { rescheduled } = await (await session.client()).cluster.repairClock();
   session.output.print({ rescheduled }, () =>
     session.output.fields([
       ["schedules", "continue from the current time"],

@@ -1,6 +1,7 @@
 /** `quorumq profile`: manages the profiles that ../profiles.ts stores. */
 import { resolve } from "node:path";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
+import { definedOf } from "../flags.ts";
 import { readToken } from "../inputs.ts";
 import { type Profile, Profiles } from "../profiles.ts";
 import type { CliSession, GlobalFlags } from "../session.ts";
@@ -11,7 +12,7 @@ export interface ProfileFlags extends GlobalFlags {
 
 export async function runProfile(
   session: CliSession,
-  verb: "set" | "use" | "show" | "remove" | "list",
+  verb: "set" | "use" | "get" | "delete" | "list",
   args: readonly string[],
   flags: ProfileFlags,
 ): Promise<number> {
@@ -27,11 +28,11 @@ export async function runProfile(
       profiles.use(name);
       output.print({ current: name }, () => []);
       break;
-    case "remove":
+    case "delete":
       profiles.remove(name);
       output.print({ removed: name }, () => []);
       break;
-    case "show": {
+    case "get": {
       const shown = masked(profiles.read(name));
       output.print({ name, ...shown }, () => output.fields(Object.entries(shown)));
       break;
@@ -49,18 +50,17 @@ export async function runProfile(
 }
 
 async function profileOf(session: CliSession, flags: ProfileFlags): Promise<Profile> {
-  const { http, grpc, tokenFile, tokenStdin, tlsCa, tlsCert, tlsKey } = flags;
+  const { url, http, grpc, tokenFile, tokenStdin, tlsCa, tlsCert, tlsKey } = flags;
   if (tokenFile !== undefined && tokenStdin === true) {
     throw usageError("--token-stdin: cannot be used with --token-file");
   }
   if (tokenFile === "-")
     throw usageError("--token-file: must be a path; use --token-stdin to store the token itself");
-  if (http === undefined && grpc === undefined && tokenFile === undefined && tokenStdin !== true) {
-    throw usageError("profile: needs one of --http, --grpc, --token-file, --token-stdin");
+  if ((url ?? http ?? grpc ?? tokenFile) === undefined && tokenStdin !== true) {
+    throw usageError("profile: needs one of --url, --token-file, --token-stdin");
   }
   return {
-    ...(http !== undefined && { http }),
-    ...(grpc !== undefined && { grpc }),
+    ...definedOf({ url, http, grpc }),
     ...(tokenFile !== undefined && { tokenFile: resolve(tokenFile) }),
     ...(tlsCa !== undefined && { tlsCa: resolve(tlsCa) }),
     ...(tlsCert !== undefined && { tlsCert: resolve(tlsCert) }),

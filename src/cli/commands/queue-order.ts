@@ -8,20 +8,27 @@ export async function runQueueBlocked(
   args: readonly string[],
 ): Promise<number> {
   const queue = parseQueue(args[0] ?? "");
-  const keys = (await session.http()).allBlockedKeys(queue);
-  const columns = ["KEY", "TASK", "STATE", "SINCE", "WAITING"];
-  return session.output.list("keys", keys, columns, ({ key, taskId, state, since, waiting }) => [
-    key,
-    taskId,
-    state,
-    since,
-    waiting,
-  ]);
+  const keys = (await session.client()).queues.listBlockedKeys(queue);
+  const columns = ["FAIRNESS KEY", "TASK", "STATE", "SINCE", "WAITING"];
+  return session.output.list(
+    "keys",
+    keys,
+    columns,
+    ({ fairnessKey, taskId, state, since, waiting }) => [
+      fairnessKey,
+      taskId,
+      state,
+      since,
+      waiting,
+    ],
+  );
 }
 
 export async function runQueueSkip(session: CliSession, args: readonly string[]): Promise<number> {
-  const [queue, key = ""] = [parseQueue(args[0] ?? ""), args[1]];
-  const { taskId } = await (await session.http()).skipBlockingTask(queue, key);
-  session.output.print({ queue, key, taskId }, () => [`skipped ${taskId}; ${key} continues`]);
+  const [queue, fairnessKey = ""] = [parseQueue(args[0] ?? ""), args[1]];
+  const { taskId } = await (await session.client()).queues.skip(queue, fairnessKey);
+  session.output.print({ queue, fairnessKey, taskId }, () => [
+    `skipped ${taskId}; ${fairnessKey} continues`,
+  ]);
   return cliExitCodes.ok;
 }

@@ -3,12 +3,12 @@
 import { cliExitCodes } from "../exit-codes.ts";
 import { parseQueue, parseTimeFlag } from "../flags.ts";
 import type { CliSession } from "../session.ts";
-import { explainRefused } from "./redrive-hint.ts";
+import { explainRejected } from "./redrive-hint.ts";
 import { parseState } from "./task.ts";
 
 export interface ReplayFlags {
-  readonly from?: string;
-  readonly to?: string;
+  readonly from: string;
+  readonly to: string;
   readonly state?: readonly string[];
 }
 
@@ -20,17 +20,17 @@ export async function runQueueReplay(
   const queue = parseQueue(name);
   const range = { from: parseTimeFlag("--from", flags.from), to: parseTimeFlag("--to", flags.to) };
   const states = flags.state?.map(parseState);
-  const http = await session.http();
+  const client = await session.client();
   let replayed = 0;
-  let refused: number | undefined;
+  let rejected: number | undefined;
   for (let more = true; more; ) {
-    const done = await http.replay(queue, range, states ? { states } : {});
+    const done = await client.queues.replay(queue, { ...range, states });
     replayed += done.count;
-    refused = done.refused;
+    rejected = done.rejected;
     more = done.more;
   }
-  const reason = explainRefused(refused);
-  session.output.print({ queue, replayed, refused, reason }, () => [
+  const reason = explainRejected(rejected);
+  session.output.print({ queue, replayed, rejected, reason }, () => [
     `${replayed} are ready again${reason === undefined ? "" : `; ${reason}`}`,
   ]);
   return cliExitCodes.ok;

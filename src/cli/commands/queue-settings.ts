@@ -1,30 +1,27 @@
 /** `quorumq queue settings` and `queue set`. */
 
 import { constants } from "../../base/constants/index.ts";
-import {
-  breakerRanges,
-  pickQueueSettings,
-  type QueueSettings,
-} from "../../base/task/queue-settings.ts";
+import { breakerRanges, type QueueSettings } from "../../base/task/queue-settings.ts";
 import type { FinalState } from "../../base/webhooks.ts";
+import type { QueueSettingsRecord } from "../../client/http/types/queues.ts";
 import { cliExitCodes } from "../exit-codes.ts";
-import { parseCount, parseQueue, parseSeconds } from "../flags.ts";
-import type { QueueSettingsRecord } from "../old-records.ts";
+import { definedOf, parseCount, parseQueue, parseSeconds } from "../flags.ts";
 import type { CliSession } from "../session.ts";
 import { taskFieldsOf } from "../task-options.ts";
 
 export interface QueueSetFlags {
   readonly maxAttempts?: string;
-  readonly limit?: readonly string[];
-  readonly keyWeight?: readonly string[];
-  readonly breaker?: string;
-  readonly keyBreaker?: string;
-  readonly breakerRest?: string;
+  readonly limits?: readonly string[];
+  readonly keyWeights?: readonly string[];
+  readonly breakerFailures?: string;
+  readonly keyBreakerFailures?: string;
+  readonly breakerSeconds?: string;
   readonly copyTo?: readonly string[];
   readonly webhook?: string;
-  readonly webhookEnd?: readonly string[];
+  /** The server validates the values. */
+  readonly webhookStates?: readonly FinalState[];
   readonly priorities?: readonly string[];
-  readonly deadLetters?: string;
+  readonly deadLetterQueue?: string;
   readonly ordered?: boolean;
   readonly onDead?: QueueSettings["onDead"];
   readonly replace?: boolean;
@@ -35,7 +32,7 @@ export async function runQueueSettings(
   args: readonly string[],
 ): Promise<number> {
   const queue = parseQueue(args[0] ?? "");
-  show(session, queue, await (await session.http()).queueSettings(queue));
+  show(session, queue, await (await session.client()).queues.getSettings(queue));
   return cliExitCodes.ok;
 }
 
@@ -46,31 +43,12 @@ export async function runQueueSet(
   flags: QueueSetFlags,
 ): Promise<number> {
   const queue = parseQueue(args[0] ?? "");
-  const { maxAttempts, limit, keyWeight, copyTo, webhook, webhookEnd } = flags;
-  const { priorities, deadLetters, ordered, onDead } = flags;
-  const range = { min: 1, max: constants.maxAttemptsMax };
-  const settings = pickQueueSettings({
-    ...taskFieldsOf(flags),
-    ...(limit !== undefined && { limits: limit }),
-    ...(keyWeight !== undefined && { keyWeights: keyWeight }),
-    ...(copyTo !== undefined && { copyTo }),
-    ...(webhook !== undefined && { webhook }),
-    // The server validates the values.
-    ...(webhookEnd !== undefined && { webhookStates: webhookEnd as readonly FinalState[] }),
-    ...(onDead !== undefined && { onDead }),
-    ...(ordered !== undefined && { ordered }),
-    ...(priorities !== undefined && { priorities: priorities.map(priorityOf) }),
-    ...(deadLetters !== undefined && { deadLetterQueue: parseQueue(deadLetters) }),
-    ...breakerOf(flags),
-    ...(maxAttempts !== undefined && {
-      maxAttempts: parseCount("--max-attempts", maxAttempts, range),
-    }),
-  });
-  const http = await session.http();
+  const settings = settingsOf(flags);
+  const client = await session.client();
   const saved =
     flags.replace === true
-      ? http.setQueue(queue, settings ?? {})
-      : http.updateQueue(queue, (current) => ({ ...current, ...settings }));
+      ? client.queues.set(queue, settings)
+      : client.queues.update(queue, (current) => ({ ...current, ...settings }));
   show(session, queue, await saved);
   return cliExitCodes.ok;
 }
@@ -79,19 +57,28 @@ function priorityOf(text: string): number {
   return parseCount("--priorities", text, { min: 0, max: constants.priorityMax });
 }
 
-function breakerOf({ breaker, keyBreaker, breakerRest }: QueueSetFlags): QueueSettings {
+function settingsOf(flags: QueueSetFlags): QueueSettings {
+  const { limits, keyWeights, copyTo, webhook, webhookStates, ordered, onDead } = flags;
   const { breakerFailures, breakerSeconds } = breakerRanges;
   const failures = { min: breakerFailures.minimum, max: breakerFailures.maximum };
   const duration = { min: breakerSeconds.minimum, max: breakerSeconds.maximum };
-  return {
-    ...(breaker !== undefined && { breakerFailures: parseCount("--breaker", breaker, failures) }),
-    ...(keyBreaker !== undefined && {
-      keyBreakerFailures: parseCount("--key-breaker", keyBreaker, failures),
-    }),
-    ...(breakerRest !== undefined && {
-      breakerSeconds: parseSeconds("--breaker-rest", breakerRest, duration),
-    }),
-  };
+  const attempts = { min: 1, max: constants.maxAttemptsMax };
+  return definedOf({
+    ...taskFieldsOf(flags),
+    limits,
+    keyWeights,
+    copyTo,
+    webhook,
+    webhookStates,
+    ordered,
+    onDead,
+    priorities: flags.priorities?.map(priorityOf),
+    deadLetterQueue: parseQueue(flags.deadLetterQueue),
+    breakerFailures: parseCount("--breaker-failures", flags.breakerFailures, failures),
+    keyBreakerFailures: parseCount("--key-breaker-failures", flags.keyBreakerFailures, failures),
+    breakerSeconds: parseSeconds("--breaker-seconds", flags.breakerSeconds, duration),
+    maxAttempts: parseCount("--max-attempts", flags.maxAttempts, attempts),
+  });
 }
 
 function show({ output, terminal }: CliSession, queue: string, record: QueueSettingsRecord): void {

@@ -1,28 +1,30 @@
 /** `quorumq queue`: inspects and manages queues. */
 import { formatAge } from "../../base/age.ts";
 import { constants } from "../../base/constants/index.ts";
+import type { QueueRecord, RerunResult } from "../../client/http/types/queues.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount, parseQueue, parseSeconds } from "../flags.ts";
-import type { QueueRecord, RerunResult } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
-import { explainEmptyRedrive, explainRefused } from "./redrive-hint.ts";
+import { explainEmptyRedrive, explainRejected } from "./redrive-hint.ts";
 import { parseState } from "./task.ts";
+import { resolveTaskId } from "./task-id.ts";
 
-export type QueueVerb = "show" | "pause" | "resume" | "redrive" | "purge";
+export type QueueVerb = "get" | "pause" | "resume" | "redrive" | "purge";
 
 export interface QueueFlags {
   readonly id?: readonly string[];
   readonly state?: readonly string[];
   readonly limit?: string;
   readonly yes?: boolean;
-  readonly for?: string;
+  readonly duration?: string;
+  readonly errorFingerprint?: string;
 }
 
 export async function runQueueList(session: CliSession): Promise<number> {
-  const http = await session.http();
-  return session.output.list("queues", http.allQueues(), queueColumns, queueRow);
+  const client = await session.client();
+  return session.output.list("queues", client.queues.list(), queueColumns, queueRow);
 }
 
 export async function runQueue(
@@ -34,24 +36,25 @@ export async function runQueue(
   const queue = parseQueue(args[0] ?? "");
   const { output } = session;
   switch (verb) {
-    case "show": {
-      const record = await (await session.http()).queue(queue);
+    case "get": {
+      const record = await (await session.client()).queues.get(queue);
       output.print(record, () => [output.table(queueColumns, [queueRow(record)])]);
       return cliExitCodes.ok;
     }
     case "pause":
     case "resume": {
-      const http = await session.http();
+      const client = await session.client();
       const bounds = { min: 0.001, max: constants.delaySecondsMax };
-      const end = flags.for !== undefined && { seconds: parseSeconds("--for", flags.for, bounds) };
+      const seconds = parseSeconds("--duration", flags.duration, bounds);
       const { paused } = await (verb === "pause"
-        ? http.pause(queue, end || {})
-        : http.resume(queue));
+        ? client.queues.pause(queue, { seconds })
+        : client.queues.resume(queue));
       output.print({ queue, paused }, () => [`${queue} is ${paused ? "paused" : "not paused"}`]);
       return cliExitCodes.ok;
     }
     case "redrive":
     case "purge":
+      if (flags.errorFingerprint !== undefined) return redriveErrorGroup(session, queue, flags);
       return runBulkAction(session, verb, queue, flags);
   }
 }
@@ -67,20 +70,19 @@ async function runBulkAction(
   flags: QueueFlags,
 ): Promise<number> {
   const states = (flags.state ?? []).map(parseState);
-  const ids = flags.id ?? [];
   const limit =
-    flags.limit === undefined
-      ? Number.POSITIVE_INFINITY
-      : parseCount("--limit", flags.limit, { min: 1, max: 1e12 });
+    parseCount("--limit", flags.limit, { min: 1, max: 1e12 }) ?? Number.POSITIVE_INFINITY;
   if (verb === "purge") {
-    if (states.length === 0 && ids.length === 0)
+    if (states.length === 0 && flags.id === undefined)
       throw usageError("purge: select tasks with --state or --id");
     if (flags.yes !== true) throw usageError("purge removes tasks permanently; confirm with --yes");
   }
-  const http = await session.http();
+  const client = await session.client();
+  const ids: string[] = [];
+  for (const id of flags.id ?? []) ids.push(await resolveTaskId(client, id, queue));
   const progress = createProgress(session, { label: verb, total: 0 });
   let count = 0;
-  let refused: number | undefined;
+  let rejected: number | undefined;
   try {
     for (let more = true; more && count < limit; ) {
       const step = Math.min(stepTasks, limit - count);
@@ -89,9 +91,9 @@ async function runBulkAction(
         ...(states.length > 0 && { states }),
         limit: step,
       };
-      const done: RerunResult = await http[verb](queue, filter);
-      // Refused tasks are selected again by each step.
-      refused = done.refused;
+      const done: RerunResult = await client.queues[verb](queue, filter);
+      // Rejected tasks are selected again by each step.
+      rejected = done.rejected;
       count += done.count;
       more = ids.length === 0 && (done.more || done.count === step);
       progress.update(0, { tasks: count });
@@ -101,12 +103,38 @@ async function runBulkAction(
   }
   const name = verb === "purge" ? "purged" : "redriven";
   const reason =
-    explainRefused(refused) ??
+    explainRejected(rejected) ??
     (verb === "redrive" && count === 0
-      ? await explainEmptyRedrive(http, queue, { ids, states })
+      ? await explainEmptyRedrive(client, queue, { ids, states })
       : undefined);
-  session.output.print({ queue, [name]: count, refused, reason }, () => [
+  session.output.print({ queue, [name]: count, rejected, reason }, () => [
     `${count} ${name}${reason === undefined ? "" : `: ${reason}`}`,
+  ]);
+  return cliExitCodes.ok;
+}
+
+/** Redrives the tasks of one group of `task errors`. */
+async function redriveErrorGroup(
+  session: CliSession,
+  queue: string,
+  flags: QueueFlags,
+): Promise<number> {
+  if (flags.id !== undefined || flags.limit !== undefined) {
+    throw usageError("--id, --limit: cannot be used with --error-fingerprint");
+  }
+  const { errorFingerprint } = flags;
+  const states = flags.state?.map(parseState) ?? (["dead", "failed"] as const);
+  const { tasks } = await session.client();
+  let redriven = 0;
+  for (const state of states) {
+    redriven += (await tasks.change({ action: "redrive", queue, state, errorFingerprint })).changed;
+  }
+  const reason =
+    redriven === 0
+      ? `${queue} has no such tasks that can run again; see quorumq task errors`
+      : undefined;
+  session.output.print({ queue, redriven, reason }, () => [
+    `${redriven} redriven${reason === undefined ? "" : `: ${reason}`}`,
   ]);
   return cliExitCodes.ok;
 }
@@ -116,10 +144,13 @@ export const queueColumns = [
   "READY",
   "DELAYED",
   "LEASED",
+  "COMPLETED",
+  "FAILED",
   "DEAD",
   "OLDEST",
   "CREATED/S",
-  "SETTLED/S",
+  "COMPLETED/S",
+  "FAILED/S",
   "",
 ];
 
@@ -129,10 +160,13 @@ export function queueRow(queue: QueueRecord): readonly Cell[] {
     queue.ready,
     queue.delayed,
     queue.leased,
+    queue.completed,
+    queue.failed,
     queue.dead,
     formatAge(queue.oldestReadyAgeMs),
     rate(queue.createdPerSecond),
-    rate(queue.settledPerSecond),
+    rate(queue.completedPerSecond),
+    rate(queue.failedPerSecond),
     statusText(queue),
   ];
 }
@@ -145,10 +179,10 @@ function statusText({ closed, ...queue }: QueueRecord): string {
 }
 
 function blockedText(queue: Omit<QueueRecord, "closed">): string {
-  const { paused, pausedUntil, restsUntil, restingKeys } = queue;
+  const { paused, pausedUntil, breakerOpenUntil, openKeyBreakers } = queue;
   if (paused) return pausedUntil === undefined ? "paused" : `paused until ${pausedUntil}`;
-  if (restsUntil !== undefined) return `breaker open until ${restsUntil}`;
-  return restingKeys.length > 0 ? `breaker open for ${restingKeys.join()}` : "";
+  if (breakerOpenUntil !== undefined) return `breaker open until ${breakerOpenUntil}`;
+  return openKeyBreakers.length > 0 ? `breaker open for ${openKeyBreakers.join()}` : "";
 }
 
 function rate(perSecond: number): string {

@@ -4,9 +4,9 @@
  * the task will run.
  */
 import type { TaskState } from "../../base/task/state.ts";
-import type { HttpClient } from "../../client/deprecated/http-client.ts";
+import type { Client } from "../../client/client.ts";
 import { QuorumQError } from "../../client/errors.ts";
-import type { TaskRecord } from "../old-records.ts";
+import type { TaskRecord } from "../../client/http/types/records.ts";
 
 /** States from which `redrive` makes a task ready again. */
 const redrivable = ["dead", "failed", "canceled"] as const;
@@ -28,12 +28,12 @@ export function redriveCommand({ id, queue, state }: TaskRecord): string | undef
 
 /** Describes the existing task that a repeated idempotency key returned. */
 export async function describeDuplicate(
-  http: HttpClient,
+  client: Client,
   id: string,
 ): Promise<{ readonly state: TaskState | undefined; readonly text: string }> {
   let task: TaskRecord;
   try {
-    task = await http.getTask(id, { timeoutMs: stateMs });
+    task = await client.tasks.get(id, { timeoutMs: stateMs });
   } catch (error) {
     if (!(error instanceof QuorumQError)) throw error;
     return { state: undefined, text: "already exists" };
@@ -43,35 +43,35 @@ export async function describeDuplicate(
   return { state: task.state, text: `already exists (${task.state})${tail}` };
 }
 
-/** Explains the `refused` count of a redrive or replay; undefined if no task was refused. */
-export function explainRefused(refused: number | undefined): string | undefined {
-  if (refused === undefined) return undefined;
+/** Explains the `rejected` count of a redrive or replay; undefined if no task was rejected. */
+export function explainRejected(rejected: number | undefined): string | undefined {
+  if (rejected === undefined) return undefined;
   const why = "the workflow was canceled or has expired, or a task that they depend on has failed";
-  return `${refused} refused because ${why} (see quorumq workflow redrive), or a newer unique task has superseded them, or the queue is ordered and they are outside their key's home shard`;
+  return `${rejected} rejected because ${why} (see quorumq workflow redrive), or a newer unique task has superseded them, or the queue is ordered and they are outside their key's home shard`;
 }
 
 /** Explains why a redrive matched no task. */
 export async function explainEmptyRedrive(
-  http: HttpClient,
+  client: Client,
   queue: string,
   filter: { readonly ids: readonly string[]; readonly states: readonly TaskState[] },
 ): Promise<string> {
   const [id] = filter.ids;
-  if (id !== undefined) return describeOne(http, queue, id);
+  if (id !== undefined) return describeOne(client, queue, id);
   const taken = filter.states.length === 0 ? ["dead"] : filter.states;
   const others: string[] = [];
   for (const state of redrivable) {
     if (taken.includes(state)) continue;
-    const count = await countOf(http, queue, state);
+    const count = await countOf(client, queue, state);
     if (count !== "0") others.push(`${count} ${state} (--state ${state})`);
   }
   const none = `${queue} has no ${taken.join(" or ")} tasks`;
   return others.length === 0 ? none : `${none}, but ${others.join(" and ")}`;
 }
 
-async function describeOne(http: HttpClient, queue: string, id: string): Promise<string> {
+async function describeOne(client: Client, queue: string, id: string): Promise<string> {
   try {
-    const task = await http.getTask(id);
+    const task = await client.tasks.get(id);
     if (task.queue !== queue) return `${id} is in queue ${task.queue}`;
     const again = redriveCommand(task);
     return `${id} is ${task.state}${again === undefined ? "" : `; to run it again: ${again}`}`;
@@ -81,13 +81,13 @@ async function describeOne(http: HttpClient, queue: string, id: string): Promise
   }
 }
 
-async function countOf(http: HttpClient, queue: string, state: TaskState): Promise<string> {
+async function countOf(client: Client, queue: string, state: TaskState): Promise<string> {
   let count = 0;
   let cursor: string | undefined;
   for (let page = 0; page < pagesMax && count < countMax; page++) {
     const from = cursor === undefined ? {} : { cursor };
-    const found = await http.listTasks({ queue, state, limit: countMax, ...from });
-    count += found.tasks.length;
+    const found = await client.tasks.list({ queue, state, limit: countMax, ...from });
+    count += found.items.length;
     cursor = found.cursor;
     if (cursor === undefined) return String(count);
   }

@@ -1,14 +1,22 @@
 /** `quorumq schedule`: manages schedules. */
 import { constants } from "../../base/constants/index.ts";
 import type {
+  RequestedRunRecord,
   ScheduleOptions,
+  ScheduleRecord,
   ScheduleRule,
   ScheduleRunRecord,
 } from "../../client/http/types/schedules.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
-import { parseChoice, parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";
+import {
+  definedOf,
+  parseChoice,
+  parseCount,
+  parseQueue,
+  parseSeconds,
+  parseTimeFlag,
+} from "../flags.ts";
 import { jsonBytes } from "../inputs.ts";
-import type { RequestedRunRecord, ScheduleRecord } from "../old-records.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 
@@ -16,10 +24,10 @@ export interface RuleFlags {
   readonly cron?: string;
   readonly rrule?: string;
   readonly every?: string;
-  readonly at?: readonly string[];
+  readonly times?: readonly string[];
   readonly timeZone?: string;
-  readonly start?: string;
-  readonly end?: string;
+  readonly startAt?: string;
+  readonly endAt?: string;
   readonly skippedTime?: string;
   readonly repeatedTime?: string;
   readonly from?: string;
@@ -37,32 +45,38 @@ export interface SetFlags extends RuleFlags {
   readonly maxRuns?: string;
 }
 
-export type ScheduleVerb = "show" | "run" | "pause" | "resume" | "delete" | "backfill";
+export type ScheduleVerb = "get" | "run" | "pause" | "resume" | "delete" | "backfill";
 
 export async function runScheduleSet(
   session: CliSession,
   [name = "", queue = "", payload = "{}"]: readonly string[],
   flags: SetFlags,
 ): Promise<number> {
-  const http = await session.http();
+  const client = await session.client();
   const bytes = jsonBytes(Buffer.from(payload), "payload");
   const options = { ...ruleOf(flags), ...optionsOf(flags) };
-  show(session, await http.setSchedule(parseName(name), parseQueue(queue), bytes, options));
+  show(
+    session,
+    await client.schedules.set(
+      parseName(name),
+      { queue: parseQueue(queue), payload: bytes },
+      options,
+    ),
+  );
   return cliExitCodes.ok;
 }
 
 export async function runScheduleList(session: CliSession): Promise<number> {
-  const http = await session.http();
-  return session.output.list("schedules", http.allSchedules(), columns, row);
+  const client = await session.client();
+  return session.output.list("schedules", client.schedules.list(), columns, row);
 }
 
 export async function runSchedulePreview(session: CliSession, flags: RuleFlags): Promise<number> {
   const { from, count } = flags;
-  const times = await (await session.http()).previewSchedule(ruleOf(flags), {
-    ...(from !== undefined && { from: parseTimeFlag("--from", from) }),
-    ...(count !== undefined && {
-      count: parseCount("--count", count, { min: 1, max: constants.schedulePreview }),
-    }),
+  const times = await (await session.client()).schedules.preview({
+    ...ruleOf(flags),
+    from: parseTimeFlag("--from", from),
+    count: parseCount("--count", count, { min: 1, max: constants.schedulePreview }),
   });
   session.output.print({ times }, () => times);
   return cliExitCodes.ok;
@@ -75,30 +89,33 @@ export async function runSchedule(
   flags: RuleFlags,
 ): Promise<number> {
   const name = parseName(args[0] ?? "");
-  const http = await session.http();
+  const client = await session.client();
   const { output } = session;
   switch (verb) {
-    case "show":
-      show(session, await http.schedule(name));
+    case "get":
+      show(session, await client.schedules.get(name));
       break;
     case "pause":
-      show(session, await http.pauseSchedule(name));
+      show(session, await client.schedules.pause(name));
       break;
     case "resume":
-      show(session, await http.resumeSchedule(name));
+      show(session, await client.schedules.resume(name));
       break;
     case "run": {
-      const run = await http.runSchedule(name, overlapOf(flags));
+      const run = await client.schedules.run(name, overlapOf(flags));
       output.print(run, () => [outcomeText(run)]);
       break;
     }
     case "delete":
-      await http.deleteSchedule(name);
+      await client.schedules.delete(name);
       output.print({ name, deleted: true }, () => [`${name} is deleted`]);
       break;
     case "backfill": {
-      const [from, to] = [parseTimeFlag("--from", flags.from), parseTimeFlag("--to", flags.to)];
-      const runs = await http.backfillSchedule(name, { from, to }, overlapOf(flags));
+      const [from, to] = [
+        parseTimeFlag("--from", flags.from ?? ""),
+        parseTimeFlag("--to", flags.to ?? ""),
+      ];
+      const runs = await client.schedules.backfill(name, { from, to, ...overlapOf(flags) });
       const line = (run: RequestedRunRecord) => `${run.scheduledAt}  ${outcomeText(run)}`;
       output.print({ name, runs }, () => runs.map(line));
       break;
@@ -108,48 +125,32 @@ export async function runSchedule(
 }
 
 function ruleOf(flags: RuleFlags): ScheduleRule {
-  const { cron, rrule, every, at, timeZone, start, end, skippedTime, repeatedTime } = flags;
-  return {
-    ...(cron !== undefined && { cron }),
-    ...(rrule !== undefined && { rrule }),
-    ...(every !== undefined && {
-      everySeconds: parseCount("--every", every, { min: 1, max: constants.delaySecondsMax }),
-    }),
-    ...(at !== undefined && { times: at.map((time) => parseTimeFlag("--at", time)) }),
-    ...(timeZone !== undefined && { timeZone }),
-    ...(start !== undefined && { startAt: parseTimeFlag("--start", start) }),
-    ...(end !== undefined && { endAt: parseTimeFlag("--end", end) }),
-    ...(skippedTime !== undefined && {
-      skippedTime: parseChoice("--skipped-time", skippedTime, ["run", "skip"] as const),
-    }),
-    ...(repeatedTime !== undefined && {
-      repeatedTime: parseChoice("--repeated-time", repeatedTime, ["once", "twice"] as const),
-    }),
-  };
+  const { cron, rrule, timeZone } = flags;
+  const interval = { min: 1, max: constants.delaySecondsMax, isWhole: true };
+  return definedOf({
+    cron,
+    rrule,
+    everySeconds: parseSeconds("--every", flags.every, interval),
+    times: flags.times?.map((time) => parseTimeFlag("--times", time)),
+    timeZone,
+    startAt: parseTimeFlag("--start-at", flags.startAt),
+    endAt: parseTimeFlag("--end-at", flags.endAt),
+    skippedTime: parseChoice("--skipped-time", flags.skippedTime, ["run", "skip"]),
+    repeatedTime: parseChoice("--repeated-time", flags.repeatedTime, ["once", "twice"]),
+  });
 }
 
 function optionsOf(flags: SetFlags): ScheduleOptions {
-  const { priority, maxAttempts, spread, missed, missedWithin, maxRuns } = flags;
-  const seconds = (flag: string, given: string) =>
-    parseSeconds(flag, given, { min: 0, max: constants.delaySecondsMax });
-  const missedRules = ["skip", "once", "all"] as const;
-  return {
-    ...(priority !== undefined && {
-      priority: parseCount("--priority", priority, { min: 0, max: constants.priorityMax }),
-    }),
-    ...(maxAttempts !== undefined && {
-      maxAttempts: parseCount("--max-attempts", maxAttempts, { min: 1, max: 1000 }),
-    }),
-    ...(spread !== undefined && { spreadSeconds: seconds("--spread", spread) }),
+  const delay = { min: 0, max: constants.delaySecondsMax };
+  return definedOf({
+    priority: parseCount("--priority", flags.priority, { min: 0, max: constants.priorityMax }),
+    maxAttempts: parseCount("--max-attempts", flags.maxAttempts, { min: 1, max: 1000 }),
+    spreadSeconds: parseSeconds("--spread", flags.spread, delay),
     ...overlapOf(flags),
-    ...(missed !== undefined && { missed: parseChoice("--missed", missed, missedRules) }),
-    ...(missedWithin !== undefined && {
-      missedWithinSeconds: seconds("--missed-within", missedWithin),
-    }),
-    ...(maxRuns !== undefined && {
-      maxRuns: parseCount("--max-runs", maxRuns, { min: 1, max: 1e9 }),
-    }),
-  };
+    missed: parseChoice("--missed", flags.missed, ["skip", "once", "all"]),
+    missedWithinSeconds: parseSeconds("--missed-within", flags.missedWithin, delay),
+    maxRuns: parseCount("--max-runs", flags.maxRuns, { min: 1, max: 1e9 }),
+  });
 }
 
 function overlapOf({ overlap }: RuleFlags): Pick<ScheduleOptions, "overlap"> {
@@ -176,8 +177,8 @@ function show({ output }: CliSession, schedule: ScheduleRecord): void {
   ]);
 }
 
-function runLine({ scheduledAt, taskId, manual: asked }: ScheduleRunRecord): string {
-  return `${scheduledAt}  ${taskId}${asked ? "  manual" : ""}`;
+function runLine({ scheduledAt, taskId, manual }: ScheduleRunRecord): string {
+  return `${scheduledAt}  ${taskId}${manual ? "  manual" : ""}`;
 }
 
 const columns = ["SCHEDULE", "QUEUE", "WHEN", "TIME ZONE", "STATE", "NEXT", "RUNS"];
@@ -186,6 +187,6 @@ function row(schedule: ScheduleRecord): readonly Cell[] {
   const { name, queue, cron, rrule, everySeconds, times = [] } = schedule;
   const when =
     cron ?? rrule ?? (everySeconds ? `every ${everySeconds} s` : `${times.length} times`);
-  const { timeZone, state, nextAt = "-", runsMade } = schedule;
-  return [name, queue, when, timeZone, state, nextAt, runsMade];
+  const { timeZone, state, nextAt = "-", runCount } = schedule;
+  return [name, queue, when, timeZone, state, nextAt, runCount];
 }

@@ -7,30 +7,34 @@ import {
   leaderViews,
   type NodeView,
 } from "../../base/cluster-problems.ts";
-import type { HttpClient } from "../../client/deprecated/http-client.ts";
-import { createHttpClient } from "../../client/deprecated/http-client.ts";
+import type { Client } from "../../client/client.ts";
 import type { ClusterNode, RaftGroup, RaftStatus } from "../../client/http/types/cluster.ts";
 import { cliExitCodes } from "../exit-codes.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
+import { printable } from "../terminal.ts";
 
 /** @returns 0, or 1 if a node is unreachable or not ready, or a shard has no leader or lags */
 export async function runStatus(session: CliSession): Promise<number> {
   const { output, terminal } = session;
-  const http = await session.http();
+  const client = await session.client();
   // Find a responding node first; the client sends later requests to the same one.
-  const { nodes, leader } = await http.clusterNodes();
-  const { enabled, groups, notReady, views, findings } = await queryNodes(session, nodes);
+  const { nodes, leader } = await client.cluster.getNodes();
+  const { enabled, groups, notReady, views, warnings } = await queryNodes(session, nodes);
+  const hasLeaders = groups.every(({ leaderId }) => leaderId !== "");
+  const work = hasLeaders ? await queryWork(client) : undefined;
   const cuts = findPartitions(views);
   const problems = [
     ...notReady,
     ...cuts.problems,
     ...findClusterProblems(nodes, groups, cuts.nodes),
   ];
-  problems.push(...findings);
+  problems.push(...warnings);
   const { zones, problems: differing } = compareTimeZones(nodes);
   problems.push(...differing);
   const level = featureLevelOf(groups);
+  const queueProblems = work?.problems.filter((problem) => !problems.includes(problem)) ?? [];
+  const verdict = `nothing is wrong${queueProblems.length === 0 ? "" : " with the nodes"}`;
   const value = {
     ok: problems.length === 0,
     problems,
@@ -39,6 +43,8 @@ export async function runStatus(session: CliSession): Promise<number> {
     raft: enabled,
     groups,
     ...level,
+    tasks: work?.tasks,
+    queueProblems,
   };
   output.print(value, () => [
     output.table(nodeColumns, nodes.map(nodeRow)),
@@ -46,9 +52,11 @@ export async function runStatus(session: CliSession): Promise<number> {
     output.table(groupColumns, groups.map(groupRow)),
     ...levelLines(level),
     ...(zones.length === 0 ? [] : [`time-zone rules ${zones.join(", ")}`]),
+    ...(work === undefined ? [] : ["", tasksLine(work.tasks)]),
     "",
-    ...(problems.length === 0 ? ["nothing is wrong"] : []),
+    ...(problems.length === 0 ? [verdict] : []),
     ...problems.map((problem) => terminal.style("red", problem)),
+    ...queueProblems.map((problem) => terminal.style("yellow", printable(problem))),
   ]);
   return problems.length === 0 ? cliExitCodes.ok : cliExitCodes.failed;
 }
@@ -57,20 +65,37 @@ export async function runStatus(session: CliSession): Promise<number> {
 const nodeMs = 2000;
 const recheckMs = 1000;
 
+/**
+ * Returns the task counts of the token's tenant and the problems of its queues, which do not affect
+ * the exit code. Returns undefined if the token may not see them, or a shard is unavailable.
+ */
+async function queryWork({ cluster }: Client) {
+  const overview = await cluster.getOverview().catch(() => undefined);
+  if (overview === undefined) return undefined;
+  const { ready, delayed, leased, completed, failed, dead } = overview;
+  const problems = overview.problems.filter((problem) => problem.startsWith("queue "));
+  return { tasks: { ready, delayed, leased, completed, failed, dead }, problems };
+}
+
+function tasksLine(counts: Readonly<Record<string, number>>): string {
+  const parts = Object.entries(counts).map(([state, count]) => `${count} ${state}`);
+  return `tasks: ${parts.join(", ")}`;
+}
+
 interface ClusterReport extends RaftStatus {
   /** One line for each node that is not ready. */
   readonly notReady: readonly string[];
   /** Each responding node's view of the others. */
   readonly views: readonly NodeView<ClusterNode>[];
   /** The nodes' health warnings, each with a remedy. */
-  readonly findings: readonly string[];
+  readonly warnings: readonly string[];
 }
 
 interface NodeClient {
   /** "" for the configured endpoint, which may not know its external address. */
   readonly id: string;
   readonly name: string;
-  readonly client: HttpClient;
+  readonly client: Client;
 }
 
 /** Queries every node. Only a shard's leader knows the progress of its followers. */
@@ -78,26 +103,28 @@ async function queryNodes(
   session: CliSession,
   nodes: readonly ClusterNode[],
 ): Promise<ClusterReport> {
-  const { tls, tokenFor } = await session.connection();
-  const token = tokenFor("http");
-  const { effects } = session;
-  const endpoint = await session.http();
-  const others = nodes
-    // Include nodes that the first one cannot reach: they may still be running.
-    .filter(({ http }) => http !== "")
-    .map(({ id, http }): NodeClient => {
-      const client = createHttpClient({ endpoints: http, token, tls, timeoutMs: nodeMs, effects });
-      return { id, name: `node ${id}`, client };
+  const endpoint = await session.client();
+  const others: NodeClient[] = [];
+  // Include nodes that the first one cannot reach: they may still be running.
+  for (const { id, http: url } of nodes) {
+    if (url === "") continue;
+    others.push({
+      id,
+      name: `node ${id}`,
+      client: await session.client({ url, timeoutMs: nodeMs }),
     });
-  const first = await endpoint.raftStatus();
+  }
+  const first = await endpoint.cluster.getRaftStatus();
   const responding = await respondingNodes(others);
   // Advertised addresses may be private to the cluster's network. Fall back to the endpoint.
   if (responding.length === 0)
     responding.push({ id: "", name: "the queried node", client: endpoint });
   const clients = responding.map(({ client }) => client);
-  const [statuses, views, notReady, findings] = await Promise.all([
-    settled(clients.map((client) => client.raftStatus())),
-    settled(responding.map(async ({ id, client }) => ({ id, ...(await client.clusterNodes()) }))),
+  const [statuses, views, notReady, warnings] = await Promise.all([
+    settled(clients.map((client) => client.cluster.getRaftStatus())),
+    settled(
+      responding.map(async ({ id, client }) => ({ id, ...(await client.cluster.getNodes()) })),
+    ),
     Promise.all(responding.map((one) => notReadyReason(session, one))),
     collectWarnings(clients),
   ]);
@@ -106,7 +133,7 @@ async function queryNodes(
     groups: leaderViews([first, ...statuses].flatMap(({ groups }) => groups)),
     notReady: notReady.filter((line) => line !== ""),
     views,
-    findings,
+    warnings,
   };
 }
 
@@ -114,7 +141,7 @@ async function queryNodes(
  * Returns the nodes that respond to one health check, so that a dead node costs no retries later.
  */
 async function respondingNodes(others: readonly NodeClient[]): Promise<NodeClient[]> {
-  const found = await settled(others.map((one) => one.client.health().then(() => one)));
+  const found = await settled(others.map((one) => one.client.cluster.getHealth().then(() => one)));
   return [...found];
 }
 
@@ -129,7 +156,7 @@ async function settled<T>(promises: readonly Promise<T>[]): Promise<readonly T[]
  */
 async function notReadyReason(session: CliSession, { name, client }: NodeClient): Promise<string> {
   // A node that does not respond is reported as unreachable elsewhere.
-  const check = () => client.ready().catch(() => ({ isReady: true, reason: "" }));
+  const check = () => client.cluster.getReadiness().catch(() => ({ isReady: true, reason: "" }));
   if ((await check()).isReady) return "";
   await session.sleep(recheckMs);
   const { isReady, reason } = await check();
@@ -137,11 +164,11 @@ async function notReadyReason(session: CliSession, { name, client }: NodeClient)
 }
 
 /** Collects the health warnings of all nodes, without duplicates. */
-async function collectWarnings(clients: readonly HttpClient[]): Promise<readonly string[]> {
-  const healths = await settled(clients.map((client) => client.health()));
+async function collectWarnings(clients: readonly Client[]): Promise<readonly string[]> {
+  const healths = await settled(clients.map((client) => client.cluster.getHealth()));
   const found = new Map<string, string>();
-  for (const { findings } of healths) {
-    for (const { kind, about, text } of findings) found.set(`${kind} ${about}`, text);
+  for (const { warnings } of healths) {
+    for (const { kind, about, text } of warnings) found.set(`${kind} ${about}`, text);
   }
   return [...found.values()];
 }

@@ -1,21 +1,26 @@
 /** `quorumq task`: inspects and cancels tasks. */
 
 import { taskFieldList } from "../../base/task/fields.ts";
+import { shortTaskId } from "../../base/task/id.ts";
 import { type TaskState, taskStates } from "../../base/task/state.ts";
-import type { HttpClient } from "../../client/deprecated/http-client.ts";
+import type { Client } from "../../client/client.ts";
 import { compactJson } from "../../client/http/json-source.ts";
-import type { TaskWorker } from "../../client/http/types/records.ts";
+import type { TaskRecord, TaskWorker } from "../../client/http/types/records.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";
-import type { TaskRecord } from "../old-records.ts";
 import type { Cell } from "../output.ts";
+import { scanPages } from "../scan.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
+import { exceptionLines } from "./exception-view.ts";
 import { redriveCommand } from "./redrive-hint.ts";
+import { resolveTaskId } from "./task-id.ts";
 import { waitForResult } from "./wait.ts";
 
 export interface TaskFlags {
-  readonly key?: string;
+  readonly idempotencyKey?: string;
+  readonly errorFingerprint?: string;
+  readonly order?: string;
   readonly queue?: string;
   readonly state?: string;
   readonly tag?: string;
@@ -38,24 +43,31 @@ export async function runTask(
   ids: readonly string[],
   flags: TaskFlags = {},
 ): Promise<number> {
-  const http = await session.http();
-  if (verb !== "cancel" && (flags.key === undefined) === (ids[0] === undefined)) {
-    throw usageError("specify either a task id or --key");
+  const client = await session.client();
+  if (verb === "cancel") return cancelAll(session, client, ids);
+  const { idempotencyKey } = flags;
+  if ((idempotencyKey === undefined) === (ids[0] === undefined)) {
+    throw usageError("specify either a task id or --idempotency-key");
   }
+  const id =
+    idempotencyKey === undefined
+      ? await resolveTaskId(client, ids[0] ?? "")
+      : (await client.tasks.getByIdempotencyKey(idempotencyKey)).id;
   switch (verb) {
     case "get": {
-      const task = await taskOf(http, ids[0], flags.key);
+      const task = await client.tasks.get(id);
       // Worker details are omitted if the token is not an admin's, or the node is too old.
       const worker =
-        task.state === "leased" ? await http.getTaskWorker(task.id).catch(() => null) : null;
+        task.state === "leased" ? await client.tasks.getWorker(task.id).catch(() => null) : null;
       session.output.print(worker ? { ...task, worker } : task, () => [
         ...session.output.fields(taskFields(task, worker)),
         ...attemptLines(session, task),
+        ...exceptionLines(task),
       ]);
       return cliExitCodes.ok;
     }
     case "log": {
-      const log = await http.getTaskLog(ids[0] ?? (await taskOf(http, undefined, flags.key)).id);
+      const log = await client.tasks.getLog(id);
       session.output.print(log, () => [
         ...(log.dropped > 0 ? [`(${log.dropped} older lines were dropped)`] : []),
         ...log.lines.map(({ at, text }) => `${at} ${printable(text)}`),
@@ -64,27 +76,23 @@ export async function runTask(
     }
     case "result": {
       const waitSeconds = parseSeconds("--wait", flags.wait ?? "0", { min: 0, max: 86_400 });
-      const id = ids[0] ?? (await taskOf(http, undefined, flags.key)).id;
       return waitForResult(session, { id, waitSeconds });
     }
-    case "cancel":
-      return cancelAll(session, http, ids);
   }
-}
-
-function taskOf(http: HttpClient, id = "", key: string | undefined): Promise<TaskRecord> {
-  return key === undefined ? http.getTask(id) : http.getTaskByKey(key);
 }
 
 /** Cancels the tasks in order, prints each as it is canceled, and stops at the first failure. */
 async function cancelAll(
   session: CliSession,
-  http: HttpClient,
+  client: Client,
   ids: readonly string[],
 ): Promise<number> {
   const canceled: TaskRecord[] = [];
-  for (const id of ids) {
-    const task = await http.cancel(id);
+  // A short id that does not resolve must leave all tasks unchanged.
+  const fullIds: string[] = [];
+  for (const id of ids) fullIds.push(await resolveTaskId(client, id));
+  for (const id of fullIds) {
+    const task = await client.tasks.cancel(id);
     canceled.push(task);
     if (!session.output.isJson) session.terminal.out(`${task.id} ${task.state}`);
   }
@@ -102,12 +110,14 @@ export async function runTaskList(session: CliSession, flags: TaskFlags): Promis
     flags.all === true
       ? Number.POSITIVE_INFINITY
       : parseCount("--limit", flags.limit ?? "100", { min: 1, max: 1e9 });
-  const http = await session.http();
+  const client = await session.client();
   const filter = {
-    ...(flags.queue !== undefined && { queue: parseQueue(flags.queue) }),
-    ...(flags.state !== undefined && { state: parseState(flags.state) }),
-    ...(flags.tag !== undefined && { tag: flags.tag }),
-    ...(flags.text !== undefined && { text: flags.text }),
+    queue: parseQueue(flags.queue),
+    state: parseChoice("--state", flags.state, taskStates),
+    tag: flags.tag,
+    text: flags.text,
+    errorFingerprint: flags.errorFingerprint,
+    order: parseChoice("--order", flags.order ?? "newest", ["newest", "oldest"]),
     // Request one extra task to detect truncation.
     limit: Math.min(limit + 1, pageMax),
   };
@@ -120,7 +130,8 @@ export async function runTaskList(session: CliSession, flags: TaskFlags): Promis
     shown += page.length;
     page = [];
   };
-  for await (const task of http.allTasks(filter)) {
+  const tasks = scanPages(session.terminal, (cursor) => client.tasks.list({ ...filter, cursor }));
+  for await (const task of tasks) {
     isTruncated = shown + page.length >= limit;
     if (isTruncated) break;
     page.push(task);
@@ -134,6 +145,40 @@ export async function runTaskList(session: CliSession, flags: TaskFlags): Promis
   return cliExitCodes.ok;
 }
 
+export async function runTaskErrors(session: CliSession, flags: TaskFlags): Promise<number> {
+  const { output, terminal } = session;
+  const state = parseChoice("--state", flags.state, taskStates);
+  const filter = { queue: parseQueue(flags.queue), state };
+  const { items: groups, isExact } = await (await session.client()).tasks.listErrors(filter);
+  const rows = groups.map((group) => {
+    const { fingerprint, queue, count, firstAt, lastAt, taskId, location = "" } = group;
+    const error = [group.type, group.message].filter(Boolean).join(": ");
+    return [fingerprint, queue, count, firstAt, lastAt, shortTaskId(taskId), error, location];
+  });
+  output.print({ groups, isExact }, () =>
+    rows.length === 0 ? [] : [output.table(errorColumns, rows)],
+  );
+  if (output.isJson) return cliExitCodes.ok;
+  if (rows.length === 0) {
+    const hint = state === undefined ? "; --state delayed shows tasks that will be retried" : "";
+    terminal.note(`no errors in ${state ?? "dead or failed"} tasks${hint}`);
+  } else if (state === undefined) {
+    terminal.note("to run a group again: quorumq queue redrive <queue> --error-fingerprint <text>");
+  }
+  if (!isExact) terminal.note("not all tasks were read, so the counts are lower bounds");
+  return cliExitCodes.ok;
+}
+
+const errorColumns = [
+  "FINGERPRINT",
+  "QUEUE",
+  "TASKS",
+  "FIRST",
+  "LAST",
+  "TASK",
+  "ERROR",
+  "LOCATION",
+];
 const taskColumns = ["ID", "QUEUE", "STATE", "PRIORITY", "ATTEMPTS", "UPDATED", "WORKER", "ERROR"];
 
 function taskRow(task: TaskRecord): readonly Cell[] {
@@ -174,12 +219,14 @@ function progressOf({ progress, progressText = "" }: TaskRecord): string | undef
   return `${Math.round(progress * 100)} % ${printable(progressText)}`.trimEnd();
 }
 
-function attemptLines({ output }: CliSession, { attemptList }: TaskRecord): readonly string[] {
-  if (attemptList.length === 0) return [];
-  const rows = attemptList.map(({ number, workerId = "", startedAt, endedAt, outcome, error }) => {
-    return [number, startedAt, endedAt, outcome, workerId, error ?? ""];
-  });
-  return ["", output.table(["ATTEMPT", "STARTED", "ENDED", "OUTCOME", "WORKER", "ERROR"], rows)];
+function attemptLines({ output }: CliSession, { attemptHistory }: TaskRecord): readonly string[] {
+  if (attemptHistory.length === 0) return [];
+  const rows = attemptHistory.map(
+    ({ number, workerId = "", startedAt, finishedAt, outcome, error }) => {
+      return [number, startedAt, finishedAt, outcome, workerId, error ?? ""];
+    },
+  );
+  return ["", output.table(["ATTEMPT", "STARTED", "FINISHED", "OUTCOME", "WORKER", "ERROR"], rows)];
 }
 
 /** Converts `traceParent` to `trace parent`. */
@@ -192,12 +239,12 @@ function cellOf(value: string | number | readonly string[] | undefined): Cell | 
 }
 
 export async function runTaskCleanup(session: CliSession, flags: TaskFlags): Promise<number> {
-  const before = flags.before === undefined ? undefined : parseTimeFlag("--before", flags.before);
+  const before = parseTimeFlag("--before", flags.before);
   const limit = parseCount("--limit", flags.limit ?? "1000", { min: 1, max: 1e9 });
   if (flags.yes !== true)
     throw usageError("cleanup removes results permanently; confirm with --yes");
-  const http = await session.http();
-  const done = await http.cleanup({ limit, ...(before !== undefined && { before }) });
+  const client = await session.client();
+  const done = await client.tasks.cleanup({ limit, before });
   session.output.print({ deleted: done.count, more: done.more, before: done.before }, () => [
     `${done.count} removed${done.more ? ", more are left" : ""}`,
   ]);

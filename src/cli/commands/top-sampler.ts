@@ -1,14 +1,14 @@
 /** Samples the data that `top` shows: nodes, their metrics, and queues. */
 
 import { TopQueues } from "../../base/top-queues.ts";
-import type { HttpClient } from "../../client/deprecated/http-client.ts";
+import type { Client } from "../../client/client.ts";
 import { QuorumQError } from "../../client/errors.ts";
 import { fetchText } from "../../client/http/direct-fetch.ts";
 import type { ClusterNode } from "../../client/http/types/cluster.ts";
+import type { QueueRecord } from "../../client/http/types/queues.ts";
 import type { ClientTls } from "../../client/tls.ts";
 import { tokenText } from "../connection.ts";
 import { Exposition, quantileBetween } from "../exposition.ts";
-import type { QueueRecord } from "../old-records.ts";
 import type { CliSession } from "../session.ts";
 
 /** A node's load between two samples. Unknown values are NaN, which is `null` in JSON. */
@@ -58,7 +58,7 @@ interface Scrape {
 
 export class TopSampler {
   private readonly session: CliSession;
-  private http: HttpClient | null = null;
+  private client: Client | null = null;
   private token: string | null = null;
   private tls: ClientTls | undefined;
   private scrapes = new Map<string, Scrape>();
@@ -74,9 +74,9 @@ export class TopSampler {
 
   /** Takes one sample. @throws QuorumQError if no node responds */
   async sample(): Promise<TopSample> {
-    this.http ??= await this.session.http();
-    const { nodes } = await this.http.clusterNodes();
-    const [loads, queues] = await Promise.all([this.loads(nodes), this.queues(this.http)]);
+    this.client ??= await this.session.client();
+    const { nodes } = await this.client.cluster.getNodes();
+    const [loads, queues] = await Promise.all([this.loads(nodes), this.queues(this.client)]);
     const at = new Date(this.session.effects.clock.wallMs()).toISOString();
     const denied = this.isDenied
       ? "the load of nodes is shown to the role monitor only"
@@ -85,11 +85,11 @@ export class TopSampler {
     return { at, nodes: loads, queues: queues.queues, note: note === "" ? undefined : note };
   }
 
-  private async queues(http: HttpClient): Promise<Pick<TopSample, "queues" | "note">> {
+  private async queues(client: Client): Promise<Pick<TopSample, "queues" | "note">> {
     try {
       const pages = this.known.size === 0 ? initialPages : 1;
       for (let page = 0; page < pages; page++) {
-        if (await this.readQueues(http)) break;
+        if (await this.readQueues(client)) break;
       }
     } catch (error) {
       const isDenied = error instanceof QuorumQError && error.code === "permission_denied";
@@ -101,17 +101,17 @@ export class TopSampler {
       const { ready, delayed, leased, dead, oldestReadyAgeMs: readyAgeMs } = queue;
       notable.offer(queue, { dead, readyAgeMs, tasks: ready + delayed + leased });
     }
-    const { chosen, omitted: leftOut } = notable.choose();
+    const { chosen, omitted } = notable.choose();
     const samples = Math.ceil(this.known.size / queuesPerSample);
-    const rest = leftOut > 0 ? `${leftOut} queues are not shown; ` : "";
+    const rest = omitted > 0 ? `${omitted} queues are not shown; ` : "";
     const note = samples > 1 ? `${rest}queue counts are up to ${samples} samples old` : undefined;
     return { queues: chosen, note };
   }
 
   /** Reads the next page of queues. @returns whether it was the last one */
-  private async readQueues(http: HttpClient): Promise<boolean> {
+  private async readQueues(client: Client): Promise<boolean> {
     const { from, known } = this;
-    const { queues, cursor } = await http.listQueues({
+    const { items: queues, cursor } = await client.queues.list({
       limit: queuesPerSample,
       ...(from !== undefined && { cursor: from }),
     });
@@ -122,7 +122,7 @@ export class TopSampler {
   }
 
   private async loads(nodes: readonly ClusterNode[]): Promise<readonly NodeLoad[]> {
-    const { http, tokenFor } = await this.session.connection();
+    const { url: urls, tokenFor } = await this.session.connection();
     this.token ??= await tokenText(tokenFor("http"));
     this.tls = await this.session.loadTls();
     const before = this.scrapes;
@@ -130,7 +130,7 @@ export class TopSampler {
     return Promise.all(
       nodes.map(async (node) => {
         // A standalone node may not know its external address.
-        const url = node.http === "" ? (http.split(",")[0] ?? "") : node.http;
+        const url = node.http === "" ? (urls.split(",")[0] ?? "") : node.http;
         const scrape = node.reachable ? await this.scrape(url) : null;
         if (scrape !== null) this.scrapes.set(node.id, scrape);
         return loadOf(node, before.get(node.id) ?? null, scrape);

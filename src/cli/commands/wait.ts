@@ -1,9 +1,9 @@
 /** Waits for a task to finish, for `enqueue --wait` and `task result`. */
 
-import type { HttpClient } from "../../client/deprecated/http-client.ts";
+import type { Client } from "../../client/client.ts";
 import { compactJson } from "../../client/http/json-source.ts";
+import type { ResultRecord, TaskRecord } from "../../client/http/types/records.ts";
 import { cliExitCodes } from "../exit-codes.ts";
-import type { ResultRecord, TaskRecord } from "../old-records.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
 
@@ -22,16 +22,16 @@ export async function waitForResult(
 ): Promise<number> {
   const { output, effects } = session;
   const { id, duplicate } = wait;
-  const http = await session.http();
+  const client = await session.client();
   const endMs = effects.clock.monotonicMs() + wait.waitSeconds * 1000;
   let lastReason = "";
   for (;;) {
     const leftMs = Math.max(0, endMs - effects.clock.monotonicMs());
     const pollSeconds = lastReason === "" ? silenceSeconds : pollSecondsMax;
     const waitSeconds = Math.min(pollSeconds, Math.ceil(leftMs / 1000));
-    const { task, result } = await http.getResult(id, { waitSeconds });
+    const { task, result } = await client.tasks.getResult(id, { waitSeconds });
     if (result === null && leftMs > 0) {
-      const text = await waitReason(http, task);
+      const text = await waitReason(client, task);
       if (text !== lastReason) session.terminal.note(`quorumq: waiting: ${text}`);
       lastReason = text;
       continue;
@@ -40,19 +40,19 @@ export async function waitForResult(
       result === null ? [`${id} is ${task.state}`] : [lineOf(result)],
     );
     if (result === null) return cliExitCodes.tempFail;
-    return result.status === "COMPLETED" ? cliExitCodes.ok : cliExitCodes.failed;
+    return result.state === "completed" ? cliExitCodes.ok : cliExitCodes.failed;
   }
 }
 
 /** Explains why a task has no result yet. */
-async function waitReason(http: HttpClient, { id, queue, state }: TaskRecord): Promise<string> {
+async function waitReason(client: Client, { id, queue, state }: TaskRecord): Promise<string> {
   const text = `${id} is ${state}`;
   if (state !== "ready" && state !== "delayed") return text;
-  const isPaused = (await http.queue(queue).catch(() => null))?.paused === true;
+  const isPaused = (await client.queues.get(queue).catch(() => null))?.paused === true;
   return isPaused ? `${text}, and queue ${queue} is paused` : `${text} in queue ${queue}`;
 }
 
-function lineOf({ status, resultText, error }: ResultRecord): string {
-  if (status !== "COMPLETED") return `failed: ${printable(error ?? "")}`;
+function lineOf({ state, resultText, error }: ResultRecord): string {
+  if (state !== "completed") return `failed: ${printable(error ?? "")}`;
   return compactJson(resultText ?? "null");
 }

@@ -9,7 +9,6 @@
  */
 import { once, setMaxListeners } from "node:events";
 import { constants } from "../../base/constants/index.ts";
-import { createWorker } from "../../client/deprecated/worker.ts";
 import { FailTask, PostponeTask, type QuorumQError } from "../../client/errors.ts";
 import type { Worker } from "../../client/worker/options.ts";
 import type { TaskContext, WorkerTask } from "../../client/worker/worker-task.ts";
@@ -61,7 +60,8 @@ export async function runWork(
   const plan = planOf(queues, flags);
   const run = new WorkRun(session, plan);
   const { workerId, timeLimitSeconds } = plan;
-  const worker = createWorker(await session.clients(), {
+  const client = await session.streamClient();
+  const worker = client.createWorker({
     ...(plan.queues.length > 0 && { queues: plan.queues }),
     ...(workerId !== undefined && { workerId }),
     ...(timeLimitSeconds !== undefined && { timeLimitSeconds }),
@@ -74,7 +74,11 @@ export async function runWork(
   });
   // Outages are already reported through onError.
   worker.on("waiting", ({ error }) => error.code === "paused" && run.printError(error, undefined));
-  return run.runUntilExit(worker);
+  try {
+    return await run.runUntilExit(worker);
+  } finally {
+    await client.close();
+  }
 }
 
 function planOf(queues: readonly string[], flags: WorkFlags): Plan {
@@ -85,6 +89,7 @@ function planOf(queues: readonly string[], flags: WorkFlags): Plan {
     text === undefined ? orElse : parseSeconds(name, text, { min, max: daySeconds });
   const count = (name: string, text: string | undefined, orElse: number, max: number): number =>
     text === undefined ? orElse : parseCount(name, text, { min: 1, max });
+  const lease = { min: 1, max: constants.leaseSecondsMax, isWhole: true };
   const failCode = flags.failCode ?? "100";
   return {
     exec: {
@@ -97,7 +102,7 @@ function planOf(queues: readonly string[], flags: WorkFlags): Plan {
       flags.timeLimit === undefined ? undefined : seconds("--time-limit", flags.timeLimit, 0, 0.1),
     queues: queues.map(parseQueue),
     concurrency: count("--concurrency", flags.concurrency, 1, 2000),
-    leaseSeconds: count("--lease", flags.lease, 60, constants.leaseSecondsMax),
+    leaseSeconds: parseSeconds("--lease", flags.lease ?? "60", lease),
     graceSeconds: seconds("--grace", flags.grace, constants.clientGraceSeconds),
     tasksMax: count("--tasks", flags.tasks, Number.POSITIVE_INFINITY, 1e12),
     idleMs: seconds("--idle", flags.idle, Number.POSITIVE_INFINITY, 0.1) * 1000,

@@ -1,70 +1,122 @@
 /** `quorumq workflow`: manages workflows. */
+import { formatAge } from "../../base/age.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { WorkflowItem } from "../../client/deprecated/http-types.ts";
+import type {
+  WorkflowRecord,
+  WorkflowSummary,
+  WorkflowTaskRecord,
+} from "../../client/http/types/workflows.ts";
+import type { WorkflowTasks } from "../../client/namespaces/workflows.ts";
 import { cliExitCodes, dataError } from "../exit-codes.ts";
-import { parseSeconds } from "../flags.ts";
+import { parseChoice, parseSeconds } from "../flags.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
-import type { WorkflowRecord, WorkflowSummary } from "../old-records.ts";
 import type { Cell } from "../output.ts";
+import { scanPages } from "../scan.ts";
 import type { CliSession } from "../session.ts";
 
 export interface CreateFlags {
-  readonly key?: string;
+  readonly id?: string;
   readonly deadline?: string;
-  readonly keep?: string;
+  readonly retention?: string;
 }
 
+export interface WorkflowListFlags {
+  readonly state?: string;
+  readonly text?: string;
+  readonly order?: string;
+}
+
+/** One element of the JSON array. */
+type FileTask = Readonly<Record<string, unknown>>;
+
+/** @param convert - is applied to each task of the file */
 export async function runWorkflowCreate(
   session: CliSession,
   [file = "-"]: readonly string[],
-  { key, deadline, keep }: CreateFlags,
+  { id, deadline, retention }: CreateFlags,
+  convert = (task: FileTask) => task,
 ): Promise<number> {
   const bytes = jsonBytes(await readInput(session.terminal, file), file);
-  const tasks: unknown = JSON.parse(bytes.toString());
-  if (!Array.isArray(tasks)) throw dataError(`${file}: must be a JSON array of tasks`);
-  const seconds = (flag: string, given: string, min: number) =>
-    parseSeconds(flag, given, { min, max: constants.delaySecondsMax });
-  const http = await session.http();
-  const workflow = await http.createWorkflow(tasks as WorkflowItem[], {
-    ...(key !== undefined && { key }),
-    ...(deadline !== undefined && { deadlineSeconds: seconds("--deadline", deadline, 0.001) }),
-    ...(keep !== undefined && { keepSeconds: seconds("--keep", keep, 1) }),
+  const items: unknown = JSON.parse(bytes.toString());
+  if (!Array.isArray(items)) throw dataError(`${file}: must be a JSON array of tasks`);
+  const tasks = new Map<string, unknown>();
+  for (const [i, item] of items.entries()) {
+    const { name, ...task } = convert(item ?? {});
+    if (typeof name !== "string" || tasks.has(name)) {
+      throw dataError(`${file}: tasks[${i}].name: must be a string that no other task has`);
+    }
+    tasks.set(name, task);
+  }
+  const max = constants.delaySecondsMax;
+  const { workflows } = await session.client();
+  const workflow = await workflows.create({
+    id,
+    tasks: Object.fromEntries(tasks) as WorkflowTasks,
+    deadlineSeconds: parseSeconds("--deadline", deadline, { min: 0.001, max }),
+    retentionSeconds: parseSeconds("--retention", retention, { min: 1, max }),
   });
-  show(session, workflow);
+  show(session, { ...(await workflow.get()), duplicate: workflow.duplicate });
   return cliExitCodes.ok;
 }
 
-export async function runWorkflowList(session: CliSession): Promise<number> {
-  const http = await session.http();
-  return session.output.list("workflows", http.allWorkflows(), columns, row);
+const states = ["active", "completed", "failed", "canceled", "expired"] as const;
+
+export async function runWorkflowList(
+  session: CliSession,
+  { state, text, order = "newest" }: WorkflowListFlags,
+): Promise<number> {
+  const filter = {
+    state: parseChoice("--state", state, states),
+    text,
+    order: parseChoice("--order", order, ["newest", "oldest"]),
+  };
+  const { workflows } = await session.client();
+  const found = scanPages(session.terminal, (cursor) => workflows.list({ ...filter, cursor }));
+  return session.output.list("workflows", found, columns, row);
 }
 
 export async function runWorkflow(
   session: CliSession,
-  verb: "show" | "cancel" | "redrive",
-  key: string,
+  verb: "get" | "cancel" | "redrive",
+  id: string,
 ): Promise<number> {
-  const http = await session.http();
-  if (verb === "show") show(session, await http.workflow(key));
-  else if (verb === "cancel") show(session, await http.cancelWorkflow(key));
-  else show(session, await http.redriveWorkflow(key));
+  const { workflows } = await session.client();
+  show(session, await workflows[verb](id));
   return cliExitCodes.ok;
 }
 
 function show({ output }: CliSession, workflow: WorkflowRecord): void {
   output.print(workflow, () => [
     output.table(columns, [row(workflow)]),
-    output.table(
-      ["TASK", "QUEUE", "STATE", "AFTER", "ID"],
-      workflow.tasks.map(({ name, queue, state, after, taskId }) => {
-        return [name, queue, state, after.join(" ") || "-", taskId];
-      }),
-    ),
+    "",
+    output.table(taskColumns, workflow.tasks.map(taskRow)),
   ]);
 }
 
-const columns = ["WORKFLOW", "STATE", "TASKS", "COMPLETED", "FAILED", "CREATED", "ENDED"];
+const columns = [
+  "WORKFLOW",
+  "STATE",
+  "TASKS",
+  "COMPLETED",
+  "FAILED",
+  "CREATED",
+  "FINISHED",
+  "DURATION",
+];
+const taskColumns = ["TASK", "QUEUE", "STATE", "AFTER", "ID", "DURATION", "ERROR"];
 
-function row({ key, state, counts, createdAt, endedAt = "-" }: WorkflowSummary): readonly Cell[] {
-  return [key, state, counts.tasks, counts.completed, counts.failed, createdAt, endedAt];
+function row({ id, state, counts, createdAt, finishedAt }: WorkflowSummary): readonly Cell[] {
+  const times = [createdAt, finishedAt ?? "-", durationText(createdAt, finishedAt)];
+  return [id, state, counts.tasks, counts.completed, counts.failed, ...times];
+}
+
+function taskRow(task: WorkflowTaskRecord): readonly Cell[] {
+  const { name, queue, state, after, taskId, startedAt, finishedAt, error = "" } = task;
+  const duration = durationText(startedAt, finishedAt);
+  return [name, queue, state, after.join(" ") || "-", taskId, duration, error];
+}
+
+function durationText(from: string | undefined, to: string | undefined): string {
+  if (from === undefined || to === undefined) return "-";
+  return formatAge(Math.max(0, Date.parse(to) - Date.parse(from)));
 }

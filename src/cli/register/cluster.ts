@@ -14,12 +14,12 @@ import type { Registry } from "../registry.ts";
 export function registerCluster({ program, act }: Registry): void {
   program
     .command("status")
-    .description("print nodes, shards, leaders and lag; exit code 1 if something is wrong")
+    .description("print nodes, shards, lag and task counts; exit code 1 if something is wrong")
     .action(act((session) => runStatus(session)));
   program
     .command("top")
     .description("watch queues, rates, latencies and nodes")
-    .option("-i, --interval <seconds>", "refresh interval, 0.2..60 (default: 1)")
+    .option("-i, --interval <duration>", "refresh interval, 200ms..1m (default: 1s)")
     .option("-n, --count <n>", "exit after this many refreshes")
     .option("--rows <n>", "queues to show, 1..1000 (default: 20)")
     .addHelpText(
@@ -36,7 +36,7 @@ export function registerCluster({ program, act }: Registry): void {
     .command("backup <to>")
     .description("back up a running node or cluster (admin)")
     .option("--keep <n>", "keep only the newest n backups in the folder")
-    .option("--every <seconds>", "write a backup to the folder at this interval until stopped")
+    .option("--every <duration>", "write a backup to the folder at this interval until stopped")
     .addHelpText("after", backupExamples)
     .action(act<BackupFlags>((session, args, flags) => runBackup(session, args, flags)));
   program
@@ -88,6 +88,6 @@ quorumq restore creates a data directory from a backup; quorumq backup verify <b
 
 Examples:
   quorumq backup tasks.tar.gz
-  quorumq backup /backups --every 3600 --keep 24
-  quorumq backup s3://my-bucket/queue/ --every 86400 --keep 30
+  quorumq backup /backups --every 1h --keep 24
+  quorumq backup s3://my-bucket/queue/ --every 1d --keep 30
   quorumq backup verify s3://my-bucket/queue/quorumq-20260102T030405Z.tar.gz`;

@@ -10,9 +10,9 @@ export function registerElections({ program, act }: Registry): void {
     .description("run a command only while this process is the elected leader")
     .argument("<name>", "election name: 1 to 128 letters, digits and ._:-")
     .option("-e, --exec <command>", "command to run with /bin/sh")
-    .option("--ttl <seconds>", "lease duration, and so the failover time, 1..3600 (default: 5)")
+    .option("--ttl <duration>", "lease duration, and so the failover time, 1s..1h (default: 5s)")
     .option("--value <text>", "value to publish while elected, such as an address")
-    .option("--grace <seconds>", "time between SIGTERM and SIGKILL (default: 5)")
+    .option("--grace <duration>", "time between SIGTERM and SIGKILL (default: 5s)")
     .option("--keep-secrets", "pass QUORUMQ_TOKEN and other secrets to the command")
     .addHelpText("after", electExamples)
     .action(
@@ -22,7 +22,7 @@ export function registerElections({ program, act }: Registry): void {
       }),
     );
   const elections = program
-    .command("elections")
+    .command("election")
     .description("inspect elections and depose leaders")
     .addHelpText("after", listExamples);
   elections
@@ -30,7 +30,7 @@ export function registerElections({ program, act }: Registry): void {
     .description("print all elections with holder, fencing token and candidates")
     .action(act((session) => runElections(session)));
   for (const [verb, description] of [
-    ["show", "print one election"],
+    ["get", "print one election"],
     ["depose", "end the holder's term; another candidate is elected (admin)"],
     ["redrive", "deliver failed notifications to the holder again (admin)"],
   ] as const) {
@@ -43,7 +43,7 @@ export function registerElections({ program, act }: Registry): void {
 
 export function registerGroups({ program, act }: Registry): void {
   const groups = program
-    .command("groups")
+    .command("group")
     .description("inspect ownership groups and change their resources")
     .addHelpText("after", groupExamples);
   groups
@@ -51,7 +51,7 @@ export function registerGroups({ program, act }: Registry): void {
     .description("print all groups with the number of their members and resources")
     .action(act((session) => runGroups(session)));
   groups
-    .command("show <group>")
+    .command("get <group>")
     .description("print the members and the owner of each resource")
     .action(act((session, [name = ""]) => runGroup(session, name)));
   for (const [action, description] of [
@@ -69,9 +69,9 @@ export function registerGroups({ program, act }: Registry): void {
 
 const groupExamples = `
 Examples:
-  quorumq groups add outbox part-0 part-1 part-2
-  quorumq groups show outbox
-  quorumq groups pause outbox part-1`;
+  quorumq group add outbox part-0 part-1 part-2
+  quorumq group get outbox
+  quorumq group pause outbox part-1`;
 
 const electExamples = `
 Waits until it is elected, then runs the command. When the command exits, so does quorumq, with its code,
@@ -85,6 +85,6 @@ Examples:
 
 const listExamples = `
 Examples:
-  quorumq elections
-  quorumq elections show reports
-  quorumq elections depose reports`;
+  quorumq election list
+  quorumq election get reports
+  quorumq election depose reports`;

@@ -2,6 +2,7 @@
 import type { Command } from "commander";
 import {
   type LimitFlags,
+  type LimitKeyVerb,
   runLimit,
   runLimitKey,
   runLimitList,
@@ -14,11 +15,11 @@ export function registerLimits({ program, act }: Registry): void {
     .command("limit")
     .description("manage concurrency and rate limits (admin)")
     .addHelpText("after", examples);
-  withRule(limit.command("set <name>"))
+  addRuleOptions(limit.command("set <name>"))
     .description("create or update a limit; running tasks are not affected")
-    .option("--key-concurrency <n>", "maximum concurrent tasks per key")
-    .option("--key-rate <n>", "maximum task starts per period and key")
-    .option("--key-period <seconds>", "period of the per-key rate (default: 1)")
+    .option("--key-concurrency <n>", "maximum concurrent tasks per fairness key")
+    .option("--key-rate <n>", "maximum task starts per period and fairness key")
+    .option("--key-period <duration>", "period of the per-key rate (default: 1s)")
     .option("--key-burst <n>", "maximum burst of the per-key rate")
     .option("--replace", "replace the whole limit: omitted settings are removed")
     .action(act<LimitFlags>((session, args, flags) => runLimitSet(session, args, flags)));
@@ -27,7 +28,7 @@ export function registerLimits({ program, act }: Registry): void {
     .description("print all limits and their usage")
     .action(act<LimitFlags>((session) => runLimitList(session)));
   for (const [verb, description] of [
-    ["show", "print one limit"],
+    ["get", "print one limit"],
     ["delete", "delete a limit; its queues continue without it"],
   ] as const) {
     limit
@@ -35,29 +36,31 @@ export function registerLimits({ program, act }: Registry): void {
       .description(description)
       .action(act<LimitFlags>((session, args) => runLimit(session, verb, args)));
   }
-  withRule(limit.command("key <name> <key>"))
-    .description("override the given fields for one key; without options, print the key's usage")
-    .option("--for <seconds>", "apply on top of other overrides, for this time")
-    .action(act<LimitFlags>((session, args, flags) => runLimitKey(session, "key", args, flags)));
-  limit
-    .command("reset-key <name> <key>")
-    .description("remove all of a key's overrides")
-    .action(
-      act<LimitFlags>((session, args, flags) => runLimitKey(session, "reset-key", args, flags)),
-    );
+  const onKey = (verb: LimitKeyVerb, description: string) =>
+    limit
+      .command(`${verb} <name> <fairness-key>`)
+      .description(description)
+      .action(act<LimitFlags>((session, args, flags) => runLimitKey(session, verb, args, flags)));
+  onKey("get-key", "print a fairness key's overrides and usage");
+  addRuleOptions(onKey("set-key", "override the given fields for one fairness key")).option(
+    "--duration <duration>",
+    "apply on top of other overrides, for this time",
+  );
+  onKey("reset-key", "remove all overrides of a fairness key");
 }
 
-function withRule(command: Command): Command {
+/** Adds the options of a concurrency and rate rule. */
+export function addRuleOptions(command: Command): Command {
   return command
     .option("-c, --concurrency <n>", "maximum concurrent tasks; 0 blocks all")
     .option("-r, --rate <n>", "maximum task starts, or total cost, per period")
-    .option("--period <seconds>", "period of the rate (default: 1)")
+    .option("--period <duration>", "period of the rate (default: 1s)")
     .option("--burst <n>", "maximum burst (default: the whole rate)");
 }
 
 const examples = `
 Examples:
   quorumq limit set stripe --concurrency 25 --rate 100 --key-concurrency 2
-  quorumq queue set charges --limit stripe
-  quorumq enqueue charges '{"amount": 7}' --for customer-12
-  quorumq limit key stripe customer-12 --concurrency 0 --for 60`;
+  quorumq queue set charges --limits stripe
+  quorumq enqueue charges '{"amount": 7}' --fairness-key customer-12
+  quorumq limit set-key stripe customer-12 --concurrency 0 --duration 1m`;

@@ -38,16 +38,16 @@ export function registerLocal({ program, act }: Registry, local: readonly LocalC
     .addHelpText("after", profileExamples);
   profile
     .command("set <name>")
-    .description("create or replace a profile from --http, --grpc and a token")
+    .description("create or replace a profile from --url and a token")
     .option("--token-stdin", "read a token from standard input and store it in the profile")
     .action(act((session, args, flags) => runProfile(session, "set", args, flags)));
   for (const [name, description] of [
     ["use <name>", "make a profile the default"],
-    ["show <name>", "print a profile, with its token masked"],
-    ["remove <name>", "delete a profile"],
+    ["get <name>", "print a profile, with its token masked"],
+    ["delete <name>", "delete a profile"],
     ["list", "print the names of all profiles"],
   ] as const) {
-    const verb = name.split(" ")[0] as "use" | "show" | "remove" | "list";
+    const verb = name.split(" ")[0] as "use" | "get" | "delete" | "list";
     profile
       .command(name)
       .description(description)
@@ -65,8 +65,7 @@ Examples:
 
 const profileExamples = `
 Examples:
-  quorumq profile set prod --http https://queue.example.com --grpc queue.example.com:9092 \\
-    --token-file /run/secrets/queue-token
+  quorumq profile set prod --url https://queue.example.com --token-file /run/secrets/queue-token
   quorumq profile use prod
   QUORUMQ_PROFILE=prod quorumq queue list`;
 

@@ -1,8 +1,8 @@
 /** Commands about queues. */
 import type { Command } from "commander";
 import { queueSettingFields } from "../../base/task/queue-settings.ts";
-import { type DrainFlags, runDrain } from "../commands/drain.ts";
 import { type QueueFlags, type QueueVerb, runQueue, runQueueList } from "../commands/queue.ts";
+import { type CloseFlags, runQueueClose, runQueueOpen } from "../commands/queue-close.ts";
 import { runQueueBlocked, runQueueSkip } from "../commands/queue-order.ts";
 import { type ReplayFlags, runQueueReplay } from "../commands/queue-replay.ts";
 import { type QueueSetFlags, runQueueSet, runQueueSettings } from "../commands/queue-settings.ts";
@@ -16,10 +16,10 @@ export function registerQueues({ program, act }: Registry): void {
     .addHelpText("after", examples);
   queue
     .command("list")
-    .description("print all queues with their depth and rates")
+    .description("print all queues with their task counts and rates")
     .action(act<QueueFlags>((session) => runQueueList(session)));
   for (const [verb, description] of [
-    ["show", "print one queue"],
+    ["get", "print a queue's task counts and rates"],
     ["resume", "resume a paused queue"],
   ] as const) {
     queue
@@ -30,33 +30,28 @@ export function registerQueues({ program, act }: Registry): void {
   queue
     .command("pause <name>")
     .description("stop delivering a queue's tasks to workers")
-    .option("--for <seconds>", "resume automatically after this time")
+    .option("--duration <duration>", "resume automatically after this time")
     .action(act<QueueFlags>((session, args, flags) => runQueue(session, "pause", args, flags)));
   queue
     .command("settings <name>")
     .description("print a queue's settings and default task options")
     .action(act((session, args) => runQueueSettings(session, args)));
-  program
-    .command("drain [queue]")
-    .description("reject new tasks while workers empty a queue, and print the remainder (admin)")
-    .option("-a, --all", "all queues of the tenant, including future ones")
-    .option("-w, --wait <seconds>", "wait up to this long for the queue to become empty")
-    .option("--undo", "accept new tasks again")
-    .addHelpText("after", drainNote)
-    .action(act<DrainFlags>((session, args, flags) => runDrain(session, args, flags)));
+  registerClosing(queue, act);
   registerSettings(queue, act);
   registerOrdering(queue, act);
   const withFilter = (verb: QueueVerb, description: string) =>
     queue
       .command(`${verb} <name>`)
       .description(description)
-      .option("--id <id...>", "only these tasks")
+      .option("--id <id...>", "only these tasks, by id or short id")
       .option("-n, --limit <n>", "maximum number of tasks")
       .action(act<QueueFlags>((session, args, flags) => runQueue(session, verb, args, flags)));
-  withFilter("redrive", "make dead tasks ready again, and reset their attempts").option(
-    "-s, --state <state...>",
-    "only tasks in these states: dead (default), failed, canceled",
-  );
+  withFilter("redrive", "make dead tasks ready again, and reset their attempts")
+    .option(
+      "-s, --state <state...>",
+      "only tasks in these states: dead (default), failed, canceled",
+    )
+    .option("--error-fingerprint <text>", "the dead and failed tasks of a group of task errors");
   queue
     .command("replay <name>")
     .description("run tasks again that finished in a time range, including completed ones")
@@ -69,13 +64,28 @@ export function registerQueues({ program, act }: Registry): void {
     .option("-y, --yes", "confirm the permanent removal");
 }
 
+function registerClosing(queue: Command, act: Registry["act"]): void {
+  queue
+    .command("close [name]")
+    .description("reject new tasks while workers empty a queue, and print the remainder")
+    .option("-a, --all", "all queues of the tenant, including future ones")
+    .option("-w, --wait <duration>", "wait up to this long for the queue to become empty")
+    .addHelpText("after", closeNote)
+    .action(act<CloseFlags>(runQueueClose));
+  queue
+    .command("open [name]")
+    .description("accept new tasks again")
+    .option("-a, --all", "undo queue close --all")
+    .action(act<CloseFlags>(runQueueOpen));
+}
+
 function registerOrdering(queue: Command, act: Registry["act"]): void {
   queue
     .command("blocked <name>")
-    .description("print the keys of an ordered queue that a dead or failed task blocks")
+    .description("print the fairness keys of an ordered queue that a dead or failed task blocks")
     .action(act((session, args) => runQueueBlocked(session, args)));
   queue
-    .command("skip <name> <key>")
+    .command("skip <name> <fairness-key>")
     .description("let a blocked key continue without its dead or failed task")
     .action(act((session, args) => runQueueSkip(session, args)));
 }
@@ -85,24 +95,33 @@ function registerSettings(queue: Command, act: Registry["act"]): void {
     .command("set <name>")
     .description("change a queue's settings; omitted settings are kept")
     .option("--max-attempts <n>", "Maximum attempts before a task becomes a dead letter")
-    .option("--limit <name...>", "Limits that apply to the queue")
-    .option("--key-weight <key=n...>", "Round-robin weight of a key (default: 1); 0 pauses it")
-    .option("--breaker <n>", "Consecutive failures that open the queue's circuit breaker")
-    .option("--key-breaker <n>", "Consecutive failures that open a key's circuit breaker")
-    .option("--breaker-rest <seconds>", "Time until an open breaker tries one task (default: 60)")
+    .option("--limits <name...>", "Limits that apply to the queue")
+    .option(
+      "--key-weights <key=n...>",
+      "Round-robin weight of a fairness key (default: 1); 0 pauses it",
+    )
+    .option("--breaker-failures <n>", "Consecutive failures that open the queue's circuit breaker")
+    .option(
+      "--key-breaker-failures <n>",
+      "Consecutive failures that open a fairness key's circuit breaker",
+    )
+    .option(
+      "--breaker-seconds <duration>",
+      "Time until an open breaker tries one task (default: 1m)",
+    )
     .option("--webhook <url>", "Default URL to call when a task finishes")
     .option(
-      "--webhook-end <end...>",
-      "Outcomes that trigger the webhook: completed, failed, dead …",
+      "--webhook-states <state...>",
+      "Final states that trigger the webhook: completed, failed, dead …",
     )
     .option("--priorities <n...>", "Priorities allowed for new tasks")
-    .option("--dead-letters <queue>", "Queue that receives a copy of each dead task")
+    .option("--dead-letter-queue <queue>", "Queue that receives a copy of each dead task")
     .option(
       "--copy-to <queue...>",
       "Queues that receive a copy of each new task; queue=tag filters by tag",
     )
-    .option("--ordered", "Run the tasks of each key one at a time, in order of creation")
-    .option("--no-ordered", "Stop ordering the tasks of each key")
+    .option("--ordered", "Run the tasks of each fairness key one at a time, in order of creation")
+    .option("--no-ordered", "Stop ordering the tasks of each fairness key")
     .option("--on-dead <rule>", "What a dead task does to its ordered key: block (default) or skip")
     .option("--replace", "Reset omitted settings to the server's defaults");
   addTaskOptions(set, queueSettingFields).action(
@@ -110,18 +129,18 @@ function registerSettings(queue: Command, act: Registry["act"]): void {
   );
 }
 
-const drainNote = `
+const closeNote = `
 New tasks are rejected with queue_closed. Schedules still create tasks: pause them separately.
 
 Examples:
-  quorumq drain mail --wait 600
-  quorumq drain --all
-  quorumq drain --all --undo`;
+  quorumq queue close mail --wait 10m
+  quorumq queue close --all
+  quorumq queue open --all`;
 
 const examples = `
 Examples:
   quorumq queue list
-  quorumq queue set mail --max-attempts 8 --backoff fixed --backoff-base 30
+  quorumq queue set mail --max-attempts 8 --backoff-policy fixed --backoff-seconds 30
   quorumq queue redrive mail --limit 100
   quorumq queue redrive mail --state failed
   quorumq queue purge mail --state dead failed --yes`;

@@ -19,10 +19,10 @@ export function registerSchedules({ program, act }: Registry): void {
     .description("create or edit a schedule; an edit keeps its count of runs")
     .option("-p, --priority <0-9>", "priority of the created tasks")
     .option("--max-attempts <n>", "maximum attempts of the created tasks")
-    .option("--spread <seconds>", "delay each run by a fixed offset within this window")
+    .option("--spread <duration>", "delay each run by a fixed offset within this window")
     .option("--overlap <choice>", "if the previous run is unfinished: allow, skip, wait, cancel")
     .option("--missed <choice>", "policy for runs over a minute late: skip, once, all")
-    .option("--missed-within <seconds>", "skip missed runs older than this")
+    .option("--missed-within <duration>", "skip missed runs older than this")
     .option("--max-runs <n>", "stop after this many runs")
     .action(act<SetFlags>(runScheduleSet));
   schedule
@@ -35,7 +35,7 @@ export function registerSchedules({ program, act }: Registry): void {
     .option("-n, --count <n>", "number of run times to print")
     .action(act<RuleFlags>((session, _, flags) => runSchedulePreview(session, flags)));
   for (const [verb, description] of [
-    ["show", "print one schedule with its last tasks"],
+    ["get", "print one schedule with its last tasks"],
     ["pause", "stop creating tasks until resumed"],
     ["resume", "continue with the next run time"],
     ["delete", "delete the schedule; its tasks are kept"],
@@ -65,12 +65,12 @@ export function registerSchedules({ program, act }: Registry): void {
 function withRule(command: Command): Command {
   return command
     .option("--cron <expression>", "five fields, six with seconds first, or @daily")
-    .option("--rrule <rule>", "RFC 5545 recurrence rule; requires --start")
-    .option("--every <seconds>", "fixed interval")
-    .option("--at <time...>", "individual run times, RFC 3339")
+    .option("--rrule <rule>", "RFC 5545 recurrence rule; requires --start-at")
+    .option("--every <duration>", "fixed interval")
+    .option("--times <time...>", "individual run times, RFC 3339")
     .option("-z, --time-zone <name>", "IANA time zone, such as Europe/Berlin (default: UTC)")
-    .option("--start <time>", "earliest run time")
-    .option("--end <time>", "latest run time")
+    .option("--start-at <time>", "earliest run time")
+    .option("--end-at <time>", "latest run time")
     .option("--skipped-time <choice>", "if a clock change skips the time: run, skip")
     .option("--repeated-time <choice>", "if a clock change repeats the time: once, twice");
 }

@@ -1,11 +1,18 @@
 /**
- * Commands about tasks: enqueue, work, task and bench. Those that use gRPC import it lazily, which
+ * Commands about tasks: enqueue, work, worker, task and bench. Those that use gRPC import it lazily, which
  * saves the other commands 0.1 s at startup.
  */
 import type { BenchFlags } from "../commands/bench.ts";
 import type { EnqueueFlags } from "../commands/enqueue.ts";
-import { runTask, runTaskCleanup, runTaskList, type TaskFlags } from "../commands/task.ts";
+import {
+  runTask,
+  runTaskCleanup,
+  runTaskErrors,
+  runTaskList,
+  type TaskFlags,
+} from "../commands/task.ts";
 import type { WorkFlags } from "../commands/work.ts";
+import { runWorkerList } from "../commands/workers.ts";
 import type { Registry } from "../registry.ts";
 import { addTaskOptions } from "../task-options.ts";
 
@@ -25,14 +32,19 @@ function registerEnqueue({ program, act }: Registry): void {
     .option("-f, --file <path>", "read the payload from a file, - for standard input")
     .option("-l, --lines", "one task per line")
     .option("-r, --raw", "send the bytes unchanged instead of requiring JSON")
-    .option("--once <name>", "with --lines: idempotency key prefix, which makes a rerun safe")
+    .option("--idempotency-key-prefix <text>", "with --lines: makes a rerun safe")
     .option("--ids", "with --lines: print the ids")
     .option("-p, --priority <0..9>", "higher priorities are delivered first (default: 0)")
-    .option("-d, --delay <seconds>", "delay until the task is ready")
+    .option("-d, --delay <duration>", "delay until the task is ready")
     .option("--run-at <time>", "time at which the task is ready, RFC 3339; overrides --delay")
     .option("--max-attempts <n>", "attempts before the task becomes a dead letter, 1..1000")
-    .option("-k, --key <text>", "idempotency key: the same key returns the same task")
-    .option("-w, --wait <seconds>", "wait for the result and print it");
+    .option("--idempotency-key <text>", "a repeated create with this key returns the same task")
+    .option("--unique-key <text>", "create no task while another one in the queue holds this key")
+    .option("--unique-for <choice>", "hold the unique key while: waiting, unfinished (default)")
+    .option("--unique <duration>", "hold the unique key for at least this long")
+    .option("--on-duplicate <choice>", "if it is held: keep (default), replace, postpone, reject")
+    .option("--max-delay <duration>", "maximum total delay that duplicates can cause")
+    .option("-w, --wait <duration>", "wait for the result and print it");
   addTaskOptions(enqueue)
     .addHelpText("after", enqueueExamples)
     .action(
@@ -48,9 +60,11 @@ Prints the task id. With --wait, prints the result: exit code 1 if it failed, 75
 
 Examples:
   quorumq enqueue mail '{"to": "a@b.c"}'
-  quorumq enqueue mail --delay 60 --key order-7 --file mail.json
+  quorumq enqueue mail --delay 1m --idempotency-key order-7 --file mail.json
+  quorumq enqueue charges '{"amount": 7}' --fairness-key customer-12
+  quorumq enqueue reindex '{"user": 7}' --unique-key user-7
   jq -c '.[]' all.json | quorumq enqueue mail --lines
-  quorumq enqueue resize --wait 30 '{"image": 7}'`;
+  quorumq enqueue resize --wait 30s '{"image": 7}'`;
 
 function registerWork({ program, act }: Registry): void {
   program
@@ -59,14 +73,14 @@ function registerWork({ program, act }: Registry): void {
     .argument("[queues...]", "queues to claim from (default: all that the token allows)")
     .option("-e, --exec <command>", "command to run with /bin/sh, with the payload as its input")
     .option("-c, --concurrency <n>", "maximum concurrent commands, 1..2000 (default: 1)")
-    .option("--lease <seconds>", "lease duration; renewed while the command runs (default: 60)")
+    .option("--lease <duration>", "lease duration; renewed while the command runs (default: 1m)")
     .option(
-      "--time-limit <seconds>",
+      "--time-limit <duration>",
       "time limit for tasks without their own; the command is killed and the task retried",
     )
-    .option("--grace <seconds>", "time that commands get to finish after SIGTERM (default: 20)")
+    .option("--grace <duration>", "time that commands get to finish after SIGTERM (default: 20s)")
     .option("-n, --tasks <n>", "exit after this many tasks")
-    .option("--idle <seconds>", "exit after this long without a task")
+    .option("--idle <duration>", "exit after this long without a task")
     .option("--worker-id <text>", "name under which the server lists this worker")
     .option("--fail-code <n>", "exit code that fails the task permanently (default: 100)")
     .option("--no-result", "do not store standard output as the result")
@@ -78,6 +92,12 @@ function registerWork({ program, act }: Registry): void {
         return runWork(session, args, flags);
       }),
     );
+  program
+    .command("worker")
+    .description("inspect workers (admin)")
+    .command("list")
+    .description("print busy and idle workers with their queues and tasks")
+    .action(act((session) => runWorkerList(session)));
 }
 
 const workExamples = `
@@ -86,34 +106,40 @@ The command's exit code determines the outcome:
   100    fails the task permanently
   75     postpones the task without counting the attempt, by the number of seconds on the last
          line of standard output (default: 60)
-  other  retries the task; the last line of standard error is the reason
+  other  retries the task; the last line of standard error is the error
 
-Standard error is appended to the task's log. The environment contains QUORUMQ_TASK_ID, _QUEUE,
+Standard error is appended to the task's log. The exit code and the last lines of standard error
+are kept for each failed attempt; see quorumq task get.
+
+The environment contains QUORUMQ_TASK_ID, _QUEUE,
 _ATTEMPT, _MAX_ATTEMPTS, _LEASE_TOKEN and TRACEPARENT. Ctrl-C kills the commands and releases
 their tasks.
 
 Examples:
   quorumq work mail --exec './send-mail.sh' --concurrency 4
   quorumq work mail --exec './send-mail.sh || { echo 30; exit 75; }'
-  quorumq work --exec 'jq .image | xargs convert' --time-limit 60 resize`;
+  quorumq work --exec 'jq .image | xargs convert' --time-limit 1m resize`;
 
 function registerTask({ program, act }: Registry): void {
-  const task = program.command("task").description("inspect and cancel tasks");
+  const task = program
+    .command("task")
+    .description("inspect and cancel tasks")
+    .addHelpText("after", taskExamples);
   task
     .command("get [id]")
-    .description("print a task")
-    .option("-k, --key <text>", "find the task by its idempotency key")
+    .description("print a task, and the error, stack and causes of each attempt")
+    .option("--idempotency-key <text>", "find the task by its idempotency key")
     .action(act<TaskFlags>((session, args, flags) => runTask(session, "get", args, flags)));
   task
     .command("log [id]")
     .description("print a task's log")
-    .option("-k, --key <text>", "find the task by its idempotency key")
+    .option("--idempotency-key <text>", "find the task by its idempotency key")
     .action(act<TaskFlags>((session, args, flags) => runTask(session, "log", args, flags)));
   task
     .command("result [id]")
     .description("print a task's result; exit code 1 if it failed, 75 if it has not finished")
-    .option("-k, --key <text>", "find the task by its idempotency key")
-    .option("-w, --wait <seconds>", "wait up to this long for the result")
+    .option("--idempotency-key <text>", "find the task by its idempotency key")
+    .option("-w, --wait <duration>", "wait up to this long for the result")
     .action(act<TaskFlags>((session, args, flags) => runTask(session, "result", args, flags)));
   task
     .command("cancel <id...>")
@@ -121,7 +147,7 @@ function registerTask({ program, act }: Registry): void {
     .action(act<TaskFlags>((session, args) => runTask(session, "cancel", args)));
   task
     .command("list")
-    .description("print tasks in id order")
+    .description("print tasks, newest first")
     .option("-q, --queue <name>", "only tasks of this queue")
     .option("-s, --state <state>", "delayed, ready, leased, completed, failed, dead or canceled")
     .option("-t, --tag <text>", "only tasks with this tag")
@@ -129,9 +155,17 @@ function registerTask({ program, act }: Registry): void {
       "--text <text>",
       "only tasks with this text in the id, queue, payload, fields or last error",
     )
+    .option("--error-fingerprint <text>", "only tasks in this group of task errors")
+    .option("--order <order>", "newest (default) or oldest; by finish time for a finished --state")
     .option("-n, --limit <n>", "maximum number of tasks (default: 100)")
     .option("-a, --all", "print all matching tasks")
     .action(act<TaskFlags>((session, _args, flags) => runTaskList(session, flags)));
+  task
+    .command("errors")
+    .description("print groups of tasks with the same error, newest first")
+    .option("-q, --queue <name>", "only tasks of this queue")
+    .option("-s, --state <state>", "only tasks in this state (default: dead and failed)")
+    .action(act<TaskFlags>((session, _args, flags) => runTaskErrors(session, flags)));
   task
     .command("cleanup")
     .description("remove finished tasks whose retention has expired (admin)")
@@ -141,12 +175,20 @@ function registerTask({ program, act }: Registry): void {
     .action(act<TaskFlags>((session, _args, flags) => runTaskCleanup(session, flags)));
 }
 
+const taskExamples = `
+A task id can be abbreviated to the short id that the dashboard shows: its last 8 to 12 characters.
+
+Examples:
+  quorumq task list --queue mail --state dead
+  quorumq task errors --queue mail
+  quorumq task get 7b2e5c1f09ab`;
+
 function registerBench({ program, act }: Registry): void {
   program
     .command("bench")
     .description("measure full cycles: create, claim, complete, each acknowledged")
-    .option("--seconds <n>", "duration of the measurement (default: 10)")
-    .option("--warm-up <n>", "warm-up in seconds (default: 3)")
+    .option("--duration <duration>", "duration of the measurement (default: 10s)")
+    .option("--warm-up <duration>", "warm-up before the measurement (default: 3s)")
     .option("-b, --batch <n>", "tasks per message, 1..256 (default: 128)")
     .option("-s, --size <bytes>", "payload size, 2..1048576 (default: 14)")
     .option("--producers <n>", "producer streams, 1..64 (default: 2)")

@@ -15,8 +15,8 @@ export function registerWebhooks({ program, act }: Registry): void {
     .option("--rotate", "rotate the secret first; the previous one also signs for a day")
     .action(
       act<SecretFlags>(async (session, _, { rotate }) => {
-        const http = await session.http();
-        const found = await (rotate ? http.rotateWebhookSecret() : http.webhookSecret());
+        const client = await session.client();
+        const found = await (rotate ? client.webhooks.rotateSecret() : client.webhooks.getSecret());
         session.output.print(found, () => [found.secret]);
         return cliExitCodes.ok;
       }),

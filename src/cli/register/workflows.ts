@@ -1,24 +1,15 @@
-/** Commands about workflows and unique tasks. */
+/** Commands about workflows. */
 
-import { runUnique, type UniqueFlags } from "../commands/unique.ts";
 import {
   type CreateFlags,
   runWorkflow,
   runWorkflowCreate,
   runWorkflowList,
+  type WorkflowListFlags,
 } from "../commands/workflow.ts";
 import type { Registry } from "../registry.ts";
 
 export function registerWorkflows({ program, act }: Registry): void {
-  program
-    .command("unique <queue> <key> [payload]")
-    .description("create a task, unless a task with the same unique key exists")
-    .option("--for <choice>", "hold the key while the task is: waiting, unended")
-    .option("--within <seconds>", "hold the key for at least this long")
-    .option("--on-repeat <choice>", "action on a duplicate: first, replace, postpone, refuse")
-    .option("--delay <seconds>", "delay until the task is ready")
-    .option("--latest <seconds>", "maximum total delay that duplicates can cause")
-    .action(act<UniqueFlags>(runUnique));
   const workflow = program
     .command("workflow")
     .description("manage workflows: tasks with dependencies")
@@ -26,23 +17,26 @@ export function registerWorkflows({ program, act }: Registry): void {
   workflow
     .command("create <file>")
     .description("atomically create the tasks of a JSON array; - is standard input")
-    .option("-k, --key <key>", "idempotency key: the same key returns the same workflow")
-    .option("--deadline <seconds>", "cancel the tasks that are unfinished after this time")
-    .option("--keep <seconds>", "retention after the workflow has finished")
+    .option("--id <id>", "id of the workflow: the same id returns the same workflow")
+    .option("--deadline <duration>", "cancel the tasks that are unfinished after this time")
+    .option("--retention <duration>", "retention after the workflow has finished")
     .action(act<CreateFlags>(runWorkflowCreate));
   workflow
     .command("list")
-    .description("print all workflows with their states")
-    .action(act<CreateFlags>((session) => runWorkflowList(session)));
+    .description("print workflows with their states, newest first")
+    .option("-s, --state <state>", "active, completed, failed, canceled or expired")
+    .option("--text <text>", "only workflows with this text in the id")
+    .option("--order <order>", "newest (default) or oldest")
+    .action(act<WorkflowListFlags>((session, _args, flags) => runWorkflowList(session, flags)));
   for (const [verb, description] of [
-    ["show", "print one workflow with its tasks"],
+    ["get", "print one workflow with the duration and error of each task"],
     ["cancel", "cancel all unfinished tasks"],
     ["redrive", "run all tasks again that did not complete"],
   ] as const) {
     workflow
-      .command(`${verb} <key>`)
+      .command(`${verb} <id>`)
       .description(description)
-      .action(act<CreateFlags>((session, [key = ""]) => runWorkflow(session, verb, key)));
+      .action(act<CreateFlags>((session, [id = ""]) => runWorkflow(session, verb, id)));
   }
 }
 
@@ -51,5 +45,5 @@ Each task has the fields name, queue, payload and after (the names of its depend
 
 Examples:
   echo '[{"name":"cut","queue":"cut","payload":{}},
-    {"name":"join","queue":"join","payload":{},"after":["cut"]}]' | quorumq workflow create - -k video-7
-  quorumq workflow show video-7`;
+    {"name":"join","queue":"join","payload":{},"after":["cut"]}]' | quorumq workflow create - --id video-7
+  quorumq workflow get video-7`;

@@ -141,7 +141,7 @@ export class Nemesis {
     // A backup fails if a shard is between two leaders.
     await recorder.eventually("a backup succeeds", async () => {
       const startMs = recorder.now();
-      const { code } = await runQuorumq(["backup", this.backupFile, "--http", node.url]);
+      const { code } = await runQuorumq(["backup", this.backupFile, "--url", node.url]);
       this.backupSpan = { startMs, endMs: recorder.now() };
       return code === 0;
     });

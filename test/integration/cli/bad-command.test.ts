@@ -21,7 +21,7 @@ test("5.5-02 a missing argument is named, exit 64", async () => {
   const cases: readonly (readonly [readonly string[], RegExp])[] = [
     [["enqueue"], /queue/],
     [["task", "get"], /id/],
-    [["queue", "show"], /name/],
+    [["queue", "get"], /name/],
     [["work", "q"], /--exec/],
     [["queue", "purge", "q", "--yes"], /--state or --id/],
     [["member", "add", "n4"], /--raft/],
@@ -54,7 +54,7 @@ test("5.5-04 arguments after -- are not flags", async () => {
 
 test("5.5-05 no server: exit 69 within the timeout", async () => {
   const port = await freePort();
-  const env = { QUORUMQ_HTTP: `http://127.0.0.1:${port}`, QUORUMQ_GRPC: `127.0.0.1:${port}` };
+  const env = { QUORUMQ_URL: `http://127.0.0.1:${port}` };
   const commands = [
     ["queue", "list"],
     ["enqueue", "q", "1"],
@@ -101,8 +101,8 @@ test("5.5-07 a missing task or queue: exit 4", async () => {
 });
 
 test("5.5-08 a conflict: exit 5", async () => {
-  assert.equal((await run(["enqueue", "keyed", "1", "--key", "k"])).code, 0);
-  assert.equal((await run(["enqueue", "keyed", "2", "--key", "k"])).code, 5);
+  assert.equal((await run(["enqueue", "keyed", "1", "--idempotency-key", "k"])).code, 0);
+  assert.equal((await run(["enqueue", "keyed", "2", "--idempotency-key", "k"])).code, 5);
   const done = await run(["enqueue", "ended", "1"]);
   const worked = await run(["work", "ended", "--exec", "true", "--tasks", "1"]);
   assert.equal(worked.code, 0, worked.stderr);
@@ -143,7 +143,7 @@ test("5.5-11 --json is always JSON, for errors too", async () => {
     ["task", "list", "--state", "odd"],
     ["task", "list", "-q", "nobody-used-it"],
     ["queue", "list"],
-    ["queue", "show", "json"],
+    ["queue", "get", "json"],
     ["queue", "redrive", "json"],
     ["queue", "pause", "json"],
     ["queue", "resume", "json"],
@@ -153,7 +153,7 @@ test("5.5-11 --json is always JSON, for errors too", async () => {
     ["member", "list"],
     ["member", "remove", "n9", "--yes"],
     ["profile", "list"],
-    ["profile", "show", "none"],
+    ["profile", "get", "none"],
     ["doctor"],
     ["config"],
     ["--frob"],
@@ -168,7 +168,7 @@ test("5.5-11 --json is always JSON, for errors too", async () => {
     if (code !== 0 && value.code !== undefined) assert.match(value.code, /^[a-z_]+$/);
   }
   const down = await runCli(["--json", "--timeout", "0.3", "queue", "list"], {
-    env: { QUORUMQ_HTTP: `http://127.0.0.1:${await freePort()}` },
+    env: { QUORUMQ_URL: `http://127.0.0.1:${await freePort()}` },
   });
   assert.equal((JSON.parse(down.stdout) as { code: string }).code, "timeout");
 });

@@ -42,9 +42,9 @@ describe("5.5-12 tokens", () => {
 
   test("5.5-12 in a profile are masked, and only the owner can read its file", async () => {
     const env = { QUORUMQ_PROFILES: join(directory.path, "profiles-1") };
-    const set = ["profile", "set", "p", "--http", guardedServer().url, "--token-stdin"];
+    const set = ["profile", "set", "p", "--url", guardedServer().url, "--token-stdin"];
     assert.equal((await runCli(set, { env, stdin: token })).code, 0);
-    const shown = await runCli(["profile", "show", "p"], { env });
+    const shown = await runCli(["profile", "get", "p"], { env });
     assert.ok(!shown.stdout.includes(canary));
     assert.match(shown.stdout, /\*\*\*/);
     const path = join(env.QUORUMQ_PROFILES, "profiles", "p.json");
@@ -65,7 +65,7 @@ test("5.5-13 destructive commands need --yes, and do nothing without it", async 
     assert.equal(code, 64, args.join(" "));
     assert.match(stderr, /--yes/);
   }
-  const { stdout } = await run(["--json", "queue", "show", "precious"]);
+  const { stdout } = await run(["--json", "queue", "get", "precious"]);
   assert.equal((JSON.parse(stdout) as { ready: number }).ready, 1);
 });
 
@@ -106,7 +106,7 @@ test("5.5-15 a file that is a directory, too large or binary", async () => {
 test("5.5-16 names that begin with a dash", async () => {
   assert.equal((await run(["enqueue", "-dash", "1"])).code, 64);
   assert.equal((await run(["enqueue", "--", "-dash", "1"])).code, 0);
-  const { code, stdout } = await run(["--json", "queue", "show", "--", "-dash"]);
+  const { code, stdout } = await run(["--json", "queue", "get", "--", "-dash"]);
   assert.equal(code, 0);
   assert.equal((JSON.parse(stdout) as { ready: number }).ready, 1);
 });
@@ -126,8 +126,8 @@ test("5.5-18 profiles written at the same time are all complete", async () => {
   const env = { QUORUMQ_PROFILES: join(directory.path, "profiles-2") };
   const names = Array.from({ length: 4 }, (_, i) => `p${i}`);
   const writes = names.flatMap((name) => [
-    runCli(["profile", "set", name, "--http", "http://127.0.0.1:1"], { env }),
-    runCli(["profile", "set", "same", "--http", `http://127.0.0.1:${name.slice(1)}`], { env }),
+    runCli(["profile", "set", name, "--url", "http://127.0.0.1:1"], { env }),
+    runCli(["profile", "set", "same", "--url", `http://127.0.0.1:${name.slice(1)}`], { env }),
   ]);
   for (const { code, stderr } of await Promise.all(writes)) assert.equal(code, 0, stderr);
   const { stdout } = await runCli(["--json", "profile", "list"], { env });

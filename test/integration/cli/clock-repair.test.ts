@@ -19,7 +19,7 @@ test("a command that every shard rejects below the feature level reports upgradi
   });
   const response = await fetch(`${server.url}/v1/admin/clock/repair`, { method: "POST" });
   assert.match(await response.text(), /"code":"upgrading"/);
-  const { stderr } = await runCli(["clock", "repair"], { env: { QUORUMQ_HTTP: server.url } });
+  const { stderr } = await runCli(["clock", "repair"], { env: { QUORUMQ_URL: server.url } });
   assert.match(stderr, /needs feature level 5/);
 });
 
@@ -27,7 +27,7 @@ test("the command stops retrying at its timeout", { timeout: 40_000 }, async (t)
   const proxy = createServer((_request, response) => response.writeHead(504).end());
   await once(proxy.listen(0, "127.0.0.1"), "listening");
   t.after(() => proxy.close().closeAllConnections());
-  const env = { QUORUMQ_HTTP: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}` };
+  const env = { QUORUMQ_URL: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}` };
   const { stderr } = await runCli(["clock", "repair", "--timeout", "1"], { env });
   assert.match(stderr, /no response in time/);
 });

@@ -19,8 +19,7 @@ function run(
   nodes: readonly ClusterNode[] = cluster.nodes,
 ): Promise<CliEnd> {
   const env = {
-    QUORUMQ_HTTP: nodes.map(({ url }) => url).join(),
-    QUORUMQ_GRPC: nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`).join(),
+    QUORUMQ_URL: nodes.map(({ url }) => url).join(),
   };
   return runCli(args, { env });
 }

@@ -21,8 +21,7 @@ test("a cluster is drained while a worker serves two", async () => {
   for (const name of names) {
     const server = await startServer(join(directory.path, name));
     servers.push(server);
-    const grpc = `127.0.0.1:${server.ports.grpc}`;
-    const set = ["profile", "set", name, "--http", server.url, "--grpc", grpc];
+    const set = ["profile", "set", name, "--url", server.url];
     assert.equal((await runCli(set, { env })).code, 0);
   }
   const both = ["--profile", "east,west"];
@@ -32,7 +31,9 @@ test("a cluster is drained while a worker serves two", async () => {
     assert.equal(many.code, 0, many.stderr);
   }
   const worker = startCli([...both, "work", "mail", "--exec", "cat"], { env });
-  const drained = await runCli(["--profile", "east", "drain", "--all", "--wait", "30"], { env });
+  const drained = await runCli(["--profile", "east", "queue", "close", "--all", "--wait", "30"], {
+    env,
+  });
   assert.equal(drained.code, 0, drained.stdout + drained.stderr);
   // A task that east rejects goes to west, and its result is read from there.
   const wait = ["enqueue", "mail", '"late"', "--wait", "20"];

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { pickTaskFields, type TaskFields, taskFieldList } from "../../../src/base/task/fields.ts";
+import { flagOf } from "../../../src/cli/task-options.ts";
 import { exampleFields, exampleOf } from "../../task-fields.ts";
 import { freePorts, makeDirectory, portsEnv, type Server, startServer } from "../process.ts";
 import { reaching, runCli, startCli, startOnTerminal } from "./run.ts";
@@ -80,7 +81,7 @@ test("enqueue creates a task with all its options, from argument, file and stand
 
 test("enqueue accepts every task field; task list finds the task by a tag", async () => {
   const options = taskFieldList.flatMap((field) => {
-    const [flag = ""] = field.flag.split(" ");
+    const flag = flagOf(field);
     return [exampleOf(field)].flat().flatMap((value) => [flag, String(value)]);
   });
   const { id } = await runJson<Task>(["enqueue", "fields", "1", ...options]);
@@ -98,14 +99,14 @@ test("enqueue with the same key returns the same task", async () => {
     "enqueue",
     "k",
     "1",
-    "-k",
+    "--idempotency-key",
     "key",
   ]);
   const again = await runJson<{ id: string; duplicate: boolean }>([
     "enqueue",
     "k",
     "1",
-    "-k",
+    "--idempotency-key",
     "key",
   ]);
   assert.deepEqual([again.id, again.duplicate], [first.id, true]);
@@ -116,24 +117,24 @@ test("enqueue --lines creates one task per line, reports invalid ones, and print
   const { code, stdout, stderr } = await run(["enqueue", "lines", "--lines", "--ids"], lines);
   assert.equal(code, 0, stderr);
   assert.equal(new Set(stdout.trim().split("\n")).size, 1500);
-  assert.equal((await runJson<Queue>(["queue", "show", "lines"])).ready, 1500);
+  assert.equal((await runJson<Queue>(["queue", "get", "lines"])).ready, 1500);
   const mixed = await run(["--json", "enqueue", "lines", "--lines"], "1\nnope\n3");
   assert.equal(mixed.code, 65);
-  const report = JSON.parse(mixed.stdout) as { created: number; refusals: { line: number }[] };
+  const report = JSON.parse(mixed.stdout) as { created: number; rejections: { line: number }[] };
   assert.equal(report.created, 2);
   assert.deepEqual(
-    report.refusals.map(({ line }) => line),
+    report.rejections.map(({ line }) => line),
     [2],
   );
 });
 
-test("enqueue --lines --once is idempotent", async () => {
-  const command = ["--json", "enqueue", "named", "--lines", "--once", "import-7"];
+test("enqueue --lines --idempotency-key-prefix is idempotent", async () => {
+  const command = ["--json", "enqueue", "named", "--lines", "--idempotency-key-prefix", "import-7"];
   const first = await run(command, "1\n2");
   const second = await run(command, "1\n2\n3");
   const counts = [first, second].map(({ stdout }) => JSON.parse(stdout) as { duplicates: number });
   assert.deepEqual([counts[0]?.duplicates, counts[1]?.duplicates], [0, 2]);
-  assert.equal((await runJson<Queue>(["queue", "show", "named"])).ready, 3);
+  assert.equal((await runJson<Queue>(["queue", "get", "named"])).ready, 3);
 });
 
 test("enqueue --wait prints the result; exit 1 if the task failed, 75 if it has not finished", async () => {
@@ -170,16 +171,16 @@ test("task get, result, cancel and list", async () => {
   assert.equal(typeof cleaned.deleted, "number");
 });
 
-test("queue list, show, pause, resume, redrive and purge", async () => {
+test("queue list, get, pause, resume, redrive and purge", async () => {
   await runJson(["enqueue", "ops", "1", "--max-attempts", "1"]);
   await runJson(["enqueue", "ops", "2"]);
   assert.equal((await runJson<Queue>(["queue", "pause", "ops"])).paused, true);
-  assert.equal((await runJson<Queue>(["queue", "show", "ops"])).paused, true);
+  assert.equal((await runJson<Queue>(["queue", "get", "ops"])).paused, true);
   assert.equal((await runJson<Queue>(["queue", "resume", "ops"])).paused, false);
   await run(["work", "ops", "-n", "1", "--exec", "exit 3"]);
-  assert.equal((await runJson<Queue>(["queue", "show", "ops"])).dead, 1);
+  assert.equal((await runJson<Queue>(["queue", "get", "ops"])).dead, 1);
   assert.equal((await runJson<{ redriven: number }>(["queue", "redrive", "ops"])).redriven, 1);
-  assert.equal((await runJson<Queue>(["queue", "show", "ops"])).ready, 2);
+  assert.equal((await runJson<Queue>(["queue", "get", "ops"])).ready, 2);
   const purge = ["queue", "purge", "ops", "--state", "ready", "dead", "--yes"];
   assert.equal((await runJson<{ purged: number }>(purge)).purged, 2);
   const listed = await run(["queue", "list"]);
@@ -212,24 +213,23 @@ test("status shows nodes and shards, exit 0 while the cluster is healthy", async
 
 test("profiles hold addresses; the environment overrides them, and flags override both", async () => {
   const env = { QUORUMQ_PROFILES: join(directory.path, "profiles") };
-  const grpc = `127.0.0.1:${server.ports.grpc}`;
-  const set = ["profile", "set", "here", "--http", server.url, "--grpc", grpc];
+  const set = ["profile", "set", "here", "--url", server.url];
   assert.equal((await runCli(set, { env })).code, 0);
   assert.equal((await runCli(["profile", "use", "here"], { env })).code, 0);
   assert.equal((await runCli(["enqueue", "profiled", "1"], { env })).code, 0);
   assert.equal((await runCli(["profile", "list"], { env })).stdout, "here *\n");
-  const elsewhere = { ...env, QUORUMQ_HTTP: "http://127.0.0.1:1" };
+  const elsewhere = { ...env, QUORUMQ_URL: "http://127.0.0.1:1" };
   const list = ["queue", "list"];
   assert.equal((await runCli(["--timeout", "0.2", ...list], { env: elsewhere })).code, 69);
-  assert.equal((await runCli([...list, "--http", server.url], { env: elsewhere })).code, 0);
+  assert.equal((await runCli([...list, "--url", server.url], { env: elsewhere })).code, 0);
   assert.equal((await runCli(["--profile", "none", "queue", "list"], { env })).code, 78);
-  assert.equal((await runCli(["profile", "remove", "here"], { env })).code, 0);
+  assert.equal((await runCli(["profile", "delete", "here"], { env })).code, 0);
   assert.equal((await runCli(["profile", "list"], { env })).stdout, "");
 });
 
 test("a profile with an unknown field, or with a token that other users can read, is rejected", async () => {
   const env = { QUORUMQ_PROFILES: join(directory.path, "profiles-bad") };
-  const set = ["profile", "set", "odd", "--http", server.url];
+  const set = ["profile", "set", "odd", "--url", server.url];
   await runCli(set, { env });
   const path = join(env.QUORUMQ_PROFILES, "profiles", "odd.json");
   writeFileSync(path, '{"http": "x", "prot": 1}');
@@ -241,7 +241,7 @@ test("a profile with an unknown field, or with a token that other users can read
 });
 
 test("bench counts full cycles, loses none, and leaves nothing behind", async () => {
-  const args = ["bench", "--seconds", "1", "--warm-up", "0.5", "--batch", "16", "--size", "64"];
+  const args = ["bench", "--duration", "1", "--warm-up", "0.5", "--batch", "16", "--size", "64"];
   const done = await runJson<{ cyclesPerSecond: number; lost: number; completed: number }>(args);
   assert.ok(done.cyclesPerSecond > 0);
   assert.equal(done.lost, 0);
@@ -351,21 +351,21 @@ test("help has examples, and every command has a description", () => {
   }
 });
 
-test("drain rejects new tasks, waits until the queue is empty, and can be undone", async () => {
+test("queue close rejects new tasks, waits until the queue is empty, and can be undone", async () => {
   await runJson<Task>(["enqueue", "moving", "1"]);
-  const early = await run(["drain", "moving", "--wait", "0"]);
+  const early = await run(["queue", "close", "moving", "--wait", "0"]);
   assert.equal(early.code, 75);
   assert.match(early.stdout, /^moving +1 .* closed\n.*1 left for workers$/m);
   const refused = await run(["enqueue", "moving", "2"]);
   assert.equal(refused.code, 5);
   assert.match(refused.stderr, /accepts no new tasks here/);
-  const waiting = run(["drain", "moving", "--wait", "20"]);
+  const waiting = run(["queue", "close", "moving", "--wait", "20"]);
   await runJson(["work", "moving", "--exec", "cat", "--idle", "0.1"]);
   assert.deepEqual(
     [(await waiting).code, (await waiting).stdout],
     [0, "moving: closed for new tasks, and empty\n"],
   );
-  assert.equal((await run(["drain", "moving", "--undo"])).code, 0);
+  assert.equal((await run(["queue", "open", "moving"])).code, 0);
   await runJson<Task>(["enqueue", "moving", "3"]);
-  assert.equal((await run(["drain"])).code, 64);
+  assert.equal((await run(["queue", "close"])).code, 64);
 });

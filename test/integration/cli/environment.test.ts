@@ -64,7 +64,7 @@ for (const [what, script, code, advice] of [
   ["a file that cannot grow", "ulimit -f 0; q backup small", 74, /ulimit -f/u],
   ["a client's output on a full disk", "q --help >/dev/full", 74, /free some space/u],
   ["a server command's output on a full disk", "q config >/dev/full", 74, /free some space/u],
-  ["an unusable home", "HOME=$PWD/file q profile set a --grpc a:1", 78, /QUORUMQ_PROFILES/u],
+  ["an unusable home", "HOME=$PWD/file q profile set a --url http://a", 78, /QUORUMQ_PROFILES/u],
   [
     "an address of another machine",
     "q serve --dev --storage.path other --insecure --tls.mode off --metrics.addr 192.0.2.1:9091",
@@ -85,7 +85,7 @@ const mounts = optional("mount namespaces", spawnSync("unshare", mountProbe).sta
 
 test("a read-only file system is not reported as a missing folder", requires(mounts), async () => {
   const mount = "mkdir -p ro && mount -t tmpfs -o ro none ro";
-  for (const command of ["certs --out ro/a/b n1", "profile set a --grpc a:1"]) {
+  for (const command of ["certs --out ro/a/b n1", "profile set a --url http://a"]) {
     const script = `${mount} && HOME=$PWD/ro "$0" "$1" ${command}`;
     const { stderr } = await shell(`unshare -rm sh -c '${script}' "$0" "${entry}"`);
     assert.match(stderr, /EROFS.*writable file system/u);

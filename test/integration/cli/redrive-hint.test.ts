@@ -27,7 +27,7 @@ async function run(args: readonly string[], stdin?: string) {
 
 describe("a finished task", () => {
   test("is reported with its state, and how to run it again, when its key is used again", async () => {
-    const create = ["enqueue", "invoice", "1", "--key", "invoice-1"];
+    const create = ["enqueue", "invoice", "1", "--idempotency-key", "invoice-1"];
     const { stdout: id } = await run(create);
     const live = await run(create);
     assert.deepEqual([live.stdout, live.stderr], [id, "already exists (ready)"]);
@@ -42,11 +42,11 @@ describe("a finished task", () => {
   });
 
   test("is found by its key", async () => {
-    const { stdout: id } = await run(["enqueue", "keyed", "7", "--key", "a/b c&é"]);
-    const found = await run(["task", "get", "--key", "a/b c&é", "--json"]);
+    const { stdout: id } = await run(["enqueue", "keyed", "7", "--idempotency-key", "a/b c&é"]);
+    const found = await run(["task", "get", "--idempotency-key", "a/b c&é", "--json"]);
     assert.equal((JSON.parse(found.stdout) as { id: string }).id, id);
-    assert.equal((await run(["task", "result", "--key", "a/b c&é"])).code, 75);
-    assert.equal((await run(["task", "get", "--key", "other"])).code, 4);
+    assert.equal((await run(["task", "result", "--idempotency-key", "a/b c&é"])).code, 75);
+    assert.equal((await run(["task", "get", "--idempotency-key", "other"])).code, 4);
     assert.equal((await run(["task", "get"])).code, 64);
   });
 

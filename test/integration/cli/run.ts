@@ -31,7 +31,7 @@ export interface RunningCli {
 
 /** Returns the environment that points commands at `server`. */
 export function reaching(server: Server): Env {
-  return { QUORUMQ_HTTP: server.url, QUORUMQ_GRPC: `127.0.0.1:${server.ports.grpc}` };
+  return { QUORUMQ_URL: server.url };
 }
 
 /** Starts a command with an environment of PATH and `options.env` only. */

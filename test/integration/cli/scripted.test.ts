@@ -43,7 +43,7 @@ test("purge continues while the server has more tasks, and adds up the counts", 
     { purged: 40, more: true },
     { purged: 7 },
   ]);
-  const args = ["--json", "--http", url, "queue", "purge", "q", "--state", "dead", "--yes"];
+  const args = ["--json", "--url", url, "queue", "purge", "q", "--state", "dead", "--yes"];
   const { code, stdout } = await runCli(args);
   assert.deepEqual([code, JSON.parse(stdout)], [0, { queue: "q", purged: 100_047 }]);
   assert.equal(seen.length, 3);
@@ -51,7 +51,7 @@ test("purge continues while the server has more tasks, and adds up the counts", 
 
 test("redrive stops at its limit, and each request covers only the remainder", async () => {
   const { url, seen } = await script([{ redriven: 100_000 }, { redriven: 20_000 }]);
-  const args = ["--json", "--http", url, "queue", "redrive", "q", "--limit", "120000"];
+  const args = ["--json", "--url", url, "queue", "redrive", "q", "--limit", "120000"];
   const { code, stdout } = await runCli(args);
   assert.deepEqual([code, JSON.parse(stdout)], [0, { queue: "q", redriven: 120_000 }]);
   assert.deepEqual(

@@ -31,7 +31,7 @@ interface Task {
   readonly attempts: number;
   readonly error?: string;
   readonly runAt?: string;
-  readonly attemptList: readonly { number: number; outcome: string; error: string }[];
+  readonly attemptHistory: readonly { number: number; outcome: string; error: string }[];
 }
 
 async function enqueue(queue: string, payload: string, ...flags: string[]): Promise<string> {
@@ -89,7 +89,7 @@ test("any other exit code fails the attempt, with the last line of standard erro
   const task = await taskOf(id);
   assert.deepEqual([task.state, task.attempts, task.error], ["delayed", 1, "exit 7: bad day"]);
   assert.deepEqual(
-    task.attemptList.map(({ number, outcome, error }) => [number, outcome, error]),
+    task.attemptHistory.map(({ number, outcome, error }) => [number, outcome, error]),
     [[1, "nacked", "exit 7: bad day"]],
   );
   const log = await run(["task", "log", id]);

@@ -29,7 +29,7 @@ async function restartAllAt(ports: readonly number[]): Promise<void> {
 }
 
 function cli(via: Pick<ClusterNode, "url">, ...args: string[]) {
-  return promisify(execFile)(process.execPath, [entry, "--http", via.url, ...args], {
+  return promisify(execFile)(process.execPath, [entry, "--url", via.url, ...args], {
     timeout: 120_000,
   });
 }

@@ -82,7 +82,7 @@ test("a backup under load has every task acknowledged before it, once, and no le
   );
   const before = created.slice();
   const file = `${directory.path}/tasks.tar.gz`;
-  const backup = await runQuorumq(["backup", file, "--http", other.url]);
+  const backup = await runQuorumq(["backup", file, "--url", other.url]);
   assert.equal(backup.code, 0, backup.stderr);
   await load.end();
   assert.ok(created.length > before.length, "the load went on");

@@ -187,7 +187,7 @@ test(
     };
     await restartWith(day);
     const warnsOfSetBack = async () => {
-      const { stdout } = await runCli(["status"], { env: { QUORUMQ_HTTP: via.url } });
+      const { stdout } = await runCli(["status"], { env: { QUORUMQ_URL: via.url } });
       return stdout.includes("quorumq clock repair");
     };
     await started.until("a write", async () => {
@@ -197,7 +197,7 @@ test(
     await assertRightTime(via);
     await started.until("the warning", async () => (await warnsOfSetBack()) || null);
     await started.until("the repair", async () => {
-      const { code } = await runCli(["clock", "repair"], { env: { QUORUMQ_HTTP: via.url } });
+      const { code } = await runCli(["clock", "repair"], { env: { QUORUMQ_URL: via.url } });
       return code === 0 || null;
     });
     await started.until("the end of the warning", async () => !(await warnsOfSetBack()) || null);
@@ -223,7 +223,7 @@ test(
       return made.status === 202 ? made : null;
     });
     const file = join(folder, "backup.tar.gz");
-    assert.equal((await runQuorumq(["backup", file, "--http", n1.url])).code, 0);
+    assert.equal((await runQuorumq(["backup", file, "--url", n1.url])).code, 0);
     await Promise.all(started.nodes.map((node) => node.kill()));
     for (const node of started.nodes) node.wipe();
 

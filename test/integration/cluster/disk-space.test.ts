@@ -56,7 +56,7 @@ for (const [mode, setup] of Object.entries(modes)) {
   test(`quorumq compact rewrites every store of ${mode}`, async () => {
     cluster = await Cluster.start(setup);
     await cluster.newestLevel();
-    const env = { QUORUMQ_HTTP: cluster.node("n1").url };
+    const env = { QUORUMQ_URL: cluster.node("n1").url };
     const { stdout, stderr } = await runCli(["compact", "--json"], { env });
     assert.match(stdout, /"bytesAfter":[1-9]/, stderr);
     const counts = () => cluster.nodes.map(({ log }) => log.split("store compacted").length - 1);

@@ -32,7 +32,7 @@ async function claimToken(node: ClusterNode): Promise<number> {
 }
 
 async function backUp(node: ClusterNode): Promise<void> {
-  const ended = await runQuorumq(["backup", `${cluster.root}/backup.tar.gz`, "--http", node.url]);
+  const ended = await runQuorumq(["backup", `${cluster.root}/backup.tar.gz`, "--url", node.url]);
   assert.equal(ended.code, 0, ended.stderr);
 }
 
@@ -65,7 +65,7 @@ test("restored nodes do not serve beside another cluster, and the others join on
   assert.doesNotMatch(n3.log, /became shard leader/);
   assert.equal((await send(n3, "/v1/tasks/claim", claim))?.status, 503);
   assert.equal((await send(n3, `/v1/tasks/${id}`))?.status, 503);
-  const status = await runQuorumq(["status", "--http", n3.url]);
+  const status = await runQuorumq(["status", "--url", n3.url]);
   assert.equal(status.code, 1);
   assert.match(status.stdout, /belong to another cluster/);
 

@@ -114,7 +114,7 @@ export const sizeRows: Readonly<Record<string, SizeRow>> = {
   },
 
   async "the CLI passes on the largest payload and result, each with a line break"(target, bytes) {
-    const env = { QUORUMQ_HTTP: target.url, QUORUMQ_GRPC: target.grpc };
+    const env = { QUORUMQ_URL: target.url };
     const stdin = `${JSON.stringify(json(bytes))}\n`;
     const created = await runCli(["enqueue", "cli", "--file", "-"], { env, stdin });
     assert.equal(created.code, 0, created.stderr);

@@ -194,7 +194,7 @@ const taskRows: Row[] = [
   {
     name: "the CLI passes on a payload and a result of 1 MiB",
     async run(target, id) {
-      const env = { QUORUMQ_HTTP: target.url, QUORUMQ_GRPC: target.grpc };
+      const env = { QUORUMQ_URL: target.url };
       const created = await runCli(["enqueue", id, "--file", "-"], {
         env,
         stdin: JSON.stringify(json(MiB)),

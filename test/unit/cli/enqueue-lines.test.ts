@@ -5,9 +5,8 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { LineSender } from "../../../src/cli/commands/enqueue-lines.ts";
 import type { CliSession } from "../../../src/cli/session.ts";
-import type { Producer } from "../../../src/client/deprecated/producer.ts";
+import type { Client } from "../../../src/client/client.ts";
 import { type ClientErrorCode, QuorumQError } from "../../../src/client/errors.ts";
-import type { EnqueueOutcome } from "../../../src/client/producer/create-call.ts";
 
 interface Sent {
   readonly payload: Buffer;
@@ -18,23 +17,18 @@ interface Sent {
  * Creates a sender whose server follows `script`: per call, an error code for all lines, or null
  * for success.
  */
-function start(script: readonly (ClientErrorCode | null)[], once?: string) {
+function start(script: readonly (ClientErrorCode | null)[], prefix?: string) {
   const state = { calls: [] as string[][], notes: [] as string[], nowMs: 0, report: {} as unknown };
-  const respond = async (items: readonly Sent[]): Promise<readonly EnqueueOutcome[]> => {
+  const respond = async (items: readonly Sent[]) => {
     const code = script[state.calls.length] ?? null;
     state.calls.push(
       items.map(({ payload, idempotencyKey = "" }) => `${payload}${idempotencyKey}`),
     );
     if (code === "timeout") throw new QuorumQError(code, "no response");
     return items.map((_, i) => {
-      if (code !== null) return { kind: "refused", error: new QuorumQError(code, "not now") };
-      return { kind: "created", id: `${i}`, duplicate: false };
+      if (code !== null) return { kind: "rejected", error: new QuorumQError(code, "not now") };
+      return { kind: "created", handle: { id: `${i}`, duplicate: false } };
     });
-  };
-  const producer = {
-    enqueueMany: (_: string, payloads: readonly Buffer[]) =>
-      respond(payloads.map((payload) => ({ payload }))),
-    enqueueBatch: respond,
   };
   const session = {
     effects: { clock: { monotonicMs: () => state.nowMs } },
@@ -49,11 +43,15 @@ function start(script: readonly (ClientErrorCode | null)[], once?: string) {
       },
     },
   };
-  const job = { queue: "q", options: {}, flags: once === undefined ? {} : { once } };
+  const job = {
+    queue: "q",
+    options: {},
+    flags: prefix === undefined ? {} : { idempotencyKeyPrefix: prefix },
+  };
   const { signal } = new AbortController();
   const sender = new LineSender(
     session as unknown as CliSession,
-    producer as unknown as Producer,
+    { enqueueMany: respond } as unknown as Client["tasks"],
     job,
     signal,
   );
@@ -74,7 +72,7 @@ describe("enqueue from lines", () => {
     assert.match(state.notes[0] ?? "", /waiting for the server: not now \(no_leader\)/u);
   });
 
-  test("retries after an unknown outcome only with --once", async () => {
+  test("retries after an unknown outcome only with an idempotency key prefix", async () => {
     const named = start(["unknown_outcome", null], "import");
     assert.equal((await named.run("1", "", "2")).created, 2);
     assert.deepEqual(named.state.calls, [
@@ -82,8 +80,8 @@ describe("enqueue from lines", () => {
       ["1import:1", "2import:3"],
     ]);
     const other = start(["unknown_outcome", null]);
-    const { created, refused } = await other.run("1", "2");
-    assert.deepEqual([created, refused], [0, 2]);
+    const { created, rejected } = await other.run("1", "2");
+    assert.deepEqual([created, rejected], [0, 2]);
   });
 
   test("stops when the server is unreachable or accepts nothing for ten minutes", async () => {
@@ -96,8 +94,8 @@ describe("enqueue from lines", () => {
     assert.deepEqual(state.report, {
       created: 0,
       duplicates: 0,
-      refused: 0,
-      refusals: [],
+      rejected: 0,
+      rejections: [],
       notSent: 2,
       firstNotSent: 1,
     });

@@ -61,14 +61,14 @@ test("a child process inherits the environment without QuorumQ's secrets, unless
   assert.deepEqual(inheritedEnvironment(env, { keepsSecrets: true }), env);
 });
 
-const profile = { http: "https://queue.example.com", token: "the-token" };
+const profile = { url: "https://queue.example.com", token: "the-token" };
 
 const cases: readonly [flags: ConnectionFlags, http: boolean, grpc: boolean][] = [
-  [{}, true, false],
-  [{ http: "https://queue.example.com/" }, true, false],
+  [{}, true, true],
+  [{ url: "https://queue.example.com/" }, true, true],
   [{ http: "https://evil.example.com" }, false, false],
-  [{ http: "http://queue.example.com" }, false, false],
-  [{ http: "https://queue.example.com,https://evil.example.com" }, false, false],
+  [{ url: "http://queue.example.com" }, false, false],
+  [{ url: "https://queue.example.com,https://evil.example.com" }, false, false],
   [{ grpc: "queue.example.com:9092" }, true, true],
   [{ grpc: "evil.example.com:9092" }, true, false],
 ];
@@ -89,7 +89,7 @@ for (const [flags, http, grpc] of cases) {
 
 test("an explicit token is sent to an explicit address", async () => {
   const { terminal, notes } = terminalOf({ QUORUMQ_TOKEN: "given" });
-  const flags = { profile: "prod", http: "https://other.example.com" };
+  const flags = { profile: "prod", url: "https://other.example.com" };
   assert.equal((await resolveConnection(terminal, flags)).tokenFor("http"), "given");
   assert.deepEqual(notes, []);
 });

@@ -1,40 +1,52 @@
-/** `quorumq drain`: closes queues to new tasks and shows the remaining work. */
-import type { HttpClient } from "../../client/deprecated/http-client.ts";
+/** `quorumq queue close` and `queue open`. Closing shows the remaining work. */
+import type { Client } from "../../client/client.ts";
+import type { QueueRecord } from "../../client/http/types/queues.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseQueue, parseSeconds } from "../flags.ts";
-import type { QueueRecord } from "../old-records.ts";
 import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
 import { queueColumns, queueRow } from "./queue.ts";
 
-export interface DrainFlags {
+export interface CloseFlags {
   readonly all?: boolean;
-  readonly undo?: boolean;
   readonly wait?: string;
 }
 
 const pollMs = 500;
 
-/** @returns 0; with --wait, 75 if tasks remain after the timeout */
-export async function runDrain(
+/** Returns the named queue, or null for all. */
+function queueOf([name]: readonly string[], { all }: CloseFlags): string | null {
+  if ((name === undefined) !== (all === true)) throw usageError("name a queue, or use --all");
+  return parseQueue(name) ?? null;
+}
+
+export async function runQueueOpen(
   session: CliSession,
   args: readonly string[],
-  flags: DrainFlags,
+  flags: CloseFlags,
 ): Promise<number> {
-  const queue = args[0] === undefined ? null : parseQueue(args[0]);
-  if ((queue === null) !== (flags.all === true)) throw usageError("drain: name a queue, or --all");
+  const queue = queueOf(args, flags);
+  const { queues } = await session.client();
+  await (queue === null ? queues.openAll() : queues.open(queue));
+  const line = `${queue ?? "all queues"}: open for new tasks`;
+  session.output.print({ queue, closed: false }, () => [line]);
+  return cliExitCodes.ok;
+}
+
+/** @returns 0; with --wait, 75 if tasks remain after the timeout */
+export async function runQueueClose(
+  session: CliSession,
+  args: readonly string[],
+  flags: CloseFlags,
+): Promise<number> {
+  const queue = queueOf(args, flags);
   const bounds = { min: 0, max: 31_536_000 };
-  const waitSeconds = flags.wait === undefined ? 0 : parseSeconds("--wait", flags.wait, bounds);
+  const waitSeconds = parseSeconds("--wait", flags.wait, bounds) ?? 0;
   const { output } = session;
-  const http = await session.http();
+  const client = await session.client();
   const what = queue ?? "all queues";
-  if (flags.undo === true) {
-    await http.openQueue(queue);
-    output.print({ queue, closed: false }, () => [`${what}: open for new tasks`]);
-    return cliExitCodes.ok;
-  }
-  await http.closeQueue(queue);
-  const left = await waitUntilEmpty(session, http, queue, waitSeconds);
+  await (queue === null ? client.queues.closeAll() : client.queues.close(queue));
+  const left = await waitUntilEmpty(session, client, queue, waitSeconds);
   const tasks = left.reduce((sum, one) => sum + unfinished(one), 0);
   output.print({ queue, closed: true, tasks, queues: left }, () => [
     ...(left.length === 0 ? [] : [output.table(queueColumns, left.map(queueRow))]),
@@ -50,7 +62,7 @@ export async function runDrain(
  */
 async function waitUntilEmpty(
   session: CliSession,
-  http: HttpClient,
+  client: Client,
   queue: string | null,
   waitSeconds: number,
 ): Promise<readonly QueueRecord[]> {
@@ -60,8 +72,8 @@ async function waitUntilEmpty(
   try {
     for (;;) {
       const left: QueueRecord[] = [];
-      if (queue !== null) left.push(await http.queue(queue));
-      else for await (const one of http.allQueues()) left.push(one);
+      if (queue !== null) left.push(await client.queues.get(queue));
+      else for await (const one of client.queues.list()) left.push(one);
       const tasks = left.reduce((sum, one) => sum + unfinished(one), 0);
       progress.update(0, { tasks });
       if (tasks === 0 || clock.monotonicMs() >= endMs) {

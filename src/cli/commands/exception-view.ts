@@ -1,0 +1,41 @@
+/** Formats the exceptions of a task's attempts. */
+import type { ExceptionCause, TaskException } from "../../base/task/exception.ts";
+import type { TaskRecord } from "../../client/http/types/records.ts";
+import { printable } from "../terminal.ts";
+
+/** Returns the class, message, stack and causes of each attempt. Repeated ones are printed once. */
+export function exceptionLines({ attemptHistory, exception }: TaskRecord): readonly string[] {
+  const firstSeen = new Map<string, number>();
+  const lines: string[] = [];
+  for (const { number, exception: thrown } of attemptHistory) {
+    if (thrown === undefined) continue;
+    const text = JSON.stringify(thrown);
+    const earlier = firstSeen.get(text);
+    if (earlier === undefined) {
+      firstSeen.set(text, number);
+      lines.push("", ...chainLines(`attempt ${number}`, thrown));
+    } else lines.push("", `attempt ${number}: the same error as attempt ${earlier}`);
+  }
+  if (lines.length > 0 || exception === undefined) return lines;
+  return ["", ...chainLines("last error", exception)];
+}
+
+function chainLines(label: string, exception: TaskException): readonly string[] {
+  const causes = (exception.causes ?? []).flatMap((cause) => errorLines("caused by", cause));
+  return [...errorLines(label, exception), ...causes];
+}
+
+function errorLines(label: string, { type, message, stack = "" }: ExceptionCause): string[] {
+  const title = [type, message].filter(Boolean).join(": ");
+  // A JavaScript stack repeats the class and the message.
+  const isRepeated = title !== "" && `${stack}\n`.startsWith(`${title}\n`);
+  const frames = isRepeated ? stack.slice(title.length + 1) : stack;
+  const [first = "", ...rest] = [title, frames]
+    .filter(Boolean)
+    .join("\n")
+    .trimEnd()
+    .split(/\r?\n/u);
+  return [`${label}: ${first}`, ...rest.map((line) => `  ${line}`)].map((line) =>
+    printable(line.replaceAll("\t", "    ")),
+  );
+}
