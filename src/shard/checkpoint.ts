@@ -83,7 +83,7 @@ export function putCheckpoint(
     state.trackEmpty(queue);
     batch.put(
       keyBytes(prefixes.queue + u32String(queue.id)),
-      encodeQueue(queue, state.counters.featureLevel),
+      encodeQueue(queue, hasLevel(state, "diagnostics")),
     );
   }
   state.dirtyQueues.clear();
@@ -132,7 +132,7 @@ function encodeStateRow(state: State, applied: AppliedPoint): Buffer {
   return out.finish();
 }
 
-export function encodeQueue(queue: Queue, featureLevel: number): Buffer {
+export function encodeQueue(queue: Queue, withDiagnosticCounts: boolean): Buffer {
   const out = new ByteWriter(64);
   out.latin1(queue.tenant.name);
   out.latin1(queue.name);
@@ -147,7 +147,7 @@ export function encodeQueue(queue: Queue, featureLevel: number): Buffer {
     out.u8(queueRowFields.settings);
     out.sized(encodeQueueSettings(queue.settings));
   }
-  if (featureLevel >= featureLevels.diagnostics) {
+  if (withDiagnosticCounts) {
     const counts = new ByteWriter(24);
     for (const count of [queue.completed, queue.failed, queue.unindexed, queue.unindexedUntilMs])
       counts.varint(count);
@@ -182,6 +182,7 @@ export async function readState(
   await forEachRow(kv, prefixes.queue, (key, value) => {
     state.provideQueue(decodeQueue(state, key.readUInt32BE(1), value, uncounted));
   });
+  for (const queue of uncounted) if (queue.storedTasks + queue.ended === 0) uncounted.delete(queue);
   if (uncounted.size > 0) await countFromBlocks(kv, state, uncounted);
   await forEachRow(kv, prefixes.tenant, (key, value) => {
     state.tenant(key.toString("latin1", 1)).cursor = value.readUInt32BE(0);
@@ -208,7 +209,7 @@ async function countFromBlocks(kv: Kv, state: State, queues: ReadonlySet<Queue>)
 }
 
 /**
- * @param uncounted - receives the queue if it has tasks and its row lacks the diagnostic counts
+ * @param uncounted - receives the queue if its row lacks the diagnostic counts
  * @throws DecodeError
  */
 export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: Set<Queue>): Queue {
@@ -221,7 +222,7 @@ export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: S
   queue.leased = input.varint();
   queue.dead = input.varint();
   queue.ended = input.varint();
-  let isCounted = queue.storedTasks + queue.ended === 0;
+  let isCounted = false;
   while (input.left > 0) {
     const field = input.u8();
     const value = input.sized();

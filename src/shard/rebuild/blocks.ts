@@ -4,7 +4,6 @@
  */
 import { ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
 import { UnsupportedFormatError } from "../../base/unsupported-format.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
@@ -38,7 +37,7 @@ import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
 import { addDiagnosticCounts, failureKeys } from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
-import { decodeQueue, decodeStateRow, encodeQueue, forEachRow, stateKey } from "../checkpoint.ts";
+import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
 import { putBlockCopy } from "../retention-copies.ts";
 
 /** The destination of the rebuilt rows. */
@@ -93,16 +92,9 @@ export async function rebuildBlocks(
   await work.readQueues();
   await work.keepBlocks();
   await work.findOrphans();
-  work.putQueues(await readFeatureLevel(source, registry));
+  work.putQueues();
   await work.compareIndexes();
   return work.report;
-}
-
-/** If the level is lost, queue rows get no diagnostic counts, and the next start derives them. */
-async function readFeatureLevel(source: Kv, registry: ModuleRegistry): Promise<number> {
-  const [state, row] = [registry.createState(false), await source.get(stateKey)];
-  const isRead = row && tryDecode(() => decodeStateRow(state, row));
-  return isRead ? state.counters.featureLevel : featureLevels.first;
 }
 
 class BlocksRebuild {
@@ -126,6 +118,8 @@ class BlocksRebuild {
   private readonly quarantine: RowQuarantine;
   private readonly state: State;
   private readonly queues = new Map<number, Queue>();
+  /** The queues whose rows lack the diagnostic counts, which the feature level may not allow. */
+  private readonly uncounted = new Set<Queue>();
   private readonly keyQueues: KeyQueueRebuilder;
   private readonly rebuilders: readonly BlockRebuilder[];
   private readonly scratch = new ByteWriter(4096);
@@ -152,7 +146,9 @@ class BlocksRebuild {
 
   async readQueues(): Promise<void> {
     await forEachRow(this.source, prefixes.queue, (key, value) => {
-      const queue = tryDecode(() => decodeQueue(this.state, key.readUInt32BE(1), value));
+      const queue = tryDecode(() =>
+        decodeQueue(this.state, key.readUInt32BE(1), value, this.uncounted),
+      );
       if (!queue) {
         this.quarantine("a queue that cannot be read", key, value);
         return;
@@ -328,11 +324,11 @@ class BlocksRebuild {
     return !block || block.payloadKey === payloadKey;
   }
 
-  putQueues(featureLevel: number): void {
+  putQueues(): void {
     for (const rebuilder of this.rebuilders) rebuilder.finish();
     this.keyQueues.write((key, row) => this.writer.put(keyBytes(key), row));
     for (const queue of this.queues.values()) {
-      const row = encodeQueue(queue, featureLevel);
+      const row = encodeQueue(queue, !this.uncounted.has(queue));
       this.writer.put(keyBytes(prefixes.queue + u32String(queue.id)), row);
     }
   }
