@@ -190,12 +190,13 @@ async function progress({ id, leaseToken }: Claimed, workerId: string, ms: numbe
 }
 
 /**
- * Starts a webhook receiver. It rejects webhooks of the `video` queue, so that the dashboard has
- * failed deliveries to show.
+ * Starts a webhook receiver. It rejects every other webhook of the `video` queue, so that the
+ * dashboard has failed deliveries to show.
  */
 async function startReceiver(): Promise<void> {
+  let calls = 0;
   const server = createServer(({ url: path }, response) => {
-    response.writeHead(path === "/crm" ? 503 : 204).end();
+    response.writeHead(path === "/crm" && ++calls % 2 === 0 ? 503 : 204).end();
   });
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
   const own = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;

@@ -47,8 +47,10 @@ function serverIssues(text: string, idle: ReadonlySet<string>): HealthIssue[] {
     /^((?:(?:node|shard|queue) \S+: )?.*?): (.*)$/su.exec(text) ?? [];
   const [, queue, problem = ""] = /^queue (\S+): (.*)/su.exec(title) ?? [];
   const issue = { kind: "problem", title: capital(title), why: capital(why) } as const;
-  if (queue === undefined)
-    return [{ ...issue, next: { text: "View the cluster", href: routeHref(["cluster"]) } }];
+  if (queue === undefined) {
+    const page = text.startsWith("webhooks ") ? "webhooks" : "cluster";
+    return [{ ...issue, next: { text: `View the ${page}`, href: routeHref([page]) } }];
+  }
   if (/\bfail/u.test(problem)) return [{ ...issue, next: errorsLink(queue) }];
   return idle.has(queue) && /\bwait/u.test(problem) ? [] : [{ ...issue, next: queueLink(queue) }];
 }
