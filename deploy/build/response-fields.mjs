@@ -22,7 +22,6 @@ const tablePath = join(root, "src/client/http/response-fields.json");
 /** Wire names of record fields, besides the same name in camelCase or snake_case. */
 const wireNames = {
   count: ["redriven", "replayed", "purged", "deleted"],
-  isLeftOut: ["omitted"],
   leaderHttp: ["leaderHTTPAddr"],
   shard: ["shardIdx"],
   tenant: ["tenantId"],

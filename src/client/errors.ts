@@ -170,7 +170,7 @@ export class RetryTask extends SharedError {
 }
 
 /**
- * Thrown by `HttpClient.waitForTasks` inside a handler, which must not catch it. The task frees its
+ * Thrown by `context.waitForTasks` inside a handler, which must not catch it. The task frees its
  * handler slot and is delivered again when the tasks it waits for have finished.
  */
 export class TaskWaits extends SharedError {

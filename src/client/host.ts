@@ -19,6 +19,14 @@ export function utf8Bytes(text: string): Uint8Array {
   return Buffer.from(text);
 }
 
+export function utf8Text(bytes: Uint8Array): string {
+  return (bytes instanceof Buffer ? bytes : Buffer.from(bytes)).toString();
+}
+
+export function base64Bytes(text: string): Uint8Array {
+  return Buffer.from(text, "base64");
+}
+
 /** Returns the SHA-256 of a text in hexadecimal. Web Crypto has only an asynchronous digest. */
 export function sha256Hex(text: string): string | Promise<string> {
   return createHash("sha256").update(text).digest("hex");

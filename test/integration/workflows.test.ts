@@ -97,7 +97,7 @@ test("a failure cancels dependents, is ignored, or fails the workflow, as each e
   const canceled = { cut: "canceled", runs: "canceled", last: "canceled", beside: "canceled" };
   assert.deepEqual(statesOf(all), { bad: "dead", ...canceled });
   const bad = { taskId: some.tasks[0]?.taskId, state: "dead", result: undefined, error: "broken" };
-  assert.deepEqual(seen, [{ ...bad, isLeftOut: false }]);
+  assert.deepEqual(seen, [{ ...bad, omitted: false, isLeftOut: false }]);
   const cut = await http.getTask(some.tasks[1]?.taskId ?? "");
   assert.equal(cut.error, "PREDECESSOR_FAILED");
   assert.deepEqual(statesOf(await http.redriveWorkflow("some")), {

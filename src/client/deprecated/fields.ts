@@ -67,3 +67,15 @@ export function withOldTaskFields<T extends TaskFields>(task: T): T & Deprecated
   const { fairnessKey: key, workflowId: workflow, workflowTask: step } = task;
   return Object.assign(task, key && { key }, workflow && { workflow }, step && { step });
 }
+
+/** The old names in the outcome of a task that another one waited for. */
+export interface DeprecatedOutcomeFields {
+  /** @deprecated Use `omitted`. */
+  readonly isLeftOut: boolean;
+}
+
+export function withOldOutcomeFields<T extends { readonly omitted: boolean }>(
+  outcome: T,
+): T & DeprecatedOutcomeFields {
+  return { ...outcome, isLeftOut: outcome.omitted };
+}

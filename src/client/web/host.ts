@@ -11,6 +11,9 @@ export const isNativeError = (value: unknown) => tagOf(value) === "Error";
 export const isUint8Array = (value: unknown) => tagOf(value) === "Uint8Array";
 export const inspectValue: typeof Host.inspectValue = (value) => JSON.stringify(value);
 export const utf8Bytes: typeof Host.utf8Bytes = (text) => encoder.encode(text);
+export const utf8Text: typeof Host.utf8Text = (bytes) => new TextDecoder().decode(bytes);
+export const base64Bytes: typeof Host.base64Bytes = (text) =>
+  Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
 export const environmentValue: typeof Host.environmentValue = () => undefined;
 export const writeErrorLine: typeof Host.writeErrorLine = (text) => console.warn(text);
 export const emitWarning = writeErrorLine;

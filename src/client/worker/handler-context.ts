@@ -104,8 +104,8 @@ function outcomeOf({ results }: CurrentTask, name: string): TaskOutcome | undefi
 
 /** Fetches a result that was too large to be delivered with the task. */
 async function resultOf(client: Client, name: string, outcome: TaskOutcome): Promise<unknown> {
-  const { taskId, isLeftOut, error, result } = outcome;
-  if (!isLeftOut) return result;
+  const { taskId, omitted, error, result } = outcome;
+  if (!omitted) return result;
   if (taskId === undefined || error === "PURGED") {
     throw new FailTask(`results.${name}: that task was purged`);
   }

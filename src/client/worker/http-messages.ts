@@ -7,6 +7,7 @@ import type { DependencyResult } from "../../base/task/dependency-results.ts";
 import { boundException, type TaskException } from "../../base/task/exception.ts";
 import { pickTaskFields, type TaskFields } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
+import { base64Bytes, utf8Bytes } from "../host.ts";
 import { withValue } from "../http/encode.ts";
 import type { Claim, DeliveredTasks, WorkerTransport } from "./transport.ts";
 
@@ -56,7 +57,7 @@ function receivedTaskOf(task: ClaimedJson): ReceivedTask {
   return {
     id,
     queue,
-    payload: bytesOf(task.payloadText, task.payloadBase64) ?? Buffer.alloc(0),
+    payload: bytesOf(task.payloadText, task.payloadBase64) ?? (utf8Bytes("") as Buffer),
     priority,
     maxAttempts,
     workerId,
@@ -79,8 +80,8 @@ function dependencyOf([name, outcome]: [string, OutcomeJson]): DependencyResult 
 }
 
 function bytesOf(json: string | undefined, base64: string | undefined): Buffer | null {
-  if (base64 !== undefined) return Buffer.from(base64, "base64");
-  return json === undefined ? null : Buffer.from(json);
+  if (base64 !== undefined) return base64Bytes(base64) as Buffer;
+  return json === undefined ? null : (utf8Bytes(json) as Buffer);
 }
 
 /** Converts the response of `GET /cluster/nodes`. */

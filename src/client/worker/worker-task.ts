@@ -7,9 +7,10 @@ import type { Duration } from "../../base/task/duration.ts";
 import type { TaskException } from "../../base/task/exception.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
-import { type DeprecatedTaskFields, withOldTaskFields } from "../deprecated/fields.ts";
+import { type DeprecatedOutcomeFields, type DeprecatedTaskFields, withOldOutcomeFields, withOldTaskFields } from "../deprecated/fields.ts";
 import { describeThrown } from "../error-text.ts";
 import { FailTask, PostponeTask, QuorumQError, RetryTask, TaskWaits } from "../errors.ts";
+import { utf8Text } from "../host.ts";
 import { warnDataLoss } from "../json-loss.ts";
 import type { ClientLogger } from "../logger.ts";
 import { encodeValue } from "../producer/create-input.ts";
@@ -30,7 +31,7 @@ export type WorkerTask<Tasks extends object = AnyTasks> = {
 export interface TaskOf<Queue extends string, Payload> extends TaskFields, DeprecatedTaskFields {
   readonly id: string;
   readonly queue: Queue;
-  /** The payload's bytes exactly as enqueued; empty for a null payload. */
+  /** The payload's bytes exactly as enqueued; empty for a null payload. In the web build it is a Uint8Array. */
   readonly payload: Buffer;
   /**
    * Parses the payload as JSON. Its type comes from the task map and is not checked at run time.
@@ -46,8 +47,8 @@ export interface TaskOf<Queue extends string, Payload> extends TaskFields, Depre
   readonly createdAtMs: number;
   /** A number that increases with every claim of the task. It can serve as a fencing token. */
   readonly leaseToken: number;
-  /** The outcomes of the task's predecessors in its workflow, by step name. */
-  readonly results: TaskOutcomes;
+  /** The outcomes of the task's predecessors in its workflow, by name. */
+  readonly results: Readonly<Record<string, TaskOutcome & DeprecatedOutcomeFields>>;
   /**
    * Reports the task's progress, which is shown when the task is read. Only the latest report is
    * sent, about once a second. A report may be lost if the connection breaks.
@@ -70,15 +71,15 @@ export interface TaskOutcome {
   /** The task's id. */
   readonly taskId: string | undefined;
   readonly state: TaskState;
-  /** The result as a JSON value, or undefined if there is none or `isLeftOut` is true. */
+  /** The result as a JSON value, or undefined if there is none or `omitted` is true. */
   readonly result: unknown;
   readonly error: string | undefined;
   /**
    * True if the result was omitted because all results together exceed 256 KiB. Fetch it with
-   * `HttpClient.getResult(taskId)`. Also true if the task was purged: then `error` is `PURGED`, and
+   * `client.tasks.getResult(taskId)`. Also true if the task was purged: then `error` is `PURGED`, and
    * the result no longer exists.
    */
-  readonly isLeftOut: boolean;
+  readonly omitted: boolean;
 }
 
 export type TaskOutcomes = Readonly<Record<string, TaskOutcome>>;
@@ -106,8 +107,8 @@ export interface TaskContext {
   /** The worker's logger, with `taskId`, `queue` and `attempt` added to each line. */
   readonly logger: ClientLogger;
   /**
-   * The task's W3C Trace Context. To continue the trace, pass it on: `producer.enqueue("next",
-   * payload, { ...context.trace })`.
+   * The task's W3C Trace Context. To continue the trace, pass it on as options:
+   * `client.tasks.enqueue(next, payload, context.trace)`.
    */
   readonly trace: Pick<TaskFields, "traceParent" | "traceState">;
 }
@@ -161,7 +162,7 @@ export function toWorkerTask(task: ReceivedTask, reporter: ProgressReporter): Wo
     id: task.id,
     queue: task.queue,
     payload: task.payload,
-    json: () => (task.payload.length === 0 ? null : JSON.parse(task.payload.toString())),
+    json: () => (task.payload.length === 0 ? null : JSON.parse(utf8Text(task.payload))),
     priority: task.priority,
     attempt: task.attempts,
     maxAttempts: task.maxAttempts,
@@ -175,12 +176,12 @@ export function toWorkerTask(task: ReceivedTask, reporter: ProgressReporter): Wo
   return task.fields === null ? view : withOldTaskFields(Object.assign(view, task.fields));
 }
 
-const noResults: TaskOutcomes = Object.freeze({});
+const noResults = Object.freeze({});
 
-function outcomesOf(results: readonly DependencyResult[]): TaskOutcomes {
+function outcomesOf(results: readonly DependencyResult[]): WorkerTask["results"] {
   const outcomes = results.map(({ name, taskId, state, result, error, isLeftOut }) => {
-    const known = { taskId: taskId || undefined, state, error: error || undefined, isLeftOut };
-    return [name, { ...known, result: jsonOrBytes(result) }] as const;
+    const known = { taskId: taskId || undefined, state, error: error || undefined, omitted: isLeftOut };
+    return [name, withOldOutcomeFields({ ...known, result: jsonOrBytes(result) })] as const;
   });
   return Object.fromEntries(outcomes);
 }
@@ -194,7 +195,7 @@ export function payloadValueOf(payload: Buffer): unknown {
 function jsonOrBytes(bytes: Buffer | null): unknown {
   if (bytes === null || bytes.length === 0) return undefined;
   try {
-    return JSON.parse(bytes.toString());
+    return JSON.parse(utf8Text(bytes));
   } catch {
     return bytes;
   }

@@ -123,7 +123,7 @@ export const producers: Readonly<Record<string, Create>> = {
 export interface Received {
   readonly id: string;
   readonly payload: unknown;
-  readonly results: Readonly<Record<string, Pick<TaskOutcomes[string], "result" | "isLeftOut">>>;
+  readonly results: Readonly<Record<string, Pick<TaskOutcomes[string], "result" | "omitted">>>;
   readonly [field: string]: unknown;
 }
 
@@ -210,7 +210,7 @@ export const workers = {
 
 function receivedOf(task: Message): Received {
   const results = task.results.map(({ name, resultJson, leftOut = false }: Message) => {
-    return [name, { result: resultJson && JSON.parse(resultJson), isLeftOut: leftOut }];
+    return [name, { result: resultJson && JSON.parse(resultJson), omitted: leftOut }];
   });
   const payload = JSON.parse(task.payload);
   return { ...task, queue: task.command, payload, results: Object.fromEntries(results) };

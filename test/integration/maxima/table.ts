@@ -234,7 +234,7 @@ async function runJoin(target: Target, id: string, work: Work): Promise<void> {
   const results = after.map((name) => task?.results[name]);
   // 256 KiB hold exactly 1,024 of the results.
   assert.ok(results.slice(0, 1024).every((one) => one?.result === json(256)));
-  assert.ok(results.slice(1024).every((one) => one?.isLeftOut));
+  assert.ok(results.slice(1024).every((one) => one?.omitted));
   assert.equal((await target.http.workflow(id)).state, "completed");
 }
 
