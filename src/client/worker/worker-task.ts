@@ -7,7 +7,12 @@ import type { Duration } from "../../base/task/duration.ts";
 import type { TaskException } from "../../base/task/exception.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
-import { type DeprecatedOutcomeFields, type DeprecatedTaskFields, withOldOutcomeFields, withOldTaskFields } from "../deprecated/fields.ts";
+import {
+  type DeprecatedOutcomeFields,
+  type DeprecatedTaskFields,
+  withOldOutcomeFields,
+  withOldTaskFields,
+} from "../deprecated/fields.ts";
 import { describeThrown } from "../error-text.ts";
 import { FailTask, PostponeTask, QuorumQError, RetryTask, TaskWaits } from "../errors.ts";
 import { utf8Text } from "../host.ts";
@@ -180,7 +185,12 @@ const noResults = Object.freeze({});
 
 function outcomesOf(results: readonly DependencyResult[]): WorkerTask["results"] {
   const outcomes = results.map(({ name, taskId, state, result, error, isLeftOut }) => {
-    const known = { taskId: taskId || undefined, state, error: error || undefined, omitted: isLeftOut };
+    const known = {
+      taskId: taskId || undefined,
+      state,
+      error: error || undefined,
+      omitted: isLeftOut,
+    };
     return [name, withOldOutcomeFields({ ...known, result: jsonOrBytes(result) })] as const;
   });
   return Object.fromEntries(outcomes);
