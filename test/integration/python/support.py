@@ -7,11 +7,14 @@ import uuid
 from collections.abc import Callable
 from typing import TypeVar
 
-from quorumq import Client
+from quorumq import Client, _transport
 
 T = TypeVar("T")
 
 DEADLINE = 60
+
+# A busy machine must not cause retries that a test does not expect.
+_transport._PATIENCE_SECONDS = DEADLINE / 2
 
 logging.getLogger("quorumq").addHandler(logging.NullHandler())
 

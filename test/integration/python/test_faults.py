@@ -9,7 +9,7 @@ from unittest import mock
 import httpx
 from support import DEADLINE, Case, until
 
-from quorumq import BatchError, Client, QuorumQError, _io
+from quorumq import BatchError, Client, QuorumQError, _io, _transport
 
 upstream = httpx.Client(base_url=os.environ["QUORUMQ_URL"], trust_env=False, timeout=DEADLINE)
 
@@ -115,6 +115,7 @@ class FaultTest(Case):
         handles = tasks.enqueue_many({"queue": self.queue, "payload": i} for i in range(3))
         self.assertEqual([one.get().payload for one in handles], [0, 1, 2])
 
+    @mock.patch.object(_transport, "_PATIENCE_SECONDS", 1)
     def test_a_hung_node_is_left_for_a_discovered_one(self):
         first, second = Proxy(["hang"] * 100), Proxy()
         first.members = second.members = [first, second]

@@ -177,7 +177,9 @@ async def result(transport: Transport, task: Created, timeout_seconds: Duration 
         request = Request(
             "GET", task_path(task.id, f"/result?waitSeconds={wait}"), wait_seconds=wait
         )
-        timeout = min(transport.cluster.timeout_seconds, max(deadline - time.monotonic() - wait, 2))
+        # However little time is left, a request gets enough to survive a failover.
+        left = max(deadline - time.monotonic() - wait, _RESULT_WAIT_SECONDS)
+        timeout = min(transport.cluster.timeout_seconds, left)
         response = await transport.request(request, timeout)
         if response["result"] is not None:
             break

@@ -117,7 +117,8 @@ class Lease:
 
     async def _reason_of_loss(self) -> AbortReason:
         try:
-            task = await self._transport.request(Request("GET", task_path(self._task.id)), 2)
+            request = Request("GET", task_path(self._task.id))
+            task = await self._transport.request(request, _REQUEST_SECONDS_MIN)
         except QuorumQError as error:
             return "canceled" if error.code == "not_found" else "lease_lost"
         return "canceled" if task["state"] == "canceled" else "lease_lost"

@@ -61,7 +61,8 @@ class Request:
     """Whether a write reports unknown_outcome if an earlier attempt may have taken effect."""
     wait_seconds: float = 0
     """How long the server may hold the request before it responds."""
-    patience_seconds: float = _PATIENCE_SECONDS
+    patience_seconds: float | None = None
+    """Replaces _PATIENCE_SECONDS for a request that takes longer."""
 
 
 class Retries:
@@ -137,7 +138,7 @@ class Transport:
             node = cluster.current
             seconds = max(deadline - time.monotonic(), 0.001)
             # The patience grows, so that a slow node cannot be mistaken for a hung one forever.
-            patience = request.patience_seconds * (1 + failures)
+            patience = (request.patience_seconds or _PATIENCE_SECONDS) * (1 + failures)
             try:
                 await self._verify(node, min(seconds, _PATIENCE_SECONDS * (1 + failures / 4)))
             except QuorumQError:
