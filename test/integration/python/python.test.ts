@@ -10,7 +10,7 @@ import { dirname, join } from "node:path";
 import { after, before, describe, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { errorCodes } from "../../../src/base/errors.ts";
-import { createHttpClient, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { program, requires } from "../../prerequisites.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
@@ -155,20 +155,14 @@ describe("the Python client", requires(program("python3")), () => {
         "pages.py",
       ];
       const cwd = writeExamples("examples", ...names);
-      const client = createHttpClient({ endpoints: server.url });
+      const client = createClient(server.url);
+      t.after(() => client.close());
       await withWorker(launch("python worker.py", cwd), async () => {
         assert.equal(await run("python produce.py", cwd), "sent to ada@example.org\n");
-        const { id } = await client.create("mail", { to: "node" });
-        const { result } = await client.getResult(id, { waitSeconds: 60 });
-        assert.equal(result?.result, "sent to node");
+        const handle = await client.tasks.enqueue("mail", { to: "node" });
+        assert.equal(await handle.result(), "sent to node");
       });
-      const endpoints = `127.0.0.1:${server.ports.grpc}`;
-      const worker = createWorker(
-        { endpoints },
-        { queues: ["node"], handler: () => ({ from: "Node" }) },
-      );
-      t.after(() => worker.stop());
-      await worker.start();
+      await client.createWorker({ queues: ["node"], handler: () => ({ from: "Node" }) }).start();
       const script = "print(quorumq.Client().tasks.enqueue('node', 1).result(60))";
       assert.equal(await run(`python -c "import quorumq; ${script}"`), "{'from': 'Node'}\n");
       assert.equal(await run("python invoices.py", cwd), "created\nkept\n");
