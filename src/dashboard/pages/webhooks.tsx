@@ -35,7 +35,7 @@ const everyMs = 2_000;
 /** The fields of the webhook body that the page shows. */
 interface Body {
   readonly taskId?: string;
-  readonly eventType?: string;
+  readonly queue?: string;
 }
 
 const bodyOf = ({ payload }: TaskJson): Body => (payload ?? {}) as Body;
@@ -59,8 +59,7 @@ interface Deliveries {
 
 async function load(signal: AbortSignal): Promise<Deliveries> {
   const { state, queue, task } = route.value.query;
-  // Every stored body has codeQ's name for the queue, even one from an earlier release.
-  const text = queue && `"eventType":"${queue}"`;
+  const text = queue && `"queue":"${queue}"`;
   // A call is tagged with its task's full id.
   const tag = task && ((await findById(task, signal))[0]?.id ?? task);
   // Without a state filter, undelivered calls come first.
@@ -147,7 +146,7 @@ function columnsFor(reload: () => void): readonly Column<TaskJson>[] {
       id: "queue",
       title: "Queue",
       isExtra: true,
-      cell: (task) => <QueueLink name={bodyOf(task).eventType ?? ""} />,
+      cell: (task) => <QueueLink name={bodyOf(task).queue ?? ""} />,
     },
     {
       id: "answer",
