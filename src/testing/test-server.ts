@@ -164,7 +164,9 @@ class InProcessServer {
     const own = { ...base, testServer: this.linkFor(this.driver.ownGate.guard(send)) };
     this.client = createClient(this.url, { effects: this.effects, logger });
     this.workerClient = createClient(this.url, { effects: own, logger });
-    this.worker = tasks.length > 0 ? this.workerClient.createWorker({ tasks, concurrency }) : null;
+    // A sandbox would load its module without the test runner's transforms and mocks.
+    const local = { tasks: tasks.map((task) => ({ ...task, sandbox: undefined })), concurrency };
+    this.worker = tasks.length > 0 ? this.workerClient.createWorker(local) : null;
   }
 
   async start(): Promise<void> {

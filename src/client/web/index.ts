@@ -8,6 +8,7 @@
 import { buildClient, type ClientRuntime } from "../build-client.ts";
 import { invalidArgument } from "../errors.ts";
 import { HttpTaskStream } from "../producer/http-stream.ts";
+import { createClientWorker, type WorkerPlatform } from "../worker/client-worker.ts";
 
 export { createFence } from "../coordination/fence.ts";
 export { defineTask } from "../define-task.ts";
@@ -20,11 +21,16 @@ export {
   TaskWaits,
 } from "../errors.ts";
 
-function needsNode(name: string, instead = ""): () => never {
+function needsNode(name: string): () => never {
   return () => {
-    throw invalidArgument(`${name}: needs Node.js${instead}`);
+    throw invalidArgument(`${name}: needs Node.js`);
   };
 }
+
+const workerPlatform: WorkerPlatform = {
+  connectGrpc: needsNode("transport: gRPC"),
+  createSandboxes: needsNode("sandbox"),
+};
 
 const runtime: ClientRuntime = {
   isShortLived: true,
@@ -33,7 +39,7 @@ const runtime: ClientRuntime = {
     return async () => null;
   },
   openStream: ({ http }) => new HttpTaskStream(http),
-  createWorker: needsNode("createWorker", "; here, use workers.claim and workers.complete"),
+  createWorker: (...args) => createClientWorker(workerPlatform, ...args),
   createLeaderElector: needsNode("createLeaderElector"),
   createOwner: needsNode("createOwner"),
 };

@@ -31,7 +31,7 @@ import type {
 const pollSeconds = 25;
 /** How often a request tries each address before the connection counts as lost. */
 const rounds = 3;
-/** Races on the network take real time, also under the clock of a test. */
+/** A race on the network takes real time, also under the clock of a test. */
 const real = createClientEffects();
 
 /** The requests of one period in the state `open`. */
@@ -244,7 +244,8 @@ export class HttpTransport implements WorkerTransport {
     if (!claim) return;
     // The node releases the tasks of a claim whose client has left, but not those of a response that
     // is already on its way. That is likely only for a recent claim, which therefore may finish.
-    const leftMs = claim.sentMs + constants.clientClaimGraceMs - real.clock.monotonicMs();
+    const graceMs = this.http.effects.testServer ? 0 : constants.clientClaimGraceMs;
+    const leftMs = claim.sentMs + graceMs - real.clock.monotonicMs();
     const timer = real.timers.after(leftMs, () => claim.abort.abort());
     void claim.done.then(() => timer.cancel());
   }
