@@ -86,17 +86,27 @@ export function checkAck({ ok, code, errorMessage }: Message): void {
 /** Creates the tasks in one call. Throws `code: message` for the first that is rejected. */
 export type Create = (target: Target, tasks: readonly EnqueueItem[]) => Promise<void>;
 
+const protoNames: Readonly<Record<string, string>> = {
+  queue: "command",
+  fairnessKey: "key",
+  workflowId: "workflow",
+  workflowTask: "step",
+};
+
+/** Returns a task field's name in a generated gRPC client. */
+export const toProtoName = (name: string): string => protoNames[name] ?? name;
+
 export const producers: Readonly<Record<string, Create>> = {
-  async HTTP(target, items) {
-    const tasks = items;
+  async HTTP(target, tasks) {
     if (tasks.length === 1) return send(target, "POST /tasks", tasks[0]);
     const { results } = await send(target, "POST /tasks/batch", { tasks });
     for (const { code, error } of results) if (code) throw new Error(`${code}: ${error}`);
   },
   gRPC: (target, items) =>
     withPlainStream(target, "producer", async ({ write, next }) => {
-      const tasks = items.map(({ queue, payload, ...task }, seq) => {
-        return { ...task, seq, command: queue, payload: Buffer.from(JSON.stringify(payload)) };
+      const tasks = items.map(({ payload, ...task }, seq) => {
+        const fields = Object.entries(task).map(([name, value]) => [toProtoName(name), value]);
+        return { ...Object.fromEntries(fields), seq, payload: Buffer.from(JSON.stringify(payload)) };
       });
       write({ createBatch: { tasks } });
       for (let left = tasks.length; left > 0; ) {
@@ -213,7 +223,8 @@ function receivedOf(task: Message): Received {
     return [name, { result: resultJson && JSON.parse(resultJson), omitted: leftOut }];
   });
   const payload = JSON.parse(task.payload);
-  return { ...task, queue: task.command, payload, results: Object.fromEntries(results) };
+  const renamed = Object.entries(protoNames).map(([name, onWire]) => [name, task[onWire]]);
+  return { ...task, ...Object.fromEntries(renamed), payload, results: Object.fromEntries(results) };
 }
 
 /** Asserts that a request is rejected as invalid or too large, naming the field and the maximum. */

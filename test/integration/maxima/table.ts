@@ -16,7 +16,7 @@ import {
   type Target,
   type Work,
   withPlainStream,
-  workers,
+  workers, toProtoName,
 } from "./clients.ts";
 
 const KiB = 1024;
@@ -65,8 +65,8 @@ const taskFields: readonly (readonly [string, number, (size: number) => unknown]
   ["tags", 16, (count) => names("tag", count, 64)],
   ["tags", 64, (length) => names("tag", 16, length)],
   ["schedule", 128, text],
-  ["workflow", 128, text],
-  ["step", 128, text],
+  ["workflowId", 128, text],
+  ["workflowTask", 128, text],
   ["leaseSeconds", 86_400, same],
   ["backoffSeconds", 604_800, same],
   ["backoffMaxSeconds", 604_800, same],
@@ -74,7 +74,7 @@ const taskFields: readonly (readonly [string, number, (size: number) => unknown]
   ["deadRetentionSeconds", tenYears, same],
   ["startWithinSeconds", tenYears, same],
   ["maxCrashes", 1000, same],
-  ["key", 128, text],
+  ["fairnessKey", 128, text],
   ["cost", 1_000_000_000, same],
 ];
 const largestFields = Object.fromEntries(taskFields.map(([name, max, of]) => [name, of(max)]));
@@ -97,14 +97,15 @@ const taskRows: Row[] = [
   ...forEach(producers, "no task field can exceed its maximum", async (target, id, create) => {
     const withField = (name: string, value: unknown) =>
       create(target, [{ queue: id, payload: 1, [name]: value }]);
+    const named = (name: string) => (create === producers["gRPC"] ? toProtoName(name) : name);
     for (const [name, max, of] of [...taskFields, ...createFields]) {
-      await assertRejected(withField(name, of(max + 1)), name, max);
+      await assertRejected(withField(name, of(max + 1)), named(name), max);
     }
     await withField("delaySeconds", tenYears);
     await withField("idempotencyKey", nameOf(id, 0, 256));
     await assertRejected(
       withField("queue", text(129)),
-      create === producers["SDK"] ? "queue" : "command",
+      named("queue"),
       128,
     );
   }),
@@ -117,7 +118,7 @@ const taskRows: Row[] = [
     const received = await work(target, { queues, count: 1000 });
     assert.equal(new Set(received.map((task) => task.payload)).size, 1000);
     const above = work(target, { queues: names(id, 257), count: 1 });
-    await assertRejected(above, work === workers.SDK ? "queues" : "commands", 256);
+    await assertRejected(above, work === workers.gRPC ? "commands" : "queues", 256);
   }),
   ...forEach(workers, "payloads of 1 MiB are claimed in parts", async (target, id, work) => {
     const tasks = range(5).map(() => ({ queue: id, payload: json(MiB) }));
@@ -272,7 +273,7 @@ const workflowRows: Row[] = [
       assert.equal(new Set(made.tasks.map(({ taskId }) => taskId)).size, 1000);
       for (const [i, work] of [workers.HTTP, workers.gRPC, workers.SDK, workers.gRPC].entries()) {
         const queues = tasks.slice(250 * i, 250 * (i + 1)).map(({ queue }) => queue);
-        for (const { key, cost, queue } of await work(target, { queues, count: 250 })) {
+        for (const { fairnessKey: key, cost, queue } of await work(target, { queues, count: 250 })) {
           assert.deepEqual([key, queue], [`k${Number(cost) - 1}`, `${id}.${Number(cost) - 1}`]);
         }
       }
@@ -406,7 +407,7 @@ const featureRows: Row[] = [
       await assertRejected(http.setQueue(id, { limits }), "limits", 8);
       await http.setQueue(id, { copyTo });
       for (const queue of copyTo) await http.setQueue(queue, { limits: limits.slice(1) });
-      await http.createBatch(range(300).map((i) => ({ queue: id, payload: i, key: `k${i}` })));
+      await http.createBatch(range(300).map((i) => ({ queue: id, payload: i, fairnessKey: `k${i}` })));
       const copies = await workers.gRPC(target, { queues: copyTo, count: 2400 });
       assert.equal(new Set(copies.map((task) => task.id)).size, 2400);
     },
@@ -421,7 +422,7 @@ const featureRows: Row[] = [
         const dead = await http.create(id, json(MiB), { tags, maxAttempts: 1 });
         const { leaseToken } = (await http.claim({ queues: [id], waitSeconds: 5 })) ?? {};
         const nack = (bytes: number) => http.nack(dead.id, { leaseToken, reason: text(bytes) });
-        await assertRejected(nack(4 * KiB + 1), "reason", 4 * KiB);
+        await assertRejected(nack(4 * KiB + 1), "error", 4 * KiB);
         await nack(4 * KiB);
         const [copy] = await work(target, { queues: [`${id}.dead`], count: 1 });
         assert.deepEqual(copy?.["tags"], [...tags, dead.id]);

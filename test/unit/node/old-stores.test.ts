@@ -114,10 +114,15 @@ function assertSameState(found: SavedState, wanted: SavedState): void {
   for (const what of ["tasks", "queues"] as const) {
     assert.equal(found[what].length, wanted[what].length);
     for (const [i, { leaseToken: _, ...row }] of wanted[what].entries()) {
-      const same = Object.keys(row).map((name) => [name, found[what][i]?.[name]]);
-      assert.deepEqual(Object.fromEntries(same), row);
+      const same = withFieldsOf(row, found[what][i]);
+      if (row["outcome"]) same["outcome"] = withFieldsOf(row["outcome"], same["outcome"]);
+      assert.deepEqual(same, row);
     }
   }
+}
+
+function withFieldsOf(saved: object, found: unknown): Record<string, unknown> {
+  return Object.fromEntries(Object.keys(saved).map((name) => [name, Object(found)[name]]));
 }
 
 function recover(config: Config, choice: { acceptLoss: boolean; forceNewCluster: boolean }) {
