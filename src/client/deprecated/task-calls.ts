@@ -45,24 +45,34 @@ export function oldTaskCalls(tasks: TaskAccess, workers: LeaseCalls) {
     cancel: returningOld(tasks.cancel),
     claim: returningOld(workers.claim),
     claimBatch: returningOld(workers.claimMany),
-    heartbeat: workers.heartbeat,
-    abandon: workers.abandon,
+    heartbeat: (...[id, options]: Parameters<LeaseCalls["heartbeat"]>) =>
+      workers.heartbeat(
+        id,
+        leaseOptions(options, "extendSeconds", "progress", "progressText", "log"),
+      ),
+    abandon: (...[id, options]: Parameters<LeaseCalls["abandon"]>) =>
+      workers.abandon(id, leaseOptions(options)),
     async nack(id: string, options: NackOptions) {
-      const own = withCurrentNames(options, { reason: "error" });
+      const own = withCurrentNames(leaseOptions(options, "delaySeconds", "postpone", "reason"), {
+        reason: "error",
+      });
       const { state, delaySeconds } = await workers.nack(id, own);
       return { status: state === "dead" ? "dlq" : "requeued", delaySeconds } as const;
     },
-    complete: async (...args: Parameters<LeaseCalls["complete"]>) =>
-      toOldResult(await workers.complete(...args)),
-    fail: async (...args: Parameters<LeaseCalls["fail"]>) =>
-      toOldResult(await workers.fail(...args)),
+    complete: async (...[id, options]: Parameters<LeaseCalls["complete"]>) =>
+      toOldResult(await workers.complete(id, leaseOptions(options, "result"))),
+    fail: async (...[id, options]: Parameters<LeaseCalls["fail"]>) =>
+      toOldResult(await workers.fail(id, leaseOptions(options, "result", "error"))),
     async resultBatch(
       items: readonly Old.ResultBatchItem[],
       options?: CallOptions,
     ): Promise<readonly Old.SettleOutcome[]> {
       checkList("items", items);
       const current = items.map(({ status, ...item }) => {
-        return { ...item, state: status?.toLowerCase() as Lowercase<typeof status> };
+        return {
+          ...leaseOptions(item, "taskId", "result", "error"),
+          state: status?.toLowerCase() as Lowercase<typeof status>,
+        };
       });
       return (await workers.settleMany(current, options)).map((one) =>
         one.kind === "settled"
@@ -71,6 +81,14 @@ export function oldTaskCalls(tasks: TaskAccess, workers: LeaseCalls) {
       );
     },
   };
+}
+
+/** These calls ignore other properties, so that a claimed task can be passed as their options. */
+function leaseOptions<T extends object>(options: T, ...own: string[]): T {
+  const names = ["leaseToken", "workerId", "timeoutMs", "signal", ...own];
+  return Object.fromEntries(
+    Object.entries(options ?? {}).filter(([name]) => names.includes(name)),
+  ) as T;
 }
 
 /** Unlike `enqueue`, these calls return the whole record, and add no idempotency key. */

@@ -106,7 +106,11 @@ export const producers: Readonly<Record<string, Create>> = {
     withPlainStream(target, "producer", async ({ write, next }) => {
       const tasks = items.map(({ payload, ...task }, seq) => {
         const fields = Object.entries(task).map(([name, value]) => [toProtoName(name), value]);
-        return { ...Object.fromEntries(fields), seq, payload: Buffer.from(JSON.stringify(payload)) };
+        return {
+          ...Object.fromEntries(fields),
+          seq,
+          payload: Buffer.from(JSON.stringify(payload)),
+        };
       });
       write({ createBatch: { tasks } });
       for (let left = tasks.length; left > 0; ) {

@@ -14,9 +14,10 @@ import {
   producers,
   send,
   type Target,
+  toProtoName,
   type Work,
   withPlainStream,
-  workers, toProtoName,
+  workers,
 } from "./clients.ts";
 
 const KiB = 1024;
@@ -103,11 +104,7 @@ const taskRows: Row[] = [
     }
     await withField("delaySeconds", tenYears);
     await withField("idempotencyKey", nameOf(id, 0, 256));
-    await assertRejected(
-      withField("queue", text(129)),
-      named("queue"),
-      128,
-    );
+    await assertRejected(withField("queue", text(129)), named("queue"), 128);
   }),
   ...forEach(workers, "a claim has 1,000 tasks from 256 queues", async (target, id, work) => {
     const queues = names(id, 256);
@@ -273,7 +270,10 @@ const workflowRows: Row[] = [
       assert.equal(new Set(made.tasks.map(({ taskId }) => taskId)).size, 1000);
       for (const [i, work] of [workers.HTTP, workers.gRPC, workers.SDK, workers.gRPC].entries()) {
         const queues = tasks.slice(250 * i, 250 * (i + 1)).map(({ queue }) => queue);
-        for (const { fairnessKey: key, cost, queue } of await work(target, { queues, count: 250 })) {
+        for (const { fairnessKey: key, cost, queue } of await work(target, {
+          queues,
+          count: 250,
+        })) {
           assert.deepEqual([key, queue], [`k${Number(cost) - 1}`, `${id}.${Number(cost) - 1}`]);
         }
       }
@@ -407,7 +407,9 @@ const featureRows: Row[] = [
       await assertRejected(http.setQueue(id, { limits }), "limits", 8);
       await http.setQueue(id, { copyTo });
       for (const queue of copyTo) await http.setQueue(queue, { limits: limits.slice(1) });
-      await http.createBatch(range(300).map((i) => ({ queue: id, payload: i, fairnessKey: `k${i}` })));
+      await http.createBatch(
+        range(300).map((i) => ({ queue: id, payload: i, fairnessKey: `k${i}` })),
+      );
       const copies = await workers.gRPC(target, { queues: copyTo, count: 2400 });
       assert.equal(new Set(copies.map((task) => task.id)).size, 2400);
     },
