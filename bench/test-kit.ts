@@ -15,7 +15,7 @@ import { freePort } from "./free-port.ts";
 
 const root = fileURLToPath(new URL("..", import.meta.url));
 const main = process.argv[2] ?? join(root, "dist/main.cjs");
-const rounds = 5;
+const rounds = 3;
 
 const program = `
 const times = {};

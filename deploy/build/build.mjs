@@ -2,7 +2,8 @@
  * Builds dist/ from src/:
  *
  *   main.cjs, node/, cli/, chunks/   the server and CLI, with all libraries but the native ones
- *   client/index.cjs, index.js       the SDK; each file is self-contained
+ *   client/index.cjs, index.js       the SDK, with its libraries
+ *   client/grpc.cjs                  grpc-js, which index.cjs loads on first use
  *   client/examples/                 the SDK's example programs
  *   testing/                         the test kit (test-kit.mjs)
  *   types/                           the SDK's types
@@ -67,6 +68,21 @@ const importedBuiltins = {
   },
 };
 
+/** Loading grpc-js would double the SDK's start, also for programs that only use HTTP. */
+const lazyGrpc = {
+  name: "lazy-grpc",
+  setup({ onResolve, onLoad }) {
+    onResolve({ filter: /^@grpc\/grpc-js$/ }, ({ path }) => ({ path, namespace: "lazy" }));
+    onResolve({ filter: /^\.\/grpc\.cjs$/ }, ({ path }) => ({ path, external: true }));
+    // esbuild copies a module's own properties when it is imported, but keeps its prototype.
+    onLoad({ filter: /.*/, namespace: "lazy" }, () => ({
+      contents: `let grpc;
+        const get = (_, name) => name === "__esModule" ? undefined : (grpc ??= require("./grpc.cjs"))[name];
+        module.exports = Object.create(new Proxy({}, { get }));`,
+    }));
+  },
+};
+
 /** Keeps the dynamic imports of main.cts external, so each subcommand is loaded on demand. */
 const lazySubcommands = {
   name: "lazy-subcommands",
@@ -119,6 +135,17 @@ function buildProgram() {
 function buildClient(format, outfile, plugins) {
   const entryPoints = ["src/client/index.ts"];
   return build({ ...shared, entryPoints, format, outfile, plugins, inject: [realTimers] });
+}
+
+function buildGrpc() {
+  return build({
+    ...shared,
+    stdin: { contents: 'module.exports = require("@grpc/grpc-js");', resolveDir: root },
+    outfile: "dist/client/grpc.cjs",
+    sourcemap: false,
+    plugins: [withoutProtoLoader],
+    inject: [realTimers],
+  });
 }
 
 function buildExamples() {
@@ -190,7 +217,8 @@ buildTypes();
 const results = await Promise.all([
   buildMain(),
   buildProgram(),
-  buildClient("cjs", "dist/client/index.cjs", [withoutProtoLoader]),
+  buildClient("cjs", "dist/client/index.cjs", [lazyGrpc]),
+  buildGrpc(),
   buildClient("esm", "dist/client/index.js", [withoutProtoLoader, importedBuiltins]),
   ...buildTestKit({ ...shared, inject: [realTimers] }, importedBuiltins),
   buildExamples(),

@@ -48,15 +48,15 @@ export interface OpenStream {
 export type StreamOpener = (endpoint: string, events: GrpcStreamEvents) => OpenStream;
 
 /** The error for each final status of a stream. Any other status means a stopping or dead node. */
-const statusCodes: Readonly<Record<number, ErrorCode>> = {
-  [status.UNAUTHENTICATED]: "unauthenticated",
-  [status.PERMISSION_DENIED]: "permission_denied",
-  [status.INVALID_ARGUMENT]: "invalid_argument",
-  [status.UNIMPLEMENTED]: "method_not_allowed",
-  [status.FAILED_PRECONDITION]: "not_leader",
-  [status.DEADLINE_EXCEEDED]: "timeout",
-  [status.RESOURCE_EXHAUSTED]: "overloaded",
-  [status.INTERNAL]: "internal",
+const statusCodes: Partial<Record<keyof typeof status, ErrorCode>> = {
+  UNAUTHENTICATED: "unauthenticated",
+  PERMISSION_DENIED: "permission_denied",
+  INVALID_ARGUMENT: "invalid_argument",
+  UNIMPLEMENTED: "method_not_allowed",
+  FAILED_PRECONDITION: "not_leader",
+  DEADLINE_EXCEEDED: "timeout",
+  RESOURCE_EXHAUSTED: "overloaded",
+  INTERNAL: "internal",
 };
 
 const realEffects = createClientEffects();
@@ -200,7 +200,7 @@ export function createGrpcOpener(
 /** A node names the error behind UNAVAILABLE in a trailer. A lost connection has none. */
 function errorCodeOf(code: status, trailers: Metadata): ErrorCode {
   const named = String(trailers.get(errorCodeTrailer)[0]);
-  return statusCodes[code] ?? (isErrorCode(named) ? named : "draining");
+  return statusCodes[status[code] as keyof typeof status] ?? (isErrorCode(named) ? named : "draining");
 }
 
 function unusableEvent(endpoint: string, { kind }: ServerEvent, cause: unknown): QuorumQError {
