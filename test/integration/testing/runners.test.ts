@@ -130,6 +130,22 @@ const restore = () => mock.timers.reset(); const fake = () => { restore(); mock.
     assert.match(await run(["--test-reporter", "tap", path]), /# pass 2\n/);
 });
 
+test("a sandbox runs its handler, and the kit prints nothing", async () => {
+  const definition = `import { defineTask } from "quorumq";
+const sandbox = { kind: "thread", module: import.meta.url };
+export const next = defineTask({ name: "next", sandbox, handler: (n) => n + 1 });`;
+  const program = `import { createTestServer } from "quorumq/testing";
+import { next } from "./next.mjs";
+const server = await createTestServer({ tasks: [next] });
+const handle = await server.client.tasks.enqueue(next, 1, { delaySeconds: "1h" });
+await server.advance("1d");
+console.log(await handle.result());
+await server.close();`;
+  writeFileSync(join(project, "next.mjs"), definition);
+  writeFileSync(join(project, "sandbox.mjs"), program);
+  assert.equal(await run(["sandbox.mjs"]), "2\n");
+});
+
 test("the documented example passes, and may write no file", async () => {
   const blocks = new DocumentBlocks("src/docs/reference/testing.md");
   writeFileSync(join(project, "example.mjs"), blocks.take("js", "createTestServer"));
