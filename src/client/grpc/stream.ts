@@ -200,7 +200,9 @@ export function createGrpcOpener(
 /** A node names the error behind UNAVAILABLE in a trailer. A lost connection has none. */
 function errorCodeOf(code: status, trailers: Metadata): ErrorCode {
   const named = String(trailers.get(errorCodeTrailer)[0]);
-  return statusCodes[status[code] as keyof typeof status] ?? (isErrorCode(named) ? named : "draining");
+  return (
+    statusCodes[status[code] as keyof typeof status] ?? (isErrorCode(named) ? named : "draining")
+  );
 }
 
 function unusableEvent(endpoint: string, { kind }: ServerEvent, cause: unknown): QuorumQError {

@@ -101,7 +101,7 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
   const [method, path] = declared.endpoint.split(" ") as [string, string];
   const route = item ? { ...declared, item: forDialect(item, dialect) } : declared;
   const respond =
-    declared.respond ?? ((call: HttpCall) => void runHandler(call, declared, mount.name));
+    declared.respond ?? ((call: HttpCall) => void handleCall(call, declared, mount.name));
   const localService = local.deps.services[mount.name];
   const forwardingService = forwarding.deps.services[mount.name];
   const options: RouteHooks = {
@@ -163,7 +163,7 @@ export function respondIfAuthorized(sent: HttpCall, respond: (call: HttpCall) =>
 }
 
 /** Runs a route's `handle` and sends the response. @param feature - the name of the route's group */
-export async function runHandler(
+export async function handleCall(
   plain: HttpCall,
   { endpoint, handle }: HttpRoute,
   feature: string,

@@ -11,7 +11,7 @@ import { noRate } from "../../../src/base/client-rate-limiter.ts";
 import { type HttpContext, sendError } from "../../../src/edge/http/context.ts";
 import type { HttpCall, HttpRoute } from "../../../src/edge/http/route.ts";
 import { coreRoutes } from "../../../src/edge/http/routes/index.ts";
-import { respondIfAuthorized, runHandler } from "../../../src/edge/http/routing.ts";
+import { handleCall, respondIfAuthorized } from "../../../src/edge/http/routing.ts";
 import { createValidators } from "../../../src/edge/http/schema-compiler.ts";
 import { TaskSerializer } from "../../../src/edge/http/task-json.ts";
 import { type SchemaViolation, toValidationError } from "../../../src/edge/http/validation.ts";
@@ -136,7 +136,7 @@ export function sendRequest(
       body: parseBody(context, route, sent.body),
       query: { ...sent.query },
     };
-    respondIfAuthorized(call, route.respond ?? ((one) => void runHandler(one, route, feature)));
+    respondIfAuthorized(call, route.respond ?? ((one) => void handleCall(one, route, feature)));
   };
   run().catch((thrown) => sendError(context, { request, reply }, toQueueError(thrown)));
   return exchange;
