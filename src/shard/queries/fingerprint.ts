@@ -2,15 +2,13 @@
  * Decides which errors are the same: those with the same queue, class, innermost application frame,
  * and message apart from its numbers and ids.
  */
-import { createHash } from "node:crypto";
+import { fnvBytes, fnvStart } from "../../base/fnv1a64.ts";
 import type { ExceptionCause } from "../../base/task/exception.ts";
 
 /** The characters of a message that are shown and compared. */
 const messageChars = 512;
 /** Longer lines of a stack are not frames. This also bounds the time of the patterns. */
 const frameChars = 512;
-
-const fingerprintDigits = 16;
 
 export interface ErrorSummary {
   /** The error's class, or "". */
@@ -27,8 +25,12 @@ export function summarizeError(
 ): ErrorSummary {
   const shown = message.slice(0, messageChars);
   const location = locationOf(stack);
-  const parts = JSON.stringify([queue, type, location, normalize(shown)]);
-  const fingerprint = createHash("sha256").update(parts).digest("hex").slice(0, fingerprintDigits);
+  const parts = Buffer.from(JSON.stringify([queue, type, location, normalize(shown)]));
+  const hash = { hi: 0, lo: 0 };
+  fnvStart(hash);
+  fnvBytes(hash, parts, 0, parts.length);
+  const hex = (word: number) => (word >>> 0).toString(16).padStart(8, "0");
+  const fingerprint = hex(hash.hi) + hex(hash.lo);
   return { type, message: shown, location, fingerprint };
 }
 
