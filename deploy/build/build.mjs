@@ -2,8 +2,13 @@
  * Builds dist/ from src/:
  *
  *   main.cjs, node/, cli/, chunks/   the server and CLI, with all libraries but the native ones
+<<<<<<< HEAD
  *   client/index.cjs, index.js       the SDK, with its libraries
  *   client/grpc.cjs                  grpc-js, which index.cjs loads on first use
+=======
+ *   client/index.cjs, index.js       the SDK; each file is self-contained
+ *   client/web.js                    the SDK for edge runtimes and browsers
+>>>>>>> a0681196 (client: add the web build, and tests of the client)
  *   client/examples/                 the SDK's example programs
  *   testing/                         the test kit (test-kit.mjs)
  *   types/                           the SDK's types
@@ -26,6 +31,7 @@ import { buildDashboard } from "./dashboard.mjs";
 import { buildTestKit } from "./test-kit.mjs";
 import { writeThirdParty } from "./third-party.mjs";
 import { builtValidators } from "./validators.mjs";
+import { buildWebClient } from "./web.mjs";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const dist = join(root, "dist");
@@ -221,6 +227,7 @@ const results = await Promise.all([
   buildGrpc(),
   buildClient("esm", "dist/client/index.js", [withoutProtoLoader, importedBuiltins]),
   ...buildTestKit({ ...shared, inject: [realTimers] }, importedBuiltins),
+  buildWebClient(shared),
   buildExamples(),
   buildDashboard(),
 ]);

@@ -11,6 +11,7 @@ import type {
   ResultsOf,
   SandboxOptions,
   TaskDefinition,
+  Uninferred,
 } from "./tasks/definition.ts";
 import { isTaskDefinition } from "./tasks/definition.ts";
 import type { HandlerContext } from "./worker/handler-context.ts";
@@ -89,7 +90,7 @@ export function defineTask<
   After extends Dependencies = NoDependencies,
 >(
   config: TaskConfig<Payload, Input, ResultSchema, Returned, After>,
-): NoInfer<
+): Uninferred<
   TaskDefinition<
     Input,
     ResultSchema extends StandardSchemaV1 ? StandardSchemaV1.InferOutput<ResultSchema> : Returned,

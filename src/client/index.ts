@@ -100,7 +100,7 @@ export type { ProducerStreamEvents } from "./producer/task-stream.ts";
 export type { ClientEffects } from "./system.ts";
 export * from "./task-map.ts";
 export type * from "./tasks/definition.ts";
-export type { EnqueueResult, HandleOf, TaskCreation } from "./tasks/enqueue.ts";
+export type { EnqueueArguments, EnqueueResult, HandleOf, TaskCreation } from "./tasks/enqueue.ts";
 export type { TaskHandle, TaskRecordOf } from "./tasks/handle.ts";
 export type { ClientTls, TlsSource } from "./tls.ts";
 export type { TokenSource } from "./token.ts";

@@ -42,7 +42,7 @@ export interface WorkflowConfig<Tasks extends WorkflowTasks = WorkflowTasks> {
    */
   readonly id?: string | undefined;
   /** 1..1000 tasks on any queues. */
-  readonly tasks: Tasks & NoInfer<RequiredTasks<Tasks>>;
+  readonly tasks: Tasks & RequiredTasks<Tasks>;
   /** Tasks that are unfinished after this time are canceled. */
   readonly deadlineSeconds?: Duration | undefined;
   /**

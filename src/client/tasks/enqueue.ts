@@ -14,6 +14,7 @@ import {
   isTaskDefinition,
   type NewTaskOptions,
   type TaskDefinition,
+  type Uninferred,
   type UntypedTask,
 } from "./definition.ts";
 import { ClientTaskHandle, type HandleOwner, type TaskHandle } from "./handle.ts";
@@ -30,7 +31,7 @@ export type HandleOf<Task> =
   Task extends BoundTask<infer Input, infer Result> ? TaskHandle<Result, Input> : TaskHandle;
 
 /** The payload may be omitted if the definition does not say what it is. */
-type EnqueueArguments<Input> = unknown extends Input
+export type EnqueueArguments<Input> = unknown extends Input
   ? [payload?: Input, options?: NewTaskOptions & CallOptions]
   : [payload: Input, options?: NewTaskOptions & CallOptions];
 
@@ -57,7 +58,7 @@ export interface TaskCreation {
    */
   enqueue<Input, Result, After extends object>(
     definition: TaskDefinition<Input, Result, After> & Independent<After>,
-    ...rest: NoInfer<EnqueueArguments<Input>>
+    ...rest: EnqueueArguments<Uninferred<Input>>
   ): Promise<TaskHandle<Result, Input>>;
   /**
    * Creates tasks on any queues, in order. Await the call for one outcome per task, or iterate over
