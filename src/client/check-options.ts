@@ -5,8 +5,8 @@
  */
 
 import { type Duration, durationRule, parseDuration } from "../base/task/duration.ts";
-import { isTypo } from "../base/typos.ts";
 import { invalidArgument, QuorumQError } from "./errors.ts";
+import { suggestionFor } from "./suggestions.ts";
 
 /** Fails to compile, and names the missing options, unless `Names` has all of `All`. */
 export type AllNames<All, Names extends readonly unknown[]> = [
@@ -28,79 +28,6 @@ export function namesOf<Options>() {
     names: Names & AllNames<keyof Options, Names>,
   ): ReadonlySet<string> => new Set(names);
 }
-
-/**
- * Names from other queue libraries and from earlier releases, and their equivalents. Those that the
- * call has are suggested.
- */
-const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
-  Object.entries({
-    attempts: ["maxAttempts"],
-    backoff: ["backoffPolicy", "backoffSeconds"],
-    command: ["queue"],
-    commands: ["queues"],
-    countdown: ["delaySeconds"],
-    data: ["payload"],
-    debounce: ["uniqueKey"],
-    deduplication: ["idempotencyKey", "uniqueKey"],
-    dependsOn: ["after"],
-    duration: ["periodSeconds"],
-    endDate: ["endAt"],
-    endpoint: ["endpoints", "url"],
-    endpoints: ["url"],
-    eta: ["runAt"],
-    group: ["fairnessKey"],
-    id: ["idempotencyKey"],
-    input: ["payload"],
-    jobId: ["idempotencyKey"],
-    keepSeconds: ["retentionSeconds"],
-    key: ["fairnessKey", "idempotencyKey", "uniqueKey", "id"],
-    latestSeconds: ["maxDelaySeconds"],
-    limit: ["maxRuns", "count"],
-    lockDuration: ["leaseSeconds"],
-    log: ["logger"],
-    logger: ["log"],
-    max: ["rate"],
-    maxStalledCount: ["maxCrashes"],
-    name: ["queue"],
-    onRepeat: ["onDuplicate"],
-    output: ["result"],
-    pattern: ["cron"],
-    processor: ["handler"],
-    queue: ["name"],
-    reason: ["error"],
-    removeOnComplete: ["doneRetentionSeconds"],
-    removeOnFail: ["deadRetentionSeconds"],
-    retries: ["maxAttempts"],
-    retry: ["maxAttempts"],
-    run: ["handler"],
-    schema: ["payload"],
-    shows: ["scope"],
-    startDate: ["startAt"],
-    status: ["state"],
-    timeout: ["timeLimitSeconds", "timeoutMs"],
-    ttl: ["startWithinSeconds", "ttlSeconds"],
-    tz: ["timeZone"],
-    url: ["endpoints"],
-    webhookEnds: ["webhookStates"],
-  }),
-);
-
-/** Options of BullMQ whose equivalent is not an option of the same call. */
-const advice: ReadonlyMap<string, string> = new Map(
-  Object.entries({
-    autorun: "a worker starts when start() is called",
-    children: "use a workflow",
-    connection: "pass the server's URL to createClient",
-    defaultJobOptions: "use the options of defineTask, or the queue's settings",
-    lifo: "use a priority",
-    limiter: "create a limit with limits.set, and name it in the queue's settings",
-    opts: "pass the options directly",
-    parent: "use a workflow",
-    repeat: "use a schedule",
-    useWorkerThreads: "use the sandbox option of defineTask",
-  }),
-);
 
 /**
  * Returns a copy of the options with durations in seconds. Options that are undefined or null are
@@ -146,16 +73,6 @@ export function secondsOfDuration(name: string, duration: Duration | string, pat
 function optionError(path: string, name: string, rule: string): QuorumQError {
   const field = path === "" ? name : `${path}.${name}`;
   return new QuorumQError("invalid_argument", `${field}: ${rule}`, { field });
-}
-
-function suggestionFor(name: string, known: readonly string[]): string {
-  const withoutUnit = (one: string) => one.replace(/(Ms|Seconds)$/u, "");
-  const same = (equivalents.get(name) ?? []).filter((one) => known.includes(one));
-  if (same.length === 0) same.push(...known.filter((one) => withoutUnit(one) === name));
-  if (same.length > 0) return `; use ${same.join(" or ")}`;
-  if (advice.has(name)) return `; ${advice.get(name)}`;
-  const similar = known.find((one) => isTypo(withoutUnit(name), withoutUnit(one)));
-  return similar === undefined ? "" : `; did you mean ${similar}?`;
 }
 
 /** @throws QuorumQError invalid_argument */

@@ -46,18 +46,22 @@ export interface TaskConfig<Payload, Input, ResultSchema, Returned, After extend
    * Processes one task and returns its result. An error fails the attempt; see also `FailTask`,
    * `RetryTask` and `PostponeTask`. A program that only enqueues needs no handler.
    */
-  readonly handler?:
-    | ((
-        payload: Payload,
-        context: HandlerContext<ResultsOf<After>>,
-      ) => Returned | PromiseLike<Returned>)
-    | undefined;
+  readonly handler?: HandlerFor<Payload, ResultsOf<After>, ResultSchema, Returned> | undefined;
 }
 
-/** What a handler may return under a result schema. */
-export type ReturnableBy<Schema> = Schema extends StandardSchemaV1
-  ? StandardSchemaV1.InferInput<Schema>
-  : unknown;
+/** The handler of a definition. */
+export type DefinitionHandler<Payload, Results, Returned> = (
+  payload: Payload,
+  context: HandlerContext<Results>,
+) => Returned | PromiseLike<Returned>;
+
+/**
+ * A result schema determines what a handler returns. The condition encloses the whole function,
+ * because the compiler would otherwise widen the literals that the handler returns.
+ */
+export type HandlerFor<Payload, Results, Schema, Returned> = Schema extends StandardSchemaV1
+  ? DefinitionHandler<Payload, Results, StandardSchemaV1.InferInput<Schema>>
+  : DefinitionHandler<Payload, Results, Returned>;
 
 const configNames = namesOf<TaskConfig<unknown, unknown, unknown, unknown, Dependencies>>()([
   "name",
@@ -86,7 +90,7 @@ export function defineTask<
   Payload = unknown,
   Input = Payload,
   ResultSchema extends StandardSchemaV1 | undefined = undefined,
-  Returned extends ReturnableBy<ResultSchema> = ReturnableBy<ResultSchema>,
+  Returned = unknown,
   After extends Dependencies = NoDependencies,
 >(
   config: TaskConfig<Payload, Input, ResultSchema, Returned, After>,

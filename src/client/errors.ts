@@ -1,8 +1,10 @@
 /** The SDK's error class, and the errors that a handler throws to control how its task ends. */
 
 import { type ErrorCode, errorCodes, type LeaderHint } from "../base/errors.ts";
+import { type Duration, durationRule, parseDuration } from "../base/task/duration.ts";
 import type { TaskException } from "../base/task/exception.ts";
 import type { TaskState } from "../base/task/state.ts";
+import { suggestionFor } from "./suggestions.ts";
 
 /**
  * An error that `instanceof` recognizes across copies of this package. A monorepo can easily
@@ -143,6 +145,7 @@ export class FailTask extends SharedError {
     options: { readonly result?: unknown; readonly cause?: unknown } = {},
   ) {
     super(reason, options.cause === undefined ? undefined : { cause: options.cause });
+    checkNames(options, "result");
     this.result = options.result;
   }
 }
@@ -162,10 +165,10 @@ export class RetryTask extends SharedError {
 
   constructor(
     reason: string,
-    options: { readonly delaySeconds?: number; readonly cause?: unknown } = {},
+    options: { readonly delaySeconds?: Duration; readonly cause?: unknown } = {},
   ) {
     super(reason, options.cause === undefined ? undefined : { cause: options.cause });
-    this.delaySeconds = options.delaySeconds;
+    this.delaySeconds = delayOf(options);
   }
 }
 
@@ -195,11 +198,28 @@ export class PostponeTask extends SharedError {
 
   constructor(
     reason: string,
-    options: { readonly delaySeconds: number; readonly cause?: unknown },
+    options: { readonly delaySeconds: Duration; readonly cause?: unknown },
   ) {
     super(reason, options.cause === undefined ? undefined : { cause: options.cause });
-    this.delaySeconds = options.delaySeconds;
+    this.delaySeconds = delayOf(options);
   }
+}
+
+/** `checkOptions` cannot be used here, because it depends on this file. */
+function checkNames(options: object, own: string): void {
+  const known = [own, "cause"];
+  for (const [name, value] of Object.entries(options)) {
+    if (known.includes(name) || value === undefined || value === null) continue;
+    throw invalidArgument(`${name}: unknown option${suggestionFor(name, known)}`);
+  }
+}
+
+function delayOf<Delay extends Duration | undefined>(options: { readonly delaySeconds?: Delay }) {
+  checkNames(options, "delaySeconds");
+  const { delaySeconds: delay } = options;
+  const seconds = typeof delay === "string" ? parseDuration(delay) : (delay ?? undefined);
+  if (seconds === null) throw invalidArgument(`delaySeconds: must be ${durationRule}`);
+  return seconds as number | Extract<Delay, undefined>;
 }
 
 export function invalidArgument(message: string): QuorumQError {

@@ -22,7 +22,7 @@ import {
 } from "../../api/protobuf/settle-coder.ts";
 import type { ReceivedTask } from "../../api/protobuf/task-coder.ts";
 import type { ProgressReport } from "../../base/task/progress.ts";
-import { type ConnectOptions, resolveConnect } from "../grpc/connect.ts";
+import { type ConnectOptions, checkConnectOptions, resolveConnect } from "../grpc/connect.ts";
 import { GrpcSession } from "../grpc/session.ts";
 import { createGrpcOpener, type ServerEvent } from "../grpc/stream.ts";
 import { checkQueues } from "./options.ts";
@@ -84,9 +84,17 @@ export interface WorkerStream extends WorkerTransport {
  * stream.connect();
  */
 export function createWorkerStream(
-  options: WorkerStreamOptions,
+  given: WorkerStreamOptions,
   events: WorkerStreamEvents,
 ): WorkerStream {
+  const options = checkConnectOptions(
+    given,
+    "queues",
+    "leaseSeconds",
+    "workerId",
+    "confirmsLastAttempt",
+    "sendsReceipts",
+  );
   const connection = resolveConnect(options);
   const { leaseSeconds = 0, confirmsLastAttempt = false, sendsReceipts = false } = options;
   const queues = options.queues ?? [];

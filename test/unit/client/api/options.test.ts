@@ -82,7 +82,10 @@ test("constructors reject unknown options, also in nested objects", async () => 
     [() => createWorker({ endpoints }, loose({ handler, limiter: {} })), /create a limit/u],
     [() => createHttpClient(loose({ endpoints: url, timeout: 1 })), /use timeoutMs$/u],
     [() => sdk.createProducerStream(loose({ endpoints, windows: 1 })), /did you mean window\?/u],
-    [() => sdk.createWorkerStream(loose({ endpoints, tokn: "a" })), /did you mean token\?/u],
+    [
+      () => sdk.createWorkerStream(loose({ endpoints, tokn: "a" }), loose({})),
+      /did you mean token\?/u,
+    ],
     [() => sdk.createOwner(loose({ endpoints: url, weigth: 1 })), /did you mean weight\?/u],
     [() => client.groups.createOwner(loose({ token: "a" })), "token: is an option of createClient"],
     [
