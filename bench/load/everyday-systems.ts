@@ -1,10 +1,10 @@
 /** The clients of the everyday benchmark, each used as its documentation recommends. */
+
 import { randomUUID } from "node:crypto";
-import type * as Sdk from "../../src/client/index.ts";
-import { distFolder } from "../paths.ts";
 import type { EverydayPlan, Shape } from "./everyday-shapes.ts";
 import { protobufClient } from "./protobuf-client.ts";
 import type { Target } from "./protocol.ts";
+import { connectSdk, importSdk } from "./sdk.ts";
 
 export interface System {
   /** Resolves when the server has acknowledged the task. */
@@ -37,10 +37,9 @@ function tasksOf({ payloadBytes, resultBytes, queues = 1, priorities = 1 }: Shap
 }
 
 async function quorumq(node: Target, hasUniqueStream: boolean, shape: Shape): Promise<System> {
-  const sdk = (await import(new URL("client/index.js", distFolder).href)) as typeof Sdk;
-  const { grpc: endpoints, token } = node;
-  const producer = sdk.createProducer({ endpoints, token });
-  const http = sdk.createHttpClient({ endpoints: node.http, token });
+  const sdk = await connectSdk<Payload>(node);
+  // Earlier builds have only this client for HTTP.
+  const http = (await importSdk()).createHttpClient({ endpoints: node.http, token: node.token });
   const { names, queueOf, priorityOf, payloadOf, result } = tasksOf(shape);
   const { identity, keys, priorities } = shape;
   const usesHttp = identity === "unique over HTTP" || (identity === "unique" && !hasUniqueStream);
@@ -50,25 +49,15 @@ async function quorumq(node: Target, hasUniqueStream: boolean, shape: Shape): Pr
       if (usesHttp) return http.createUnique(queue, payload, { uniqueKey: randomUUID() });
       const options: Record<string, unknown> = {};
       if (identity) options[identity === "unique" ? "uniqueKey" : "idempotencyKey"] = randomUUID();
-      if (keys) options["key"] = `customer-${number % keys}`;
+      if (keys) options["fairnessKey"] = `customer-${number % keys}`;
       if (priorities) options["priority"] = priorityOf(number);
-      return producer.enqueue(queue, payload, options);
+      return sdk.enqueue(queue, payload, options);
     },
-    async work(concurrency, handler) {
-      const worker = sdk.createWorker(
-        { endpoints, token },
-        {
-          queues: names,
-          concurrency,
-          async handler(task) {
-            handler((task.json() as Payload).number);
-            return result;
-          },
-        },
-      );
-      await worker.start();
-      return () => worker.stop();
-    },
+    work: (concurrency, handler) =>
+      sdk.work(names, concurrency, async ({ number }) => {
+        handler(number);
+        return result;
+      }),
     async unfinished() {
       const queues = await Promise.all(names.map((name) => http.queue(name)));
       return queues.reduce((sum, one) => sum + one.ready + one.delayed + one.leased + one.dead, 0);

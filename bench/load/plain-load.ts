@@ -7,11 +7,9 @@ import { fork } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 import type { Worker as BullmqWorker, Queue } from "bullmq";
-import type { createProducer } from "../../src/client/deprecated/producer.ts";
-import type { createWorker } from "../../src/client/deprecated/worker.ts";
 import { metricSum } from "../measure/exposition.ts";
-import { distFolder } from "../paths.ts";
 import type { Target } from "./protocol.ts";
+import { connectSdk } from "./sdk.ts";
 
 export interface PlainPlan {
   /** A QuorumQ node, or the Redis port for BullMQ. */
@@ -59,30 +57,15 @@ interface Payload {
 const queue = "bench";
 const payloadOf = (number: number): Payload => ({ number, text: "hello" });
 
-async function quorumq({ grpc: endpoints, token }: Target): Promise<System> {
-  const client = (await import(new URL("client/index.js", distFolder).href)) as {
-    readonly createProducer: typeof createProducer;
-    readonly createWorker: typeof createWorker;
-  };
-  const producer = client.createProducer({ endpoints, token });
+async function quorumq(target: Target): Promise<System> {
+  const sdk = await connectSdk<Payload>(target);
   return {
-    add: (number) => producer.enqueue(queue, payloadOf(number)),
-    addBulk: (numbers) => producer.enqueueMany(queue, numbers.map(payloadOf)),
-    addDelayed: (number, delaySeconds) =>
-      producer.enqueue(queue, payloadOf(number), { delaySeconds }),
-    async work(concurrency, handler) {
-      const worker = client.createWorker(
-        { endpoints, token },
-        {
-          queues: [queue],
-          concurrency,
-          handler: async (task) => handler((task.json() as Payload).number),
-        },
-      );
-      await worker.start();
-      return () => worker.stop();
-    },
-    close: () => producer.close(),
+    add: (number) => sdk.enqueue(queue, payloadOf(number)),
+    addBulk: (numbers) => sdk.enqueueMany(queue, numbers.map(payloadOf)),
+    addDelayed: (number, delaySeconds) => sdk.enqueue(queue, payloadOf(number), { delaySeconds }),
+    work: (concurrency, handler) =>
+      sdk.work([queue], concurrency, async ({ number }) => handler(number)),
+    close: () => sdk.close(),
   };
 }
 

@@ -14,7 +14,7 @@ import { type Env, makeDirectory, type Server, startServer } from "./process.ts"
 const examples = fileURLToPath(new URL("../../dist/client/examples", import.meta.url));
 const sources = fileURLToPath(new URL("../../src/client/examples", import.meta.url));
 /** Modules that the examples share. */
-const parts = ["connection.ts", "tasks.ts"];
+const parts = ["tasks.ts"];
 const taken = new Set<string>();
 
 describe("src/client/examples", () => {
@@ -38,8 +38,7 @@ describe("src/client/examples", () => {
     return spawn(process.execPath, [join(examples, `${name}.js`), ...args], {
       env: {
         ...process.env,
-        QUORUMQ_HTTP: server.url,
-        QUORUMQ_GRPC: `127.0.0.1:${server.ports.grpc}`,
+        QUORUMQ_URL: server.url,
         ...env,
       },
       stdio: ["pipe", "pipe", "inherit"],
@@ -131,7 +130,7 @@ describe("src/client/examples", () => {
       "the first one writes: false",
       "kept: by the second",
       "the first one settles: lease_lost",
-      "the second one settles: COMPLETED",
+      "the second one settles: completed",
     ]);
   });
 

@@ -21,7 +21,10 @@ const root = fileURLToPath(new URL("../..", import.meta.url));
  */
 const testedElsewhere =
   /\/internals\/|\/(python|workers)\.md$|\/reference\/testing\.md$|\/operations\/(running|backup|upgrading|tracing|identity-providers)\.md$/;
-const pages = markdownFiles(root, "src/docs").filter((page) => !testedElsewhere.test(page));
+const pages = markdownFiles(root, "src/docs")
+  // See client/docs.test.ts.
+  .filter((page) => !/\/(sdk|multi-cluster)\.md$/.test(page))
+  .filter((page) => !testedElsewhere.test(page));
 const blocks = new DocumentBlocks(...pages);
 
 describe("the examples in src/docs", () => {
@@ -75,12 +78,11 @@ describe("the examples in src/docs", () => {
 
   test("one instance of an application is elected, and resources are divided among owners", async () => {
     const node = await startServer(join(directory.path, "applications"));
-    const elector = blocks
-      .take("js", "createLeaderElector")
-      .replace(/\[("http[^\]]*)\]/, JSON.stringify(node.url));
-    const owner = blocks.take("js", "createOwner").replace("http://127.0.0.1:8080", node.url);
+    const elector = blocks.take("js", "createLeaderElector");
+    const owner = blocks.take("js", "createOwner");
     const script = `
-      import { createLeaderElector, createOwner } from "quorumq/client";
+      import { createClient } from "quorumq";
+      const client = createClient("${node.url}");
       const start = (token) => { console.log("leads", token > 0); elector.stop(); };
       const stop = () => console.log("stopped");
       const refresh = () => undefined;
@@ -103,7 +105,7 @@ describe("the examples in src/docs", () => {
     });
     t.after(() => node.signal("SIGTERM"));
     const shown = blocks.take("html", "EventSource");
-    const handler = blocks.take("js", "task.progress");
+    const handler = blocks.take("js", "printPages");
     const post = async (path: string, body: object) =>
       (await fetch(`${node.url}/v1${path}`, {
         method: "POST",
@@ -113,10 +115,10 @@ describe("the examples in src/docs", () => {
     const { id } = await post("/tasks", { queue: "print", payload: { pages: [1, 2] } });
     const { link } = await post(`/tasks/${id}/link`, { scope: "progress" });
     const script = `
-      import { createWorker } from "quorumq/client";
+      import { createClient, defineTask } from "quorumq";
       const print = () => new Promise((resolve) => setTimeout(resolve, 1500));
       ${handler}
-      const worker = createWorker({ endpoints: "127.0.0.1:${node.ports.grpc}" }, { queues: ["print"], handler });
+      const worker = createClient("${node.url}").createWorker({ tasks: [printPages] });
       worker.on("completed", () => worker.stop());
       await worker.start();`;
     const work = () =>

@@ -90,9 +90,7 @@ function checkSpans(): void {
 
 /** Runs the program and the request of the guide, one after the other. */
 async function followGuide(server: Server): Promise<void> {
-  const program = guide
-    .take("js", "createWorker")
-    .replace("127.0.0.1:9092", `127.0.0.1:${server.ports.grpc}`);
+  const program = guide.take("js", "createWorker").replace("http://127.0.0.1:8080", server.url);
   const setup = join(root, "test/integration/telemetry-child.mjs");
   const args = ["--import", setup, "--input-type=module", "--eval", program];
   const env = { ...process.env, OTLP_TEST_URL: `http://127.0.0.1:${ports.http}` };

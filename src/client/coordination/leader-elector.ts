@@ -110,8 +110,7 @@ const routes: LeaseRoutes = {
  * Creates a candidate for an election.
  *
  * @example
- * const elector = createLeaderElector({
- *   endpoints: "http://127.0.0.1:8080",
+ * const elector = client.elections.createLeaderElector({
  *   lock: "reports",
  *   onLeadershipChange: (isLeader) => (isLeader ? scheduler.start() : scheduler.stop()),
  * });

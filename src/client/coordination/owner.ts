@@ -91,8 +91,7 @@ const offersOf = new WeakMap<LeaseSession, ResourceOffers>();
  * few resources move when members join or leave.
  *
  * @example
- * const owner = createOwner({
- *   endpoints: "http://127.0.0.1:8080",
+ * const owner = client.groups.createOwner({
  *   group: "outbox",
  *   resources: ["part-0", "part-1", "part-2", "part-3"],
  *   onAcquire: (part, signal, token) => forward(part, { signal, token }),

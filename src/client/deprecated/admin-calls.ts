@@ -125,6 +125,7 @@ const readOnlyScheduleFields = [
   "runsMade",
   "waitingRuns",
   "lastRuns",
+  "inheritsMaxAttempts",
 ];
 
 export function oldScheduleCalls(api: Api) {

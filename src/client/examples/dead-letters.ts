@@ -3,51 +3,36 @@
  *
  *   node dist/client/examples/dead-letters.js [queue]
  */
-import { createHttpClient, createProducer, createWorker } from "quorumq/client";
-import { grpc, http } from "./connection.ts";
+import { createClient, defineTask } from "quorumq/client";
 
 const queue = process.argv[2] ?? "letters";
 const letters = ["a", "b", "c"];
-const client = createHttpClient(http);
+const client = createClient();
 
 // Create some tasks whose only attempt fails.
 let isFixed = false;
-const worker = createWorker(grpc, {
-  queues: [queue],
-  handler: (task) => {
-    if (!isFixed) throw new Error(`no printer for ${JSON.stringify(task.json())}`);
+const print = defineTask({
+  name: queue,
+  options: { maxAttempts: 1 },
+  handler(letter: string) {
+    if (!isFixed) throw new Error(`no printer for "${letter}"`);
     return "printed";
   },
 });
-const allDead = waitForAll("dead");
-const allCompleted = waitForAll("completed");
-await worker.start();
-const producer = createProducer(grpc);
-await producer.enqueueMany(queue, letters, { maxAttempts: 1 });
-await allDead;
+await client.createWorker({ tasks: [print] }).start();
+const handles = await Promise.all(letters.map((letter) => client.tasks.enqueue(print, letter)));
+await Promise.allSettled(handles.map((handle) => handle.result()));
 
-for await (const task of client.allTasks({ queue, state: "dead" })) {
+for await (const task of client.tasks.list({ queue, state: "dead" })) {
   console.log(`${task.payload}: ${task.error}`);
 }
 
 isFixed = true;
-const { count } = await client.redrive(queue);
+const { count } = await client.queues.redrive(queue);
 console.log(`ready again: ${count}`);
-await allCompleted;
+await Promise.all(handles.map((handle) => handle.result()));
 
-const { ready, dead: left } = await client.queue(queue);
-console.log(`ready ${ready}, dead ${left}`);
+const { ready, dead } = await client.queues.get(queue);
+console.log(`ready ${ready}, dead ${dead}`);
 
-await worker.stop();
-await producer.close();
-
-/** Resolves when the event has fired for every task. */
-function waitForAll(event: "dead" | "completed"): Promise<void> {
-  let count = 0;
-  return new Promise((resolve) => {
-    worker.on(event, () => {
-      count++;
-      if (count === letters.length) resolve();
-    });
-  });
-}
+await client.close();

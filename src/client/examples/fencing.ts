@@ -5,10 +5,9 @@
  *
  *   node dist/client/examples/fencing.js
  */
-import { createHttpClient, QuorumQError } from "quorumq/client";
-import { http } from "./connection.ts";
+import { createClient, QuorumQError } from "quorumq/client";
 
-const client = createHttpClient(http);
+const client = createClient();
 
 /** Simulates a file store that rejects writes with a lower token than the last one. */
 class Store {
@@ -29,12 +28,12 @@ class Store {
 
 const store = new Store();
 const queues = ["fenced"];
-const { id } = await client.create("fenced", { text: "report" });
+const { id } = await client.tasks.enqueue("fenced", { text: "report" });
 
 // The first worker stalls while it holds the task …
-const slow = await client.claim({ queues, leaseSeconds: 1, waitSeconds: 10 });
+const slow = await client.workers.claim({ queues, leaseSeconds: 1, waitSeconds: 10 });
 // … and when its lease expires, the task is delivered again.
-const quick = await client.claim({ queues, leaseSeconds: 60, waitSeconds: 30 });
+const quick = await client.workers.claim({ queues, leaseSeconds: 60, waitSeconds: 30 });
 if (slow === null || quick === null) throw new Error("another worker is using this queue");
 
 console.log(`the second one writes: ${store.write("by the second", quick.leaseToken)}`);
@@ -42,10 +41,10 @@ console.log(`the first one writes: ${store.write("by the first", slow.leaseToken
 console.log(`kept: ${store.read()}`);
 
 try {
-  await client.complete(id, { leaseToken: slow.leaseToken });
+  await client.workers.complete(id, { leaseToken: slow.leaseToken });
 } catch (error) {
   if (!(error instanceof QuorumQError)) throw error;
   console.log(`the first one settles: ${error.code}`);
 }
-const { status } = await client.complete(id, { leaseToken: quick.leaseToken });
-console.log(`the second one settles: ${status}`);
+const { state } = await client.workers.complete(id, { leaseToken: quick.leaseToken });
+console.log(`the second one settles: ${state}`);

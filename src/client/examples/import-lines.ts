@@ -7,29 +7,24 @@
  * the same file can be imported again after a crash without creating duplicates.
  */
 import { createInterface } from "node:readline";
-import { createProducer, type EnqueueItem } from "quorumq/client";
-import { grpc } from "./connection.ts";
+import { createClient, type UntypedTask } from "quorumq/client";
 
-async function* itemsOf(input: NodeJS.ReadableStream): AsyncIterable<EnqueueItem> {
+async function* itemsOf(input: NodeJS.ReadableStream): AsyncIterable<UntypedTask> {
   for await (const line of createInterface({ input })) {
     if (line.trim() !== "") yield JSON.parse(line);
   }
 }
 
-const producer = createProducer(grpc);
+const client = createClient();
 let created = 0;
 let known = 0;
 let total = 0;
-try {
-  // Outcomes arrive in the order of the lines.
-  for await (const outcome of producer.enqueueStream(itemsOf(process.stdin))) {
-    total++;
-    if (outcome.kind === "refused") {
-      console.log(`task ${total}: ${outcome.error.code} ${outcome.error.message}`);
-    } else if (outcome.duplicate) known++;
-    else created++;
-  }
-} finally {
-  await producer.close();
+// Outcomes arrive in the order of the lines.
+for await (const outcome of client.tasks.enqueueMany(itemsOf(process.stdin))) {
+  total++;
+  if (outcome.kind === "rejected") {
+    console.log(`task ${total}: ${outcome.error.code} ${outcome.error.message}`);
+  } else if (outcome.handle.duplicate) known++;
+  else created++;
 }
 console.log(`created ${created}, duplicates ${known}, rejected ${total - created - known}`);

@@ -13,8 +13,7 @@
 import { execFile } from "node:child_process";
 import { setTimeout as pause } from "node:timers/promises";
 import { promisify } from "node:util";
-import { createOwner, createProducer } from "quorumq/client";
-import { grpc, http } from "./connection.ts";
+import { createClient } from "quorumq/client";
 
 interface Row {
   readonly id: number;
@@ -23,7 +22,7 @@ interface Row {
 }
 
 const parts = ["0", "1", "2", "3"];
-const producer = createProducer(grpc);
+const client = createClient();
 
 /** A stand-in for the pool of your PostgreSQL library. */
 async function query(sql: string): Promise<readonly Row[]> {
@@ -42,7 +41,7 @@ async function forward(part: string, signal: AbortSignal): Promise<void> {
     // sends the same rows again, and the idempotency key makes that harmless.
     const options = (id: number) => ({ idempotencyKey: `outbox-${id}` });
     await Promise.all(
-      rows.map(({ id, queue, payload }) => producer.enqueue(queue, payload, options(id))),
+      rows.map(({ id, queue, payload }) => client.tasks.enqueue(queue, payload, options(id))),
     );
     const last = rows.at(-1)?.id;
     if (last === undefined) await pause(200, undefined, { signal }).catch(() => undefined);
@@ -54,9 +53,7 @@ async function forward(part: string, signal: AbortSignal): Promise<void> {
   }
 }
 
-const owner = createOwner({
-  endpoints: http.endpoints,
-  token: http.token,
+const owner = client.groups.createOwner({
   group: "outbox",
   resources: parts,
   onAcquire: forward,
@@ -65,7 +62,7 @@ await owner.start();
 console.log("forwarding");
 
 process.once("SIGTERM", async () => {
-  await owner.stop();
-  await producer.close();
+  // This stops the owner first.
+  await client.close();
   console.log("stopped");
 });

@@ -3,49 +3,46 @@
  *
  *   node dist/client/examples/produce.js
  */
-import { createProducer } from "quorumq/client";
-import { grpc } from "./connection.ts";
-import type { Tasks } from "./tasks.ts";
+import { createClient } from "quorumq/client";
+import { sendMail, thumbnail } from "./tasks.ts";
 
-const producer = createProducer<Tasks>(grpc);
+// Like all examples, it uses QUORUMQ_URL and QUORUMQ_TOKEN, or else a local node.
+const client = createClient();
 
 // Resolves when the task is durable.
-const { id } = await producer.enqueue("mail", { to: "ada@example.org", subject: "hello" });
+const { id } = await client.tasks.enqueue(sendMail, { to: "ada@example.org", subject: "hello" });
 console.log(`created ${id}`);
 
 // Claimed before all others in its queue; becomes a dead letter after three attempts.
-await producer.enqueue(
-  "mail",
+await client.tasks.enqueue(
+  sendMail,
   { to: "ops@example.org", subject: "disk is full" },
   { priority: 9, maxAttempts: 3 },
 );
 
 // Not ready until tomorrow.
-await producer.enqueue(
-  "mail",
+await client.tasks.enqueue(
+  sendMail,
   { to: "ada@example.org", subject: "see you tomorrow" },
-  { delaySeconds: 24 * 3600 },
+  { delaySeconds: "1d" },
 );
 
 // The same key returns the same task, no matter who enqueues it or how often.
 const order = { to: "ada@example.org", subject: "order 17 is on its way" };
-const first = await producer.enqueue("mail", order, { idempotencyKey: "order-17-shipped" });
-const again = await producer.enqueue("mail", order, { idempotencyKey: "order-17-shipped" });
+const first = await client.tasks.enqueue(sendMail, order, { idempotencyKey: "order-17-shipped" });
+const again = await client.tasks.enqueue(sendMail, order, { idempotencyKey: "order-17-shipped" });
 console.log(`the same task: ${first.id === again.id}, reported as a duplicate: ${again.duplicate}`);
 
 // Each task has its own outcome, so a rejected task does not affect the others.
-const outcomes = await producer.enqueueMany("thumbnail", [
-  { image: "cat.png" },
-  { image: "dog.png", width: 320 },
-  { image: "owl.png", width: 640 },
+const outcomes = await client.tasks.enqueueMany([
+  thumbnail.with({ image: "cat.png" }),
+  thumbnail.with({ image: "dog.png", width: 320 }),
+  thumbnail.with({ image: "owl.png", width: 640 }),
 ]);
 const created = outcomes.filter((outcome) => outcome.kind === "created");
 console.log(`${created.length} thumbnails`);
 
-await producer.enqueueBatch([
-  { queue: "mail", payload: { to: "bob@example.org", subject: "hello" }, priority: 1 },
-  { queue: "thumbnail", payload: { image: "fox.png" }, delaySeconds: 0.5 },
+await client.tasks.enqueueMany([
+  sendMail.with({ to: "bob@example.org", subject: "hello" }, { priority: 1 }),
+  thumbnail.with({ image: "fox.png" }, { delaySeconds: "500ms" }),
 ]);
-
-// Waits for all pending calls first.
-await producer.close();

@@ -3,27 +3,22 @@
  *
  *   node dist/client/examples/request-reply.js
  */
-import { createHttpClient, createWorker, QuorumQError } from "quorumq/client";
-import { grpc, http } from "./connection.ts";
-import type { Tasks } from "./tasks.ts";
+import { createClient, defineTask, QuorumQError } from "quorumq/client";
 
-const worker = createWorker<Pick<Tasks, "sum">>(grpc, {
-  queues: ["sum"],
-  handler: (task) => task.json().numbers.reduce((sum, number) => sum + number, 0),
+const add = defineTask({
+  name: "sum",
+  handler: (numbers: readonly number[]) => numbers.reduce((total, number) => total + number, 0),
 });
-await worker.start();
 
-const client = createHttpClient(http);
+const client = createClient();
+await client.createWorker({ tasks: [add] }).start();
 
 /**
  * The key makes every retry safe. Without one, an unknown outcome must be reported to the caller.
  */
-async function sum(numbers: readonly number[], key: string): Promise<unknown> {
-  const { id } = await client.create("sum", { numbers }, { idempotencyKey: key });
-  const { result } = await client.getResult(id, { waitSeconds: 30 });
-  if (result === null) throw new Error(`${id} did not finish in time`);
-  if (result.status === "FAILED") throw new Error(result.error);
-  return result.result;
+async function sum(numbers: readonly number[], idempotencyKey: string): Promise<number> {
+  const handle = await client.tasks.enqueue(add, numbers, { idempotencyKey });
+  return handle.result({ timeoutMs: 30_000 });
 }
 
 console.log(`sum ${await sum([1, 2, 3, 36], "sum-of-four")}`);
@@ -36,4 +31,4 @@ try {
   console.log(`another request under the same key: ${error.code}`);
 }
 
-await worker.stop();
+await client.close();

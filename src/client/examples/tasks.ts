@@ -1,10 +1,37 @@
 /**
- * The task map of the examples: the payload type of each queue, shared by producers and workers.
+ * The task definitions that produce.ts and work.ts share. They take their types from the handlers,
+ * so that the examples need no library. An application would add `payload` and `result` schemas.
  */
-export interface Tasks {
-  mail: { readonly to: string; readonly subject: string };
-  thumbnail: { readonly image: string; readonly width?: number };
-  resize: { readonly image: string };
-  publish: { readonly image: string; readonly bytes: number };
-  sum: { readonly numbers: readonly number[] };
-}
+import { defineTask, FailTask, RetryTask } from "quorumq/client";
+
+export const sendMail = defineTask({
+  name: "mail",
+  /** The return value becomes the task's result. */
+  handler({ to, subject }: { readonly to: string; readonly subject: string }, { task }) {
+    // A permanent failure: retrying cannot help.
+    if (!to.includes("@"))
+      throw new FailTask(`"${to}" is not an email address`, { result: { to } });
+    // Retry with an explicit delay. Any other error is retried with the queue's backoff.
+    if (to.endsWith("@busy.example.org") && task.attempt === 1) {
+      throw new RetryTask("the mail server is busy", { delaySeconds: 0 });
+    }
+    return { sent: subject };
+  },
+});
+
+export const thumbnail = defineTask({
+  name: "thumbnail",
+  options: { timeLimitSeconds: "1m" },
+  async handler(
+    payload: { readonly image: string; readonly width?: number },
+    { signal, progress },
+  ) {
+    for (let part = 1; part <= 3; part++) {
+      // Aborted when the task is canceled, its lease is lost, or the worker must stop.
+      signal.throwIfAborted();
+      await new Promise((resolve) => setImmediate(resolve));
+      progress(part / 3);
+    }
+    return { image: payload.image, width: payload.width ?? 200 };
+  },
+});

@@ -3,43 +3,10 @@
  *
  *   node dist/client/examples/work.js        stop it with SIGTERM or Ctrl-C
  */
-import { createWorker, FailTask, RetryTask, type TaskContext, type TaskOf } from "quorumq/client";
-import { grpc } from "./connection.ts";
-import type { Tasks } from "./tasks.ts";
+import { createClient } from "quorumq/client";
+import { sendMail, thumbnail } from "./tasks.ts";
 
-const worker = createWorker<Tasks>(grpc, {
-  queues: ["mail", "thumbnail"],
-  concurrency: 20,
-  leaseSeconds: 60,
-  handler: (task, context) => {
-    // `task.queue` narrows the type of `task.json()`.
-    if (task.queue === "mail") return send(task);
-    if (task.queue === "thumbnail") return shrink(task, context);
-    throw new FailTask(`no handler for ${task.queue}`);
-  },
-});
-
-/** The handler's return value becomes the task's result. */
-function send(task: TaskOf<"mail", Tasks["mail"]>) {
-  const { to, subject } = task.json();
-  // A permanent failure: retrying cannot help.
-  if (!to.includes("@")) throw new FailTask(`"${to}" is not an email address`, { result: { to } });
-  // Retry with an explicit delay. Any other error is retried with the server's backoff.
-  if (to.endsWith("@busy.example.org") && task.attempt === 1) {
-    throw new RetryTask("the mail server is busy", { delaySeconds: 0 });
-  }
-  return { sent: subject };
-}
-
-async function shrink(task: TaskOf<"thumbnail", Tasks["thumbnail"]>, context: TaskContext) {
-  const { image, width = 200 } = task.json();
-  for (let part = 1; part <= 3; part++) {
-    // Aborted when the task is canceled, its lease is lost, or the worker must stop.
-    context.signal.throwIfAborted();
-    await new Promise((resolve) => setImmediate(resolve));
-  }
-  return { image, width };
-}
+const worker = createClient().createWorker({ tasks: [sendMail, thumbnail], concurrency: 20 });
 
 worker.on("completed", ({ task, result }) => {
   console.log(`${task.queue} ${task.id} completed ${JSON.stringify(result)}`);

@@ -124,8 +124,7 @@ export function createClusterCalls(api: Api): ClusterCalls {
       return { isReady: status === 200, reason: optionalString(body, "reason") };
     },
     getMetrics: async (options) => new Response(await open("/metrics", options)).text(),
-    getOpenApi: async (options) =>
-      Object(await api.get("raw", "/v1/openapi.json", callOf(options))),
+    getOpenApi: async (options) => Object(await api.get("raw", "/openapi.json", callOf(options))),
     async addMember(member, options) {
       const body = checkOptions(member, memberNames);
       return api.post("membership", "/v1/admin/members", callOf(options), { body, serverMs });

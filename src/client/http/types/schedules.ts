@@ -90,6 +90,8 @@ export interface ScheduleRecord
   readonly payload: unknown;
   readonly priority: number;
   readonly maxAttempts: number;
+  /** Present if `maxAttempts` is the queue's or the server's, and not the schedule's own. */
+  readonly inheritsMaxAttempts?: true;
   readonly cron: string | undefined;
   readonly rrule: string | undefined;
   readonly everySeconds: number | undefined;
