@@ -217,8 +217,9 @@ module.exports = {
     ),
     rule("src-does-not-import-tests", { path: "^src/" }, { path: "^(test|bench)/" }),
     rule("no-cycles", {}, { circular: true }),
-    // The dashboard loads early.ts as a separate script.
-    rule("no-orphans", { orphan: true, path: "^src/", pathNot: "^src/dashboard/early\\.ts" }, {}),
+    // The dashboard loads early.ts as a separate script, the build selects the files in client/web,
+    // and the examples import only the package.
+    rule("no-orphans", { orphan: true, path: "^src/", pathNot: "^src/(dashboard/early\\.ts|client/(web|examples)/)" }, {}),
     rule("resolvable", {}, { couldNotResolve: true }),
   ],
   options: {

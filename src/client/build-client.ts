@@ -1,6 +1,6 @@
 /** Assembles a client from its namespaces, for every runtime. */
 
-import type { Client, ClientLifecycle, MultiClusterClient } from "./client.ts";
+import type { Client, ClientLifecycle, ClientWorkerOptions, MultiClusterClient } from "./client.ts";
 import { type ClusterSettings, readClientArguments } from "./client-options.ts";
 import type { ClusterConnection } from "./connection.ts";
 import type { LeaderElector, LeaderElectorOptions } from "./coordination/leader-elector.ts";
@@ -28,7 +28,6 @@ import type { TaskStream, TaskStreamEvents } from "./producer/task-stream.ts";
 import { createClientEffects } from "./system.ts";
 import { createTaskCreation } from "./tasks/enqueue.ts";
 import { checkTracingOptions } from "./tracing.ts";
-import type { ClientWorkerOptions } from "./worker/client-worker.ts";
 import type { Worker } from "./worker/options.ts";
 
 /** The parts of a client that differ between Node.js and other runtimes. */

@@ -2,6 +2,7 @@
 
 import type { StandardSchemaV1 } from "@standard-schema/spec";
 import { checkOptions, namesOf } from "./check-options.ts";
+import type { HandlerContext } from "./client.ts";
 import { invalidArgument } from "./errors.ts";
 import { checkQueueName, taskOptionNames } from "./producer/create-input.ts";
 import type {
@@ -14,7 +15,6 @@ import type {
   Uninferred,
 } from "./tasks/definition.ts";
 import { isTaskDefinition } from "./tasks/definition.ts";
-import type { HandlerContext } from "./worker/handler-context.ts";
 import { serveKey } from "./worker/sandbox/messages.ts";
 import { serveSandbox } from "./worker/sandbox/serve.ts";
 

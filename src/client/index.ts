@@ -110,13 +110,6 @@ export type {
   OpenTelemetrySpan,
   TracingOptions,
 } from "./tracing.ts";
-export type {
-  ClientWorkerOptions,
-  TypedWorkerOptions,
-  UntypedWorkerOptions,
-  WorkerSettings,
-} from "./worker/client-worker.ts";
-export type { ChildOutcome, ChildOutcomes, HandlerContext } from "./worker/handler-context.ts";
 export type { Worker, WorkerOptions } from "./worker/options.ts";
 export type { StopOptions } from "./worker/shutdown.ts";
 export type { DeliveredTasks, TransportEvents, WorkerTransport } from "./worker/transport.ts";

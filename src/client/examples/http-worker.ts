@@ -1,5 +1,5 @@
 /**
- * A worker over plain HTTP, for runtimes that have no `createWorker`. It claims tasks,
+ * A worker over plain HTTP, for a program that runs only briefly. It claims tasks,
  * renews their leases with heartbeats and settles them in one batch. It exits when the queue is
  * empty.
  *

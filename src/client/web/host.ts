@@ -16,7 +16,7 @@ export const base64Bytes: typeof Host.base64Bytes = (text) =>
   Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
 export const environmentValue: typeof Host.environmentValue = () => undefined;
 export const writeErrorLine: typeof Host.writeErrorLine = (text) => console.warn(text);
-export const emitWarning = writeErrorLine;
+export const emitWarning: typeof Host.emitWarning = (text) => writeErrorLine(`quorumq: ${text}`);
 
 export const sha256Hex: typeof Host.sha256Hex = async (text) => {
   const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", encoder.encode(text)));

@@ -1,55 +1,28 @@
 /** `client.createWorker`: checks the options, and connects the definitions to a worker. */
 import { checkList, checkOptions, namesOf } from "../check-options.ts";
-import type { Client, MultiClusterClient } from "../client.ts";
+import type {
+  Client,
+  ClientWorkerOptions,
+  MultiClusterClient,
+  UntypedWorkerOptions,
+} from "../client.ts";
 import type { ClusterConnection } from "../connection.ts";
 import { invalidArgument } from "../errors.ts";
 import type { ConnectOptions } from "../grpc/connect.ts";
 import { MultiClusterWorker } from "../multi-cluster/worker.ts";
 import type { ClientEffects } from "../system.ts";
-import {
-  isTaskDefinition,
-  type SandboxOptions,
-  type TaskDefinition,
-  type WithDurations,
-} from "../tasks/definition.ts";
+import { isTaskDefinition, type SandboxOptions, type TaskDefinition } from "../tasks/definition.ts";
 import { ClientTracer } from "../tracing.ts";
 import { Connector } from "./connector.ts";
 import { DeferredTransport } from "./deferred-transport.ts";
 import { hasDependencies, runDefinition } from "./definition-handler.ts";
-import {
-  extendContext,
-  type HandlerContext,
-  type OpenContext,
-  readResults,
-} from "./handler-context.ts";
+import { extendContext, type OpenContext, readResults } from "./handler-context.ts";
 import { HttpTransport } from "./http-transport.ts";
-import type { Worker, WorkerOptions } from "./options.ts";
+import type { Worker } from "./options.ts";
 import { sandboxMark } from "./sandbox/messages.ts";
 import { StreamWorker } from "./stream-worker.ts";
 import type { WorkerConnection } from "./transport.ts";
-import { payloadValueOf, type TaskHandler, type WorkerTask } from "./worker-task.ts";
-
-/** The options of a worker besides its tasks. */
-export interface WorkerSettings extends WithDurations<Omit<WorkerOptions, "queues" | "handler">> {}
-
-/** The options of a worker for task definitions. */
-export interface TypedWorkerOptions extends WorkerSettings {
-  /** The definitions whose tasks the worker processes. Each needs a handler and its own name. */
-  readonly tasks: readonly TaskDefinition[];
-  readonly queues?: undefined;
-  readonly handler?: undefined;
-}
-
-/** The options of a worker with one handler for all its queues, which validates nothing. */
-export interface UntypedWorkerOptions extends WorkerSettings {
-  /** The queues to claim from. Defaults to all that the token allows. */
-  readonly queues?: readonly string[] | undefined;
-  /** Processes one task and returns its result. `task.json()` parses the payload. */
-  readonly handler: (task: WorkerTask, context: Omit<HandlerContext, "results">) => unknown;
-  readonly tasks?: undefined;
-}
-
-export type ClientWorkerOptions = TypedWorkerOptions | UntypedWorkerOptions;
+import { payloadValueOf, type TaskHandler } from "./worker-task.ts";
 
 /** The sandboxes of one definition. See sandbox/pool.ts. */
 export interface Sandboxes {

@@ -1,62 +1,13 @@
-/** The context that the handlers of `client.createWorker` receive. */
-import type { TaskState } from "../../base/task/state.ts";
-import type { Client } from "../client.ts";
+import type { Client, HandlerContext } from "../client.ts";
 import { FailTask, invalidArgument, TaskWaits } from "../errors.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { WorkflowTasks } from "../namespaces/workflows.ts";
-import type { BoundTask, NoDependencies, TaskDefinition } from "../tasks/definition.ts";
+import type { TaskDefinition } from "../tasks/definition.ts";
 import { isBoundTask } from "../tasks/prepare.ts";
 import { parseOrFail } from "./definition-handler.ts";
 import type { TaskContext, TaskOf, TaskOutcome } from "./worker-task.ts";
 
 type CurrentTask = TaskOf<string, unknown>;
-
-/**
- * The second argument of a handler.
- * @typeParam Results - the results of the tasks in the definition's `after`
- */
-export interface HandlerContext<Results = NoDependencies>
-  extends TaskContext,
-    Pick<CurrentTask, "progress" | "log"> {
-  /** The task that is being processed. */
-  readonly task: CurrentTask;
-  /** The results of the tasks in the definition's `after`, parsed by their schemas. */
-  readonly results: Results;
-  /** The client of the task's cluster, for enqueueing further tasks. A sandbox has none. */
-  readonly client: Client;
-  /**
-   * Adds child tasks to this task's workflow, and returns their outcomes. If they have not
-   * finished, it throws `TaskWaits`, which the handler must not catch: the task gives up its lease
-   * and its slot, and the handler runs again from the start when they have. That attempt does not
-   * count. The task must belong to a workflow, and cannot run in a sandbox.
-   *
-   * @example
-   * const { cover } = await waitForTasks({ cover: render.with({ page: 1 }) });
-   * if (cover.state === "completed") return cover.result.url;
-   * @throws QuorumQError invalid_argument
-   */
-  waitForTasks<Tasks extends WorkflowTasks>(
-    tasks: Tasks,
-    options?: CallOptions,
-  ): Promise<ChildOutcomes<Tasks>>;
-}
-
-/** The outcomes of child tasks, by name. */
-export type ChildOutcomes<Tasks> = {
-  readonly [Name in keyof Tasks]: ChildOutcome<
-    Tasks[Name] extends BoundTask<unknown, infer Result> ? Result : unknown
-  >;
-};
-
-/** How a child task has finished. */
-export type ChildOutcome<Result = unknown> = { readonly taskId: string | undefined } & (
-  | { readonly state: "completed"; readonly result: Result; readonly error: undefined }
-  | {
-      readonly state: Exclude<TaskState, "completed">;
-      readonly result: undefined;
-      readonly error: string | undefined;
-    }
-);
 
 /** A context before its `results` are final. */
 export type OpenContext = {

@@ -109,7 +109,8 @@ async function callSchedulesAndWorkflows({ schedules, workflows }: Client): Prom
 async function callCoordination({ elections, groups }: Client, seen: string[]): Promise<void> {
   const elector = elections.createLeaderElector({ lock: "e", ttlSeconds: "1m" });
   await elector.start();
-  const token = (await firstOf(elections.watch("e")))?.token ?? 0;
+  let token = 0;
+  for await ({ token } of elections.watch("e")) if (token > 0) break;
   for (const n of [1, 2, 3]) await elections.notify("e", "c", n);
   const numbers: number[] = [];
   for await (const { number } of elections.listNotifications("e", { limit: 2 }))
