@@ -25,7 +25,7 @@ const layers = {
   router: {
     src: [
       "shard/(queries/|shard-port|grants|proposer)",
-      "queue/(command|command-codec|registry|commands/settle-groups|state/task-record)\\.ts",
+      "queue/(command|command-codec|registry|commands/settle-groups|state/task-(record|exceptions))\\.ts",
       "transport/transport\\.ts",
       // The admission step reads what commands declare, and what the state is charged.
       "queue/(module|footprint|pools|commands/create|state/queue|state/state)\\.ts",

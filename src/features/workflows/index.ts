@@ -1,9 +1,8 @@
 import type { Feature } from "../feature.ts";
 import { workflowModule } from "./commands.ts";
 import { registerWorkflowMetrics } from "./metrics.ts";
-import { withResults, workflowsQuery } from "./queries.ts";
+import { findWorkflowsQuery, withResults, workflowsQuery } from "./queries.ts";
 import { workflowRoutes } from "./routes.ts";
-import { findWorkflowsQuery } from "./search.ts";
 import { WorkflowService } from "./service.ts";
 
 export const workflowsFeature: Feature<WorkflowService> = {

@@ -3,7 +3,7 @@
  * property names are wire names.
  */
 
-import { ByteReader } from "../../base/bytes.ts";
+import { asBuffer, ByteReader } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { mapInSteps, oneStep, type Steps } from "../../base/fair-scheduler.ts";
 import {
@@ -24,14 +24,21 @@ import {
   type TaskBlock,
   taskState,
 } from "../../queue/state/block.ts";
-import { keyBytes } from "../../queue/state/keys.ts";
+import { keyBytes, u48String } from "../../queue/state/keys.ts";
 import { FailureReader, type TaskFailure } from "../../shard/queries/failures.ts";
 import { FirstKeys, readRange } from "../../shard/queries/listing.ts";
-import { pagePart, type Query, type ShardData } from "../../shard/queries/query.ts";
+import {
+  type PageArgs,
+  pagePart,
+  type Query,
+  type ShardData,
+  subtypedQueryNumber,
+} from "../../shard/queries/query.ts";
 import { taskIdOf } from "../../shard/queries/retained.ts";
 import { findBlock, readOutcome } from "../../shard/queries/task-reads.ts";
 import type { NewEdge } from "./new-tasks.ts";
 import {
+  decodeProgress,
   decodeWorkflow,
   definitionPrefix,
   progressPrefix,
@@ -104,7 +111,7 @@ async function readWorkflows(
 }
 
 /** Reads workflows without their tasks, until they fill a page. */
-export async function readSummaries(
+async function readSummaries(
   shard: ShardData,
   tenant: string,
   ids: readonly string[],
@@ -177,7 +184,7 @@ export function workflowViewBytes({ queues }: WorkflowView): number {
 }
 
 /** Returns the progress rows of the tenant's next workflows by id, in order. */
-export function progressAfter(shard: ShardData, id: string, limit: number) {
+function progressAfter(shard: ShardData, id: string, limit: number) {
   const { overlay } = shard.state;
   const tenant = id.slice(0, id.indexOf("\0"));
   const [gte, lt] = [`${progressPrefix}${id}\0`, `${progressPrefix}${tenant}\x01`];
@@ -197,6 +204,72 @@ export function progressAfter(shard: ShardData, id: string, limit: number) {
     const rows = new Map(first.sorted().map((key) => [key.slice(1), all.get(key) as Uint8Array]));
     return { rows, isAll: end === lt && rows.size < limit };
   });
+}
+
+export const workflowOrders = ["id", "oldest", "newest"] as const;
+
+export interface WorkflowFilter {
+  readonly state: WorkflowState | null;
+  /** A part of the id. */
+  readonly text: string | null;
+  readonly order: (typeof workflowOrders)[number];
+}
+
+export interface FoundWorkflows {
+  /** In order. A list continues after a position. */
+  readonly found: readonly { readonly position: string; readonly view: WorkflowView }[];
+  /** False if the scan has reached its bound. */
+  readonly isExact: boolean;
+}
+
+const windowRows = 512;
+/** The workflows per shard that one page examines, in about half a second. */
+const rowsMax = 100_000;
+const lastMs = 2 ** 48 - 1;
+
+/** Workflows are stored by id, so a filter or an order by time scans them, up to a bound. */
+export const findWorkflowsQuery: Query<PageArgs & WorkflowFilter, FoundWorkflows> = {
+  number: subtypedQueryNumber,
+  subtype: "findWorkflows",
+  run: findWorkflows,
+};
+
+async function findWorkflows(
+  shard: ShardData,
+  args: PageArgs & WorkflowFilter,
+): Promise<FoundWorkflows> {
+  const { tenant, after, limit, state, text, order } = args;
+  const first = new FirstKeys(limit, "ascending");
+  let from = workflowId(tenant, order === "id" ? after : "");
+  let isExact = false;
+  for (let scanned = 0; scanned < rowsMax && !isExact; scanned += windowRows) {
+    const { rows, isAll } = await progressAfter(shard, from, windowRows);
+    for (const [id, row] of rows) {
+      from = id;
+      const key = id.slice(tenant.length + 1);
+      if (text !== null && !key.includes(text)) continue;
+      const progress = decodeProgress(new ByteReader(asBuffer(row)));
+      const position = timeOf(order, progress.createdMs) + key;
+      if (position > after && (state ?? progress.state) === progress.state) first.add(position);
+    }
+    isExact = isAll || (order === "id" && first.sorted().length === limit);
+  }
+  const timeChars = timeOf(order, 0).length;
+  const positions = new Map(
+    first.sorted().map((position) => [position.slice(timeChars), position]),
+  );
+  const ids = [...positions.keys()].map((key) => workflowId(tenant, key));
+  const views = await readSummaries(shard, tenant, ids);
+  return {
+    found: views.map((view) => ({ position: positions.get(view.key) as string, view })),
+    isExact,
+  };
+}
+
+/** Returns the part of a position that precedes the id. */
+function timeOf(order: WorkflowFilter["order"], createdMs: number): string {
+  if (order === "id") return "";
+  return u48String(order === "oldest" ? createdMs : lastMs - createdMs);
 }
 
 /** Returns a workflow from memory, or decodes both of its rows synchronously without caching it. */

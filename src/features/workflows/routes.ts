@@ -25,6 +25,7 @@ import { checkNamedFields } from "../../edge/http/named-fields.ts";
 import { type HttpCall, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
 import { fieldError, parseItem } from "../../edge/http/validation.ts";
 import { findDenial, type WorkflowAccess } from "./access.ts";
+import { workflowOrders } from "./queries.ts";
 import {
   createWorkflowBody,
   extendWorkflowBody,
@@ -33,7 +34,6 @@ import {
   workflowSchema,
   workflowTaskBody,
 } from "./schema.ts";
-import { workflowOrders } from "./search.ts";
 import type {
   NewEdge,
   WorkflowService,

@@ -18,8 +18,13 @@ import {
 import type { WorkflowAccess } from "./access.ts";
 import type { WorkflowResult } from "./commands.ts";
 import { encodedTaskBytes, type NewEdge, type NewWorkflowTask, tooManyEdges } from "./new-tasks.ts";
-import { type WorkflowView, workflowsQuery, workflowViewBytes } from "./queries.ts";
-import { findWorkflowsQuery, type WorkflowFilter } from "./search.ts";
+import {
+  findWorkflowsQuery,
+  type WorkflowFilter,
+  type WorkflowView,
+  workflowsQuery,
+  workflowViewBytes,
+} from "./queries.ts";
 import { type WorkflowSettings, waitsForOthers } from "./state.ts";
 
 export type { WorkflowView } from "./queries.ts";

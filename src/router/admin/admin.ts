@@ -5,7 +5,6 @@
 
 import type { Precondition } from "../../base/settings-etag.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
-import type { RecentAttempts } from "../../queue/state/activity.ts";
 import type { StoreCompaction } from "../../shard/queries/core-queries.ts";
 import type { ErrorGroups } from "../../shard/queries/error-groups.ts";
 import type { SearchFilter } from "../../shard/queries/listing.ts";
@@ -46,7 +45,7 @@ export interface ErrorGroupQuery
 }
 
 /** One queue, summed over all shards. */
-export interface QueueView extends Omit<QueueOutcomes, keyof RecentAttempts> {
+export interface QueueView extends Omit<QueueOutcomes, "failures" | "successes"> {
   readonly queue: string;
   readonly ready: number;
   readonly delayed: number;
