@@ -2,13 +2,9 @@
  * Builds dist/ from src/:
  *
  *   main.cjs, node/, cli/, chunks/   the server and CLI, with all libraries but the native ones
-<<<<<<< HEAD
  *   client/index.cjs, index.js       the SDK, with its libraries
  *   client/grpc.cjs                  grpc-js, which index.cjs loads on first use
-=======
- *   client/index.cjs, index.js       the SDK; each file is self-contained
  *   client/web.js                    the SDK for edge runtimes and browsers
->>>>>>> a0681196 (client: add the web build, and tests of the client)
  *   client/examples/                 the SDK's example programs
  *   testing/                         the test kit (test-kit.mjs)
  *   types/                           the SDK's types
