@@ -77,7 +77,7 @@ test("every node shows the address and the client of the worker that holds a tas
   );
   t.after(() => worker.stop({ graceSeconds: 0 }));
   await Promise.all([new Promise((resolve) => worker.on("started", resolve)), worker.start()]);
-  await expect(/^quorumq-sdk\/\d/u);
+  await expect(/^quorumq-js\/\d/u);
   const { stdout } = await run(["task", "get", id]);
   assert.match(stdout, /worker's address:? +127\.0\.0\.1, at node n\d/u);
   assert.match(stdout, /worker's client:? +quorumq-sdk/u);
