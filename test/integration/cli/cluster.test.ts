@@ -80,7 +80,7 @@ test("every node shows the address and the client of the worker that holds a tas
   await expect(/^quorumq-js\/\d/u);
   const { stdout } = await run(["task", "get", id]);
   assert.match(stdout, /worker's address:? +127\.0\.0\.1, at node n\d/u);
-  assert.match(stdout, /worker's client:? +quorumq-sdk/u);
+  assert.match(stdout, /worker's client:? +quorumq-js/u);
 });
 
 test("top shows every node's load", async () => {
