@@ -85,7 +85,7 @@ function bytesOf(json: string | undefined, base64: string | undefined): Buffer |
 }
 
 /** Converts the response of `GET /cluster/nodes`. */
-export function nodesOf(body: unknown): WireCluster {
+export function wireClusterOf(body: unknown): WireCluster {
   const { nodes = [] } = Object(body) as { readonly nodes?: readonly NodeJson[] };
   return {
     nodeId: "",
@@ -106,7 +106,7 @@ interface NodeJson {
 }
 
 /** @throws QuorumQError invalid_argument if the result is bytes that are not JSON */
-export function resultBody(input: ResultInput): string {
+export function resultRequestOf(input: ResultInput): string {
   const isFailed = input.status === "FAILED";
   const fields = {
     taskId: input.taskId,
@@ -119,7 +119,7 @@ export function resultBody(input: ResultInput): string {
   return withValue(fields, "result", input.result?.length ? input.result : undefined);
 }
 
-export function nackBody(claim: Claim, nack: Parameters<WorkerTransport["nack"]>[1]): object {
+export function nackRequestOf(claim: Claim, nack: Parameters<WorkerTransport["nack"]>[1]): object {
   return {
     leaseToken: String(claim.leaseToken),
     delaySeconds: nack.delaySeconds === 0 ? undefined : Math.max(nack.delaySeconds, 0),
@@ -129,7 +129,7 @@ export function nackBody(claim: Claim, nack: Parameters<WorkerTransport["nack"]>
   };
 }
 
-export function heartbeatBody(
+export function heartbeatRequestOf(
   claim: Claim,
   { extendSeconds, note = {} }: Parameters<WorkerTransport["heartbeat"]>[1],
 ): object {

@@ -18,7 +18,13 @@ import { jsonField } from "../http/decode.ts";
 import type { HttpRequester, RequestSpec } from "../http/request.ts";
 import { createClientEffects } from "../system.ts";
 import { Connector } from "./connector.ts";
-import { deliveryOf, heartbeatBody, nackBody, nodesOf, resultBody } from "./http-messages.ts";
+import {
+  deliveryOf,
+  heartbeatRequestOf,
+  nackRequestOf,
+  resultRequestOf,
+  wireClusterOf,
+} from "./http-messages.ts";
 import type {
   Claim,
   ClaimSettings,
@@ -80,7 +86,7 @@ export class HttpTransport implements WorkerTransport {
       (signal) => this.greet(signal),
       (body) => {
         this.session = { aborts: new Set(), lastRequests: new Map(), claim: null };
-        const cluster = nodesOf(body);
+        const cluster = wireClusterOf(body);
         this.logger.debug({}, "connected over HTTP");
         this.events.opened(cluster);
         this.events.cluster?.(cluster.nodes);
@@ -150,7 +156,7 @@ export class HttpTransport implements WorkerTransport {
 
   results(results: readonly ResultInput[]): void {
     this.send(results.map(claimOf), async (signal) => {
-      const bodies = results.map((result) => tryEncode(() => resultBody(result)));
+      const bodies = results.map((result) => tryEncode(() => resultRequestOf(result)));
       const valid = bodies.filter((body) => typeof body === "string");
       const batch = { path: "/v1/tasks/batch/results", name: "results", bodies: valid };
       const request = { ...batch, read: () => undefined, isRepeatable: () => true };
@@ -169,11 +175,11 @@ export class HttpTransport implements WorkerTransport {
   }
 
   nack(claim: Claim, options: Parameters<WorkerTransport["nack"]>[1]): void {
-    this.post(claim, "nack", nackBody(claim, options));
+    this.post(claim, "nack", nackRequestOf(claim, options));
   }
 
   heartbeat(claim: Claim, options: Parameters<WorkerTransport["heartbeat"]>[1]): void {
-    this.post(claim, "heartbeat", heartbeatBody(claim, options));
+    this.post(claim, "heartbeat", heartbeatRequestOf(claim, options));
   }
 
   abandon(claim: Claim): void {

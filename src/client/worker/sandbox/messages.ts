@@ -29,7 +29,7 @@ export type ToSandbox = { readonly run: number } & (
   | { readonly kind: "renewed"; readonly call: number; readonly error: ErrorCopy | null }
 );
 
-export type LogLevel = "debug" | "info" | "warn" | "error";
+export type LoggerMethod = "debug" | "info" | "warn" | "error";
 
 /** What a running handler reports. */
 export type HandlerReport =
@@ -37,7 +37,7 @@ export type HandlerReport =
   | { readonly kind: "log"; readonly lines: readonly string[] }
   | {
       readonly kind: "logger";
-      readonly level: LogLevel;
+      readonly level: LoggerMethod;
       readonly fields: object;
       readonly text: string;
     }

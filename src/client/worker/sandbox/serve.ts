@@ -19,7 +19,7 @@ import {
   copyValue,
   type FromSandbox,
   type HandlerReport,
-  type LogLevel,
+  type LoggerMethod,
   type ToSandbox,
 } from "./messages.ts";
 
@@ -127,7 +127,7 @@ class SandboxedRun {
   }
 
   private loggerWith(bound: object): ClientLogger {
-    const at = (level: LogLevel) => (given: object | string, text?: string) => {
+    const at = (level: LoggerMethod) => (given: object | string, text?: string) => {
       if (!this.mayReport()) return;
       // Like pino, this also accepts a message without fields.
       const isText = typeof given === "string";
