@@ -109,7 +109,9 @@ describe("code", () => {
   test("every exported name is declared once in src", () => {
     const declaration =
       /^export (?:declare |async |abstract )*(?:const|let|function\*?|class|interface|type) (\w+)/gm;
-    const declared = inSrc.flatMap(({ path, code }) =>
+    // The files of the SDK's web build replace others, and so have the same exports.
+    const originals = inSrc.filter(({ path }) => !path.startsWith("src/client/web/"));
+    const declared = originals.flatMap(({ path, code }) =>
       // Overloads, or a value and its type, share a name within one file.
       [...new Set(captures(code, declaration))].map((name) => [name, path] as const),
     );

@@ -51,7 +51,7 @@ export interface ClientOptions {
 }
 
 /** One of several independent clusters. Omitted options default to the client's. */
-export interface ClusterOptions extends Pick<ClientOptions, "token" | "tls" | "grpc"> {
+export interface NamedClusterOptions extends Pick<ClientOptions, "token" | "tls" | "grpc"> {
   /**
    * A name of your choice. Use the same name in all programs, because it determines which cluster
    * receives a task with an idempotency key or a unique key.
@@ -65,7 +65,7 @@ export interface MultiClusterOptions extends Omit<ClientOptions, "grpc"> {
    * The clusters to use. New tasks are spread across them, and workers claim from all of them. A
    * task stays in the cluster that created it, and is unavailable while that cluster is down.
    */
-  readonly clusters: readonly ClusterOptions[];
+  readonly clusters: readonly NamedClusterOptions[];
 }
 
 /** The validated options for one cluster. */
@@ -75,7 +75,7 @@ export interface ClusterSettings extends ClientOptions {
   readonly urls: readonly string[];
 }
 
-type AllOptions = ClientOptions & Partial<MultiClusterOptions & Pick<ClusterOptions, "url">>;
+type AllOptions = ClientOptions & Partial<MultiClusterOptions & Pick<NamedClusterOptions, "url">>;
 
 const names = [
   "token",
@@ -90,7 +90,7 @@ const names = [
 ] as const;
 const optionNames = namesOf<ClientOptions>()(names);
 const allNames = namesOf<AllOptions>()([...names, "url", "clusters"]);
-const clusterNames = namesOf<ClusterOptions>()(["name", "url", "token", "tls", "grpc"]);
+const clusterNames = namesOf<NamedClusterOptions>()(["name", "url", "token", "tls", "grpc"]);
 
 /** Reads the arguments of `createClient`. @throws QuorumQError invalid_argument */
 export function readClientArguments(first: unknown, second: unknown): readonly ClusterSettings[] {

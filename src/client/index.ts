@@ -24,8 +24,8 @@ export type { UniqueFields, UniqueOutcome } from "../base/task/unique.ts";
 export * from "./client.ts";
 export type {
   ClientOptions,
-  ClusterOptions,
   MultiClusterOptions,
+  NamedClusterOptions,
   ServerUrl,
 } from "./client-options.ts";
 export * from "./coordination/fence.ts";
@@ -51,7 +51,7 @@ export type { ConnectOptions } from "./grpc/connect.ts";
 export type { Listing, Page } from "./http/listing.ts";
 export * from "./http/types/client.ts";
 export * from "./http/types/cluster.ts";
-export type { CallOptions, PageOptions, TimeInput, TimeRange } from "./http/types/common.ts";
+export type { CallOptions, PageOptions, TimeInput, TimeRangeInput } from "./http/types/common.ts";
 export * from "./http/types/elections.ts";
 export * from "./http/types/limits.ts";
 export * from "./http/types/monitoring.ts";
@@ -66,7 +66,7 @@ export * from "./http/types/workflows.ts";
 export type { ClientLogger, LogLine } from "./logger.ts";
 export type { ClusterCalls } from "./namespaces/cluster.ts";
 export type { ElectionAdmin } from "./namespaces/elections.ts";
-export type { GroupAdmin, ResourceEdit } from "./namespaces/groups.ts";
+export type { GroupAdmin, ResourceEditCall } from "./namespaces/groups.ts";
 export type { LimitCalls, LimitKeyOptions, LimitOptions } from "./namespaces/limits.ts";
 export type { QueueCalls, QueueOptions, QueueScope } from "./namespaces/queues.ts";
 export type { ScheduleCalls } from "./namespaces/schedules.ts";

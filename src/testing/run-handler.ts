@@ -7,9 +7,9 @@ import { jsonOfValue } from "../client/http/encode.ts";
 import { type ClientLogger, silentLogger } from "../client/logger.ts";
 import {
   isTaskDefinition,
-  type PayloadOf,
-  type ResultOf,
   type TaskDefinition,
+  type TaskPayloadOf,
+  type TaskResultOf,
 } from "../client/tasks/definition.ts";
 import { parseWith } from "../client/tasks/validate.ts";
 import { runDefinition } from "../client/worker/definition-handler.ts";
@@ -65,16 +65,16 @@ const optionNames = namesOf<RunHandlerOptions>()([
  */
 export function runHandler<Definition extends TaskDefinition>(
   definition: Definition,
-  payload: PayloadOf<Definition>,
+  payload: TaskPayloadOf<Definition>,
   options?: RunHandlerOptions,
-): HandlerRun<ResultOf<Definition>> {
+): HandlerRun<TaskResultOf<Definition>> {
   const progress: HandlerRun<unknown>["progress"][number][] = [];
   const log: string[] = [];
   const reporter: Reporter = {
     progress: (share, text = "") => void progress.push({ share, text }),
     log: (line) => void log.push(line),
   };
-  const result = run(definition, payload, options, reporter) as Promise<ResultOf<Definition>>;
+  const result = run(definition, payload, options, reporter) as Promise<TaskResultOf<Definition>>;
   return Object.assign(result, { progress, log });
 }
 

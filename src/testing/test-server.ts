@@ -7,9 +7,9 @@ import { checkOptions } from "../client/check-options.ts";
 import {
   type Client,
   createClient,
-  type PayloadOf,
   QuorumQError,
   type TaskDefinition,
+  type TaskPayloadOf,
   type TaskRecord,
   type TaskRecordOf,
   type TaskState,
@@ -58,7 +58,7 @@ export interface TestServer extends AsyncDisposable {
   enqueued<Definition extends TaskDefinition>(
     task: Definition,
     filter?: EnqueuedFilter,
-  ): Promise<TaskRecordOf<PayloadOf<Definition>>[]>;
+  ): Promise<TaskRecordOf<TaskPayloadOf<Definition>>[]>;
   /** Returns the retained tasks of a queue, or of all queues, oldest first. */
   enqueued(queue?: string, filter?: EnqueuedFilter): Promise<TaskRecord[]>;
   /** Stops the server, its client and their workers, and discards all data. */

@@ -124,6 +124,14 @@ console.log(same, createRequire(import.meta.url)("quorumq/package.json").name);`
     write(
       "types.ts",
       `import { createHttpClient, createProducer, createWorker, FailTask, type TaskOf } from "quorumq";
+import { createClient, defineTask } from "quorumq";
+const cut = defineTask({ name: "cut", handler: (video: { id: number }) => ({ url: \`/\${video.id}\` }) });
+const show = defineTask({ name: "show", after: { cut }, handler: (_, { results }) => results.cut.url });
+const client = createClient();
+export const url: Promise<{ url: string }> = client.tasks.enqueue(cut, { id: 1 }).then((handle) => handle.result());
+export const workflow = client.workflows.create({ tasks: { cut: cut.with({ id: 1 }), show: show.with({}) } });
+// @ts-expect-error a missing dependency
+client.workflows.create({ tasks: { show: show.with({}) } });
 import { createProducer as same } from "quorumq/client";
 interface Tasks { mail: { readonly to: string } }
 const grpc = { endpoints: "127.0.0.1:9092" };

@@ -7,7 +7,7 @@ import { invalidArgument, TaskWaits } from "../errors.ts";
 import type { Api } from "../http/api.ts";
 import type { Listing } from "../http/listing.ts";
 import type { NodeOptions } from "../http/types/cluster.ts";
-import type { CallOptions, TimeRange } from "../http/types/common.ts";
+import type { CallOptions, TimeRangeInput } from "../http/types/common.ts";
 import type { ResourceAction } from "../http/types/ownership.ts";
 import type { ActionOptions } from "../http/types/queues.ts";
 import type * as Schedules from "../http/types/schedules.ts";
@@ -99,7 +99,7 @@ export function oldQueueCalls(api: Api) {
     queue: returningOld(queues.get),
     skipBlockingTask: queues.skip,
     redrive: returningOld(queues.redrive),
-    replay: async (queue: string, range: TimeRange, options?: Omit<ActionOptions, "ids">) =>
+    replay: async (queue: string, range: TimeRangeInput, options?: Omit<ActionOptions, "ids">) =>
       toOld(await queues.replay(queue, { ...options, ...range })),
     purge: queues.purge,
     queueSettings: renaming(queues.getSettings, settingNames),
@@ -158,7 +158,7 @@ export function oldScheduleCalls(api: Api) {
     deleteSchedule: schedules.delete,
     backfillSchedule: async (
       name: string,
-      range: TimeRange,
+      range: TimeRangeInput,
       options?: Schedules.RequestRunOptions,
     ) => toOld(await schedules.backfill(name, { ...options, ...range })),
   };

@@ -56,7 +56,7 @@ export interface ResultBatchItem extends Omit<SettleItem, "state"> {
   readonly status: "COMPLETED" | "FAILED";
 }
 
-/** @deprecated Use `SettleResult`. */
+/** @deprecated Use `SettleItemResult`. */
 export type SettleOutcome =
   | { readonly kind: "settled"; readonly taskId: string; readonly result: OldResultRecord }
   | { readonly kind: "refused"; readonly taskId: string; readonly error: QuorumQError };

@@ -11,7 +11,7 @@ import type { Clock } from "../../base/effects.ts";
 import { jsonField, optionalString } from "./decode.ts";
 
 /** The cluster as one node reports it. */
-export interface ClusterView {
+export interface AdvertisedCluster {
   readonly clusterId: string;
   /** The addresses that the nodes advertise; "" if unknown. */
   readonly nodes: readonly { readonly http: string; readonly grpc: string }[];
@@ -25,7 +25,7 @@ type NodeReader = (
 
 export class NodeDirectory {
   /** Null until a node has reported a cluster id. */
-  view: ClusterView | null = null;
+  view: AdvertisedCluster | null = null;
   private readonly clock: Pick<Clock, "monotonicMs">;
   private readonly configured: readonly string[];
   private readonly readNodes: NodeReader;

@@ -7,7 +7,7 @@ import type { HttpRequester } from "../http/request.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { TaskRecord } from "../http/types/records.ts";
 import type { ReadOptions } from "../http/types/tasks.ts";
-import type { ClaimOptions, SettleItem, SettleResult } from "../http/types/work.ts";
+import type { ClaimOptions, SettleItem, SettleItemResult } from "../http/types/work.ts";
 import { createClusterCalls } from "../namespaces/cluster.ts";
 import { createTaskAccess, type TaskAccess } from "../namespaces/task-access.ts";
 import { claimInputOf, createWorkerCalls, type LeaseCalls } from "../namespaces/workers.ts";
@@ -96,7 +96,7 @@ export class ClusterRouter {
   private async settleMany(items: readonly SettleItem[], given: CallOptions | undefined) {
     checkList("items", items);
     const options = callOf(given).call;
-    const outcomes = new Array<SettleResult>(items.length);
+    const outcomes = new Array<SettleItemResult>(items.length);
     const byCluster = new Map<HttpMember, number[]>();
     const rejectAll = (indexes: readonly number[]) => (error: unknown) => {
       if (!(error instanceof QuorumQError)) throw error;
@@ -110,7 +110,7 @@ export class ClusterRouter {
     const settle = async ({ workers }: HttpMember, indexes: readonly number[]) => {
       const some = indexes.map((index) => items[index] as SettleItem);
       const results = await workers.settleMany(some, options);
-      for (const [i, index] of indexes.entries()) outcomes[index] = results[i] as SettleResult;
+      for (const [i, index] of indexes.entries()) outcomes[index] = results[i] as SettleItemResult;
     };
     await Promise.all(items.map(({ taskId }, i) => assign(taskId, i).catch(rejectAll([i]))));
     await Promise.all([...byCluster].map(([one, all]) => settle(one, all).catch(rejectAll(all))));

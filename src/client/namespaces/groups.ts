@@ -12,7 +12,7 @@ import type { GroupRecord, GroupSummary, ResourceAction } from "../http/types/ow
  * `admin`.
  * @returns the number of resources that changed
  */
-export type ResourceEdit = (
+export type ResourceEditCall = (
   group: string,
   resources: readonly string[],
   options?: CallOptions,
@@ -24,10 +24,10 @@ export interface GroupAdmin {
   get(group: string, options?: CallOptions): Promise<GroupRecord>;
   /** Lists the tenant's groups by name, 1000 per page by default. */
   list(options?: PageOptions): Listing<GroupSummary>;
-  readonly addResources: ResourceEdit;
-  readonly removeResources: ResourceEdit;
-  readonly pauseResources: ResourceEdit;
-  readonly resumeResources: ResourceEdit;
+  readonly addResources: ResourceEditCall;
+  readonly removeResources: ResourceEditCall;
+  readonly pauseResources: ResourceEditCall;
+  readonly resumeResources: ResourceEditCall;
   /**
    * Reports that work on these resources has stopped. For members that do not use `createOwner`.
    */
@@ -43,7 +43,7 @@ const releasedNames = new Set(["resource", "token"]);
 
 export function createGroupAdmin(api: Api): GroupAdmin {
   const edit =
-    (action: ResourceAction): ResourceEdit =>
+    (action: ResourceAction): ResourceEditCall =>
     async (group, resources, options) => {
       const path = encodePath`/v1/groups/${group}/${action}`;
       const request = { body: { resources } };

@@ -9,7 +9,7 @@ import { decodeResponse } from "../http/decode.ts";
 import { encodePath } from "../http/encode.ts";
 import { followEvents } from "../http/event-stream.ts";
 import type { Listing } from "../http/listing.ts";
-import type { CallOptions, PageOptions, TimeRange } from "../http/types/common.ts";
+import type { CallOptions, PageOptions, TimeRangeInput } from "../http/types/common.ts";
 import type { HistoryRecord } from "../http/types/monitoring.ts";
 import type * as Queues from "../http/types/queues.ts";
 import type { ReadOptions } from "../http/types/tasks.ts";
@@ -98,7 +98,7 @@ export interface QueueCalls {
    */
   replay(
     queue: string,
-    options: TimeRange & Omit<Queues.ActionOptions, "ids">,
+    options: TimeRangeInput & Omit<Queues.ActionOptions, "ids">,
   ): Promise<Queues.RerunResult>;
   /** Deletes tasks and their records. Either `states` or `ids` is required. */
   purge(queue: string, options: Queues.ActionOptions): Promise<Queues.ActionResult>;

@@ -4,7 +4,7 @@ import { checkList } from "../check-options.ts";
 import { type Api, callOf, inputOf } from "../http/api.ts";
 import { encodePath, formatTimeInput, withValue } from "../http/encode.ts";
 import type { Listing } from "../http/listing.ts";
-import type { CallOptions, PageOptions, TimeInput, TimeRange } from "../http/types/common.ts";
+import type { CallOptions, PageOptions, TimeInput, TimeRangeInput } from "../http/types/common.ts";
 import type * as Schedules from "../http/types/schedules.ts";
 import { memberOptionNames } from "../producer/create-input.ts";
 import type { BoundTask, Independent, UntypedTask } from "../tasks/definition.ts";
@@ -50,7 +50,7 @@ export interface ScheduleCalls {
    */
   backfill(
     name: string,
-    options: TimeRange & Schedules.RequestRunOptions,
+    options: TimeRangeInput & Schedules.RequestRunOptions,
   ): Promise<readonly Schedules.RequestedRunRecord[]>;
   /**
    * Returns the next run times of a rule in RFC 3339 format, without saving anything.

@@ -73,7 +73,7 @@ export interface LeaseCalls {
   settleMany(
     items: readonly Work.SettleItem[],
     options?: CallOptions,
-  ): Promise<readonly Work.SettleResult[]>;
+  ): Promise<readonly Work.SettleItemResult[]>;
 }
 
 /** `client.workers` */

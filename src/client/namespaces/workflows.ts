@@ -9,7 +9,7 @@ import type { Listing } from "../http/listing.ts";
 import type { CallOptions, PageOptions } from "../http/types/common.ts";
 import type { TaskBefore, WorkflowRecord, WorkflowSummary } from "../http/types/workflows.ts";
 import { memberOptionNames } from "../producer/create-input.ts";
-import type { BoundTask, ResultOf, UntypedTask } from "../tasks/definition.ts";
+import type { BoundTask, TaskResultOf, UntypedTask } from "../tasks/definition.ts";
 import type { HandleOf } from "../tasks/enqueue.ts";
 import { ClientTaskHandle, type HandleOwner } from "../tasks/handle.ts";
 import { isBoundTask, prepareMember } from "../tasks/prepare.ts";
@@ -27,7 +27,7 @@ export type RequiredTasks<Tasks> = {
   [Name in keyof Tasks]: (
     needed: Tasks[Name] extends BoundTask<unknown, unknown, infer After, infer Names>
       ? {
-          readonly [Key in keyof After]: BoundTask<unknown, ResultOf<After[Key]>>;
+          readonly [Key in keyof After]: BoundTask<unknown, TaskResultOf<After[Key]>>;
         } & (string extends Names ? unknown : Readonly<Record<Names, unknown>>)
       : unknown,
   ) => void;

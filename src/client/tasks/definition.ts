@@ -97,18 +97,18 @@ export type Independent<After> = keyof After extends never
   : { readonly "a task with `after` must be part of a workflow": never };
 
 /** The payload that producers pass to a definition. */
-export type PayloadOf<Definition extends TaskDefinition> = NonNullable<
+export type TaskPayloadOf<Definition extends TaskDefinition> = NonNullable<
   Definition["~types"]
 >["input"];
 
 /** The result of a definition's tasks. */
-export type ResultOf<Definition> = Definition extends TaskDefinition
+export type TaskResultOf<Definition> = Definition extends TaskDefinition
   ? NonNullable<Definition["~types"]>["result"]
   : never;
 
 /** The results of a task's dependencies, by name. */
 export type ResultsOf<After extends Dependencies> = {
-  readonly [Name in keyof After]: ResultOf<After[Name]>;
+  readonly [Name in keyof After]: TaskResultOf<After[Name]>;
 };
 
 /** Recognizes a definition, also one from another copy of this package. */

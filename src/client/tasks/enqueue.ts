@@ -18,7 +18,7 @@ import {
   type UntypedTask,
 } from "./definition.ts";
 import { ClientTaskHandle, type HandleOwner, type TaskHandle } from "./handle.ts";
-import { checkIndependent, checkPayload, isBoundTask, prepareTask } from "./prepare.ts";
+import { checkIndependent, isBoundTask, prepareTask, requirePayload } from "./prepare.ts";
 import { isThenable } from "./validate.ts";
 
 /** The outcome for one task of `enqueueMany`. */
@@ -139,7 +139,7 @@ class Enqueuer {
       return producer.enqueueAs(
         toHandle,
         kind,
-        checkPayload(payload),
+        requirePayload(payload),
         options as EnqueueCallOptions,
       );
     }
@@ -229,7 +229,7 @@ class Enqueuer {
 function toEnqueueItem(task: AnyTask): EnqueueItem | Promise<EnqueueItem> {
   if (!isBoundTask(task)) {
     // With another name for the payload, the error about that name is the more useful one.
-    if (!("data" in task)) checkPayload(task.payload);
+    if (!("data" in task)) requirePayload(task.payload);
     return task as EnqueueItem;
   }
   const { definition } = task;

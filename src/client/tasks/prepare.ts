@@ -25,7 +25,7 @@ export function prepareTask(
 ): PreparedTask | Promise<PreparedTask> {
   const { payload: schema, options: defaults } = definition;
   // The handler of a task without a schema need not have a payload.
-  const payload = checkPayload(given === undefined && schema === undefined ? {} : given);
+  const payload = requirePayload(given === undefined && schema === undefined ? {} : given);
   const finish = (stored: unknown, parsed: unknown): PreparedTask => {
     const options = typeof defaults === "function" ? defaults(parsed as never) : defaults;
     return { payload: stored, options: overriding(options, own) };
@@ -39,7 +39,7 @@ export function prepareTask(
 }
 
 /** HTTP takes null for a missing payload, and the transports must not differ. */
-export function checkPayload(payload: unknown): unknown {
+export function requirePayload(payload: unknown): unknown {
   if (payload !== undefined && payload !== null) return payload;
   const text = "payload: must not be null or undefined; use {} for a task that needs none";
   throw new QuorumQError("invalid_argument", text, { field: "payload" });
@@ -83,7 +83,7 @@ export async function prepareMember(
 ): Promise<{ readonly fields: Record<string, unknown>; readonly payload: unknown }> {
   if (!isBoundTask(task)) {
     const { payload, ...fields } = checkOptions(task, known, path);
-    return { fields, payload: checkPayload(payload) };
+    return { fields, payload: requirePayload(payload) };
   }
   const { payload, options } = await prepareTask(task.definition, task.payload, task.options);
   const { idempotencyKey } = task.options ?? {};

@@ -173,9 +173,10 @@ test("every route has a call", async (t) => {
     await call(client, proxy.seen);
   }
   await client.close();
+  // Topics exist only for codeQ's clients.
   const routes = Object.entries(paths as Record<string, object>).flatMap(([path, methods]) =>
     Object.keys(methods)
-      .filter((method) => /^(get|put|post|delete)$/u.test(method) && !path.includes("codeq"))
+      .filter((method) => /^(get|put|post|delete)$/u.test(method) && !/codeq|topics/u.test(path))
       .map((method) => `${method.toUpperCase()} ${path}`),
   );
   const sent = proxy.seen.map((line) => line.replace(" /v1/", " /"));

@@ -27,7 +27,7 @@ export interface PageOptions extends CallOptions {
 export type TimeInput = Date | number;
 
 /** The ends of a range of time. */
-export interface TimeRange {
+export interface TimeRangeInput {
   readonly from: TimeInput;
   readonly to: TimeInput;
 }

@@ -59,6 +59,6 @@ export interface SettleItem
 }
 
 /** The outcome for one item of `settleMany`. */
-export type SettleResult =
+export type SettleItemResult =
   | { readonly kind: "settled"; readonly taskId: string; readonly result: ResultRecord }
   | { readonly kind: "rejected"; readonly taskId: string; readonly error: QuorumQError };

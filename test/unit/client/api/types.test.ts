@@ -7,8 +7,8 @@ import { z } from "zod";
 import {
   type Client,
   defineTask,
-  type PayloadOf,
-  type ResultOf,
+  type TaskPayloadOf,
+  type TaskResultOf,
 } from "../../../../src/client/index.ts";
 
 type Same<A, B> =
@@ -57,15 +57,15 @@ const publish = defineTask({
   handler: (_payload, { results }) => results.video.url,
 });
 
-same<PayloadOf<typeof withZod>, { size: string; unit?: string | undefined }>(true);
-same<ResultOf<typeof withZod>, { at: Date; kind: "a" | "b" }>(true);
-same<PayloadOf<typeof withValibot>, { size: string }>(true);
-same<ResultOf<typeof withValibot>, number>(true);
-same<PayloadOf<typeof withArkType>, { size: string }>(true);
-same<PayloadOf<typeof inferred>, { readonly n: number }>(true);
-same<ResultOf<typeof inferred>, { twice: number }>(true);
-same<ResultOf<typeof publish>, string>(true);
-same<ResultOf<typeof bare>, unknown>(true);
+same<TaskPayloadOf<typeof withZod>, { size: string; unit?: string | undefined }>(true);
+same<TaskResultOf<typeof withZod>, { at: Date; kind: "a" | "b" }>(true);
+same<TaskPayloadOf<typeof withValibot>, { size: string }>(true);
+same<TaskResultOf<typeof withValibot>, number>(true);
+same<TaskPayloadOf<typeof withArkType>, { size: string }>(true);
+same<TaskPayloadOf<typeof inferred>, { readonly n: number }>(true);
+same<TaskResultOf<typeof inferred>, { twice: number }>(true);
+same<TaskResultOf<typeof publish>, string>(true);
+same<TaskResultOf<typeof bare>, unknown>(true);
 
 function definitions() {
   const result = z.object({ url: z.string() });
