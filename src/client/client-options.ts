@@ -5,7 +5,7 @@ import { checkList, checkOptions, namesOf } from "./check-options.ts";
 import { invalidArgument } from "./errors.ts";
 import { environmentValue } from "./host.ts";
 import { parseUrls } from "./http/send.ts";
-import type { ClientLogger } from "./logger.ts";
+import { type ApplicationLogger, type ClientLogger, logLevels, withChild } from "./logger.ts";
 import { type ClientEffects, testServerEffects } from "./system.ts";
 import type { TlsSource } from "./tls.ts";
 import type { TokenSource } from "./token.ts";
@@ -40,7 +40,7 @@ export interface ClientOptions {
   /** Whether HTTP calls fail over to the other nodes that the cluster lists. Defaults to true. */
   readonly discover?: boolean | undefined;
   /** Receives log lines about connections and failed tasks. Defaults to no logging. */
-  readonly logger?: ClientLogger | undefined;
+  readonly logger?: ApplicationLogger | undefined;
   /**
    * Creates OpenTelemetry spans for enqueued and processed tasks, and links them across the queue.
    * @example import * as api from "@opentelemetry/api"; createClient(url, { tracing: { api } });
@@ -73,6 +73,7 @@ export interface ClusterSettings extends ClientOptions {
   /** Undefined unless the client uses several clusters. */
   readonly name: string | undefined;
   readonly urls: readonly string[];
+  readonly logger?: ClientLogger | undefined;
 }
 
 type AllOptions = ClientOptions & Partial<MultiClusterOptions & Pick<NamedClusterOptions, "url">>;
@@ -145,17 +146,16 @@ function settingsOf(name: string | undefined, url: ServerUrl, options: ClientOpt
   if (!(typeof timeoutMs === "number" && timeoutMs >= 0)) {
     throw invalidArgument("timeoutMs: must be a number, 0 or more");
   }
-  if (logger !== undefined && typeof logger.child !== "function") {
-    throw invalidArgument("logger: must have the methods debug, info, warn, error and child");
+  if (logger !== undefined && logLevels.some((level) => typeof logger[level] !== "function")) {
+    throw invalidArgument("logger: must have the methods debug, info, warn and error");
   }
   const given = typeof url === "object" && "href" in url ? url.href : url;
   const urls = parseUrls(given as string, "url");
   const effects = options.effects ?? testServerEffects().get(urls[0] ?? "");
-  if (effects?.testServer === undefined) return { ...options, name, urls };
+  const settings = { ...options, name, urls, logger: logger && withChild(logger) };
+  if (effects?.testServer === undefined) return settings;
   return {
-    ...options,
-    name,
-    urls,
+    ...settings,
     effects,
     transport: "http",
     grpc: undefined,

@@ -63,7 +63,7 @@ export * from "./http/types/tasks.ts";
 export * from "./http/types/webhooks.ts";
 export * from "./http/types/work.ts";
 export * from "./http/types/workflows.ts";
-export type { ClientLogger, LogLine } from "./logger.ts";
+export type { ApplicationLogger, ClientLogger, LogLine } from "./logger.ts";
 export type { ClusterCalls } from "./namespaces/cluster.ts";
 export type { ElectionAdmin } from "./namespaces/elections.ts";
 export type { GroupAdmin, ResourceEditCall } from "./namespaces/groups.ts";

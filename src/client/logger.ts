@@ -15,6 +15,35 @@ export interface ClientLogger {
   child(fields: object): ClientLogger;
 }
 
+/** A logger as an application passes it, such as a pino logger or `console`. */
+export interface ApplicationLogger extends Omit<ClientLogger, "child"> {
+  child?(fields: object): ApplicationLogger;
+}
+
+/**
+ * Returns a logger that has `child`.
+ * @param bound - fields to add to every line
+ */
+export function withChild(logger: ApplicationLogger, bound: object = {}): ClientLogger {
+  if (typeof logger.child === "function") return logger as ClientLogger;
+  const level =
+    (name: (typeof logLevels)[number]): LogLine =>
+    (fields, text) =>
+      // As with pino, JavaScript code may pass only a message.
+      typeof fields === "string"
+        ? logger[name](bound, fields)
+        : logger[name]({ ...bound, ...fields }, text);
+  return {
+    debug: level("debug"),
+    info: level("info"),
+    warn: level("warn"),
+    error: level("error"),
+    child: (fields) => withChild(logger, { ...bound, ...fields }),
+  };
+}
+
+export const logLevels = ["debug", "info", "warn", "error"] as const;
+
 const discard: LogLine = () => undefined;
 
 /** The default logger, which discards everything. */

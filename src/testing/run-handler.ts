@@ -4,7 +4,7 @@ import { checkOptions, namesOf } from "../client/check-options.ts";
 import type { Client } from "../client/client.ts";
 import { invalidArgument } from "../client/errors.ts";
 import { jsonOfValue } from "../client/http/encode.ts";
-import { type ClientLogger, silentLogger } from "../client/logger.ts";
+import { type ApplicationLogger, silentLogger, withChild } from "../client/logger.ts";
 import {
   isTaskDefinition,
   type TaskDefinition,
@@ -30,7 +30,7 @@ export interface RunHandlerOptions {
   /** The handler's `client`, such as that of a test server. Without it, any use is an error. */
   readonly client?: Client | undefined;
   /** The handler's `logger`. By default, nothing is printed. */
-  readonly logger?: ClientLogger | undefined;
+  readonly logger?: ApplicationLogger | undefined;
 }
 
 /** The promise of a handler's result, with what the handler has reported so far. */
@@ -112,7 +112,7 @@ async function run(
   };
   const base: TaskContext = {
     signal: options.signal ?? new AbortController().signal,
-    logger: options.logger ?? silentLogger,
+    logger: withChild(options.logger ?? silentLogger),
     heartbeat: async () => undefined,
     setCost: () => undefined,
     trace: {},
