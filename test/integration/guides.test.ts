@@ -64,7 +64,7 @@ async function stop(name: string): Promise<void> {
 /** Runs lines of the guide in a shell. */
 async function run(script: string, at: string): Promise<string> {
   const text = script.replaceAll(/^quorumq/gmu, `"${process.execPath}" "${entry}"`);
-  const env = { PATH: process.env["PATH"] ?? "", QUORUMQ_HTTP: urlOf(at) };
+  const env = { PATH: process.env["PATH"] ?? "", QUORUMQ_URL: urlOf(at) };
   return (await promisify(execFile)("bash", ["-euc", text], { env })).stdout;
 }
 

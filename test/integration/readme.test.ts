@@ -44,8 +44,7 @@ describe("README.md", () => {
   test("the commands print the output shown below them", async () => {
     const env = {
       ...process.env,
-      QUORUMQ_HTTP: server.url,
-      QUORUMQ_GRPC: `127.0.0.1:${server.ports.grpc}`,
+      QUORUMQ_URL: server.url,
     };
     // The id in the document stands for the id that the first command prints.
     const [shownId = "", ...others] = new Set(
@@ -70,25 +69,20 @@ describe("README.md", () => {
   });
 
   test("a schedule, a queue's settings and an election", async () => {
-    const env = { ...process.env, QUORUMQ_HTTP: server.url };
+    const env = { ...process.env, QUORUMQ_URL: server.url };
     const script = blocks.take("sh", "quorumq elect");
     const { stdout } = await run("bash", ["-euc", script], { cwd: root, env });
-    assert.match(stdout, /Europe\/Berlin/);
+    assert.match(stdout, /T0[456]:00:00/);
     assert.match(stdout, /^maxAttempts: 5\nstartWithinSeconds: 3600\n/m);
     assert.match(stdout, /^this copy leads, with token \d+$/m);
   });
 
-  test("producer and worker in JavaScript", async () => {
-    const script = blocks
-      .take("js", "createWorker")
-      .replaceAll("127.0.0.1:9092", `127.0.0.1:${server.ports.grpc}`);
+  test("the first example retries a typed task, and prints its result", async () => {
+    const script = blocks.take("ts", "defineTask").replace("http://localhost:8080", server.url);
+    // It needs no type annotations, so it is also valid JavaScript.
     const args = ["--input-type=module", "--eval", script];
-    const { stdout } = await run(process.execPath, args, { cwd: root, timeout: 20_000 });
-    const id = /created (\S+)/.exec(stdout)?.[1];
-    assert.ok(id, stdout);
-    const response = await fetch(`${server.url}/v1/tasks/${id}/result?waitSeconds=5`);
-    const { task } = (await response.json()) as { task: { priority: number } };
-    assert.equal(task.priority, 5);
+    const { stdout } = await run(process.execPath, args, { cwd: root, timeout: 60_000 });
+    assert.equal(stdout, "sent in attempt 2\n");
   });
 
   test("the curl example takes a task from creation to its result", async () => {
@@ -100,6 +94,16 @@ describe("README.md", () => {
     assert.deepEqual(more, []);
     assert.match(created ?? "", /"state":"ready"/);
     assert.match(settled ?? "", /"state":"completed","result":\{"sent": true\}/);
+  });
+
+  test("the examples leave no problem, unfinished task or schedule", async () => {
+    const read = async (path: string) =>
+      (await (await fetch(`${server.url}/v1${path}`)).json()) as Record<string, unknown>;
+    const { problems, ready, delayed, leased, failed, dead } = await read("/admin/overview");
+    assert.deepEqual([ready, delayed, leased, failed, dead], [0, 0, 0, 0, 0]);
+    // Problems of the machine, such as a slow disk, are not the examples' doing.
+    assert.doesNotMatch(JSON.stringify(problems), /queue/);
+    assert.deepEqual((await read("/schedules"))["schedules"], []);
   });
 
   test("the package is packed under the name that users install", async () => {

@@ -15,16 +15,20 @@ import { makeDirectory, runQuorumq, startServer } from "./process.ts";
 
 const run = promisify(execFile);
 const root = fileURLToPath(new URL("../..", import.meta.url));
-/**
- * Pages whose examples are run by operations.test.ts, telemetry.test.ts, identity-providers.test.ts,
- * python/python.test.ts, worker/sandbox.test.ts, testing/runners.test.ts and long/containers.test.ts.
- */
-const testedElsewhere =
-  /\/internals\/|\/(python|workers)\.md$|\/reference\/testing\.md$|\/operations\/(running|backup|upgrading|tracing|identity-providers)\.md$/;
-const pages = markdownFiles(root, "src/docs")
-  // See client/docs.test.ts.
-  .filter((page) => !/\/(sdk|multi-cluster)\.md$/.test(page))
-  .filter((page) => !testedElsewhere.test(page));
+/** Pages whose examples are run by other tests, by the file that runs them. */
+const testedElsewhere = Object.values({
+  "developer-guide.test.ts": /\/guide\//,
+  "client/docs.test.ts": /\/(sdk|multi-cluster)\.md$/,
+  "python/python.test.ts": /\/python\.md$/,
+  "worker/sandbox.test.ts": /\/workers\.md$/,
+  "testing/runners.test.ts": /\/reference\/testing\.md$/,
+  "operations.test.ts and long/containers.test.ts": /\/(running|backup|upgrading)\.md$/,
+  "telemetry.test.ts": /\/tracing\.md$/,
+  "identity-providers.test.ts": /\/identity-providers\.md$/,
+});
+const pages = markdownFiles(root, "src/docs").filter(
+  (page) => !page.includes("/internals/") && !testedElsewhere.some((pattern) => pattern.test(page)),
+);
 const blocks = new DocumentBlocks(...pages);
 
 describe("the examples in src/docs", () => {
