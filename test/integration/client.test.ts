@@ -260,7 +260,7 @@ test("the producer creates unique tasks with every outcome, and shares their key
     ],
   );
   const held = await http.create("unique", 7, options);
-  assert.deepEqual([held.outcome, held.duplicate, held.payload], ["kept", true, 6]);
+  assert.deepEqual([held.outcome, held.duplicate, held.payload], ["first", true, 6]);
 });
 
 test("concurrent createUnique calls get the same tasks and errors as single ones", async () => {

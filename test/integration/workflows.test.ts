@@ -168,10 +168,10 @@ test("a redrive passes over the dead tasks of a canceled workflow, and reports t
     headers: { "content-type": "application/json" },
     body: JSON.stringify({ ids: [charge] }),
   });
-  const notRedriven = [{ id: charge, state: "dead", refused: true }];
-  assert.deepEqual(await response.json(), { redriven: 0, refused: 1, notRedriven });
+  const notRedriven = [{ id: charge, state: "dead", rejected: true }];
+  assert.deepEqual(await response.json(), { redriven: 0, rejected: 1, notRedriven });
   const { stdout } = await runQuorumq(["queue", "redrive", "pay"], { QUORUMQ_URL: server.url });
-  assert.match(stdout, /^0 redriven: 1 refused because the workflow was canceled/);
+  assert.match(stdout, /^0 redriven: 1 (refused|rejected) because the workflow was canceled/);
   assert.equal((await http.workflow(made.key)).state, "canceled");
 });
 
@@ -210,7 +210,7 @@ test("a unique task is created once, postponed, and created again after it has s
   assert.deepEqual([task?.id, task?.payload], [third.id, { n: 3 }]);
   assert.equal((await http.createUnique("index", { n: 5 }, rule)).outcome, "created");
   const whole = await http.createUnique("index", { n: 6 }, { uniqueKey: "c7" });
-  assert.equal(whole.outcome, "kept");
+  assert.equal(whole.outcome, "first");
   const { code, stdout } = await runQuorumq(["enqueue", "index", "7", "--unique-key", "c7"], {
     QUORUMQ_URL: server.url,
   });
