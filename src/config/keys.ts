@@ -26,7 +26,7 @@ import {
   peers,
   peerUrls,
   seconds,
-  texts,
+  strings,
   type ValueType,
   wholeSeconds,
 } from "./value-types.ts";
@@ -79,8 +79,8 @@ export const configKeys = {
     [],
     "origins allowed to call the HTTP API (CORS): https://host:port,…, or *; none by default",
   ),
-  "http.oldUserAgents": key(
-    texts(16),
+  "http.legacyUserAgents": key(
+    strings(16),
     [],
     "User-Agent prefixes, such as node or curl/, whose responses also get the deprecated names",
   ),

@@ -201,7 +201,7 @@ export function listeners(): ValueType<readonly Address[]> {
 }
 
 /** `a,b,…` */
-export function texts(max: number): ValueType<readonly string[]> {
+export function strings(max: number): ValueType<readonly string[]> {
   const rule = `at most ${max} strings that are not empty`;
   const parse = (item: string) => {
     if (item === "") throw new ValueError(rule);

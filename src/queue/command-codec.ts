@@ -84,8 +84,8 @@ function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command)
       out.u32(command.leaseMs);
       out.utf8(command.workerId);
       // Appended last, so that earlier releases ignore them.
-      if (command.isLeaseOpen || command.freeSlots !== undefined || command.leavesSuspects)
-        out.u8(command.isLeaseOpen ? 1 : 0);
+      if (command.usesDefaultLease || command.freeSlots !== undefined || command.leavesSuspects)
+        out.u8(command.usesDefaultLease ? 1 : 0);
       if (command.freeSlots !== undefined) out.u16(command.freeSlots);
       if (command.leavesSuspects) out.u8(1);
       return directKinds.claim;
@@ -199,7 +199,7 @@ function decodeClaim(input: ByteReader): Command {
     bytesMax: input.u32(),
     leaseMs: input.u32(),
     workerId: input.utf8(),
-    isLeaseOpen: input.left > 0 && input.u8() === 1,
+    usesDefaultLease: input.left > 0 && input.u8() === 1,
     ...(input.left > 1 && { freeSlots: input.u16() }),
     ...(input.left > 0 && { leavesSuspects: input.u8() === 1 }),
   };

@@ -43,7 +43,7 @@ export interface ClaimCommand {
   readonly leaseMs: number;
   readonly workerId: string;
   /** The worker gave no lease length, so the task's or the queue's own length takes precedence. */
-  readonly isLeaseOpen?: boolean;
+  readonly usesDefaultLease?: boolean;
   /**
    * The number of tasks that a prefetching worker can start at once, and thus the most that it gets
    * from limited queues. Absent = `count`. Ignored below `featureLevels.rules`.

@@ -26,7 +26,7 @@ export interface RedriveGuard<S> {
   /** Returns what `veto` needs in memory for tasks of these blocks; see `CommandType.prefetch`. */
   prefetch(state: S, blocks: readonly TaskBlock[]): Prefetch[] | null;
   /**
-   * Judges the tasks of a command together, because rerunning one may allow another to run.
+   * Evaluates the tasks of a command together, because rerunning one may allow another to run.
    * @param groups - without the tasks that the guards of earlier modules have refused
    */
   veto(state: S, groups: readonly TaskGroup[]): Veto;

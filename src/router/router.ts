@@ -102,7 +102,7 @@ export interface ClaimRequest {
    * True if the worker requested no lease duration. `leaseMs` is then the server's default, which a
    * task's or queue's own setting overrides.
    */
-  readonly isLeaseOpen?: boolean;
+  readonly usesDefaultLease?: boolean;
   /**
    * For a worker that prefetches, the number of tasks that it can start at once, from 0 to `count`.
    * It gets no more tasks of limited queues. With 0, the claim ends empty instead of waiting while

@@ -123,7 +123,7 @@ export class FeatureLevelManager {
   downgrade(command: Command): Command {
     const { featureLevel } = this.deps.state.counters;
     if (featureLevel >= featureLevels.second || command.kind !== "claim") return command;
-    return command.isLeaseOpen ? { ...command, isLeaseOpen: false } : command;
+    return command.usesDefaultLease ? { ...command, usesDefaultLease: false } : command;
   }
 
   /** The reasons, one per node, why the shard is not at this build's newest level. */

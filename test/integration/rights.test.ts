@@ -417,8 +417,8 @@ function withOldNames(value: unknown, names: OldNames = {}): unknown {
   if (Array.isArray(value)) return value.map((item) => withOldNames(item, names));
   if (typeof value !== "object" || value === null) return value;
   const entries = Object.entries(value).map(([name, field]) => {
-    const { was = name, values, fields } = names[name] ?? {};
-    return [was, values?.[field] ?? withOldNames(field, fields)];
+    const { oldName = name, values, fields } = names[name] ?? {};
+    return [oldName, values?.[field] ?? withOldNames(field, fields)];
   });
   return Object.fromEntries(entries);
 }

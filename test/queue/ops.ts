@@ -182,7 +182,7 @@ export type Op =
       readonly leaseMs: number;
       readonly worker: string;
       /** The worker gave no lease length. */
-      readonly isLeaseOpen?: boolean;
+      readonly usesDefaultLease?: boolean;
       readonly leavesSuspects?: boolean | undefined;
     }
   | ({ readonly kind: "settle" } & SettleItems)

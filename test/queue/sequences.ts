@@ -102,9 +102,9 @@ export function toOp(
     const bytesMax = d % 8 === 0 ? 1500 : 1_000_000;
     const leaseMs = pick([1000, 1001, 5000, 30_000], d);
     const worker = pick(workers, a >> 3);
-    const isLeaseOpen = c % 3 === 0;
+    const usesDefaultLease = c % 3 === 0;
     const shared = { tenant, queues: pick(queues, b), count, bytesMax, leaseMs, worker };
-    return { kind: "claim", ...shared, isLeaseOpen, leavesSuspects: d % 3 === 0 };
+    return { kind: "claim", ...shared, usesDefaultLease, leavesSuspects: d % 3 === 0 };
   }
   if (action < 27) return settleOp(step, model, lastTokens);
   if (action < 28) return { kind: "cancel", tenant, ...nameOf(step, model) };

@@ -156,9 +156,17 @@ export class TableRunner {
         const queues = queue === "*" ? null : queue.split(",");
         const bytesMax = number("bytes", 3_500_000);
         const claim = { count: number("count", 1), leaseMs: number("lease", leaseMs), bytesMax };
-        const isLeaseOpen = options.get("lease") === undefined;
+        const usesDefaultLease = options.get("lease") === undefined;
         const leavesSuspects = options.get("suspects") === "leave";
-        return { kind: "claim", tenant, queues, worker, ...claim, isLeaseOpen, leavesSuspects };
+        return {
+          kind: "claim",
+          tenant,
+          queues,
+          worker,
+          ...claim,
+          usesDefaultLease,
+          leavesSuspects,
+        };
       }
       case "cancel":
         return { kind: "cancel", tenant, ...(ids[0] as TaskName) };

@@ -68,7 +68,7 @@ export class Worker {
         leaseMs,
         workerId,
         waitMs,
-        isLeaseOpen: random.chance(0.2),
+        usesDefaultLease: random.chance(0.2),
       },
       (outcome) => {
         request.respond(

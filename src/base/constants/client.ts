@@ -38,7 +38,7 @@ export const clientConstants = {
   clientWaitingBytes: 64 * MiB,
   /** Tasks that one worker holds: running, prefetched, or finished but not yet settled. */
   clientHeldTasks: 4096,
-  /** The delay of the heartbeat that extends a first lease to its full length. */
+  /** The delay of the heartbeat that extends an initial lease to its full length. */
   clientFirstHeartbeatMs: 1_000,
   /** Timer lag that indicates a handler blocking the event loop, in an error message. */
   clientStallMs: 10_000,

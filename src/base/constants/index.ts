@@ -447,10 +447,10 @@ export const constants = {
   /** Interval of the sweep over all streams for stalls, missing Hellos and revoked tokens. */
   grpcSweepMs: 500,
   /**
-   * Sweeps between two extensions of first leases. A lease is extended 1.5 to 3 s after its
+   * Sweeps between two extensions of initial leases. A lease is extended 1.5 to 3 s after its
    * delivery: after the worker's own first heartbeat, and before a ping can time out.
    */
-  grpcFirstLeaseSweeps: 3,
+  grpcInitialLeaseSweeps: 3,
   /** A frame of tasks that follows the previous one within this time asks for no receipt. */
   grpcReceiptMs: 10,
   /**

@@ -13,9 +13,9 @@ const secondMs = 1000;
 
 /**
  * The longest lease that is granted to a worker that sends receipts, before it is known to have the
- * task (edge/grpc/first-leases.ts). `apply` reads it, so a change needs a feature level.
+ * task (edge/grpc/initial-leases.ts). `apply` reads it, so a change needs a feature level.
  */
-export const firstLeaseMs = 30_000;
+export const initialLeaseMs = 30_000;
 
 /** @param leaseMs - whole seconds */
 export function provisionalMs(leaseMs: number): number {
@@ -24,11 +24,11 @@ export function provisionalMs(leaseMs: number): number {
 
 /**
  * Returns the lease of a task that has its own length, or whose queue has one.
- * @param claimMs - the length in the claim, which is a first lease or a full one
+ * @param claimMs - the length in the claim, which is an initial lease or a full one
  */
-export function firstLeaseOf(claimMs: number, ownMs: number): number {
-  if (!isProvisional(claimMs) || claimMs > provisionalMs(firstLeaseMs)) return ownMs;
-  return provisionalMs(Math.min(Math.ceil(ownMs / secondMs) * secondMs, firstLeaseMs));
+export function initialLeaseOf(claimMs: number, ownMs: number): number {
+  if (!isProvisional(claimMs) || claimMs > provisionalMs(initialLeaseMs)) return ownMs;
+  return provisionalMs(Math.min(Math.ceil(ownMs / secondMs) * secondMs, initialLeaseMs));
 }
 
 export function isProvisional(leaseMs: number): boolean {

@@ -4,12 +4,12 @@
  * the next one carries the heartbeats.
  *
  * Over gRPC, a long lease starts short. The first heartbeat extends it, or the node does if the
- * worker is blocked (edge/grpc/first-leases.ts).
+ * worker is blocked (edge/grpc/initial-leases.ts).
  */
 import type { SettleAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
-import { firstLeaseMs } from "../../base/task/provisional-lease.ts";
+import { initialLeaseMs } from "../../base/task/provisional-lease.ts";
 import { type ClientErrorCode, errorOfAck, QuorumQError } from "../errors.ts";
 import { decideRetry } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
@@ -49,8 +49,8 @@ export class LeaseRenewer {
   newLease(lengthMs: number, requestedMs: number): NewLease {
     const { effects, stream } = this.deps;
     const nowMs = effects.clock.monotonicMs();
-    const startsShort = stream.protocol === "grpc" && lengthMs > firstLeaseMs;
-    const firstEndsMs = startsShort ? nowMs + firstLeaseMs : Number.POSITIVE_INFINITY;
+    const startsShort = stream.protocol === "grpc" && lengthMs > initialLeaseMs;
+    const firstEndsMs = startsShort ? nowMs + initialLeaseMs : Number.POSITIVE_INFINITY;
     const intervalMs = Math.min(lengthMs / 3, this.intervalMsMax);
     const renewAtMs = nowMs + (startsShort ? constants.clientFirstHeartbeatMs : intervalMs);
     if (renewAtMs < this.dueMs) this.wakeAt(renewAtMs);
@@ -165,7 +165,7 @@ export class LeaseRenewer {
   /** Sets the timer to the earliest renewal or expiry. */
   private watch(): void {
     const { effects, live, settler } = this.deps;
-    // During a first lease, the timer also detects whether the event loop is blocked.
+    // During an initial lease, the timer also detects whether the event loop is blocked.
     const checkMs = effects.clock.monotonicMs() + constants.clientFirstHeartbeatMs;
     let dueMs = settler.nextExpiryMs;
     for (const { renewAtMs, leaseEndsMs, firstEndsMs } of live.values()) {
@@ -189,7 +189,7 @@ export class LeaseRenewer {
     const lateMs = nowMs - this.dueMs;
     this.stop();
     for (const held of [...live.values()]) {
-      // The node extends the first leases of a worker that is blocked.
+      // The node extends the initial leases of a worker that is blocked.
       if (lateMs >= constants.clientFirstHeartbeatMs) held.firstEndsMs = Number.POSITIVE_INFINITY;
       // Also renew leases that are due soon, so that one wake-up serves a whole batch.
       const soonMs = nowMs + Math.min(held.leaseMs / 24, constants.clientFirstHeartbeatMs / 4);

@@ -129,7 +129,7 @@ export class Settler {
     }
   }
 
-  /** When the first lease of an unacknowledged settlement expires, in monotonic ms. */
+  /** When the initial lease of an unacknowledged settlement expires, in monotonic ms. */
   get nextExpiryMs(): number {
     let expiryMs = Number.POSITIVE_INFINITY;
     for (const { leaseEndsMs } of this.settling.values())

@@ -13,9 +13,9 @@ export interface StreamLease {
   readonly untilMs: number;
   /** The wall clock time, used to evict long-expired leases. */
   readonly nowMs: number;
-  /** The length in ms to which a first lease must be extended (first-leases.ts). */
+  /** The length in ms to which an initial lease must be extended (initial-leases.ts). */
   readonly fullMs?: number;
-  /** The number of the frame that delivered a first lease. */
+  /** The number of the frame that delivered an initial lease. */
   readonly frame?: number;
 }
 
@@ -94,8 +94,8 @@ export class StreamLeases {
     }
   }
 
-  /** Visits the first leases that were delivered in the frames up to `frame`. */
-  forEachFirstLease(
+  /** Visits the initial leases that were delivered in the frames up to `frame`. */
+  forEachInitialLease(
     frame: number,
     visit: (id: Buffer, token: number, fullMs: number) => void,
   ): void {

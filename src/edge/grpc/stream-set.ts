@@ -94,7 +94,7 @@ export class StreamSet {
         stream.core.check(nowMs);
         if (!(stream instanceof WorkerHandler)) continue;
         stream.notifyPaused();
-        stream.firstLeases.sweep();
+        stream.initialLeases.sweep();
         stream.resumeClaims();
       }
       if (this.isDraining) this.drainStreams();

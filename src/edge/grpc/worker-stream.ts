@@ -22,7 +22,7 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
 import { payloadBytesOf } from "../../base/task/grant.ts";
 import { parseTaskId } from "../../base/task/id.ts";
-import { firstLeaseMs, provisionalMs } from "../../base/task/provisional-lease.ts";
+import { initialLeaseMs, provisionalMs } from "../../base/task/provisional-lease.ts";
 import type { WorkerSession } from "../../router/admin/connected-workers.ts";
 import type { Lease } from "../../router/admin/lease-holders.ts";
 import type {
@@ -35,7 +35,7 @@ import type {
 } from "../../router/router.ts";
 import { findReadyDenial } from "./field-rights.ts";
 import { clamp, isQueueName, isWorkerId } from "./fields.ts";
-import { FirstLeases, isLeaseGone, type RequestedLease } from "./first-leases.ts";
+import { InitialLeases, isLeaseGone, type RequestedLease } from "./initial-leases.ts";
 import { ReadyQueueLists } from "./ready-queues.ts";
 import { type ResultRange, SettleQueue } from "./settle-queue.ts";
 import { okStatus, protocolError, statusOfReady } from "./status.ts";
@@ -53,7 +53,7 @@ interface PendingReady {
 
 export class WorkerHandler {
   readonly core: StreamCore<WorkerClientEvent>;
-  readonly firstLeases: FirstLeases;
+  readonly initialLeases: InitialLeases;
   /** "" before the Hello. */
   tenant = "";
   workerId = "";
@@ -103,7 +103,7 @@ export class WorkerHandler {
     this.names = new ReadyQueueLists(context.adapter.flow);
     const { clock, timers, router } = deps;
     const newBatch = () => router.settleBatch(this.tenant, this.workerId);
-    this.firstLeases = new FirstLeases({ clock, router, held: this.held, newBatch });
+    this.initialLeases = new InitialLeases({ clock, router, held: this.held, newBatch });
     const resume = () => this.flowChanged();
     this.isolation = new SuspectIsolation({ clock, timers, held: this.held, resume });
     this.core = new StreamCore("worker", deps, context);
@@ -176,7 +176,7 @@ export class WorkerHandler {
     }
     this.releasesOnClose = hello.releaseOnClose;
     this.confirmsLastAttempt = hello.confirmsLastAttempt ?? false;
-    this.firstLeases.sendsReceipts = this.confirmsLastAttempt && hello.sendsReceipts === true;
+    this.initialLeases.sendsReceipts = this.confirmsLastAttempt && hello.sendsReceipts === true;
     this.settles = this.settleQueue(identity);
     this.core.becomeOpen(identity, hello.followLeader, () =>
       encodeWorkerHelloAck({
@@ -227,7 +227,7 @@ export class WorkerHandler {
         this.receiveReady(event);
         return;
       case "receipt":
-        this.firstLeases.onReceipt();
+        this.initialLeases.onReceipt();
         return;
       case "stop":
         this.hasStopped = true;
@@ -292,14 +292,14 @@ export class WorkerHandler {
   }
 
   private leaseOf({ leaseSeconds }: ReadyEvent): RequestedLease {
-    if (leaseSeconds <= 0) return { fullMs: this.deps.rules.leaseMs, isOpen: true };
+    if (leaseSeconds <= 0) return { fullMs: this.deps.rules.leaseMs, usesDefaultLease: true };
     const seconds = clamp(leaseSeconds, constants.leaseSecondsMin, constants.leaseSecondsMax);
-    return { fullMs: seconds * 1000, isOpen: false };
+    return { fullMs: seconds * 1000, usesDefaultLease: false };
   }
 
-  private requestOf(ready: ReadyEvent, { fullMs, isOpen }: RequestedLease): ClaimRequest {
+  private requestOf(ready: ReadyEvent, { fullMs, usesDefaultLease }: RequestedLease): ClaimRequest {
     const allowed = this.core.identity?.queues ?? null;
-    const leaseMs = this.firstLeases.sendsReceipts ? Math.min(fullMs, firstLeaseMs) : fullMs;
+    const leaseMs = this.initialLeases.sendsReceipts ? Math.min(fullMs, initialLeaseMs) : fullMs;
     const count = clamp(ready.count, 1, constants.claimTasks);
     return {
       tenant: this.tenant,
@@ -307,7 +307,7 @@ export class WorkerHandler {
       count,
       bytesMax: this.deps.router.nodeBudget.buffers.claimGrpcBytes,
       leaseMs: this.confirmsLastAttempt ? provisionalMs(leaseMs) : leaseMs,
-      isLeaseOpen: isOpen,
+      usesDefaultLease,
       workerId: this.workerId,
       waitMs: Number.POSITIVE_INFINITY,
       leavesSuspects: true,
@@ -379,7 +379,7 @@ export class WorkerHandler {
     this.leavesWithLeases = false;
     this.idleChecks = 0;
     this.checksUntilNotify = constants.pausedChecks;
-    const terms = this.firstLeases.deliver(grants, lease);
+    const terms = this.initialLeases.deliver(grants, lease);
     const [first] = grants;
     const isSingle = request.count === 1 && request.freeSlots === undefined && first !== undefined;
     const frame = isSingle ? encodeTask(first, terms) : encodeTaskBatch(grants, needsSlots, terms);
@@ -485,7 +485,7 @@ export class WorkerHandler {
     for (const grants of this.core.outbound.unsent()) this.releaseGrants(grants);
     const mayRelease = this.releasesOnClose && !this.leavesWithLeases;
     if (this.hasStopped || mayRelease) this.release();
-    else this.firstLeases.onClosed();
+    else this.initialLeases.onClosed();
   }
 
   private releaseGrants(grants: readonly Grant[]): void {

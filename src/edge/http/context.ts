@@ -114,7 +114,7 @@ export interface HttpOptions {
   /** The origins that CORS allows, or `*`. Empty by default. */
   readonly corsOrigins: readonly string[];
   /** Clients whose User-Agent starts with one of these get the old names too (deprecated/). */
-  readonly oldUserAgents: readonly string[];
+  readonly legacyUserAgents: readonly string[];
   /** Requests that take longer than this are logged as slow. */
   readonly slowMs: number;
   /** Overrides of the defaults in base/constants. */

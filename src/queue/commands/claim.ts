@@ -7,7 +7,7 @@
  */
 
 import { hasLevel } from "../../base/feature-level.ts";
-import { firstLeaseOf } from "../../base/task/provisional-lease.ts";
+import { initialLeaseOf } from "../../base/task/provisional-lease.ts";
 import type { ClaimCommand, ClaimedTasks, ClaimResult } from "../command.ts";
 import { effectiveRule, secondsToMs } from "../rules.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
@@ -182,11 +182,15 @@ export function claim(state: State, plan: ClaimPlan, leaseToken: number): ClaimR
 }
 
 /** Returns the lease length that the worker requested, else the task's, else the queue's. */
-function leaseMsOf(state: State, { isLeaseOpen, leaseMs }: ClaimCommand, block: TaskBlock): number {
-  const seconds = isLeaseOpen ? effectiveRule(block, "leaseSeconds") : 0;
+function leaseMsOf(
+  state: State,
+  { usesDefaultLease, leaseMs }: ClaimCommand,
+  block: TaskBlock,
+): number {
+  const seconds = usesDefaultLease ? effectiveRule(block, "leaseSeconds") : 0;
   if (seconds === 0) return leaseMs;
   const ownMs = secondsToMs(seconds);
-  return hasLevel(state, "diagnostics") ? firstLeaseOf(leaseMs, ownMs) : ownMs;
+  return hasLevel(state, "diagnostics") ? initialLeaseOf(leaseMs, ownMs) : ownMs;
 }
 
 function lease(

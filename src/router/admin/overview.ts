@@ -16,7 +16,7 @@ import { scanInSteps } from "../../base/fair-scheduler.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { type HealthWarning, isWarningVisible } from "../../base/health-warning.ts";
 import { queueCountsQuery, totalsQuery, workersQuery } from "../../shard/queries/core-queries.ts";
-import { whatMostlyFails } from "../../shard/queries/failing-queues.ts";
+import { failureKind } from "../../shard/queries/failing-queues.ts";
 import { type QueueOutcomes, sumOutcomes } from "../../shard/queries/queue-counts.ts";
 import {
   longestHeld,
@@ -107,7 +107,7 @@ export class OverviewRouter {
     return { problems, nodes, leader, groups, disks, totals };
   }
 
-  /** Judges the queues that fail in some shard by their outcomes in all shards. */
+  /** Evaluates the queues that fail in some shard by their outcomes in all shards. */
   private async failingProblems(tenant: string, queues: readonly string[]): Promise<string[]> {
     const problems: string[] = [];
     for (const queue of queues) {
@@ -221,7 +221,7 @@ function unservedText({ queue, ready, ageMs }: WaitingQueue): string {
 }
 
 function failingText(queue: string, outcomes: QueueOutcomes): string | null {
-  const kind = whatMostlyFails(outcomes);
+  const kind = failureKind(outcomes);
   if (kind === null) return null;
   const { failed, completed, failures, successes } = outcomes;
   const fact =

@@ -408,7 +408,7 @@ export class Waiters implements WaiterOwner {
       bytesMax: request.bytesMax,
       leaseMs: request.leaseMs,
       workerId: request.workerId,
-      isLeaseOpen: request.isLeaseOpen === true,
+      usesDefaultLease: request.usesDefaultLease === true,
       freeSlots: request.freeSlots,
       leavesSuspects: request.leavesSuspects,
     };

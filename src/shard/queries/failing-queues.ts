@@ -15,7 +15,7 @@ const failuresPerSuccess = 4;
  * - `attempts`: those of about the last ten minutes.
  * - `tasks`: the retained ones, unless the latest attempts have mostly succeeded.
  */
-export function whatMostlyFails(outcomes: QueueOutcomes): "attempts" | "tasks" | null {
+export function failureKind(outcomes: QueueOutcomes): "attempts" | "tasks" | null {
   const { failures, successes, failed, completed } = outcomes;
   if (failed >= failuresMin && failed > completed && failures >= successes) return "tasks";
   return failures >= failuresMin && failures > failuresPerSuccess * successes ? "attempts" : null;

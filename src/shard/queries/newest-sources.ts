@@ -20,23 +20,23 @@ export const timeChars = 6;
 /** Retention ends are rounded up by at most this much (`State.retentionEnd`). */
 const retentionStepMs = 60_000;
 
-/** The floor of a source that has no more leads. */
+/** The floor of a source that has no more candidates. */
 export const endOfList = "";
 
-export interface Lead {
-  /** Null for a row that leads to no task. */
+export interface Candidate {
+  /** Null for a row that refers to no task. */
   readonly blockKey: string | null;
   /** Set if the row stands for one task, and not for all of the block. */
   readonly offset?: number;
-  /** The source's floor after this lead. */
+  /** The source's floor after this candidate. */
   readonly floor: string;
 }
 
 export interface Source {
   /** All tasks that it has yet to return have lower positions. */
   floor: string;
-  readonly leads: AsyncIterator<Lead>;
-  /** Whether its leads are unordered, so that it must be read to the end or given up. */
+  readonly candidates: AsyncIterator<Candidate>;
+  /** Whether its candidates are unordered, so that it must be read to the end or truncated. */
   readonly isUnordered?: true;
 }
 
@@ -45,20 +45,20 @@ export function creationSources(shard: ShardData, wanted: BlockFilter, before: s
   const [time, rest] = [before.slice(0, timeChars), before.slice(timeChars)];
   // A version 7 key starts with the time of its position.
   const keyEnd = rest.startsWith(time) ? rest : rest < time ? time : `${time}\xff`;
-  const blocks = leadsOf(shard, prefixes.block, keyEnd, (key) => {
+  const blocks = candidatesOf(shard, prefixes.block, keyEnd, (key) => {
     return {
       blockKey: key.length === taskIdBytes ? null : key,
       floor: key.slice(0, timeChars) + key,
     };
   });
-  const keyed = leadsOf(shard, prefixes.payload, before, (key) => {
+  const keyed = candidatesOf(shard, prefixes.payload, before, (key) => {
     return { blockKey: key.length > taskIdBytes ? key.slice(timeChars) : null, floor: key };
   });
-  const sources: Source[] = [blocks, keyed].map((leads) => ({ floor: before, leads }));
+  const sources: Source[] = [blocks, keyed].map((candidates) => ({ floor: before, candidates }));
   const floor = unindexedFloor(wanted);
   if (floor === endOfList) return sources;
-  const all = leadsOf(shard, prefixes.block, null, (blockKey) => ({ blockKey, floor }));
-  return [...sources, { floor, leads: all, isUnordered: true }];
+  const all = candidatesOf(shard, prefixes.block, null, (blockKey) => ({ blockKey, floor }));
+  return [...sources, { floor, candidates: all, isUnordered: true }];
 }
 
 /** Returns the sources of a list of failed or dead tasks by finish time. */
@@ -67,7 +67,7 @@ export function failureSources(shard: ShardData, wanted: BlockFilter, before: st
   const sources = [taskState.failed, taskState.dead]
     .filter((state) => (states >> state) & 1)
     .map((state): Source => {
-      const leads = leadsOf(
+      const candidates = candidatesOf(
         shard,
         failurePrefix(tenant.name, queue?.id ?? 0, state),
         before,
@@ -79,7 +79,7 @@ export function failureSources(shard: ShardData, wanted: BlockFilter, before: st
           };
         },
       );
-      return { floor: before, leads };
+      return { floor: before, candidates };
     });
   const floor = unindexedFloor(wanted);
   return floor === endOfList ? sources : [...sources, retainedSource(shard, wanted, before, floor)];
@@ -98,10 +98,10 @@ export function finishSources(shard: ShardData, wanted: BlockFilter, before: str
     const queue = queues.get(id);
     return queue !== undefined && wanted.mayHold(queue);
   });
-  async function* leads(): AsyncIterator<Lead> {
+  async function* candidates(): AsyncIterator<Candidate> {
     for (const { blockKey, timeMs } of recent) yield { blockKey, floor: u48String(timeMs + 1) };
   }
-  const source: Source = { floor: before, leads: leads() };
+  const source: Source = { floor: before, candidates: candidates() };
   const { horizonMs } = recentFinishes;
   if (horizonMs === 0) return [source];
   return [source, retainedSource(shard, wanted, before, u48String(horizonMs + 1))];
@@ -109,7 +109,7 @@ export function finishSources(shard: ShardData, wanted: BlockFilter, before: str
 
 /**
  * Returns all finished tasks from the retention index. It starts with those that finished just
- * before the position if they have the usual retention, in case it is given up.
+ * before the position if they have the usual retention, in case it is truncated.
  */
 function retainedSource(
   shard: ShardData,
@@ -124,7 +124,7 @@ function retainedSource(
     (states >> taskState.dead) & 1 ? usual.deadRetentionMs : usual.doneRetentionMs;
   const finishedMs = Math.min(readU48(before, 0), counters.timeMs);
   const middle = prefixes.retention + u48String(finishedMs + retentionMs + retentionStepMs + 1);
-  async function* leads(): AsyncIterator<Lead> {
+  async function* candidates(): AsyncIterator<Candidate> {
     for (const [gte, lt] of [
       [prefixes.retention, middle],
       [middle, endOfPrefix(prefixes.retention)],
@@ -133,18 +133,19 @@ function retainedSource(
         yield { blockKey: key.slice(blockKeyFrom), floor };
     }
   }
-  return { floor, leads: leads(), isUnordered: true };
+  return { floor, candidates: candidates(), isUnordered: true };
 }
 
 /** @param end - the rest of the first key that is not wanted; null for all keys */
-async function* leadsOf(
+async function* candidatesOf(
   shard: ShardData,
   prefix: string,
   end: string | null,
-  leadOf: (restOfKey: string) => Lead,
-): AsyncIterator<Lead> {
+  candidateOf: (restOfKey: string) => Candidate,
+): AsyncIterator<Candidate> {
   const lt = end === null ? endOfPrefix(prefix) : prefix + end;
-  for await (const key of keysDescending(shard, prefix, lt)) yield leadOf(key.slice(prefix.length));
+  for await (const key of keysDescending(shard, prefix, lt))
+    yield candidateOf(key.slice(prefix.length));
 }
 
 /** Yields the keys of a range within one prefix, from the store and the unsaved changes. */

@@ -21,18 +21,18 @@ import {
   type TaskRef,
 } from "./listing.ts";
 import {
+  type Candidate,
   creationSources,
   endOfList,
   failureSources,
   finishSources,
-  type Lead,
   type Source,
 } from "./newest-sources.ts";
 import { type Query, type ShardData, subtypedQueryNumber } from "./query.ts";
 import { taskIdOf } from "./retained.ts";
 
-/** The leads that one round takes from a source. Each may be a block of 256 tasks. */
-const roundLeads = 32;
+/** The candidates that one round takes from a source. Each may be a block of 256 tasks. */
+const roundCandidates = 32;
 /** The tasks that are kept of an unordered source if a filter may reject most of them. */
 const filteredTasks = 4096;
 const unfinishedStates = (1 << taskState.completed) - 1;
@@ -43,7 +43,7 @@ export interface WireFilter extends Omit<ScanFilter, "allowed"> {
 }
 
 export interface NewestScan extends Scan {
-  /** The position below which tasks may be missing, because a scan was given up; "" = none. */
+  /** The position below which tasks may be missing, because a scan was truncated; "" = none. */
   readonly inexactBelow: string;
 }
 
@@ -68,9 +68,9 @@ async function scanNewest(shard: ShardData, args: WireFilter & ScanBounds): Prom
     return { id: taskIdOf(shard, blockKey, offset).toString("latin1"), blockKey, offset, position };
   };
   for (let tasks = await walk.next(); tasks !== null; tasks = await walk.next()) {
-    for (const run of runsOf(tasks)) {
-      const { block, position } = run.at(-1) as PositionedTask;
-      const ascending = () => run.map(refOf).reverse();
+    for (const group of groupByBlock(tasks)) {
+      const { block, position } = group.at(-1) as PositionedTask;
+      const ascending = () => group.map(refOf).reverse();
       const matches = matcher ? await matcher.select(block, ascending) : ascending();
       for (const ref of matches.reverse()) {
         if (refs.push(ref) === args.limit)
@@ -82,8 +82,8 @@ async function scanNewest(shard: ShardData, args: WireFilter & ScanBounds): Prom
   return { refs, end: walk.end, inexactBelow: walk.inexactBelow };
 }
 
-/** Splits tasks into runs of one block with descending offsets. */
-function* runsOf(tasks: readonly PositionedTask[]): Iterable<readonly PositionedTask[]> {
+/** Groups consecutive tasks of one block with descending offsets. */
+function* groupByBlock(tasks: readonly PositionedTask[]): Iterable<readonly PositionedTask[]> {
   let from = 0;
   for (const [i, { block, offset }] of tasks.entries()) {
     const next = tasks[i + 1];
@@ -174,27 +174,27 @@ export class NewestWalk {
     }
   }
 
-  /** Adds the tasks of a source's next leads, and returns the number of leads. */
+  /** Adds the tasks of a source's next candidates, and returns the number of candidates. */
   private async read(source: Source): Promise<number> {
-    const leads: Lead[] = [];
-    while (leads.length < roundLeads && source.floor !== endOfList) {
-      const { done, value } = await source.leads.next();
+    const candidates: Candidate[] = [];
+    while (candidates.length < roundCandidates && source.floor !== endOfList) {
+      const { done, value } = await source.candidates.next();
       source.floor = done ? endOfList : value.floor;
-      if (!done) leads.push(value);
+      if (!done) candidates.push(value);
     }
-    await this.shard.inSteps(this.wanted.tenant.name, this.add(leads));
-    return leads.length;
+    await this.shard.inSteps(this.wanted.tenant.name, this.add(candidates));
+    return candidates.length;
   }
 
-  private *add(leads: readonly Lead[]): Steps<void> {
+  private *add(candidates: readonly Candidate[]): Steps<void> {
     let block: TaskBlock | undefined;
-    for (const { blockKey, offset } of leads) {
+    for (const { blockKey, offset } of candidates) {
       if (blockKey === null) continue;
       if (blockKey !== block?.key) block = readBlock(this.shard, blockKey, this.wanted);
       if (!block) continue;
       if (offset !== undefined) this.addTask(block, offset);
       else for (let i = 0; i < block.count; i++) this.addTask(block, i);
-      if (this.pending.size > this.pendingMax + 256 * roundLeads) this.dropOldest();
+      if (this.pending.size > this.pendingMax + 256 * roundCandidates) this.dropOldest();
       yield;
     }
   }

@@ -20,7 +20,7 @@ const needsHistory = requires({
   isPresent: hasCommit(lastOfFirstLevel),
 });
 /** The earlier SDK sends the User-Agent of Node's `fetch`. */
-const withOldNames: Env = { QUORUMQ_HTTP_OLD_USER_AGENTS: "node,undici" };
+const withOldNames: Env = { QUORUMQ_HTTP_LEGACY_USER_AGENTS: "node,undici" };
 const isHeld: Env = { ...withOldNames, QUORUMQ_FEATURE_LEVEL_MAX: "1" };
 
 let earlier: EarlierBuild | null = null;

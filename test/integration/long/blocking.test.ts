@@ -1,4 +1,4 @@
-/** Handlers that block the event loop beyond the first lease and the server's ping timeout. */
+/** Handlers that block the event loop beyond the initial lease and the server's ping timeout. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";

@@ -271,10 +271,10 @@ export function leaseTasks(
     groups.set(name, [...(groups.get(name) ?? []), task]);
   }
   return [...groups.values()].flat().map((task) => {
-    const seconds = op.isLeaseOpen ? ruleFor(task.block, "leaseSeconds") : undefined;
+    const seconds = op.usesDefaultLease ? ruleFor(task.block, "leaseSeconds") : undefined;
     let leaseMs = seconds === undefined ? op.leaseMs : Math.ceil(seconds * 1000);
-    const isFirstLease = level >= 9 && op.leaseMs % 1000 === 1 && op.leaseMs <= 30_001;
-    if (isFirstLease && seconds !== undefined)
+    const isInitialLease = level >= 9 && op.leaseMs % 1000 === 1 && op.leaseMs <= 30_001;
+    if (isInitialLease && seconds !== undefined)
       leaseMs = Math.min(Math.ceil(seconds), 30) * 1000 + 1;
     const until = now + leaseMs;
     task.state = taskState.leased;

@@ -86,7 +86,7 @@ test("a Ready for one task is answered with one, whenever work arrives", async (
     count: 1,
     bytesMax: constants.claimGrpcBytes,
     leaseMs: 60_000,
-    isLeaseOpen: false,
+    usesDefaultLease: false,
     leavesSuspects: true,
     workerId: "w1",
     waitMs: Number.POSITIVE_INFINITY,

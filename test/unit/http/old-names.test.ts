@@ -97,14 +97,14 @@ describe("every row of the table", () => {
         [typeof format === "string" ? {} : response, format],
       ];
       for (const [names, schema] of parts) {
-        for (const [path, { was }] of rowsOf(names)) {
+        for (const [path, { oldName }] of rowsOf(names)) {
           // A dependency's outcome has no schema.
           if (path.at(-1) === "omitted") continue;
           let fields = propertiesOf(schema as Schema);
           for (const name of path.slice(0, -1)) fields = propertiesOf(fields[name] as Schema);
           const at = `${route.endpoint} ${path.join(".")}`;
           assert.ok((path.at(-1) ?? "") in fields, at);
-          assert.ok(was === undefined || !(was in fields), at);
+          assert.ok(oldName === undefined || !(oldName in fields), at);
         }
       }
     }
@@ -128,8 +128,8 @@ describe("every row of the table", () => {
 
   test("of a body is validated, and errors name it as it was sent", async () => {
     for (const { route, body } of table) {
-      for (const [path, { was }] of rowsOf(body)) {
-        if (was === undefined) continue;
+      for (const [path, { oldName }] of rowsOf(body)) {
+        if (oldName === undefined) continue;
         const name = path.at(-1) as string;
         const prefix = path.length > 1 ? `${path[0]}[0].` : "";
         const attempt = async (mount: string, fields: Values) =>
@@ -137,16 +137,16 @@ describe("every row of the table", () => {
         const current = await attempt("/v1", { [name]: true });
         assert.equal(current["field"], prefix + name, route.endpoint);
         for (const mount of ["/v1", "/v1/codeq"]) {
-          const { field, error } = await attempt(mount, { [was]: true });
+          const { field, error } = await attempt(mount, { [oldName]: true });
           assert.deepEqual(
             [field, error],
-            [prefix + was, String(current["error"]).replace(name, was)],
+            [prefix + oldName, String(current["error"]).replace(name, oldName)],
           );
         }
-        const both = await attempt("/v1", { [was]: true, [name]: true });
+        const both = await attempt("/v1", { [oldName]: true, [name]: true });
         assert.equal(
           both["error"],
-          `${prefix}${was} is the deprecated name of ${name}: send only ${name}`,
+          `${prefix}${oldName} is the deprecated name of ${name}: send only ${name}`,
         );
       }
     }
@@ -154,13 +154,13 @@ describe("every row of the table", () => {
 
   test("of a body accepts its old values", async () => {
     for (const { route, body } of table) {
-      for (const [path, { was, values = {} }] of rowsOf(body)) {
+      for (const [path, { oldName, values = {} }] of rowsOf(body)) {
         const name = path.at(-1) as string;
         for (const [value, oldValue] of Object.entries(values)) {
           const attempt = (fields: Values) =>
             send(route, `/v1${pathOf(route)}`, exampleWith(route, path, fields));
           const current = await attempt({ [name]: value });
-          const old = await attempt({ [was ?? name]: oldValue });
+          const old = await attempt({ [oldName ?? name]: oldValue });
           assert.equal(old.status, current.status, `${route.endpoint} ${oldValue}`);
           assert.doesNotMatch(old.text, /must be one of/u);
           assert.ok(old.headers.has("deprecation"));
@@ -177,7 +177,7 @@ describe("every row of the table", () => {
       s: '\\"}],é\\',
     };
     const [current, old]: [Values, Values] = [{ payload }, { payload }];
-    for (const [name, { was, values, hadBoth, fields, isMap, marksError }] of Object.entries(
+    for (const [name, { oldName, values, keepsBoth, fields, isMap, marksError }] of Object.entries(
       names,
     )) {
       if (marksError) continue;
@@ -188,8 +188,8 @@ describe("every row of the table", () => {
         pair = sampleOf(fields, keepsCurrent, turn).map(wrap);
       }
       current[name] = pair[0];
-      if (hadBoth || keepsCurrent) old[name] = pair[0];
-      old[was ?? name] = pair[1];
+      if (keepsBoth || keepsCurrent) old[name] = pair[0];
+      old[oldName ?? name] = pair[1];
     }
     return [current, old];
   }
@@ -343,7 +343,7 @@ describe("old names", () => {
     [one.body, one.query, one.response].flatMap((names) => rowsOf(names)),
   );
   const oldNames = new Set(
-    rows.flatMap(([, { was = [], values = {} }]) => [was, Object.values(values)].flat()),
+    rows.flatMap(([, { oldName = [], values = {} }]) => [oldName, Object.values(values)].flat()),
   );
   /** Words that also have another use, such as the `status` of a probe or the `key` of TLS. */
   const shared = ["key", "status", "reason", "workflow", "step", "replace", "postpone"];

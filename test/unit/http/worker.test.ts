@@ -34,7 +34,7 @@ test("a claim without a body requests one task of any queue, with the defaults",
     count: 1,
     bytesMax: 8 * 1024 * 1024,
     leaseMs: 300_000,
-    isLeaseOpen: true,
+    usesDefaultLease: true,
     workerId: "anonymous",
     waitMs: 0,
   });

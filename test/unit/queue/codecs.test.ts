@@ -61,7 +61,7 @@ const command: fc.Arbitrary<Command> = fc.oneof(
     bytesMax: fc.nat({ max: constants.claimHttpBytes }),
     leaseMs: fc.nat({ max: constants.leaseSecondsMax * 1000 }),
     workerId: worker,
-    isLeaseOpen: fc.boolean(),
+    usesDefaultLease: fc.boolean(),
   }),
   plain({
     kind: fc.constant("settle" as const),

@@ -412,7 +412,7 @@ it("finds a backlog only if no settle can change what the claim may take", () =>
   for (const queue of [a, b]) queue.setReady(0, 30);
   const request = { tenant: "t", count: 50, bytesMax: 1, leaseMs: 1, workerId: "w" };
   const has = (...queues: string[]) =>
-    hasBacklog(state, { kind: "claim", isLeaseOpen: false, queues, ...request });
+    hasBacklog(state, { kind: "claim", usesDefaultLease: false, queues, ...request });
   assert.deepEqual([has("a"), has("a", "b"), has("unknown")], [false, true, false]);
   b.paused = true;
   assert.equal(has("a", "b"), false);

@@ -163,7 +163,13 @@ test("a claim of many blocks gets its response before the settle after it is app
     return { kind: "create", tenant: "t", queue: "q", priority: 0, key, ...tasks };
   };
   const worker = { tenant: "t", workerId: "w" };
-  const request = { queues: null, count: 50, bytesMax: 1e6, leaseMs: 1000, isLeaseOpen: false };
+  const request = {
+    queues: null,
+    count: 50,
+    bytesMax: 1e6,
+    leaseMs: 1000,
+    usesDefaultLease: false,
+  };
   for (const [blocks, waiting] of [
     [2, 0],
     [20, 1],

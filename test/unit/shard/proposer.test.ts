@@ -56,12 +56,12 @@ test("waiting claims are queued in their tenant's backlog and go after new and d
   const sink = { done: () => undefined, failed: () => undefined };
   const request = { queues: null, count: 1, bytesMax: 1, leaseMs: 1, workerId: "w" };
   all.addCreate(draft("a"));
-  all.add({ kind: "claim", tenant: "a", isLeaseOpen: false, ...request }, 0, sink, true);
+  all.add({ kind: "claim", tenant: "a", usesDefaultLease: false, ...request }, 0, sink, true);
   all.add({ kind: "expire", limit: 1 }, 0, sink);
   const kinds = commands(all.take(1000)).map(({ kind }): string => kind);
   assert.deepEqual(kinds, ["create", "expire", "claim"]);
   for (let i = 0; i < 30_000; i++) {
-    all.add({ kind: "claim", tenant: "a", isLeaseOpen: false, ...request }, 0, sink, true);
+    all.add({ kind: "claim", tenant: "a", usesDefaultLease: false, ...request }, 0, sink, true);
   }
   all.add({ kind: "expire", limit: 1 }, 0, sink);
   const next = commands(all.take(1000)).map(({ kind }): string => kind);
@@ -189,7 +189,7 @@ test("with several tenants, an entry has fewer commands of a kind that applies s
   const all = proposer();
   const sink = { done: () => undefined, failed: () => undefined };
   const request = { queues: null, count: 1, bytesMax: 1, leaseMs: 1, workerId: "w" };
-  const claim = { kind: "claim", tenant: "a", isLeaseOpen: false, ...request } as const;
+  const claim = { kind: "claim", tenant: "a", usesDefaultLease: false, ...request } as const;
   for (let i = 0; i < 1000; i++) all.add(claim, 0, sink);
   all.addCreate(draft("b"));
   assert.ok(commands(all.take(1000)).length > 50);
@@ -206,7 +206,7 @@ test("a claim from a backlog overtakes only the settles that have just arrived",
     for (const kind of kinds) {
       if (kind === "create") all.addCreate(draft("a"));
       else if (kind === "settle") all.add({ kind, ...settle }, 0, sink);
-      else all.addBeforeSettles({ kind: "claim", isLeaseOpen: false, ...request }, 0, sink);
+      else all.addBeforeSettles({ kind: "claim", usesDefaultLease: false, ...request }, 0, sink);
     }
     return commands(all.take(1000)).map(({ kind }) => kind as string);
   };

@@ -32,7 +32,7 @@ interface MountedRoute {
 /** Returns the old names of the fields of a route's body, which the JSON reader must keep. */
 export function oldFieldsOf({ endpoint }: RouteSpec): string[] {
   const namesIn = (names: OldNames = {}): string[] =>
-    Object.values(names).flatMap(({ was = [], fields }) => [was, namesIn(fields)].flat());
+    Object.values(names).flatMap(({ oldName = [], fields }) => [oldName, namesIn(fields)].flat());
   return namesIn(oldRoutes[endpoint]?.body);
 }
 
@@ -99,7 +99,7 @@ function translating(route: MountedRoute, url: string, isOldPath: boolean): Rout
 function isOldClient({ headers }: FastifyRequest, { options }: HttpContext): boolean {
   const agent = headers["user-agent"] ?? "";
   return (
-    agent.startsWith(oldUserAgent) || options.oldUserAgents.some((one) => agent.startsWith(one))
+    agent.startsWith(oldUserAgent) || options.legacyUserAgents.some((one) => agent.startsWith(one))
   );
 }
 

@@ -8,11 +8,11 @@ export type OldNames = Readonly<Record<string, OldName>>;
 
 export interface OldName {
   /** The old name, if it differs. */
-  readonly was?: string;
+  readonly oldName?: string;
   /** The old values by the current ones, if they differ. */
   readonly values?: Readonly<Record<string, string>>;
   /** The old response had both names. */
-  readonly hadBoth?: true;
+  readonly keepsBoth?: true;
   /** The fields of the value, which is an object or a list of objects. */
   readonly fields?: OldNames;
   /** The value is an object with names of the user's choice, and `fields` describes its values. */
@@ -31,12 +31,12 @@ export interface OldRoute {
   readonly response?: OldNames;
 }
 
-const queue = { was: "command" };
-const fairnessKey = { was: "key" };
-const finishedAt = { was: "endedAt" };
-const expiresAt = { was: "until" };
-const rejected = { was: "refused" };
-const eventTypes = { queues: { was: "eventTypes" } };
+const queue = { oldName: "command" };
+const fairnessKey = { oldName: "key" };
+const finishedAt = { oldName: "endedAt" };
+const expiresAt = { oldName: "until" };
+const rejected = { oldName: "refused" };
+const eventTypes = { queues: { oldName: "eventTypes" } };
 const itemError = { field: { marksError: true } } as const;
 const settledStatus = { completed: "COMPLETED", failed: "FAILED" };
 const finalStatus = { ...settledStatus, dead: "FAILED", canceled: "FAILED", expired: "FAILED" };
@@ -46,58 +46,58 @@ const uniqueTask: OldNames = {
   ...taskOptions,
   uniqueFor: { values: { unfinished: "unended" } },
   onDuplicate: {
-    was: "onRepeat",
+    oldName: "onRepeat",
     values: { keep: "first", replace: "replace", postpone: "postpone", reject: "refuse" },
   },
-  maxDelaySeconds: { was: "latestSeconds" },
+  maxDelaySeconds: { oldName: "latestSeconds" },
 };
-const workflowFields = { workflowId: { was: "workflow" }, workflowTask: { was: "step" } };
+const workflowFields = { workflowId: { oldName: "workflow" }, workflowTask: { oldName: "step" } };
 const newTask: OldNames = { ...uniqueTask, ...workflowFields };
 const task: OldNames = {
   ...taskOptions,
   ...workflowFields,
   state: {
-    was: "status",
-    hadBoth: true,
+    oldName: "status",
+    keepsBoth: true,
     values: { delayed: "PENDING", ready: "PENDING", leased: "IN_PROGRESS", ...finalStatus },
   },
-  attemptHistory: { was: "attemptList", fields: { finishedAt } },
+  attemptHistory: { oldName: "attemptList", fields: { finishedAt } },
   outcome: { values: { kept: "first" } },
-  results: { isMap: true, fields: { omitted: { was: "leftOut" } } },
+  results: { isMap: true, fields: { omitted: { oldName: "leftOut" } } },
 };
 const tasks = { tasks: { fields: task } };
-const claim = { queues: { was: "commands" } };
-const settlement = { state: { was: "status", values: settledStatus } };
+const claim = { queues: { oldName: "commands" } };
+const settlement = { state: { oldName: "status", values: settledStatus } };
 const result = {
-  state: { was: "status", values: finalStatus },
-  finishedAt: { was: "completedAt" },
+  state: { oldName: "status", values: finalStatus },
+  finishedAt: { oldName: "completedAt" },
 };
 const requeued = {
-  state: { was: "status", values: { ready: "requeued", delayed: "requeued", dead: "dlq" } },
+  state: { oldName: "status", values: { ready: "requeued", delayed: "requeued", dead: "dlq" } },
 };
 
 const listedQueue: OldNames = {
   queue,
-  breakerOpenUntil: { was: "restsUntil" },
-  openKeyBreakers: { was: "restingKeys" },
+  breakerOpenUntil: { oldName: "restsUntil" },
+  openKeyBreakers: { oldName: "restingKeys" },
 };
 const queueStats: OldNames = {
   ...listedQueue,
-  leased: { was: "inProgress", hadBoth: true },
-  dead: { was: "dlq", hadBoth: true },
+  leased: { oldName: "inProgress", keepsBoth: true },
+  dead: { oldName: "dlq", keepsBoth: true },
 };
-const settings = { webhookStates: { was: "webhookEnds" } };
+const settings = { webhookStates: { oldName: "webhookEnds" } };
 const ofQueue = { fields: { queue } };
 
-const run = { manual: { was: "asked" } };
+const run = { manual: { oldName: "asked" } };
 const schedule: OldNames = {
   ...taskOptions,
   state: { values: { finished: "ended" } },
-  runCount: { was: "runsMade" },
+  runCount: { oldName: "runsMade" },
   lastRuns: { fields: run },
 };
 
-const workflowKey = { id: { was: "key" } };
+const workflowKey = { id: { oldName: "key" } };
 const workflow: OldNames = { ...workflowKey, finishedAt, tasks: { fields: { queue } } };
 const workflowTasks = { tasks: { fields: taskOptions } };
 
@@ -105,10 +105,10 @@ const limitKey: OldNames = { fairnessKey, expiresAt, overrides: { fields: { expi
 const limit = { keys: { fields: limitKey } };
 const limitKeyRoute = { params: { fairnessKey }, response: limitKey };
 
-const notifications = { notifications: { was: "notices" } };
+const notifications = { notifications: { oldName: "notices" } };
 const election: OldNames = {
   ...notifications,
-  deadNotifications: { was: "deadNotices" },
+  deadNotifications: { oldName: "deadNotices" },
 };
 
 /** Describes a route that was under /admin. */
@@ -130,18 +130,18 @@ export const oldRoutes: Readonly<Record<string, OldRoute>> = {
   "GET /tasks": { response: tasks },
   "GET /tasks/by-idempotency-key": {
     path: "/tasks/by-key",
-    query: { idempotencyKey: { was: "key" } },
+    query: { idempotencyKey: { oldName: "key" } },
     response: task,
   },
   "GET /tasks/:id": { response: task },
   "GET /tasks/:id/result": { response: { task: { fields: task }, result: { fields: result } } },
   "GET /tasks/:id/events": { response: { queue } },
   "POST /tasks/:id/cancel": { response: task },
-  "POST /tasks/:id/link": { body: { scope: { was: "shows" } }, response: { expiresAt } },
+  "POST /tasks/:id/link": { body: { scope: { oldName: "shows" } }, response: { expiresAt } },
   "POST /tasks/claim": { body: claim, response: task },
   "POST /tasks/claim/batch": { body: claim, response: tasks },
   "POST /tasks/:id/abandon": { response: requeued },
-  "POST /tasks/:id/nack": { body: { error: { was: "reason" } }, response: requeued },
+  "POST /tasks/:id/nack": { body: { error: { oldName: "reason" } }, response: requeued },
   "POST /tasks/:id/result": { body: settlement, response: result },
   "POST /tasks/batch/results": {
     body: { results: { fields: settlement } },
@@ -177,7 +177,7 @@ export const oldRoutes: Readonly<Record<string, OldRoute>> = {
   "GET /admin/overview": { response: { oldest: ofQueue, failing: ofQueue, unserved: ofQueue } },
   "GET /admin/workers": { response: { workers: { fields: { oldest: ofQueue } } } },
   "GET /identity": { response: eventTypes },
-  "GET /health": { response: { warnings: { was: "findings" } } },
+  "GET /health": { response: { warnings: { oldName: "findings" } } },
   "POST /workers/subscriptions": { body: eventTypes },
 
   "GET /schedules": { response: { schedules: { fields: schedule } } },
@@ -189,7 +189,7 @@ export const oldRoutes: Readonly<Record<string, OldRoute>> = {
   "POST /schedules/:name/backfill": { response: { runs: { fields: run } } },
 
   "POST /workflows": {
-    body: { ...workflowKey, retentionSeconds: { was: "keepSeconds" }, ...workflowTasks },
+    body: { ...workflowKey, retentionSeconds: { oldName: "keepSeconds" }, ...workflowTasks },
     response: workflow,
   },
   "GET /workflows": { response: { workflows: { fields: { ...workflowKey, finishedAt } } } },
@@ -208,11 +208,13 @@ export const oldRoutes: Readonly<Record<string, OldRoute>> = {
   "GET /elections": { response: { elections: { fields: election } } },
   "GET /elections/:election": { response: election },
   "POST /elections/campaign": {
-    response: { elections: { fields: { retryAfterMs: { was: "askAgainMs" } } } },
+    response: { elections: { fields: { retryAfterMs: { oldName: "askAgainMs" } } } },
   },
   "POST /elections/watch": {
-    body: { elections: { fields: { notificationsAfter: { was: "noticesAfter" } } } },
-    response: { elections: { fields: { ...election, newNotifications: { was: "newNotices" } } } },
+    body: { elections: { fields: { notificationsAfter: { oldName: "noticesAfter" } } } },
+    response: {
+      elections: { fields: { ...election, newNotifications: { oldName: "newNotices" } } },
+    },
   },
   "POST /elections/:election/notifications": { path: "/elections/:election/notices" },
   "GET /elections/:election/notifications": {
@@ -238,7 +240,7 @@ export const oldPhrases: readonly (readonly [current: string, old: string])[] = 
   ["requires onDuplicate", "requires onRepeat"],
 ];
 
-/** The User-Agent of earlier SDKs and CLIs. Those of 0.1.0 send Node's: see `http.oldUserAgents`. */
+/** The User-Agent of earlier SDKs and CLIs. Those of 0.1.0 send Node's: see `http.legacyUserAgents`. */
 export const oldUserAgent = "quorumq-sdk/";
 
 /** The `Deprecation` header (RFC 9745): when the names were deprecated, in Unix seconds. */

@@ -17,7 +17,7 @@ export class RequestTranslator {
   constructor(names: OldNames, isStrict: boolean) {
     this.isStrict = isStrict;
     this.rows = Object.entries(names).filter(([, { fields }]) => fields === undefined);
-    for (const [name, row] of this.rows) this.byOldName.set(row.was ?? name, [name, row]);
+    for (const [name, row] of this.rows) this.byOldName.set(row.oldName ?? name, [name, row]);
     for (const [name, { fields }] of Object.entries(names)) {
       if (fields) this.lists.push([name, new RequestTranslator(fields, isStrict)]);
     }
@@ -42,8 +42,8 @@ export class RequestTranslator {
 
   private hasOldName(sent: Values | null): boolean {
     if (typeof sent !== "object" || sent === null) return false;
-    for (const [name, { was, values }] of this.rows) {
-      if (was ? sent[was] !== undefined : currentValue(values, sent[name])) return true;
+    for (const [name, { oldName, values }] of this.rows) {
+      if (oldName ? sent[oldName] !== undefined : currentValue(values, sent[name])) return true;
     }
     return false;
   }
@@ -58,15 +58,15 @@ export class RequestTranslator {
         if (!Object.hasOwn(renamed, given)) renamed[given] = value;
         continue;
       }
-      const [name, { was, values }] = found;
-      if (was && this.isStrict && Object.hasOwn(sent, name)) {
+      const [name, { oldName, values }] = found;
+      if (oldName && this.isStrict && Object.hasOwn(sent, name)) {
         throw fieldError(
-          fieldPath(path, was),
+          fieldPath(path, oldName),
           `is the deprecated name of ${name}: send only ${name}`,
         );
       }
       // An old name accepts only the old values. The schema rejects the placeholder.
-      const isInvalid = was && values && typeof value === "string" && value !== "";
+      const isInvalid = oldName && values && typeof value === "string" && value !== "";
       renamed[name] = currentValue(values, value) ?? (isInvalid ? "?" : value);
     }
     return renamed;
@@ -98,11 +98,12 @@ export function translateError(failure: FieldFailure, names: OldNames, sent: Val
   const parts = field.split(".").map((part) => {
     const [, name = "", index] = /^(\w*)(?:\[(\d+)\])?/u.exec(part) ?? [];
     last = rows && Object.hasOwn(rows, name) ? rows[name] : undefined;
-    const was = last?.was;
-    isCurrent = was !== undefined && object?.[was] === undefined && object?.[name] !== undefined;
-    const value = object?.[isCurrent ? name : (was ?? name)] as Values | undefined;
+    const oldName = last?.oldName;
+    isCurrent =
+      oldName !== undefined && object?.[oldName] === undefined && object?.[name] !== undefined;
+    const value = object?.[isCurrent ? name : (oldName ?? name)] as Values | undefined;
     [rows, object] = [last?.fields, index === undefined ? value : (value?.[index] as Values)];
-    return isCurrent || was === undefined ? part : was + part.slice(name.length);
+    return isCurrent || oldName === undefined ? part : oldName + part.slice(name.length);
   });
   const oldField = parts.join(".");
   let { error } = failure;

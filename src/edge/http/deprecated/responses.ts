@@ -108,10 +108,10 @@ export class ResponseTranslator {
     this.at = this.endOfString(from) + 1;
     const name = text.slice(from + 1, this.at - 2);
     const row = Object.hasOwn(names, name) ? names[name] : undefined;
-    if (row?.was === undefined) return row;
-    const isKept = row.hadBoth || this.rules.keepsCurrent;
+    if (row?.oldName === undefined) return row;
+    const isKept = row.keepsBoth || this.rules.keepsCurrent;
     const current = isKept ? `${text.slice(from, this.endOfValue())},` : "";
-    this.replace(from, this.at, `${current}"${row.was}":`);
+    this.replace(from, this.at, `${current}"${row.oldName}":`);
     return row;
   }
 

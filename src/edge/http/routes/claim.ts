@@ -66,7 +66,7 @@ function claim(
   const { context, identity, request, reply, body } = call;
   const waitMs = waitMsOf(body.waitSeconds ?? 0, constants.claimWaitSecondsMax);
   // A value below 1 leaves the duration unspecified: codeQ's clients send 0.
-  const isLeaseOpen = (body.leaseSeconds ?? 0) < 1;
+  const usesDefaultLease = (body.leaseSeconds ?? 0) < 1;
   const { leaseSecondsDefault } = context.options;
   const claimRequest = {
     tenant: call.tenant,
@@ -75,15 +75,15 @@ function claim(
     bytesMax: call.deps.router.nodeBudget.buffers.claimHttpBytes,
     leaseMs:
       clampOrDefault(body.leaseSeconds, constants.leaseSecondsMax, leaseSecondsDefault) * 1000,
-    isLeaseOpen,
+    usesDefaultLease,
     workerId: body.workerId ?? identity.subject,
     waitMs,
   };
-  const ended = call.deps.workers.claimStarted(claimRequest, () => originOfRequest(request));
+  const onFinished = call.deps.workers.claimStarted(claimRequest, () => originOfRequest(request));
   let isDone = false;
   const handle = call.deps.router.claim(claimRequest, (outcome) => {
     isDone = true;
-    ended(false);
+    onFinished(false);
     if (outcome.kind === "failed") sendError(context, call, outcome.error);
     else if (outcome.kind === "granted") sendTasks(call, outcome.grants, isBatch);
     else reply.code(204).send();
@@ -95,7 +95,7 @@ function claim(
     if (isDone) return;
     isDone = true;
     handle.cancel();
-    ended(true);
+    onFinished(true);
   };
   reply.raw.once("close", cancel);
   if (isDisconnected(reply)) cancel();

@@ -26,7 +26,7 @@ async function deliver(tasks: readonly object[], frame: object = {}): Promise<{ 
   return all;
 }
 
-test("a handler that blocks for longer than the first lease keeps its task", async () => {
+test("a handler that blocks for longer than the initial lease keeps its task", async () => {
   const work = manualHandler();
   await start(work.handler, { leaseSeconds: 300, manual: true });
   const task = server.addTask("mail", "1");
@@ -49,7 +49,7 @@ test("a handler that blocks for longer than its lease loses the task, and the er
   assert.match(String(work.aborted[0]), /this process was blocked for 300 s/u);
 });
 
-test("a worker that is not blocked gives up a first lease that it cannot extend", async () => {
+test("a worker that is not blocked gives up an initial lease that it cannot extend", async () => {
   const work = manualHandler();
   server.holdAcks = true;
   await start(work.handler, { leaseSeconds: 300, manual: true });

@@ -1,6 +1,6 @@
 /**
- * Extends the first leases of a worker stream. A delivery can be lost with its connection or its
- * node, so a worker that sends receipts is granted at most `firstLeaseMs`. Its first heartbeat
+ * Extends the initial leases of a worker stream. A delivery can be lost with its connection or its
+ * node, so a worker that sends receipts is granted at most `initialLeaseMs`. Its first heartbeat
  * normally extends that, but a handler that blocks the event loop prevents the heartbeat. The node
  * therefore extends the leases that it knows to have arrived:
  *
@@ -19,7 +19,7 @@ import { leaseSecondsIn } from "../../base/task/metadata.ts";
 import type { Router, SettleBatch } from "../../router/router.ts";
 import type { StreamLeases } from "./stream-leases.ts";
 
-export interface FirstLeaseDeps {
+export interface InitialLeaseDeps {
   readonly clock: Clock;
   readonly router: Pick<Router, "queueSettings">;
   readonly held: StreamLeases;
@@ -30,7 +30,7 @@ export interface FirstLeaseDeps {
 export interface RequestedLease {
   readonly fullMs: number;
   /** Whether `fullMs` is the server's default, which a task's or queue's setting overrides. */
-  readonly isOpen: boolean;
+  readonly usesDefaultLease: boolean;
 }
 
 interface Extension {
@@ -39,10 +39,10 @@ interface Extension {
   readonly fullMs: number;
 }
 
-export class FirstLeases {
+export class InitialLeases {
   /** Whether the worker declared so in its Hello. Otherwise every frame is presumed to arrive. */
   sendsReceipts = false;
-  private readonly deps: FirstLeaseDeps;
+  private readonly deps: InitialLeaseDeps;
   /** Frames are numbered from 1. These are the last that was sent, confirmed, and presumed. */
   private sent = 0;
   private confirmed = 0;
@@ -54,7 +54,7 @@ export class FirstLeases {
   private extended = 0;
   private sweeps = 0;
 
-  constructor(deps: FirstLeaseDeps) {
+  constructor(deps: InitialLeaseDeps) {
     this.deps = deps;
   }
 
@@ -63,14 +63,16 @@ export class FirstLeases {
     const { held, clock } = this.deps;
     const frame = ++this.sent;
     const lengths: number[] = [];
-    let hasFirstLease = false;
+    let hasInitialLease = false;
     for (const grant of grants) {
       // The shard's time, because this node's clock may be wrong.
       const { leaseToken: token, leaseUntilMs: untilMs, updatedAtMs: nowMs } = grant;
-      const lengthMs = requested.isOpen ? this.openLeaseMs(grant, requested) : requested.fullMs;
-      if (requested.isOpen) lengths.push(lengthMs);
+      const lengthMs = requested.usesDefaultLease
+        ? this.defaultLeaseMs(grant, requested)
+        : requested.fullMs;
+      if (requested.usesDefaultLease) lengths.push(lengthMs);
       const fullMs = lengthMs > untilMs - nowMs ? lengthMs : 0;
-      hasFirstLease ||= fullMs > 0;
+      hasInitialLease ||= fullMs > 0;
       const lease = { token, untilMs, nowMs, fullMs, frame };
       for (let i = 0; i < grant.count; i++) {
         held.set(grant.ids, i * 16, lease);
@@ -82,12 +84,12 @@ export class FirstLeases {
     const nowMs = clock.monotonicMs();
     const isBusy = nowMs - this.sentAtMs < constants.grpcReceiptMs;
     this.sentAtMs = nowMs;
-    if (hasFirstLease && (isBusy || !this.sendsReceipts)) this.presumed = frame;
+    if (hasInitialLease && (isBusy || !this.sendsReceipts)) this.presumed = frame;
     if (!this.sendsReceipts) return undefined;
-    return { needsReceipt: hasFirstLease && !isBusy, fullMs: lengths };
+    return { needsReceipt: hasInitialLease && !isBusy, fullMs: lengths };
   }
 
-  private openLeaseMs({ tenant, queue, metadata }: Grant, { fullMs }: RequestedLease): number {
+  private defaultLeaseMs({ tenant, queue, metadata }: Grant, { fullMs }: RequestedLease): number {
     const seconds =
       leaseSecondsIn(metadata?.[0]) ?? this.deps.router.queueSettings(tenant, queue)?.leaseSeconds;
     return seconds === undefined ? fullMs : Math.ceil(seconds * 1000);
@@ -99,7 +101,7 @@ export class FirstLeases {
 
   /** Called on every sweep. */
   sweep(): void {
-    if (++this.sweeps % constants.grpcFirstLeaseSweeps !== 0) return;
+    if (++this.sweeps % constants.grpcInitialLeaseSweeps !== 0) return;
     this.extend(this.due);
     this.due = Math.max(this.confirmed, this.presumed);
   }
@@ -109,12 +111,14 @@ export class FirstLeases {
     this.extend(this.confirmed);
   }
 
-  /** Extends the first leases of the frames up to this one. */
+  /** Extends the initial leases of the frames up to this one. */
   private extend(frame: number): void {
     if (frame <= this.extended) return;
     this.extended = frame;
     const all: Extension[] = [];
-    this.deps.held.forEachFirstLease(frame, (id, token, fullMs) => all.push({ id, token, fullMs }));
+    this.deps.held.forEachInitialLease(frame, (id, token, fullMs) =>
+      all.push({ id, token, fullMs }),
+    );
     for (let at = 0; at < all.length; at += constants.stepTasks) {
       this.send(all.slice(at, at + constants.stepTasks));
     }

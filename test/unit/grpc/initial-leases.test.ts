@@ -1,10 +1,10 @@
-/** How a node extends the short first leases of a worker that cannot send heartbeats. */
+/** How a node extends the short initial leases of a worker that cannot send heartbeats. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { errorCodes } from "../../../src/base/errors.ts";
 import type { Grant } from "../../../src/base/task/grant.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
-import { FirstLeases } from "../../../src/edge/grpc/first-leases.ts";
+import { InitialLeases } from "../../../src/edge/grpc/initial-leases.ts";
 import { StreamLeases } from "../../../src/edge/grpc/stream-leases.ts";
 import type { SettleBatch, SettleResults } from "../../../src/router/router.ts";
 
@@ -19,7 +19,7 @@ function setUp() {
       done({ codes, times: new Float64Array(8) } as SettleResults);
     },
   };
-  const leases = new FirstLeases({
+  const leases = new InitialLeases({
     clock: { monotonicMs: () => state.nowMs, wallMs: () => state.nowMs },
     router: {
       queueSettings: (_tenant, queue) => (queue === "slow" ? { leaseSeconds: 900 } : null),
@@ -44,7 +44,7 @@ function grant(number: number, more: Partial<Grant> = {}): Grant {
   return { ids, count: 1, attempts: [1], maxAttempts: [5], ...lease, ...more } as Grant;
 }
 
-const requested = { fullMs: 300_000, isOpen: false };
+const requested = { fullMs: 300_000, usesDefaultLease: false };
 
 test("a lease is extended once, soon after the receipt", () => {
   const { state, leases, pass } = setUp();
@@ -89,11 +89,11 @@ test("settled tasks, renewed leases and last attempts are not extended", () => {
   assert.deepEqual(state.extensions, []);
 });
 
-test("an open lease has the length of its task, its queue or the server", () => {
+test("a default lease has the length of its task, its queue or the server", () => {
   const { state, leases, pass } = setUp();
   const own = grant(1, { queue: "slow", metadata: [encodeMetadata({ leaseSeconds: 60 })] });
   const grants = [own, grant(2, { queue: "slow" }), grant(3)];
-  const terms = leases.deliver(grants, { ...requested, isOpen: true });
+  const terms = leases.deliver(grants, { ...requested, usesDefaultLease: true });
   assert.deepEqual(terms?.fullMs, [60_000, 900_000, 300_000]);
   leases.onReceipt();
   pass(3);
