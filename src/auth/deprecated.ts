@@ -1,9 +1,12 @@
 /** Old names in the tokens file and in signed tokens. */
 import { QueueError } from "../base/errors.ts";
 
-/** Returns the claim that lists a token's queues, if its issuer has no `queuesClaim`. */
-export function defaultQueuesClaim(claims: Readonly<Record<string, unknown>>): string {
-  return claims["eventTypes"] === undefined ? "queues" : "eventTypes";
+type Queues = readonly string[] | null;
+
+/** Returns the queues that both `queues` and the old `eventTypes` allow. Null means all. */
+export function queuesUnderBothNames(read: (name: string) => Queues): Queues {
+  const [queues, old] = [read("queues"), read("eventTypes")];
+  return queues && old ? queues.filter((queue) => old.includes(queue)) : (queues ?? old);
 }
 
 /**

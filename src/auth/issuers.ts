@@ -6,7 +6,7 @@
 
 import { constants } from "../base/constants/index.ts";
 import { QueueError } from "../base/errors.ts";
-import { defaultQueuesClaim } from "./deprecated.ts";
+import { queuesUnderBothNames } from "./deprecated.ts";
 import {
   allRoles,
   type EntryFields,
@@ -152,12 +152,14 @@ function parseFileEntry(value: unknown, where: string, rules: IssuerRules): Issu
       ],
       ...(rolesIn !== null && { rolesHint: rolesHintOf(claims, rolesIn) }),
       scopes: someOrAll(scopesOf(claims).filter((scope) => workerScopes.test(scope))),
-      queues: queuesAt(claims, queuesIn ?? defaultQueuesClaim(claims)),
+      queues: queuesAt(claims, queuesIn),
     }),
   };
 }
 
-function queuesAt(claims: Claims, path: string): Permissions["queues"] {
+/** @param path - null for the default claims */
+function queuesAt(claims: Claims, path: string | null): Permissions["queues"] {
+  if (path === null) return queuesUnderBothNames((name) => queuesOf(claims[name], name));
   return queuesOf(claimAt(claims, path), path);
 }
 
@@ -195,8 +197,9 @@ function codeqPermissions(role: "producer" | "worker", claims: Claims): Permissi
   const [tenant = tenantOf(subject, "sub")] = tenants;
   const isAdmin = String(claims["role"]).trim().toUpperCase() === "ADMIN";
   const scopes = scopesOf(claims);
-  const queues = queuesOf(claims["eventTypes"], "eventTypes");
-  if (role === "worker" && (scopes.length === 0 || claims["eventTypes"] === undefined)) {
+  const queues = queuesAt(claims, null);
+  const hasQueues = (claims["eventTypes"] ?? claims["queues"]) !== undefined;
+  if (role === "worker" && (scopes.length === 0 || !hasQueues)) {
     throw denied("a worker token needs scope and eventTypes");
   }
   return { subject, tenant, roles: isAdmin ? [role, "admin"] : [role], scopes, queues };

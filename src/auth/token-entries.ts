@@ -9,7 +9,7 @@ import type { RateRule } from "../base/client-rate-limiter.ts";
 import { constants } from "../base/constants/index.ts";
 import { QueueError } from "../base/errors.ts";
 import { tokenOfName } from "./client-certificate.ts";
-import { queuesFieldOf } from "./deprecated.ts";
+import { queuesFieldOf, queuesUnderBothNames } from "./deprecated.ts";
 
 /**
  * - producer, worker, admin: access to the tasks and queues of the token's tenant.
@@ -148,7 +148,7 @@ export function parseCodeqToken(
     tenant: parseTenant(raw["tenantId"], `${where}.raw.tenantId`),
     roles: isAdmin ? [role, "admin"] : [role],
     scopes: parseStrings(fields["scopes"], `${where}.scopes`),
-    queues: parseQueues(fields["eventTypes"], `${where}.eventTypes`),
+    queues: queuesUnderBothNames((name) => parseQueues(fields[name], `${where}.${name}`)),
   };
 }
 

@@ -347,6 +347,25 @@ describe("claims", () => {
     assert.equal(none.hasRole("admin"), false);
   });
 
+  test("allow only the queues that both names list, with every provider", async () => {
+    const config = { issuer: "https://issuer", audience: "queue", jwksUrl: "https://issuer/keys" };
+    const cases: readonly [Record<string, unknown>, string[]][] = [
+      [{ queues: ["a"] }, ["a"]],
+      [{ queues: ["a"], eventTypes: ["*"] }, ["a"]],
+      [{ queues: ["*"], eventTypes: ["b"] }, ["b"]],
+      [{ queues: ["a", "b"], eventTypes: ["b", "c"] }, ["b"]],
+      [{ queues: ["a"], eventTypes: ["b"] }, []],
+    ];
+    for (const [claims, queues] of cases) {
+      assert.deepEqual((await identityOf({ roles: ["admin"] }, claims)).queues, new Set(queues));
+      for (const role of ["producer", "worker"] as const) {
+        const issuer = parseCodeqIssuer(role, config, role, rules);
+        const found = issuer.permissionsOf({ sub: "s", scope: "codeq:claim", ...claims });
+        assert.deepEqual(found.queues, queues);
+      }
+    }
+  });
+
   test("of codeQ's provider keep their meaning", async () => {
     const config = { issuer: "https://issuer", audience: "queue", jwksUrl: "https://issuer/keys" };
     const issuers = (["producer", "worker"] as const).map((role) =>

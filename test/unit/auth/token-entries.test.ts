@@ -117,3 +117,11 @@ test("an error in a codeQ variable names the variable and the field", () => {
   const error = rejection(() => parseCodeqToken("worker", bad, "WORKER_AUTH_CONFIG", loopback));
   assert.equal(error.field, "WORKER_AUTH_CONFIG.raw.tenantId");
 });
+
+test("a token in a codeQ variable has only the queues that both names list", () => {
+  const read = (fields: object) =>
+    parseCodeqToken("producer", { token: "t", ...fields }, "PRODUCER_AUTH_CONFIG", loopback).queues;
+  assert.deepEqual(read({ queues: ["a"] }), ["a"]);
+  assert.deepEqual(read({ queues: ["a"], eventTypes: ["*"] }), ["a"]);
+  assert.deepEqual(read({ queues: ["a", "b"], eventTypes: ["b", "c"] }), ["b"]);
+});
