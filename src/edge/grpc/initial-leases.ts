@@ -16,6 +16,7 @@ import type { Clock } from "../../base/effects.ts";
 import { errorCodes } from "../../base/errors.ts";
 import type { Grant } from "../../base/task/grant.ts";
 import { leaseSecondsIn } from "../../base/task/metadata.ts";
+import { initialLeaseMs } from "../../base/task/provisional-lease.ts";
 import type { Router, SettleBatch } from "../../router/router.ts";
 import type { StreamLeases } from "./stream-leases.ts";
 
@@ -39,6 +40,9 @@ interface Extension {
   readonly fullMs: number;
 }
 
+/** The receipts that a stream can owe. Further frames keep their initial leases until a heartbeat. */
+const pendingReceiptsMax = 1024;
+
 export class InitialLeases {
   /** Whether the worker declared so in its Hello. Otherwise every frame is presumed to arrive. */
   sendsReceipts = false;
@@ -47,6 +51,8 @@ export class InitialLeases {
   private sent = 0;
   private confirmed = 0;
   private presumed = 0;
+  /** The frames whose receipts have not arrived yet, oldest first. */
+  private readonly pendingReceipts: number[] = [];
   private sentAtMs = Number.NEGATIVE_INFINITY;
   /** The last frame that had arrived at the previous tick. */
   private due = 0;
@@ -73,7 +79,7 @@ export class InitialLeases {
       if (requested.usesDefaultLease) lengths.push(lengthMs);
       const fullMs = lengthMs > untilMs - nowMs ? lengthMs : 0;
       hasInitialLease ||= fullMs > 0;
-      const lease = { token, untilMs, nowMs, fullMs, frame };
+      const lease = { token, untilMs, nowMs, fullMs, frame: fullMs > 0 ? frame : 0 };
       for (let i = 0; i < grant.count; i++) {
         held.set(grant.ids, i * 16, lease);
         // The worker's own heartbeat must confirm a last attempt (base/task/provisional-lease.ts).
@@ -86,17 +92,38 @@ export class InitialLeases {
     this.sentAtMs = nowMs;
     if (hasInitialLease && (isBusy || !this.sendsReceipts)) this.presumed = frame;
     if (!this.sendsReceipts) return undefined;
-    return { needsReceipt: hasInitialLease && !isBusy, fullMs: lengths };
+    const needsReceipt =
+      hasInitialLease && !isBusy && this.pendingReceipts.length < pendingReceiptsMax;
+    if (needsReceipt) this.pendingReceipts.push(frame);
+    return { needsReceipt, fullMs: lengths };
   }
 
+  /** Returns 0 if the shard has granted the full length, and the worker is not sent it. */
   private defaultLeaseMs({ tenant, queue, metadata }: Grant, { fullMs }: RequestedLease): number {
+    if (!this.sendsReceipts && fullMs > initialLeaseMs) return 0;
     const seconds =
       leaseSecondsIn(metadata?.[0]) ?? this.deps.router.queueSettings(tenant, queue)?.leaseSeconds;
     return seconds === undefined ? fullMs : Math.ceil(seconds * 1000);
   }
 
+  /** Confirms the oldest frame that asked for a receipt. Later ones may still be in flight. */
   onReceipt(): void {
-    this.confirmed = this.sent;
+    this.confirmed = this.pendingReceipts.shift() ?? this.confirmed;
+  }
+
+  /**
+   * Called when a worker's heartbeat is submitted. An extension after it could shorten the lease.
+   * @param extendMs - 0 for the length of the claim
+   * @returns the length to submit, because the shard knows only the initial length of the claim
+   */
+  onHeartbeat(id: Uint8Array, token: number, extendMs: number): number {
+    const fullMs = this.deps.held.setRenewing(id, token, true);
+    return extendMs || fullMs;
+  }
+
+  /** Called when a worker's heartbeat has failed, but its lease may still be held. */
+  onHeartbeatFailed(id: Uint8Array, token: number): void {
+    if (this.deps.held.setRenewing(id, token, false) > 0) this.extended = 0;
   }
 
   /** Called on every sweep. */

@@ -42,6 +42,8 @@ export interface SettleQueueDeps {
   /** Ends the stream with an error that a frame caused. */
   fail(error: unknown): void;
   newBatch(): SettleBatch;
+  /** Reports that a heartbeat is submitted, and returns its length in ms. */
+  heartbeat(id: Uint8Array, token: number, extendMs: number): number;
   /** A frame has been accepted and awaits its ack. */
   received(frame: SettleFrame): void;
   /** Reports the results of some of a frame's items. */
@@ -132,7 +134,7 @@ export class SettleQueue {
   private add(batch: SettleBatch, frame: SettleFrame): void {
     const scope = scopes[frame.kind];
     const error = this.deps.identity.can(scope)
-      ? addItem(batch, frame, this.deps.resultBytes)
+      ? addItem(batch, frame, this.deps)
       : new QueueError("permission_denied", `the token has no scope ${scope}`);
     if (error !== null) batch.addRejected(error);
   }
@@ -187,7 +189,7 @@ const noSuchStatus = new QueueError("invalid_argument", "status: COMPLETED or FA
 });
 
 /** @returns the validation error, or null if the item was added */
-function addItem(batch: SettleBatch, frame: SettleFrame, resultBytes: number): QueueError | null {
+function addItem(batch: SettleBatch, frame: SettleFrame, deps: SettleQueueDeps): QueueError | null {
   if (!frame.hasId) return noSuchTask;
   if (!Number.isSafeInteger(frame.leaseToken)) {
     return new QueueError("lease_lost", "lease_token: no such lease");
@@ -195,14 +197,15 @@ function addItem(batch: SettleBatch, frame: SettleFrame, resultBytes: number): Q
   switch (frame.kind) {
     case "result":
     case "result_batch":
-      return addResult(batch, frame, resultBytes);
+      return addResult(batch, frame, deps.resultBytes);
     case "nack":
       return addNack(batch, frame);
     case "heartbeat": {
       const seconds = Math.min(Math.max(frame.seconds, 0), constants.leaseSecondsMax);
       const note = frame.takeProgress();
       if (note !== null) batch.nextProgress(note);
-      batch.heartbeat(frame.id, 0, frame.leaseToken, seconds * 1000);
+      const extendMs = deps.heartbeat(frame.id, frame.leaseToken, seconds * 1000);
+      batch.heartbeat(frame.id, 0, frame.leaseToken, extendMs);
       return null;
     }
     case "abandon":

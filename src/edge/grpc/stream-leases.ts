@@ -27,8 +27,9 @@ export class StreamLeases {
   /** 0 = the slot is free. */
   private tokens = new Float64Array(0);
   private untilMs = new Float64Array(0);
-  /** 0 = the lease has its full length. */
+  /** 0 = the lease was granted with its full length. */
   private fullMs = new Uint32Array(0);
+  /** 0 = the lease needs no extension. Negated while a heartbeat of the worker is in flight. */
   private frames = new Float64Array(0);
 
   /** Adds or renews a lease. */
@@ -67,7 +68,21 @@ export class StreamLeases {
     if (this.token(id, at) === 0) return;
     const slot = this.find(id, at);
     this.untilMs[slot] = untilMs;
-    this.fullMs[slot] = 0;
+    this.frames[slot] = 0;
+  }
+
+  /**
+   * Records whether a heartbeat of the worker is in flight for a lease.
+   * @param token - 0 for whichever lease of the task is held
+   * @returns the full length of a lease that was granted as an initial one, or else 0
+   */
+  setRenewing(id: Uint8Array, token: number, isRenewing: boolean): number {
+    const heldToken = this.token(id, 0);
+    if (heldToken === 0 || (token !== 0 && token !== heldToken)) return 0;
+    const slot = this.find(id, 0);
+    const frame = Math.abs(this.frames[slot] as number);
+    this.frames[slot] = isRenewing ? -frame : frame;
+    return this.fullMs[slot] as number;
   }
 
   delete(id: Uint8Array, at: number): void {
@@ -100,9 +115,10 @@ export class StreamLeases {
     visit: (id: Buffer, token: number, fullMs: number) => void,
   ): void {
     for (let slot = 0; slot < this.slots; slot++) {
-      const [token, fullMs] = [this.tokens[slot] as number, this.fullMs[slot] as number];
-      if (token === 0 || fullMs === 0 || (this.frames[slot] as number) > frame) continue;
-      visit(Buffer.from(this.ids.subarray(slot * 16, slot * 16 + 16)), token, fullMs);
+      const [token, delivered] = [this.tokens[slot] as number, this.frames[slot] as number];
+      if (token === 0 || delivered <= 0 || delivered > frame) continue;
+      const id = Buffer.from(this.ids.subarray(slot * 16, slot * 16 + 16));
+      visit(id, token, this.fullMs[slot] as number);
     }
   }
 

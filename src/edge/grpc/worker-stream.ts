@@ -205,6 +205,7 @@ export class WorkerHandler {
         const { router } = this.deps;
         return router.settleBatch(this.tenant, this.workerId, undefined, identity.queues);
       },
+      heartbeat: (id, token, extendMs) => this.initialLeases.onHeartbeat(id, token, extendMs),
       received: (frame) => core.received(frame),
       settled: (frame, results, part) => this.updateLeases(frame, results, part),
       write: (ack) => core.write(ack),
@@ -444,16 +445,17 @@ export class WorkerHandler {
       const code = results.codes[at + i] as number;
       const isGone = isLeaseGone(code);
       if (isLeaderElsewhere(code)) this.leavesWithLeases = true;
-      if (code !== 0 && !isGone) continue;
+      const isSettle = frame.kind !== "heartbeat";
+      if (code !== 0 && !isGone && isSettle) continue;
       const from = frame.idFrom[i] as number;
       if (!parseTaskIdAscii(frame.buffer, from, frame.idTo[i] as number, this.scratch)) continue;
       const token = frame.leaseTokens[i] as number;
-      const isSettle = frame.kind !== "heartbeat";
       if (isGone && isSettle) this.isolation.confirm(this.scratch, token);
       // A response about an earlier lease of the task does not end the current one.
       if (isGone && token !== 0 && token !== this.held.token(this.scratch, 0)) continue;
       if (isSettle) this.held.delete(this.scratch, 0);
       else if (isGone) this.isolation.revoke(this.scratch);
+      else if (code !== 0) this.initialLeases.onHeartbeatFailed(this.scratch, token);
       else this.renew(token, results.times[at + i] as number);
     }
   }
@@ -463,7 +465,7 @@ export class WorkerHandler {
    */
   private renew(token: number, untilMs: number): void {
     const { held, scratch } = this;
-    if (token === 0) held.extend(scratch, 0, untilMs);
+    if (token === 0 || token === held.token(scratch, 0)) held.extend(scratch, 0, untilMs);
     else
       held.set(scratch, 0, { token, untilMs, nowMs: Math.min(untilMs, this.deps.clock.wallMs()) });
   }

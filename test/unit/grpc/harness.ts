@@ -233,6 +233,8 @@ export interface WorkerOptions {
   readonly workerId?: string;
   readonly followLeader?: boolean;
   readonly releaseOnClose?: boolean;
+  readonly confirmsLastAttempt?: boolean;
+  readonly sendsReceipts?: boolean;
 }
 
 export async function worker(on: TestServer, options: WorkerOptions = {}) {

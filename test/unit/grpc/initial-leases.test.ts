@@ -110,3 +110,40 @@ test("an extension that fails during an election is repeated", () => {
   pass(10);
   assert.deepEqual(state.extensions, ["1: 300000", "1: 300000"]);
 });
+
+test("a receipt does not confirm the frames that were sent after its own", () => {
+  for (const receipts of [1, 2, 4]) {
+    const { state, leases } = setUp();
+    for (const number of [1, 2, 3]) {
+      state.nowMs += 100;
+      leases.deliver([grant(number)], requested);
+    }
+    for (let i = 0; i < receipts; i++) leases.onReceipt();
+    leases.onClosed();
+    const all = ["1: 300000", "2: 300000", "3: 300000"];
+    assert.deepEqual(state.extensions.sort(), all.slice(0, receipts));
+  }
+});
+
+test("a lease is not extended while its heartbeat is in flight, but after that has failed", () => {
+  const { state, leases, pass } = setUp();
+  const [renewing, stale] = [grant(1), grant(2)];
+  leases.deliver([renewing, stale], requested);
+  leases.onReceipt();
+  assert.equal(leases.onHeartbeat(renewing.ids, 7, 900_000), 900_000);
+  assert.equal(leases.onHeartbeat(stale.ids, 6, 0), 0);
+  pass(3);
+  assert.deepEqual(state.extensions, ["2: 300000"]);
+  leases.onHeartbeatFailed(renewing.ids, 7);
+  pass(3);
+  assert.deepEqual(state.extensions, ["2: 300000", "1: 300000"]);
+});
+
+test("without receipts, a default lease is extended only if the server's default is short", () => {
+  const { state, leases, pass } = setUp();
+  leases.sendsReceipts = false;
+  leases.deliver([grant(1)], { fullMs: 300_000, usesDefaultLease: true });
+  leases.deliver([grant(2, { queue: "slow" })], { fullMs: 30_000, usesDefaultLease: true });
+  pass(3);
+  assert.deepEqual(state.extensions, ["2: 900000"]);
+});

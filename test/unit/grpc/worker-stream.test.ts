@@ -312,3 +312,25 @@ test("5.2-05 bytes that are not a message, and too many queues: INVALID_ARGUMENT
   assert.equal((await stream.send(ready(1, ["no spaces"])).next()).kind, "error");
   assert.equal((await stream.ended).code, 3);
 });
+
+test("a heartbeat without a length renews an initial lease for its full length, every time", async (t) => {
+  const stream = await worker(on, { confirmsLastAttempt: true, sendsReceipts: true });
+  make(1);
+  const claim = on.router.claim.bind(on.router);
+  const claimAtLeaseStart: typeof claim = (request, done) =>
+    claim(request, (outcome) => {
+      for (const grant of outcome.kind === "granted" ? outcome.grants : [])
+        Object.assign(grant, { updatedAtMs: grant.leaseUntilMs - request.leaseMs });
+      done(outcome);
+    });
+  t.mock.method(on.router, "claim", claimAtLeaseStart);
+  const { id, leaseToken } = await takeOne(stream);
+  for (const extendSeconds of [0, 5, 0]) {
+    await stream.send(encodeHeartbeat(id, leaseToken, { extendSeconds })).next();
+  }
+  assert.deepEqual(
+    on.router.settled.map(({ detail }) => detail),
+    ["60000", "5000", "60000"],
+  );
+  stream.cancel();
+});
