@@ -357,3 +357,19 @@ async function until(isDone: () => boolean): Promise<void> {
     await new Promise<void>((resolve) => setImmediate(resolve));
   }
 }
+
+test("codeQ's routes ignore an exception, whatever its value", async () => {
+  for (const exception of ["boom", { type: 1 }, { message: "boom" }]) {
+    const completed = { status: "COMPLETED", exception };
+    for (const [path, body] of [
+      [`${id}/result`, completed],
+      [`${id}/result`, { status: "FAILED", error: "no", exception }],
+      [`${id}/nack`, { exception }],
+      ["batch/results", { results: [{ taskId: id, ...completed }] }],
+    ] as const) {
+      const response = await http.post(`/v1/codeq/tasks/${path}`, body);
+      assert.equal(response.status, 200, response.text);
+      assert.doesNotMatch(response.text, /exception/u);
+    }
+  }
+});
