@@ -3,6 +3,7 @@
  * gRPC stream, and those that claim over HTTP. Only a worker's own node knows it.
  */
 
+import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { decodeJson, encodeJson } from "../../shard/queries/wire.ts";
@@ -49,6 +50,8 @@ export interface ConnectedWorkersDeps extends BroadcastDeps {
 
 /** How long a worker counts as connected after its last HTTP claim has ended. */
 const pollerMs = 30_000;
+/** The longest time until a worker that was evicted has claimed again or has left. */
+const evictedMs = constants.claimWaitSecondsMax * 1000 + pollerMs;
 /** The HTTP workers that a node remembers, and the workers that it reports. */
 const pollersMax = 5_000;
 const reportedMax = 1_000;
@@ -67,6 +70,8 @@ export class ConnectedWorkers {
   private readonly deps: ConnectedWorkersDeps;
   /** By tenant, worker id and first queue, oldest first. */
   private readonly pollers = new Map<string, Poller>();
+  /** When a connected worker of each tenant was last evicted, oldest first. */
+  private readonly evictions = new Map<string, number>();
 
   constructor(deps: ConnectedWorkersDeps) {
     this.deps = deps;
@@ -100,11 +105,26 @@ export class ConnectedWorkers {
     };
   }
 
-  /** Forgets the workers that have left, and then the oldest ones until a tenth of the space is free. */
+  /**
+   * Forgets the workers that have left, and then the oldest ones of the tenants that have the most,
+   * until a tenth of the space is free.
+   */
   private evict(nowMs: number): void {
-    const { pollers } = this;
+    const { pollers, evictions } = this;
     for (const [key, poller] of pollers) if (!isConnected(poller, nowMs)) pollers.delete(key);
-    for (const key of pollers.keys()) if (pollers.size > 0.9 * pollersMax) pollers.delete(key);
+    const counts = new Map<string, number>();
+    const ranked = [...pollers].reverse().map(([key, { tenant }]) => {
+      const rank = counts.get(tenant) ?? 0;
+      counts.set(tenant, rank + 1);
+      return { key, tenant, rank };
+    });
+    for (const { key, tenant } of ranked.sort((a, b) => a.rank - b.rank).slice(0.9 * pollersMax)) {
+      pollers.delete(key);
+      evictions.delete(tenant);
+      evictions.set(tenant, nowMs);
+    }
+    for (const tenant of evictions.keys())
+      if (evictions.size > pollersMax) evictions.delete(tenant);
   }
 
   /**
@@ -146,7 +166,8 @@ export class ConnectedWorkers {
       const lastSeenMs = Math.round(clock.wallMs() - (nowMs - seenMs));
       addWorker(workers, { workerId, queues, lastSeenMs, node, ...origin });
     }
-    return { workers: [...workers.values()], isAll: true };
+    const isAll = nowMs - (this.evictions.get(tenant) ?? Number.NEGATIVE_INFINITY) > evictedMs;
+    return { workers: [...workers.values()], isAll };
   }
 }
 

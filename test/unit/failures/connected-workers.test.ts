@@ -20,6 +20,7 @@ function setUp(streams: readonly WorkerSession[] = []) {
   });
   return {
     time,
+    isAll: async (tenant: string) => (await workers.list(tenant, null)).isAll,
     claim: (workerId: string, queues: string[] | null, tenant = "t") =>
       workers.claimStarted({ tenant, workerId, queues }, () => origin),
     async list(allowed?: string[]) {
@@ -56,4 +57,20 @@ test("a flood of worker names is bounded", async () => {
   for (let i = 0; i < 6_000; i++) claim(`w${i}`, null);
   const listed = await list();
   assert.deepEqual([listed.length, listed.includes("w0:null")], [1_000, false]);
+});
+
+test("a tenant's flood evicts only its own workers", async () => {
+  const { claim, list, isAll } = setUp();
+  claim("a", null);
+  for (let i = 0; i < 6_000; i++) claim(`w${i}`, null, "other");
+  assert.deepEqual([await list(), await isAll("t")], [["a:null"], true]);
+});
+
+test("a list is incomplete for a minute after one of the tenant's workers was evicted", async () => {
+  const { time, claim, isAll } = setUp();
+  for (let i = 0; i < 600; i++) claim(`w${i}`, null);
+  for (let i = 0; i < 4_401; i++) claim("w", null, `t${i}`);
+  assert.deepEqual([await isAll("t"), await isAll("t0")], [false, true]);
+  time.nowMs += 61_000;
+  assert.equal(await isAll("t"), true);
 });
