@@ -171,19 +171,36 @@ export async function readState(
   registry: ModuleRegistry,
   home: State["home"] = { shard: 0, shards: 1 },
 ): Promise<{ state: State; applied: AppliedPoint }> {
+  const { state, applied, uncounted } = await readStateRows(kv, first, registry, home);
+  if (uncounted.size > 0) await countFromBlocks(kv, state, uncounted);
+  return { state, applied };
+}
+
+/** Like `readState`, but reads no blocks, so the `uncounted` queues lack their diagnostic counts. */
+export async function readStateRows(
+  kv: Kv,
+  first: { readonly compactedIndex: number; readonly compactedTerm: number },
+  registry: ModuleRegistry,
+  home: State["home"] = { shard: 0, shards: 1 },
+): Promise<{ state: State; applied: AppliedPoint; uncounted: ReadonlySet<Queue> }> {
   const meta = await kv.get(stateKey);
   const state = registry.createState(meta === undefined);
   state.home = home;
   state.readStored = (key) => kv.getSync(scratchKey(key));
-  if (!meta) return { state, applied: { index: first.compactedIndex, term: first.compactedTerm } };
+  const uncounted = new Set<Queue>();
+  if (!meta) {
+    return {
+      state,
+      applied: { index: first.compactedIndex, term: first.compactedTerm },
+      uncounted,
+    };
+  }
   const applied = decodeStateRow(state, meta);
   state.recentFinishes.horizonMs = state.counters.timeMs;
-  const uncounted = new Set<Queue>();
   await forEachRow(kv, prefixes.queue, (key, value) => {
     state.provideQueue(decodeQueue(state, key.readUInt32BE(1), value, uncounted));
   });
   for (const queue of uncounted) if (queue.storedTasks + queue.ended === 0) uncounted.delete(queue);
-  if (uncounted.size > 0) await countFromBlocks(kv, state, uncounted);
   await forEachRow(kv, prefixes.tenant, (key, value) => {
     state.tenant(key.toString("latin1", 1)).cursor = value.readUInt32BE(0);
   });
@@ -192,7 +209,7 @@ export async function readState(
     await forEachRow(kv, prefix, (key, value) => load(state, key.toString("latin1"), value));
   }
   state.limiters.loaded();
-  return { state, applied };
+  return { state, applied, uncounted };
 }
 
 /**

@@ -2,7 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { featureLevels } from "../../../src/base/feature-level.ts";
+import { moduleRegistry } from "../../../src/node/features.ts";
 import { OverviewRouter } from "../../../src/router/admin/overview.ts";
+import { readState, readStateRows } from "../../../src/shard/checkpoint.ts";
 import { specTenant } from "../../spec/product/http-api.ts";
 import { Api } from "./api.ts";
 
@@ -83,4 +85,19 @@ test("failures among more successes are no problem, even if one shard has only f
     params: { queue: "q" },
   });
   assert.deepEqual([stats["completedPerSecond"], stats["failedPerSecond"]], [1.2, 0.6]);
+});
+
+test("the counts of an old store are derived only for a caller that needs them", async () => {
+  const api = await Api.start(1, featureLevels.sequential);
+  await api.createMany("q", 3);
+  await api.settleMany("q", 3, completed);
+  await api.restart("clean", featureLevels.sequential);
+  const [shard] = api.product.shards;
+  assert.ok(shard);
+  const first = { compactedIndex: 0, compactedTerm: 0 };
+  const completedBy = async (read: typeof readState) => {
+    const { state } = await api.product.loop.finish(read(shard.kv, first, moduleRegistry));
+    return state.tenants.get(specTenant)?.queues.get("q")?.completed;
+  };
+  assert.deepEqual([await completedBy(readState), await completedBy(readStateRows)], [3, 0]);
 });
