@@ -6,7 +6,7 @@
  */
 
 import { assert, unreachable } from "../../base/assert.ts";
-import { asBuffer, DecodeError } from "../../base/bytes.ts";
+import { asBuffer, type ByteReader, type ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
@@ -346,6 +346,26 @@ export function correctCosts(
  */
 export interface PostponeCommand extends SettleBody {
   readonly kind: "postpone";
+}
+
+export interface CostedSettleBody extends SettleBody {
+  /** The actual cost by item; 0 = the cost that the task was created with. */
+  readonly costs: readonly number[];
+}
+
+/** Encodes the fields with which the settles that report costs begin. */
+export function encodeCostedHeader(out: ByteWriter, body: CostedSettleBody): void {
+  out.latin1(body.tenant);
+  out.utf8(body.workerId);
+  out.u16(body.count);
+  for (let i = 0; i < body.count; i++) out.varint(body.costs[i] ?? 0);
+}
+
+/** @throws DecodeError */
+export function decodeCostedHeader(input: ByteReader): Omit<CostedSettleBody, "groups"> {
+  const [tenant, workerId, count] = [input.latin1(), input.utf8(), input.u16()];
+  if (count > input.left) throw new DecodeError(`${count} costs`);
+  return { tenant, workerId, count, costs: Array.from({ length: count }, () => input.varint()) };
 }
 
 /** Shared by settle and all its variants. */
