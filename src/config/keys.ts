@@ -344,7 +344,7 @@ export const configKeys = {
   "tenants.concurrentLists": key(
     integer(1, 64),
     constants.listsPerTenant,
-    "maximum concurrent task list requests per tenant; further ones are queued",
+    "maximum concurrent task lists and workflow searches per tenant; further ones are queued",
   ),
   "tenants.tasks": key(
     integer(0, 1_000_000_000),

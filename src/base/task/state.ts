@@ -15,5 +15,8 @@ export const taskStates = [
 
 export type TaskState = (typeof taskStates)[number];
 
+/** The states that a group of errors covers by default. */
+export const errorGroupStates: readonly TaskState[] = ["dead", "failed"];
+
 /** The `waitsFor` of a task that an ordered queue holds back. No limit can have this name. */
 export const waitsForEarlierTask = "earlier task";

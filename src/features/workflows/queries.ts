@@ -241,17 +241,18 @@ async function findWorkflows(
   const { tenant, after, limit, state, text, order } = args;
   const first = new FirstKeys(limit, "ascending");
   let from = workflowId(tenant, order === "id" ? after : "");
+  const examine = ([id, row]: readonly [string, Uint8Array]) => {
+    from = id;
+    const key = id.slice(tenant.length + 1);
+    if (text !== null && !key.includes(text)) return;
+    const progress = decodeProgress(new ByteReader(asBuffer(row)));
+    const position = timeOf(order, progress.createdMs) + key;
+    if (position > after && (state ?? progress.state) === progress.state) first.add(position);
+  };
   let isExact = false;
   for (let scanned = 0; scanned < rowsMax && !isExact; scanned += windowRows) {
     const { rows, isAll } = await progressAfter(shard, from, windowRows);
-    for (const [id, row] of rows) {
-      from = id;
-      const key = id.slice(tenant.length + 1);
-      if (text !== null && !key.includes(text)) continue;
-      const progress = decodeProgress(new ByteReader(asBuffer(row)));
-      const position = timeOf(order, progress.createdMs) + key;
-      if (position > after && (state ?? progress.state) === progress.state) first.add(position);
-    }
+    await shard.inSteps(tenant, mapInSteps(rows, examine));
     isExact = isAll || (order === "id" && first.sorted().length === limit);
   }
   const timeChars = timeOf(order, 0).length;

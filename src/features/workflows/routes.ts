@@ -173,7 +173,9 @@ async function listWorkflows(call: HttpCall<WorkflowService, unknown, keyof type
     call,
     list,
     (range): Promise<WorkflowViewPage> =>
-      isPlain ? service.list(tenant, range) : service.find(tenant, filter, range),
+      isPlain
+        ? service.list(tenant, range)
+        : call.deps.admin.runAsList(tenant, () => service.find(tenant, filter, range)),
   );
   const { workflows, isExact } = page;
   const visible = workflows.filter((view) => isVisible(call, view));

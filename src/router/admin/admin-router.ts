@@ -16,7 +16,7 @@ import {
   pickQueueSettings,
   type QueueSettings,
 } from "../../base/task/queue-settings.ts";
-import { taskStates } from "../../base/task/state.ts";
+import { errorGroupStates, taskStates } from "../../base/task/state.ts";
 import { refusedFlag } from "../../queue/command.ts";
 import type { Command, CommandResult } from "../../queue/registry.ts";
 import {
@@ -35,7 +35,6 @@ import {
   errorGroupsQuery,
 } from "../../shard/queries/error-groups.ts";
 import {
-  failureStates,
   formatRef,
   hasText,
   isCreatedWithin,
@@ -144,6 +143,10 @@ export class AdminRouter implements Admin {
     return this.lists.run(tenant, () => this.listNow(tenant, query));
   }
 
+  runAsList<Result>(tenant: string, scan: () => Promise<Result>): Promise<Result> {
+    return this.lists.run(tenant, scan);
+  }
+
   private async listNow(tenant: string, query: ListQuery): Promise<TaskViewPage> {
     const readers = await this.readersAt(query.consistency);
     const { queue, tag, allowed = null, more = {} } = query;
@@ -176,7 +179,7 @@ export class AdminRouter implements Admin {
     return this.lists.run(tenant, async () => {
       const readers = await this.readersAt(query.consistency);
       const { queue, state, allowed, limit } = query;
-      const states = state === null ? failureStates : maskOf([state]);
+      const states = maskOf(state === null ? errorGroupStates : [state]);
       const filter = { tenant, queue, states, tag: null, allowed: allowed ? [...allowed] : null };
       const args = { ...filter, rows: rowsPerShard(readers.length) };
       const merged = new Map<string, ErrorGroupView>();

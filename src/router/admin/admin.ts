@@ -192,6 +192,8 @@ export interface Admin {
   list(tenant: string, query: ListQuery): Promise<TaskViewPage>;
   /** Groups the newest tasks by their errors. The group that occurred last is first. */
   errorGroups(tenant: string, query: ErrorGroupQuery): Promise<ErrorGroups>;
+  /** Runs another kind of scan as one of the tenant's lists, within `tenants.concurrentLists`. */
+  runAsList<Result>(tenant: string, scan: () => Promise<Result>): Promise<Result>;
   queues(tenant: string, page: QueuePageQuery): Promise<QueueViewPage>;
   /** Returns a queue's counts, which are zero if it is unused. */
   queue(tenant: string, queue: string, consistency?: ReadConsistency): Promise<QueueView>;

@@ -11,7 +11,8 @@ import { QueueError } from "../../base/errors.ts";
 import { oneStep, type Steps } from "../../base/fair-scheduler.ts";
 import { blockKeyBytes, formatTaskId, taskIdBytes } from "../../base/task/id.ts";
 import { hasTag } from "../../base/task/metadata.ts";
-import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import { errorGroupStates } from "../../base/task/state.ts";
+import { col, type TaskBlock } from "../../queue/state/block.ts";
 import { decodeBlock, statesInRow } from "../../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes } from "../../queue/state/keys.ts";
 import type { Queue, Tenant } from "../../queue/state/queue.ts";
@@ -366,8 +367,6 @@ export interface BlockFilter {
   readonly mayHold: (queue: Queue) => boolean;
 }
 
-export const failureStates = (1 << taskState.failed) | (1 << taskState.dead);
-
 /** Returns null if the shard does not know the tenant or the queue. */
 export function blockFilterOf(state: State, filter: ScanFilter): BlockFilter | null {
   const tenant = state.tenants.get(filter.tenant);
@@ -377,7 +376,8 @@ export function blockFilterOf(state: State, filter: ScanFilter): BlockFilter | n
   const isFailuresOnly = more.errorFingerprint !== undefined && filter.states === maskOf(null);
   const mayHold = (owner: Queue) =>
     owner.tenant === tenant && (queue ?? owner) === owner && allowed?.has(owner.name) !== false;
-  return { tenant, queue, states: isFailuresOnly ? failureStates : filter.states, more, mayHold };
+  const states = isFailuresOnly ? maskOf(errorGroupStates) : filter.states;
+  return { tenant, queue, states, more, mayHold };
 }
 
 /** Returns the current block for `key`, or undefined if it is gone or cannot contain a match. */

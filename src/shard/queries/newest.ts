@@ -12,7 +12,6 @@ import { idTimeAheadMs, isIndexedByCreation } from "../../queue/state/time-index
 import {
   type BlockFilter,
   blockFilterOf,
-  failureStates,
   readBlock,
   type Scan,
   type ScanBounds,
@@ -35,6 +34,8 @@ import { taskIdOf } from "./retained.ts";
 const roundCandidates = 32;
 /** The tasks that are kept of an unordered source if a filter may reject most of them. */
 const filteredTasks = 4096;
+/** The states that the index of failures covers. */
+const failureStates = (1 << taskState.failed) | (1 << taskState.dead);
 const unfinishedStates = (1 << taskState.completed) - 1;
 
 /** A `ScanFilter` as JSON. The property names are wire names. */

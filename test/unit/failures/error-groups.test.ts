@@ -1,10 +1,12 @@
 /** Groups of equal errors, and the errors and durations of workflows. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { test } from "node:test";
 import type Type from "typebox";
 import { featureLevels } from "../../../src/base/feature-level.ts";
 import type { workflowPageSchema, workflowSchema } from "../../../src/features/workflows/schema.ts";
 import { summarizeError } from "../../../src/shard/queries/fingerprint.ts";
+import { specIdentity, specTenant } from "../../spec/product/http-api.ts";
 import { Api, type Task, thrownAt } from "./api.ts";
 
 test("equal errors of all shards form a group, and its fingerprint redrives exactly them", async () => {
@@ -156,4 +158,19 @@ test("workflows can be filtered and ordered by time, and show durations and erro
     [await list({ state: "failed" }), await list({ text: "video", state: "active" })],
     ["m", "kz"],
   );
+});
+
+test("a search for workflows waits for the tenant's earlier list", async () => {
+  const api = await Api.start();
+  const { product } = api;
+  const earlier = new AbortController();
+  const running = product.services.admin.runAsList(specTenant, () => once(earlier.signal, "abort"));
+  const search = product.send({ route: "GET /workflows", query: { text: "a" } }, specIdentity);
+  await api.call("GET /workflows");
+  await api.advance(100);
+  assert.equal(search.response?.status, undefined);
+  earlier.abort();
+  await running;
+  await product.loop.runUntil(() => search.response !== null);
+  assert.equal(search.response?.status, 200);
 });

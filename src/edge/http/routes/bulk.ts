@@ -18,7 +18,7 @@ import {
 import { constants } from "../../../base/constants/index.ts";
 import { formatTime, parseTime } from "../../../base/rfc3339.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
-import type { TaskState } from "../../../base/task/state.ts";
+import { errorGroupStates, type TaskState } from "../../../base/task/state.ts";
 import type { BulkAction } from "../../../router/admin/bulk-actions.ts";
 import {
   clampOrDefault,
@@ -191,10 +191,9 @@ function changeTasks(call: HttpCall<unknown, ChangeBody>) {
   if (action === "delete" && ids === null && (body.state ?? body.errorFingerprint) === undefined) {
     throw fieldError("state", selectionRule);
   }
-  // By default, a group of errors has the dead and failed tasks, and not the canceled ones.
   const isGroup =
     body.errorFingerprint !== undefined && (action === "redrive" || action === "delete");
-  const filter = filterOf(call, isGroup ? ["dead", "failed"] : defaultStates[action]);
+  const filter = filterOf(call, isGroup ? errorGroupStates : defaultStates[action]);
   const scope = [tenant, "change", JSON.stringify([action, filter, [...(filter.allowed ?? [])]])];
   const after = cursorPosition(call, scope, body.cursor);
   const limit = clampOrDefault(body.limit, constants.stepTasks, constants.stepTasks);

@@ -31,6 +31,8 @@ export class FakeAdmin implements Admin {
     return this.stubList(query);
   }
 
+  runAsList: Admin["runAsList"] = (_tenant, scan) => scan();
+
   errorGroups = async () => ({ groups: [], isExact: true });
 
   queues(tenant: string, page: { readonly after: string; readonly limit: number }) {
