@@ -23,7 +23,7 @@ const retentionStepMs = 60_000;
 /** The floor of a source that has no more candidates. */
 export const endOfList = "";
 
-export interface Candidate {
+export interface ListCandidate {
   /** Null for a row that refers to no task. */
   readonly blockKey: string | null;
   /** Set if the row stands for one task, and not for all of the block. */
@@ -35,7 +35,7 @@ export interface Candidate {
 export interface Source {
   /** All tasks that it has yet to return have lower positions. */
   floor: string;
-  readonly candidates: AsyncIterator<Candidate>;
+  readonly candidates: AsyncIterator<ListCandidate>;
   /** Whether its candidates are unordered, so that it must be read to the end or truncated. */
   readonly isUnordered?: true;
 }
@@ -98,7 +98,7 @@ export function finishSources(shard: ShardData, wanted: BlockFilter, before: str
     const queue = queues.get(id);
     return queue !== undefined && wanted.mayHold(queue);
   });
-  async function* candidates(): AsyncIterator<Candidate> {
+  async function* candidates(): AsyncIterator<ListCandidate> {
     for (const { blockKey, timeMs } of recent) yield { blockKey, floor: u48String(timeMs + 1) };
   }
   const source: Source = { floor: before, candidates: candidates() };
@@ -124,7 +124,7 @@ function retainedSource(
     (states >> taskState.dead) & 1 ? usual.deadRetentionMs : usual.doneRetentionMs;
   const finishedMs = Math.min(readU48(before, 0), counters.timeMs);
   const middle = prefixes.retention + u48String(finishedMs + retentionMs + retentionStepMs + 1);
-  async function* candidates(): AsyncIterator<Candidate> {
+  async function* candidates(): AsyncIterator<ListCandidate> {
     for (const [gte, lt] of [
       [prefixes.retention, middle],
       [middle, endOfPrefix(prefixes.retention)],
@@ -141,8 +141,8 @@ async function* candidatesOf(
   shard: ShardData,
   prefix: string,
   end: string | null,
-  candidateOf: (restOfKey: string) => Candidate,
-): AsyncIterator<Candidate> {
+  candidateOf: (restOfKey: string) => ListCandidate,
+): AsyncIterator<ListCandidate> {
   const lt = end === null ? endOfPrefix(prefix) : prefix + end;
   for await (const key of keysDescending(shard, prefix, lt))
     yield candidateOf(key.slice(prefix.length));

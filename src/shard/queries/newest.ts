@@ -20,11 +20,11 @@ import {
   type TaskRef,
 } from "./listing.ts";
 import {
-  type Candidate,
   creationSources,
   endOfList,
   failureSources,
   finishSources,
+  type ListCandidate,
   type Source,
 } from "./newest-sources.ts";
 import { type Query, type ShardData, subtypedQueryNumber } from "./query.ts";
@@ -177,7 +177,7 @@ export class NewestWalk {
 
   /** Adds the tasks of a source's next candidates, and returns the number of candidates. */
   private async read(source: Source): Promise<number> {
-    const candidates: Candidate[] = [];
+    const candidates: ListCandidate[] = [];
     while (candidates.length < roundCandidates && source.floor !== endOfList) {
       const { done, value } = await source.candidates.next();
       source.floor = done ? endOfList : value.floor;
@@ -187,7 +187,7 @@ export class NewestWalk {
     return candidates.length;
   }
 
-  private *add(candidates: readonly Candidate[]): Steps<void> {
+  private *add(candidates: readonly ListCandidate[]): Steps<void> {
     let block: TaskBlock | undefined;
     for (const { blockKey, offset } of candidates) {
       if (blockKey === null) continue;
