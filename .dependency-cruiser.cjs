@@ -226,7 +226,7 @@ module.exports = {
     parser: "swc",
     doNotFollow: { path: "node_modules" },
     // The examples import the package by name, which only resolves after a build.
-    exclude: { path: "^(dist|data)/|^quorumq(/client|/testing)?$" },
+    exclude: { path: "^(dist|data)/|^quorumq(/client)?$" },
     enhancedResolveOptions: {
       exportsFields: ["exports"],
       conditionNames: ["import", "node", "types"],

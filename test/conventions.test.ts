@@ -28,7 +28,8 @@ interface Source {
 }
 
 const sources = ["src", "test", "bench"].flatMap(sourcesOf);
-const inSrc = sources.filter((source) => source.path.startsWith("src/"));
+/** The example service is a package of its own. */
+const inSrc = sources.filter(({ path }) => /^src\/(?!client\/example-service\/)/.test(path));
 
 function sourcesOf(folder: string): Source[] {
   if (!existsSync(join(root, folder))) return [];

@@ -19,7 +19,7 @@ const share = (id: string, more: Partial<Assignee> = {}): Assignee => {
 const names = (count: number) => Array.from({ length: count }, (_, i) => `r${i}`);
 
 /** Rebalances from the given owners. Returns the count per member, and how many resources moved. */
-function after(members: readonly Assignee[], owners: Map<string, string>) {
+function reassign(members: readonly Assignee[], owners: Map<string, string>) {
   const sorted = [...owners.keys()].sort();
   const changes = assignResources(
     members,
@@ -36,25 +36,25 @@ describe("an assignment", () => {
 
   test("is fair, and moves no more resources than necessary", () => {
     const all = owners();
-    assert.deepEqual(after([share("a"), share("b")], all).counts, { a: 15, b: 15 });
-    const joined = after([share("a"), share("b"), share("c")], all);
+    assert.deepEqual(reassign([share("a"), share("b")], all).counts, { a: 15, b: 15 });
+    const joined = reassign([share("a"), share("b"), share("c")], all);
     assert.deepEqual(joined, { counts: { a: 10, b: 10, c: 10 }, moved: 10 });
-    const left = after([share("a"), share("c")], all);
+    const left = reassign([share("a"), share("c")], all);
     assert.deepEqual(left, { counts: { a: 15, c: 15 }, moved: 10 });
-    assert.equal(after([share("a"), share("c")], all).moved, 0);
+    assert.equal(reassign([share("a"), share("c")], all).moved, 0);
   });
 
   test("respects weights and caps, and gives the remainder to a standby", () => {
     const all = owners();
     const heavy = share("a", { weight: 2 });
-    assert.deepEqual(after([heavy, share("b")], all).counts, { a: 20, b: 10 });
+    assert.deepEqual(reassign([heavy, share("b")], all).counts, { a: 20, b: 10 });
     const capped = [share("a", { cap: 8 }), share("b", { cap: 8 })];
-    assert.deepEqual(after(capped, all).counts, { "": 14, a: 8, b: 8 });
+    assert.deepEqual(reassign(capped, all).counts, { "": 14, a: 8, b: 8 });
     const standby = share("s", { isStandby: true });
-    assert.deepEqual(after([...capped, standby], all).counts, { a: 8, b: 8, s: 14 });
-    assert.equal(after([...capped, standby], all).moved, 0);
-    assert.deepEqual(after([share("a"), standby], all).counts, { a: 30 });
-    assert.deepEqual(after([standby], all).counts, { s: 30 });
+    assert.deepEqual(reassign([...capped, standby], all).counts, { a: 8, b: 8, s: 14 });
+    assert.equal(reassign([...capped, standby], all).moved, 0);
+    assert.deepEqual(reassign([share("a"), standby], all).counts, { a: 30 });
+    assert.deepEqual(reassign([standby], all).counts, { s: 30 });
   });
 });
 

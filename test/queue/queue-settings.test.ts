@@ -48,10 +48,15 @@ test("a copy drops the producer's webhook, and the values that its queue has its
   const shard = await Driver.start();
   await shard.setQueue("orders", { copyTo: ["charges"] });
   await shard.setQueue("charges", { maxAttempts: 1, leaseSeconds: 60 });
-  const own = { webhook: "https://example.org/", leaseSeconds: 2, backoffSeconds: 3, key: "a" };
+  const own = {
+    webhook: "https://example.org/",
+    leaseSeconds: 2,
+    backoffSeconds: 3,
+    fairnessKey: "a",
+  };
   await create(shard, "orders", 7, own);
   deepEqual(await next(shard, "orders"), { max: 7, ...own });
-  deepEqual(await next(shard, "charges"), { max: 1, backoffSeconds: 3, key: "a" });
+  deepEqual(await next(shard, "charges"), { max: 1, backoffSeconds: 3, fairnessKey: "a" });
 });
 
 test("a dead-letter copy gets the settings of its own queue", async () => {

@@ -320,7 +320,7 @@ function limitOf(options: ReadonlyMap<string, string>): LimitSettings {
 function settled(op: string, code: number, time: number, dead: number): string {
   if (code !== 0) return codeName(code);
   if (dead === 1) return "dead";
-  if (op === "nack" || op === "postpone") return `delay ${time}`;
+  if (op === "nack" || op === "postpone" || (op === "abandon" && time > 0)) return `delay ${time}`;
   if (op === "heartbeat") return `until ${time - epochMs}`;
   return time === 0 ? "ok" : `ok ${time - epochMs}`;
 }

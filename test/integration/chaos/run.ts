@@ -184,7 +184,7 @@ class Run {
     );
     type Counts = { readonly ready: number; readonly delayed: number; readonly leased: number };
     const isEmpty = async (queue: string) => {
-      const { ready, delayed, leased } = await this.request<Counts>(`GET /admin/queues/${queue}`);
+      const { ready, delayed, leased } = await this.request<Counts>(`GET /queues/${queue}/stats`);
       return ready + delayed + leased === 0;
     };
     for (const queue of Object.values(queues)) {

@@ -56,9 +56,7 @@ test("every node shows the address and the client of the worker that holds a tas
       headers: { "content-type": "application/json", "user-agent": agent },
       body: JSON.stringify(body),
     });
-  const { id } = (await (await post("", { command: "held", payload: 1 }, "")).json()) as {
-    id: string;
-  };
+  const { id } = await http.create("held", 1, { idempotencyKey: "held" });
   const expect = async (client: RegExp): Promise<void> => {
     for (const { url } of cluster.nodes) {
       const worker = await createHttpClient({ endpoints: url }).getTaskWorker(id);

@@ -462,7 +462,7 @@ export class Model {
         if (op === "abandon") task.abandons++;
         const wait = op === "release" ? 0 : abandonWait(task.abandons);
         this.comeBack(task, wait, order);
-        return { time: 0, dead: 0 };
+        return { time: wait, dead: 0 };
       }
       case "heartbeat":
         task.due = this.now + (item.ms || task.leaseMs);

@@ -171,9 +171,9 @@ test("unknown options are rejected before anything is sent", async () => {
   await assert.rejects(client.createBatch([item]), named);
   await assert.rejects(client.createUnique("mail", 1, { uniqueKey: "a", ...wrong }), named);
   await assert.rejects(client.createWorkflow([{ name: "a", ...item }]), named);
-  await assert.rejects(client.setSchedule("a", "mail", 1, { everySeconds: 1, ...wrong }), named);
   const schedule = (more: object) =>
     client.setSchedule("a", "mail", 1, { everySeconds: 1, ...more });
+  await assert.rejects(schedule(wrong), /delay: unknown option/u);
   await assert.rejects(schedule({ tz: "Asia/Tokyo" }), /tz: unknown option; use timeZone/u);
   await assert.rejects(schedule({ uniqueKey: "a" }), /cannot be unique/u);
   const ship = { name: "ship", queue: "ship", payload: 1, dependsOn: ["pay"] };

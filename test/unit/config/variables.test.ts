@@ -48,7 +48,11 @@ describe("variables that Kubernetes and Docker create for services", () => {
 
 describe("unknown variables with our prefix", () => {
   test("of other programs are ignored with a log line, which names a similar key", () => {
-    const env = { QUORUMQ_VERSION: "1.2", QUORUMQ_DASHBOARD: "http://q", QUORUMQ_DURABILITY: "interval" };
+    const env = {
+      QUORUMQ_VERSION: "1.2",
+      QUORUMQ_DASHBOARD: "http://q",
+      QUORUMQ_DURABILITY: "interval",
+    };
     const { config, notices } = parse({ env });
     assert.equal(config.storage.durability, "always");
     assert.equal(notices.length, 3);

@@ -31,17 +31,17 @@ const sources: Record<string, (product: Product, name: string) => Promise<void>>
       product,
       "PUT /schedules/:name",
       { name },
-      { command: "q", payload: 1, cron: "0 0 1 1 *" },
+      { queue: "q", payload: 1, cron: "0 0 1 1 *" },
     );
     await send(product, "POST /schedules/:name/run", { name });
   },
   "unique tasks": (product, uniqueKey) =>
-    send(product, "POST /tasks/unique", {}, { command: "q", payload: 1, uniqueKey }),
-  "workflow tasks": (product, key) =>
-    send(product, "POST /workflows", {}, { key, tasks: [{ name: "a", command: "q", payload: 1 }] }),
+    send(product, "POST /tasks/unique", {}, { queue: "q", payload: 1, uniqueKey }),
+  "workflow tasks": (product, id) =>
+    send(product, "POST /workflows", {}, { id, tasks: [{ name: "a", queue: "q", payload: 1 }] }),
   copies: async (product) => {
-    await send(product, "PUT /queues/:command", { command: "q" }, { copyTo: ["a", "b"] });
-    await send(product, "POST /tasks", {}, { command: "q", payload: 1 });
+    await send(product, "PUT /queues/:queue", { queue: "q" }, { copyTo: ["a", "b"] });
+    await send(product, "POST /tasks", {}, { queue: "q", payload: 1 });
   },
 };
 

@@ -21,11 +21,11 @@ for (const keyConcurrency of [1, 3]) {
     const setLimit = (body: object) =>
       send({ route: "PUT /limits/:name", params: { name: "api" }, body });
     await setLimit({ keyConcurrency: 2 });
-    const params = { command: "q" };
-    await send({ route: "PUT /queues/:command", params, body: { limits: ["api"] } });
+    const params = { queue: "q" };
+    await send({ route: "PUT /queues/:queue", params, body: { limits: ["api"] } });
     const tasks = 16;
     for (let i = 0; i < tasks; i++) {
-      const body = { command: "q", payload: 1, key: "k", uniqueKey: `u${i}` };
+      const body = { queue: "q", payload: 1, fairnessKey: "k", uniqueKey: `u${i}` };
       await send({ route: "POST /tasks/unique", body });
     }
     const waitsMs: number[] = [];
