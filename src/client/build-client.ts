@@ -107,12 +107,30 @@ class Resources {
     return producer;
   };
 
-  /** Creates a worker, elector or owner, which `close` will stop. @throws QuorumQError closed */
-  own<Part extends { stop(): Promise<unknown> }>(create: () => Part): Part {
+  /** Creates a worker, which `close` will stop. @throws QuorumQError closed */
+  private own<Part extends { stop(): Promise<unknown> }>(create: () => Part): Part {
     if (this.closing !== null) throw clientClosed();
     const part = create();
     this.running.add(part);
     return part;
+  }
+
+  /** Creates an elector or owner, which is retained only while it runs. @throws QuorumQError closed */
+  ownRestartable<Part extends Pick<Owner, "start" | "stop">>(create: () => Part): Part {
+    if (this.closing !== null) throw clientClosed();
+    const part = create();
+    let starts = 0;
+    const start = () => {
+      starts++;
+      this.running.add(part);
+      return part.start();
+    };
+    const stop = async () => {
+      const startsBefore = starts;
+      await part.stop();
+      if (starts === startsBefore) this.running.delete(part);
+    };
+    return { ...part, start, stop };
   }
 
   /** @param createWorker - need not register the worker */
@@ -158,8 +176,8 @@ const connectionNames = ["endpoints", "token", "tls", "effects", "discover"];
 function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Client {
   const api = new Api(connection.http);
   const resources = new Resources(runtime, api.calls, () => producerOf(runtime, connection));
-  const owner = { tasks: createTaskAccess(api), clock: connection.effects.clock };
   const { calls, producer } = resources;
+  const owner = { tasks: createTaskAccess(api), calls, timers: connection.effects.timers };
   const connected = <Options extends object>(options: Options) => {
     const misplaced = connectionNames.find((name) => name in Object(options));
     if (misplaced) throw invalidArgument(`${misplaced}: is an option of createClient`);
@@ -168,7 +186,7 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
   };
   const client: Client = {
     tasks: {
-      ...createTaskCreation({ ...owner, calls, producer }),
+      ...createTaskCreation({ ...owner, producer }),
       ...owner.tasks,
       ...createTaskSearch(api),
     },
@@ -180,11 +198,12 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
     elections: {
       ...createElectionAdmin(api),
       createLeaderElector: (options) =>
-        resources.own(() => runtime.createLeaderElector(connected(options))),
+        resources.ownRestartable(() => runtime.createLeaderElector(connected(options))),
     },
     groups: {
       ...createGroupAdmin(api),
-      createOwner: (options) => resources.own(() => runtime.createOwner(connected(options))),
+      createOwner: (options) =>
+        resources.ownRestartable(() => runtime.createOwner(connected(options))),
     },
     workers: createWorkerCalls(api),
     cluster: createClusterCalls(api),
@@ -213,7 +232,7 @@ function multiClient(runtime: ClientRuntime, all: readonly ClusterConnection[]) 
   const { tasks } = router;
   const clusters = byName((one) => singleClient(runtime, one));
   const client: MultiClusterClient = {
-    tasks: { ...createTaskCreation({ tasks, clock: effects.clock, calls, producer }), ...tasks },
+    tasks: { ...createTaskCreation({ tasks, timers: effects.timers, calls, producer }), ...tasks },
     workers: router.workers,
     clusters,
     ...resources.lifecycle(

@@ -22,7 +22,8 @@ export interface ClientOptions {
   readonly token?: TokenSource | undefined;
   /**
    * The trusted CAs and the client certificate. Pass file names or a function for certificates that
-   * are rotated. An `https` URL uses TLS, also for gRPC, without this option.
+   * are rotated. An `https` URL uses TLS, also for gRPC, without this option. With an `http` URL, it
+   * applies only to gRPC, and implies `transport: "grpc"`.
    */
   readonly tls?: TlsSource | undefined;
   /** The time limit for a call in ms, including retries but not long polls. Defaults to 30,000. */
@@ -153,7 +154,12 @@ function settingsOf(name: string | undefined, url: ServerUrl, options: ClientOpt
   const urls = parseUrls(given as string, "url");
   const effects = options.effects ?? testServerEffects().get(urls[0] ?? "");
   const settings = { ...options, name, urls, logger: logger && withChild(logger) };
-  if (effects?.testServer === undefined) return settings;
+  if (effects?.testServer === undefined) {
+    // A failed TLS handshake over gRPC must not make the client fall back to plaintext.
+    const needsGrpc =
+      transport === "auto" && options.tls && urls.some((one) => /^http:/u.test(one));
+    return needsGrpc ? ({ ...settings, transport: "grpc" } as const) : settings;
+  }
   return {
     ...settings,
     effects,

@@ -112,8 +112,7 @@ export function defineTask(given: object): TaskDefinition {
     ...schemas
   } = checkOptions(config, configNames);
   checkQueueName(name, "name");
-  if (typeof options === "object") checkOptions(options, taskOptionNames, "options");
-  else if (options !== undefined && typeof options !== "function") {
+  if (options !== undefined && typeof options !== "object" && typeof options !== "function") {
     throw invalidArgument("options: must be an object or a function");
   }
   if (handler !== undefined && typeof handler !== "function") {
@@ -126,7 +125,11 @@ export function defineTask(given: object): TaskDefinition {
     name,
     payload: checkSchema("payload", schemas.payload),
     result: checkSchema("result", schemas.result),
-    options,
+    // Clients cache the encoding of constant options.
+    options:
+      typeof options === "object"
+        ? Object.freeze(checkOptions(options, taskOptionNames, "options"))
+        : options,
     after,
     sandbox: sandbox === undefined ? undefined : checkSandbox(sandbox),
     handler,

@@ -3,6 +3,7 @@
  * does not say which address refused the connection, and `[object Object]` says nothing.
  */
 
+import { QuorumQError } from "./errors.ts";
 import { inspectValue, isNativeError } from "./host.ts";
 
 type Thrown = Partial<Record<"message" | "cause" | "errors", unknown>>;
@@ -47,4 +48,10 @@ function ownMessage(thrown: unknown, depth: number): string {
   // Some frameworks use an object as the message, with a status and a list of invalid fields.
   if (typeof message === "object" && message !== null) return inspectValue(message);
   return isNativeError(thrown) ? String(thrown.name) : inspectValue(thrown);
+}
+
+/** Returns a QuorumQError unchanged, and anything else as the cause of an `internal` error. */
+export function asQuorumQError(thrown: unknown): QuorumQError {
+  if (thrown instanceof QuorumQError) return thrown;
+  return new QuorumQError("internal", describeThrown(thrown), { cause: thrown });
 }

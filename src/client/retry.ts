@@ -103,6 +103,19 @@ export async function abortableSleep(
   signal?.throwIfAborted();
 }
 
+/** Rejects when the signal is aborted. The work continues, and may still take effect. */
+export function orAborted<Value>(
+  work: Promise<Value>,
+  signal: AbortSignal | undefined,
+): Promise<Value> {
+  if (!signal) return work;
+  return new Promise((resolve, reject) => {
+    const abort = () => reject(signal.reason);
+    signal.addEventListener("abort", abort);
+    void work.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
+  });
+}
+
 /** Returns whether an error is permanent even for an operation that is safe to repeat. */
 export function isPermanent({ code }: { readonly code: ClientErrorCode }): boolean {
   return decideRetry({ code, attempts: 1, isRepeatable: true }) === "give up";

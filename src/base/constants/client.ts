@@ -62,6 +62,8 @@ export const clientConstants = {
   clientIdentifyMs: 500,
   /** How long a discovered gRPC address may take to accept a connection before HTTP is used. */
   clientReachMs: 1_000,
+  /** The duration of one long poll, which is below the idle timeout of common proxies. */
+  clientPollSeconds: 25,
   /** The maximum number of HTTP batches of new tasks that one client has in flight. */
   clientHttpFrames: 8,
   /**

@@ -73,7 +73,7 @@ function registerWork({ program, act }: Registry): void {
     .argument("[queues...]", "queues to claim from (default: all that the token allows)")
     .option("-e, --exec <command>", "command to run with /bin/sh, with the payload as its input")
     .option("-c, --concurrency <n>", "maximum concurrent commands, 1..2000 (default: 1)")
-    .option("--lease <duration>", "lease duration; renewed while the command runs (default: 1m)")
+    .option("--lease <duration>", "renewed lease; overrides the task's and queue's (default: 1m)")
     .option(
       "--time-limit <duration>",
       "time limit for tasks without their own; the command is killed and the task retried",

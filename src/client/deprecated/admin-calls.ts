@@ -185,7 +185,8 @@ function tasksByName(items: readonly Old.WorkflowItem[]): WorkflowTasks {
 export function oldWorkflowCalls(api: Api) {
   const workflows = createWorkflowCalls(api, {
     tasks: createTaskAccess(api),
-    clock: api.http.clock,
+    calls: api.calls,
+    timers: api.http.effects.timers,
   });
   const keyed = { id: "key" } as const;
   const [listWorkflows, allWorkflows] = oldList("workflows", workflows.list, keyed);

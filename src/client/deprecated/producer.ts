@@ -114,7 +114,10 @@ function withOldCalls<Tasks extends object>(inner: TaskProducer): Producer<Tasks
       inner.enqueueAs(toOld, queue, payload, (options ?? undefined) as EnqueueCallOptions),
     async enqueueMany(queue, payloads, options) {
       checkList("payloads", payloads);
-      const { timeoutMs, ...own } = options ?? {};
+      const all: EnqueueOptions & Partial<Record<"queue" | "payload", unknown>> = options ?? {};
+      const { timeoutMs, queue: otherQueue, payload: otherPayload, ...own } = all;
+      // These are valid in the items below, but not as options.
+      checkOptions({ queue: otherQueue, payload: otherPayload }, limitNames);
       const items = payloads.map((payload) => ({ queue, payload, ...own }));
       return producer.enqueueBatch(items, { timeoutMs });
     },

@@ -12,23 +12,11 @@ import {
 import { MultiClusterWorker } from "../multi-cluster/worker.ts";
 import type { AnyTasks } from "../task-map.ts";
 import { grpcConnection } from "../worker/grpc-connection.ts";
-import type { Worker, WorkerOptions } from "../worker/options.ts";
+import { type Worker, type WorkerOptions, workerOptionNames } from "../worker/options.ts";
 import { StreamWorker } from "../worker/stream-worker.ts";
 import type { TaskHandler } from "../worker/worker-task.ts";
 
-const optionNames = namesOf<WorkerOptions>()([
-  "queues",
-  "handler",
-  "concurrency",
-  "prefetch",
-  "batch",
-  "leaseSeconds",
-  "timeLimitSeconds",
-  "workerId",
-  "isShutdownError",
-  "failureDelayMs",
-  "onError",
-]);
+const optionNames = namesOf<WorkerOptions>()(workerOptionNames);
 
 /**
  * Creates a worker for gRPC addresses.

@@ -2,9 +2,9 @@
 
 import type { Random } from "../../base/effects.ts";
 import { invalidArgument } from "../errors.ts";
-import { isDate, isUint8Array } from "../host.ts";
+import { isUint8Array } from "../host.ts";
 import { rejectDataLoss, toJson, warnDataLoss } from "../json-loss.ts";
-import { rejectUnixSeconds } from "../producer/create-input.ts";
+import { timeInputMs } from "../producer/create-input.ts";
 import type { TimeInput } from "./types/common.ts";
 
 /** Serializes `fields`, omitting undefined ones, and appends a field that is already JSON. */
@@ -72,9 +72,7 @@ export function withQuery(path: string, query: object): string {
 
 /** Formats a time as RFC 3339. @throws QuorumQError invalid_argument if it is not a valid time */
 export function formatTimeInput(name: string, time: TimeInput): string {
-  rejectUnixSeconds(name, time);
-  const ms = isDate(time) ? time.getTime() : time;
-  if (typeof ms !== "number") throw invalidArgument(`${name}: must be a Date or ms since 1970`);
+  const ms = timeInputMs(name, time);
   if (!(Math.abs(ms) <= 8.64e15)) throw invalidArgument(`${name}: is not a valid time`);
   // biome-ignore lint/style/noRestrictedGlobals: formats a time and reads no clock
   return new Date(Math.ceil(ms)).toISOString();

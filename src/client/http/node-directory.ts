@@ -106,12 +106,17 @@ export class NodeDirectory {
       grpc: optionalString(node, "grpc") ?? "",
     }));
     this.view = { clusterId, nodes };
-    // A client that was given https must not fail over to plaintext.
-    const scheme = base.startsWith("https:") ? /^https:/u : /^https?:/u;
-    const urls = nodes.map(({ http }) => http).filter((url) => scheme.test(url) && isUrl(url));
+    const urls = nodes
+      .map(({ http }) => http)
+      .filter((url) => /^https?:/u.test(url) && isUrl(url) && !isDowngrade(base, new URL(url)));
     const origins = nodes.length < 2 ? [] : urls.map((url) => new URL(url).origin);
     this.advertised = [...new Set(origins)].filter((url) => !this.configured.includes(url));
   }
+}
+
+/** A client that was given https must not fail over or be redirected to plaintext. */
+export function isDowngrade(base: string, to: URL): boolean {
+  return base.startsWith("https:") && to.protocol !== "https:";
 }
 
 /** Like `URL.canParse`, which some edge runtimes lack. */

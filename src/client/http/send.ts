@@ -18,7 +18,7 @@ import { userAgent } from "../version.ts";
 import { jsonField } from "./decode.ts";
 import { fetchNode, fetchText, type NodeFetchInit } from "./direct-fetch.ts";
 import { parseResponse } from "./json-source.ts";
-import { isUrl, NodeDirectory } from "./node-directory.ts";
+import { isDowngrade, isUrl, NodeDirectory } from "./node-directory.ts";
 import { UnresponsiveNodes } from "./unresponsive-nodes.ts";
 
 export type RequestMethod = "GET" | "POST" | "PUT" | "DELETE";
@@ -175,6 +175,7 @@ export class HttpSender {
       if (!isUrl(location, url.href)) return { ...result, base: current };
       const to = new URL(location, url);
       const next = await this.trustedBaseOf(to, base, request);
+      if (next === "" && isDowngrade(base, to)) return { ...result, base: current };
       if (next === "") return { ...result, body: foreignRedirectBody(url, to), base: current };
       if (!this.configured.includes(next) && !(await this.canReach(to.origin, request))) {
         return { ...result, base: current };
@@ -202,6 +203,7 @@ export class HttpSender {
   private async trustedBaseOf(url: URL, base: string, request: AttemptRequest): Promise<string> {
     const endpoint = this.configured.find((one) => new URL(one).origin === url.origin);
     if (endpoint !== undefined) return endpoint;
+    if (isDowngrade(base, url)) return "";
     const nowMs = this.effects.clock.monotonicMs();
     const isFresh =
       this.members !== null && nowMs - this.members.readMs < constants.clientMembersMs;
@@ -233,7 +235,7 @@ export class HttpSender {
   /** Fetches the origins of all members from one member. Returns an empty set on failure. */
   private async memberOrigins(base: string, request: AttemptRequest): Promise<ReadonlySet<string>> {
     const { endMs, signal } = request;
-    const url = new URL("/cluster/nodes", base);
+    const url = new URL(`${base}/cluster/nodes`);
     const result = await this.send(url, { method: "GET", path: "", endMs, signal }, false);
     const origins = new Set<string>();
     const nodes = result.kind === "responded" ? jsonField(result.body, "nodes") : [];

@@ -149,6 +149,7 @@ export class CallPart implements StreamPart {
   readonly options: EncodedOptions;
   readonly fields: Uint8Array;
   readonly payloads: readonly Uint8Array[];
+  readonly isJson: boolean;
   from = 0;
   count: number;
   /** Index of its first task within the call. */
@@ -159,11 +160,13 @@ export class CallPart implements StreamPart {
     options: EncodedOptions,
     payloads: readonly Uint8Array[],
     index = 0,
+    isJson = false,
   ) {
     this.call = call;
     this.options = options;
     this.fields = options.fields;
     this.payloads = payloads;
+    this.isJson = isJson;
     this.count = payloads.length;
     this.index = index;
   }
@@ -171,7 +174,7 @@ export class CallPart implements StreamPart {
   /** Splits off the first `count` tasks. Returns the part itself if that is all of them. */
   take(count: number): CallPart {
     if (count === this.count) return this;
-    const taken = new CallPart(this.call, this.options, this.payloads, this.index);
+    const taken = new CallPart(this.call, this.options, this.payloads, this.index, this.isJson);
     taken.from = this.from;
     taken.count = count;
     this.from += count;

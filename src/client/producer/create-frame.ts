@@ -31,6 +31,8 @@ export type FrameOutcome =
 /** Tasks of a frame that share their options. */
 export interface StreamPart extends CreatePart {
   readonly options: EncodedOptions;
+  /** True if the payloads are known to be JSON, because the SDK has encoded them. */
+  readonly isJson?: boolean;
   /** The call that the tasks belong to, with its deadline in monotonic ms. */
   readonly call?: { readonly deadlineMs: number };
 }
@@ -168,7 +170,7 @@ export function uniqueFrameError(
 ): QuorumQError | null {
   if (!isSupported) {
     const text =
-      "uniqueKey: this server supports unique tasks only over HTTP: upgrade it, or use createUnique";
+      "uniqueKey: this server supports unique tasks only over HTTP: upgrade it, or use the transport http";
     const error = new QuorumQError("upgrading", text);
     return frame.isUncertain ? asAmbiguous(error) : error;
   }

@@ -4,6 +4,7 @@ import type { CreateInput } from "../../api/protobuf/client-create-frame.ts";
 import { exceedsBytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
+import { parseTime } from "../../base/rfc3339.ts";
 import {
   describeFieldRule,
   findInvalidField,
@@ -18,6 +19,7 @@ import { findUniqueFault, pickUniqueFields, type UniqueFields } from "../../base
 import { checkOptions, namesOf } from "../check-options.ts";
 import { invalidArgument } from "../errors.ts";
 import { isDate, isUint8Array, utf8Bytes } from "../host.ts";
+import type { TimeInput } from "../http/types/common.ts";
 import { rejectDataLoss, toJson } from "../json-loss.ts";
 import type { AnyTasks, QueueOf } from "../task-map.ts";
 
@@ -32,9 +34,8 @@ export interface TaskOptions extends TaskFieldsInput, UniqueFields {
    * fractional values by this machine's.
    */
   readonly delaySeconds?: number | undefined;
-  /** When the task becomes ready, as a Date or Unix time in ms. Overrides `delaySeconds`. */
-  // biome-ignore lint/style/noRestrictedGlobals: a type of the caller's values, not a clock
-  readonly runAt?: Date | number | undefined;
+  /** When the task becomes ready. Overrides `delaySeconds`. */
+  readonly runAt?: TimeInput | undefined;
   /**
    * A key of 1..256 bytes that deduplicates creates: the same key returns the same task for as long
    * as its record is retained, across processes and your own retries. The SDK's internal retries
@@ -219,16 +220,21 @@ function sharedInput(
   return { queue, priority, maxAttempts, idempotencyKey, runAtMs, delaySeconds };
 }
 
-/**
- * Rejects a Unix time in seconds where ms are expected. It would be a time in 1970, so the task
- * would start immediately.
- * @throws QuorumQError invalid_argument
- */
-export function rejectUnixSeconds(name: string, time: unknown): void {
-  if (typeof time !== "number" || time < 1e9 || time >= 1e10) return;
-  throw invalidArgument(
-    `${name}: a number must be in ms since 1970, but this one looks like seconds`,
-  );
+/** Returns a time in ms since 1970; NaN for an invalid Date. @throws QuorumQError invalid_argument */
+export function timeInputMs(name: string, time: TimeInput): number {
+  if (isDate(time)) return time.getTime();
+  const ms = typeof time === "string" ? parseTime(time) : time;
+  if (typeof ms !== "number") {
+    const rule = "must be a Date, ms since 1970, or an RFC 3339 time such as 2030-01-31T08:00:00Z";
+    throw invalidArgument(`${name}: ${rule}`);
+  }
+  // A Unix time in seconds would be a time in 1970, so a task would start immediately.
+  if (typeof time === "number" && time >= 1e9 && time < 1e10) {
+    throw invalidArgument(
+      `${name}: a number must be in ms since 1970, but this one looks like seconds`,
+    );
+  }
+  return ms;
 }
 
 function scheduleOf(
@@ -236,9 +242,7 @@ function scheduleOf(
   clock: Clock,
 ): Pick<CreateInput, "runAtMs" | "delaySeconds"> {
   if (runAt !== undefined) {
-    const ms = isDate(runAt) ? runAt.getTime() : runAt;
-    if (typeof ms !== "number") throw invalidArgument("runAt: must be a Date or ms since 1970");
-    rejectUnixSeconds("runAt", runAt);
+    const ms = timeInputMs("runAt", runAt);
     if (!(ms >= 0 && ms <= clock.wallMs() + constants.delaySecondsMax * 1000)) {
       throw invalidArgument("runAt: must be a valid time at most ten years from now");
     }

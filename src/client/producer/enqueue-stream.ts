@@ -4,9 +4,10 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { QuorumQError } from "../errors.ts";
+import type { CallOptions } from "../http/types/common.ts";
 import type { EnqueueOutcome } from "./create-call.ts";
 import type { EnqueueItem } from "./create-input.ts";
-import type { EnqueueCallOptions, TaskProducer } from "./options.ts";
+import type { TaskProducer } from "./options.ts";
 
 /** Errors after which every further call would fail in the same way. */
 const fatal: ReadonlySet<string> = new Set(["closed", "unauthenticated"]);
@@ -15,13 +16,13 @@ const fatal: ReadonlySet<string> = new Set(["closed", "unauthenticated"]);
  * Yields outcomes in the order of the source, with at most `constants.clientStreamTasks` in flight.
  * Leaving the loop early closes the source; tasks in flight are still created.
  * @param prepare - converts an item of the source; its QuorumQError becomes the item's outcome
- * @throws errors of the source, or QuorumQError closed or unauthenticated, after yielding the
- *   outcomes of all items read so far
+ * @throws errors of the source, the signal's reason, or QuorumQError closed or unauthenticated,
+ *   after yielding the outcomes of all items read so far
  */
 export async function* enqueueStream<Item>(
   producer: Pick<TaskProducer, "ready" | "enqueueBatch">,
   source: Iterable<Item> | AsyncIterable<Item>,
-  options: Pick<EnqueueCallOptions, "timeoutMs">,
+  options: CallOptions,
   prepare: (item: Item) => EnqueueItem | Promise<EnqueueItem>,
 ): AsyncGenerator<EnqueueOutcome, void, undefined> {
   const iterator = iteratorOf(source);
@@ -59,6 +60,7 @@ export async function* enqueueStream<Item>(
       }
       try {
         const { done, value } = await pull;
+        if (done !== true) options.signal?.throwIfAborted();
         if (done === true) isExhausted = true;
         else await submit(value);
       } catch (error) {

@@ -5,12 +5,14 @@
 
 import type { CreateAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
+import { formatTime } from "../../base/rfc3339.ts";
 import type { UniqueOutcome } from "../../base/task/unique.ts";
-import { describeThrown } from "../error-text.ts";
+import { asQuorumQError } from "../error-text.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
+import { utf8Text } from "../host.ts";
 import { type BatchOutcome, requestBatch } from "../http/batch.ts";
 import { jsonField, optionalString } from "../http/decode.ts";
-import { formatOptionalTime, jsonOfBytes, randomHex, withJsonField } from "../http/encode.ts";
+import { jsonOfBytes, randomHex, withJsonField } from "../http/encode.ts";
 import type { HttpRequester, RequestObserver } from "../http/request.ts";
 import { isAmbiguous } from "../retry.ts";
 import type { Enqueued } from "./create-call.ts";
@@ -66,9 +68,9 @@ export class HttpTaskStream implements TaskStream {
 /** Returns whether HTTP can carry the tasks as well as gRPC does. */
 export function fitsHttp(parts: readonly StreamPart[]): boolean {
   return parts.every(
-    ({ options, payloads, from, count }) =>
+    ({ options, payloads, from, count, isJson }) =>
       options.task.unique === null &&
-      payloads.slice(from, from + count).every((payload) => jsonOfBytes(payload) !== null),
+      (isJson || payloads.slice(from, from + count).every((bytes) => jsonOfBytes(bytes) !== null)),
   );
 }
 
@@ -132,7 +134,14 @@ class HttpFrame implements SentFrame, RequestObserver {
     return outcomes;
   }
 
-  private itemsOf({ options, payloads, from, count, call }: StreamPart): readonly BatchItem[] {
+  private itemsOf({
+    options,
+    payloads,
+    from,
+    count,
+    call,
+    isJson,
+  }: StreamPart): readonly BatchItem[] {
     const { clock, random } = this.http.effects;
     const { shared, unique } = options.task;
     const fields = fieldsOf(options.task);
@@ -142,7 +151,7 @@ class HttpFrame implements SentFrame, RequestObserver {
     const isHeld = heldUntilMs > (call?.deadlineMs ?? Number.POSITIVE_INFINITY);
     const isRepeatable = unique === null || (isHeld && unique.onDuplicate !== "reject");
     return payloads.slice(from, from + count).map((payload, i) => {
-      const json = jsonOfBytes(payload);
+      const json = isJson ? utf8Text(payload) : jsonOfBytes(payload);
       const own = prefix === "" ? fields : { ...fields, idempotencyKey: `${prefix}-${i}` };
       return { body: json === null ? null : withJsonField(own, "payload", json), isRepeatable };
     });
@@ -169,17 +178,15 @@ class HttpFrame implements SentFrame, RequestObserver {
           : (outcomes[next++] as BatchOutcome<Enqueued>),
       );
     } catch (cause) {
-      if (!(cause instanceof QuorumQError))
-        throw new QuorumQError("internal", describeThrown(cause));
-      this.onFailure(cause, isAmbiguous(cause.code));
-      throw cause;
+      if (cause instanceof QuorumQError) this.onFailure(cause, isAmbiguous(cause.code));
+      throw asQuorumQError(cause);
     }
   }
 }
 
 function fieldsOf({ shared, fields, unique, delayMs }: CheckedTask): object {
   const { runAtMs, ...own } = shared;
-  const runAt = formatOptionalTime("runAt", runAtMs);
+  const runAt = runAtMs === undefined ? undefined : formatTime(runAtMs);
   const delaySeconds = unique && delayMs > 0 ? delayMs / 1000 : own.delaySeconds;
   return { ...own, ...fields, ...unique, runAt, delaySeconds };
 }

@@ -25,6 +25,7 @@ export interface TaskProducer extends Emits<ConnectionEvents> {
   /**
    * Creates a task and resolves once it is durable.
    * @param convert - creates the call's value, which saves the caller a second Promise
+   * @param isConstant - whether the options never change, so that their encoding may be cached
    * @throws QuorumQError with the server's code, or timeout, unknown_outcome, overloaded or closed
    */
   enqueueAs<Value>(
@@ -32,6 +33,7 @@ export interface TaskProducer extends Emits<ConnectionEvents> {
     queue: string,
     payload: unknown,
     options?: EnqueueCallOptions,
+    isConstant?: boolean,
   ): Promise<Value>;
   /** Creates tasks in order, and returns one outcome for each. A rejected task affects no other. */
   enqueueBatch(

@@ -45,6 +45,11 @@ import type { TaskStream, TaskStreamEvents } from "./task-stream.ts";
 
 /** Maximum number of queues whose default options are cached. */
 const plainOptionsMax = 1000;
+/**
+ * How long an expired call waits for the deadlines of the other calls in its frames, in ms. If all
+ * fail together, the frames are abandoned, and each call certainly had no effect.
+ */
+const jointExpiryMs = 100;
 
 export class StreamProducer extends Emitter<ConnectionEvents> implements TaskProducer {
   private readonly effects: ClientEffects;
@@ -56,6 +61,8 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
   private readonly waiting = new WaitingParts();
   /** Encoded default options, by queue. */
   private readonly plainOptions = new Map<string, EncodedOptions>();
+  /** The encoded default options of definitions. */
+  private readonly constantOptions = new WeakMap<TaskOptions, EncodedOptions>();
   private isPumpDue = false;
   /** One timer for all calls, which fires at or before the earliest deadline. */
   private deadline: { readonly atMs: number; readonly timer: TimerHandle } | null = null;
@@ -89,13 +96,16 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     queue: string,
     payload: unknown,
     options?: EnqueueCallOptions,
+    isConstant = false,
   ): Promise<Value> {
     // Keep allocations low: applications make one such call per task.
     return new Promise((resolve, reject) => {
       const span = this.spans?.join(queue) ?? null;
-      const encoded = options || span ? this.encode(queue, options, span) : this.plain(queue);
+      const isCached = span === null && (isConstant || !options);
+      const encoded = isCached ? this.cached(queue, options) : this.encode(queue, options, span);
       const call = new CreateOne(this.admit(1, options?.timeoutMs), convert, resolve, reject);
-      this.queuePart(new CallPart(call, encoded, [encodePayload(payload)]));
+      const bytes = encodePayload(payload);
+      this.queuePart(new CallPart(call, encoded, [bytes], 0, bytes !== payload));
       if (span) this.spans?.track(call, span, 1);
       this.track(call);
     });
@@ -116,7 +126,8 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
         while (to < items.length && haveSameOptions(item, items[to] as EnqueueItem)) to++;
         const encoded = this.encode(item.queue, item, span, itemOptionNames);
         const payloads = items.slice(from, to).map(({ payload }) => encodePayload(payload));
-        parts.push(new CallPart(call, encoded, payloads, from));
+        const isJson = payloads.every((bytes, i) => bytes !== items[from + i]?.payload);
+        parts.push(new CallPart(call, encoded, payloads, from, isJson));
       }
       return parts;
     });
@@ -147,11 +158,13 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
    * their tasks here.
    */
   withdrawCalls(): void {
-    for (const call of this.calls.all()) {
-      if (call.isKeyed) continue;
-      const error = timeoutOf(call, this.stream.trouble);
-      if (error.code === "timeout") this.failCall(call, error);
+    const calls = new Set(this.calls.all().filter((call) => !call.isKeyed && !mayHaveEffect(call)));
+    // A call that stays keeps its frames, and thus the other calls in them.
+    for (let size = -1; size !== calls.size; ) {
+      size = calls.size;
+      for (const call of calls) if (isResentWithout(calls, call)) calls.delete(call);
     }
+    for (const call of calls) this.failCall(call, timeoutOf(call, this.stream.trouble, false));
     this.schedulePump();
   }
 
@@ -172,6 +185,17 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     if (options) return this.stream.encodeOptions(queue, span.optionsOf(options), known);
     span.plain ??= this.stream.encodeOptions(queue, span.fields);
     return span.plain;
+  }
+
+  /** @param options - they must never change */
+  private cached(queue: string, options: TaskOptions | undefined): EncodedOptions {
+    if (!options) return this.plain(queue);
+    const known = this.constantOptions.get(options);
+    if (known?.task.shared.queue === queue) return known;
+    const encoded = this.stream.encodeOptions(queue, options);
+    // A fractional delay is encoded as a time, which differs for each task.
+    if (encoded.task.shared.runAtMs === undefined) this.constantOptions.set(options, encoded);
+    return encoded;
   }
 
   /** Returns the encoded options for a call that passes none. */
@@ -369,15 +393,18 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
     this.deadline = null;
     const nowMs = this.effects.clock.monotonicMs();
     let earliest = Number.POSITIVE_INFINITY;
-    let isStalled = false;
+    const expired = new Set<CreateCall>();
     for (const call of this.calls.all()) {
-      if (call.deadlineMs > nowMs) {
-        earliest = Math.min(earliest, call.deadlineMs);
-        continue;
-      }
+      const dueMs = call.deadlineMs > nowMs ? call.deadlineMs : expiryOf(call);
+      if (dueMs > nowMs) earliest = Math.min(earliest, dueMs);
+      else expired.add(call);
+    }
+    let isStalled = false;
+    for (const call of expired) {
       const cutoffMs = nowMs - constants.clientAckMs;
       isStalled ||= call.frames.some(({ sent }) => (sent?.unansweredSinceMs ?? nowMs) < cutoffMs);
-      this.failCall(call, timeoutOf(call, this.stream.trouble));
+      const isInDoubt = mayHaveEffect(call) || isResentWithout(expired, call);
+      this.failCall(call, timeoutOf(call, this.stream.trouble, isInDoubt));
     }
     if (this.calls.size > 0) this.watchDeadline(earliest);
     // A stream without an ack for this long is presumed dead, so its frames are resent on a new
@@ -409,13 +436,29 @@ function mayHaveEffect({ hasOutcomes, frames }: CreateCall): boolean {
   return hasOutcomes || frames.some(({ sent }) => sent?.mayHaveHappened);
 }
 
+/** Returns whether another call still needs a frame with this call's tasks when `ending` have failed. */
+function isResentWithout(ending: ReadonlySet<CreateCall>, { frames }: CreateCall): boolean {
+  return frames.some(({ parts }) =>
+    parts.some(({ call }) => !call.isFinished && !ending.has(call)),
+  );
+}
+
+/** Returns when a call fails: at its deadline, or with the calls of its frames if they soon do. */
+function expiryOf({ deadlineMs, frames }: CreateCall): number {
+  let lastMs = deadlineMs;
+  for (const { parts } of frames) {
+    for (const { call } of parts) if (!call.isFinished) lastMs = Math.max(lastMs, call.deadlineMs);
+  }
+  return lastMs - deadlineMs <= jointExpiryMs ? lastMs : deadlineMs;
+}
+
 /** @param trouble - the failing addresses and their reasons */
-function timeoutOf(call: CreateCall, trouble: string): QuorumQError {
+function timeoutOf(call: CreateCall, trouble: string, isInDoubt: boolean): QuorumQError {
   const why = trouble === "" ? "" : `: ${trouble}`;
   let cause: QuorumQError | undefined;
   for (const { sent } of call.frames) cause ??= sent?.refusal ?? undefined;
   const reason = cause === undefined ? why : `: ${cause.message}`;
-  if (mayHaveEffect(call)) {
+  if (isInDoubt) {
     const text = `no response in time, the request may have taken effect${why || reason}`;
     return new QuorumQError("unknown_outcome", text, { cause });
   }

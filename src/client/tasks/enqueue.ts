@@ -1,13 +1,14 @@
 /** The calls of `client.tasks` that create tasks. */
 
 import { invalidArgument, type QuorumQError } from "../errors.ts";
-import { callOf, type OpenCalls } from "../http/api.ts";
+import { callOf } from "../http/api.ts";
 import { awaitable } from "../http/listing.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { Enqueued, EnqueueOutcome } from "../producer/create-call.ts";
 import type { EnqueueItem } from "../producer/create-input.ts";
 import { enqueueStream } from "../producer/enqueue-stream.ts";
 import type { EnqueueCallOptions, TaskProducer } from "../producer/options.ts";
+import { orAborted } from "../retry.ts";
 import {
   type BoundTask,
   type Independent,
@@ -18,7 +19,13 @@ import {
   type UntypedTask,
 } from "./definition.ts";
 import { ClientTaskHandle, type HandleOwner, type TaskHandle } from "./handle.ts";
-import { checkIndependent, isBoundTask, prepareTask, requirePayload } from "./prepare.ts";
+import {
+  checkIndependent,
+  isBoundTask,
+  type PreparedTask,
+  prepareTask,
+  requirePayload,
+} from "./prepare.ts";
 import { isThenable } from "./validate.ts";
 
 /** The outcome for one task of `enqueueMany`. */
@@ -85,10 +92,10 @@ export interface TaskCreation {
 }
 
 type TaskKind = TaskDefinition | string;
+type HandleFactory = (task: Enqueued) => TaskHandle;
 type AnyTask = BoundTask | UntypedTask;
 
 export interface EnqueueDeps extends HandleOwner {
-  readonly calls: OpenCalls;
   /** Returns the producer for a call that starts now. @throws QuorumQError closed */
   producer(): TaskProducer;
 }
@@ -116,6 +123,8 @@ class Enqueuer {
   private readonly deps: EnqueueDeps;
   /** The last call of each definition whose schema is still validating. Later calls wait for it. */
   private readonly validating = new Map<TaskDefinition, Promise<unknown>>();
+  /** Consecutive calls for one kind of task share the function that creates their handles. */
+  private last: { readonly kind: TaskKind; readonly toHandle: HandleFactory } | null = null;
 
   constructor(deps: EnqueueDeps) {
     this.deps = deps;
@@ -132,32 +141,44 @@ class Enqueuer {
   }
 
   private start(kind: TaskKind, payload: unknown, options: NewTaskOptions | undefined) {
-    const { deps, validating } = this;
-    const toHandle = (task: Enqueued): TaskHandle => new ClientTaskHandle(deps, kind, task);
-    const producer = deps.producer();
+    const producer = this.deps.producer();
     if (typeof kind === "string") {
-      return producer.enqueueAs(
-        toHandle,
-        kind,
-        requirePayload(payload),
-        options as EnqueueCallOptions,
-      );
+      const own = options as EnqueueCallOptions;
+      return producer.enqueueAs(this.toHandleOf(kind), kind, requirePayload(payload), own);
     }
     checkKind(kind);
     checkIndependent(kind);
     const prepared = prepareTask(kind, payload, options);
-    const send = (task: Awaited<typeof prepared>) =>
-      producer.enqueueAs(toHandle, kind.name, task.payload, task.options as EnqueueCallOptions);
-    const earlier = validating.size === 0 ? undefined : validating.get(kind);
-    if (earlier === undefined && !isThenable(prepared)) return send(prepared);
-    // Ordered queues rely on the order of calls, so a faster validation must not overtake.
-    const turn = Promise.allSettled([prepared, earlier]);
-    validating.set(kind, turn);
+    const isValidating = this.validating.size > 0 && this.validating.has(kind);
+    if (!isValidating && !isThenable(prepared)) return this.send(producer, kind, prepared);
+    return this.sendInOrder(producer, kind, prepared);
+  }
+
+  private toHandleOf(kind: TaskKind): HandleFactory {
+    if (this.last?.kind !== kind) this.last = { kind, toHandle: handleFactory(this.deps, kind) };
+    return this.last.toHandle;
+  }
+
+  private send(producer: TaskProducer, kind: TaskDefinition, { payload, options }: PreparedTask) {
+    const isConstant = options === kind.options;
+    const own = options as EnqueueCallOptions;
+    return producer.enqueueAs(this.toHandleOf(kind), kind.name, payload, own, isConstant);
+  }
+
+  /** Ordered queues rely on the order of calls, so a faster validation must not overtake. */
+  private sendInOrder(
+    producer: TaskProducer,
+    kind: TaskDefinition,
+    prepared: PreparedTask | Promise<PreparedTask>,
+  ) {
+    const { deps, validating } = this;
+    const validated = Promise.allSettled([prepared, validating.get(kind)]);
+    validating.set(kind, validated);
     return deps.calls.run(async () => {
-      const [outcome] = await turn;
-      if (validating.get(kind) === turn) validating.delete(kind);
+      const [outcome] = await validated;
+      if (validating.get(kind) === validated) validating.delete(kind);
       if (outcome.status === "rejected") throw outcome.reason;
-      return send(outcome.value);
+      return this.send(producer, kind, outcome.value);
     });
   }
 
@@ -204,18 +225,17 @@ class Enqueuer {
     tasks: Iterable<AnyTask> | AsyncIterable<AnyTask>,
     options: CallOptions | undefined,
   ): AsyncGenerator<EnqueueResult> {
-    const { timeoutMs, signal } = callOf(options).call;
+    const { call } = callOf(options);
     const source: object = Object(typeof tasks === "string" ? null : tasks);
     if (!(Symbol.iterator in source || Symbol.asyncIterator in source)) {
       throw invalidArgument("tasks: must be an array or another iterable of tasks");
     }
     const read: AnyTask[] = [];
     const prepare = (task: AnyTask) => {
-      signal?.throwIfAborted();
       read.push(task);
       return toEnqueueItem(task);
     };
-    const outcomes = enqueueStream(this.deps.producer(), tasks, { timeoutMs }, prepare);
+    const outcomes = enqueueStream(this.deps.producer(), tasks, call, prepare);
     for await (const outcome of outcomes) yield this.resultOf(read.shift() as AnyTask, outcome);
   }
 
@@ -226,30 +246,28 @@ class Enqueuer {
   }
 }
 
+function handleFactory(owner: HandleOwner, kind: TaskKind): HandleFactory {
+  return (task) => new ClientTaskHandle(owner, kind, task);
+}
+
 function toEnqueueItem(task: AnyTask): EnqueueItem | Promise<EnqueueItem> {
   if (!isBoundTask(task)) {
     // With another name for the payload, the error about that name is the more useful one.
     if (!("data" in task)) requirePayload(task.payload);
     return task as EnqueueItem;
   }
-  const { definition } = task;
-  checkIndependent(definition);
-  const flatten = ({ payload, options }: Awaited<typeof prepared>) =>
-    ({ ...options, queue: definition.name, payload }) as EnqueueItem;
-  const prepared = prepareTask(definition, task.payload, task.options);
-  return isThenable(prepared) ? prepared.then(flatten) : flatten(prepared);
+  checkIndependent(task.definition);
+  return itemOf(task.definition.name, prepareTask(task.definition, task.payload, task.options));
+}
+
+function itemOf(
+  queue: string,
+  prepared: PreparedTask | Promise<PreparedTask>,
+): EnqueueItem | Promise<EnqueueItem> {
+  if (isThenable(prepared)) return prepared.then(itemOf.bind(null, queue));
+  return { ...prepared.options, queue, payload: prepared.payload } as EnqueueItem;
 }
 
 async function* iterateOver<Item>(items: Promise<readonly Item[]>): AsyncGenerator<Item> {
   yield* await items;
-}
-
-/** Rejects when the signal is aborted. The work continues, and may still take effect. */
-function orAborted<Value>(work: Promise<Value>, signal: AbortSignal | undefined): Promise<Value> {
-  if (!signal) return work;
-  return new Promise((resolve, reject) => {
-    const abort = () => reject(signal.reason);
-    signal.addEventListener("abort", abort);
-    void work.then(resolve, reject).finally(() => signal.removeEventListener("abort", abort));
-  });
 }

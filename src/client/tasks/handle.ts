@@ -1,12 +1,15 @@
 /** The handle through which a producer follows one task. */
 
+import { constants } from "../../base/constants/index.ts";
 import type { UniqueOutcome } from "../../base/task/unique.ts";
 import { QuorumQError, TaskFailedError } from "../errors.ts";
-import { callOf } from "../http/api.ts";
+import { base64Bytes } from "../host.ts";
+import { callOf, type OpenCalls } from "../http/api.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { TaskRecord, TaskUpdate } from "../http/types/records.ts";
 import type { TaskAccess } from "../namespaces/task-access.ts";
 import type { Enqueued } from "../producer/create-call.ts";
+import { orAborted } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
 import type { TaskDefinition } from "./definition.ts";
 import { parseWith } from "./validate.ts";
@@ -29,7 +32,8 @@ export interface TaskHandle<Result = unknown, Payload = unknown> {
   readonly cluster: string | undefined;
   /**
    * Waits until the task has finished, across retries, and returns its result.
-   * @param options.timeoutMs - limits the whole wait; by default there is no limit
+   * @param options.timeoutMs - limits the whole wait, also during an outage; by default there is no
+   *   limit
    * @throws TaskFailedError if the task finishes without completing
    * @throws QuorumQError timeout, not_found once its retention has ended, closed, or
    *   invalid_argument if the result does not match the schema
@@ -46,11 +50,9 @@ export interface TaskHandle<Result = unknown, Payload = unknown> {
 /** What a handle needs of its client. */
 export interface HandleOwner {
   readonly tasks: TaskAccess;
-  readonly clock: ClientEffects["clock"];
+  readonly calls: OpenCalls;
+  readonly timers: ClientEffects["timers"];
 }
-
-/** The duration of one long poll, which is below the idle timeout of common proxies. */
-const pollSeconds = 25;
 
 /** One is created for every task, so its methods are on the prototype. */
 export class ClientTaskHandle implements TaskHandle {
@@ -74,20 +76,33 @@ export class ClientTaskHandle implements TaskHandle {
 
   async result(options?: CallOptions): Promise<unknown> {
     const { timeoutMs, signal } = callOf(options).call;
-    const { tasks, clock } = this.#owner;
-    const endMs = clock.monotonicMs() + (timeoutMs ?? Number.POSITIVE_INFINITY);
+    const { calls, timers } = this.#owner;
+    const wait = calls.beginWait(signal);
+    const expire = () => {
+      const text = `the task ${this.id} has not finished within ${timeoutMs} ms`;
+      wait.abort(new QuorumQError("timeout", text));
+    };
+    const timer = Number.isFinite(timeoutMs) ? timers.after(timeoutMs as number, expire) : null;
+    try {
+      return await orAborted(this.awaitResult(wait.signal), wait.signal);
+    } finally {
+      timer?.cancel();
+      wait.end();
+    }
+  }
+
+  /** Polls through any outage, until the signal is aborted. */
+  private async awaitResult(signal: AbortSignal): Promise<unknown> {
+    const waitSeconds = constants.clientPollSeconds;
+    const options = { waitSeconds, timeoutMs: Number.POSITIVE_INFINITY, signal };
     for (;;) {
-      const waitSeconds = Math.min(pollSeconds, Math.max(0, endMs - clock.monotonicMs()) / 1000);
-      const { task, result } = await tasks.getResult(this.id, { waitSeconds, timeoutMs, signal });
-      if (result !== null) {
-        if (task.state !== "completed") throw new TaskFailedError(task, result.result);
-        const { resultBase64: base64 } = result;
-        const value = base64 === undefined ? result.result : decodeBase64(base64);
-        return parseWith(this.#schema, "result", value);
-      }
-      if (waitSeconds < pollSeconds) {
-        throw new QuorumQError("timeout", `the task ${this.id} is still ${task.state}`);
-      }
+      const { task, result } = await this.#owner.tasks.getResult(this.id, options);
+      if (result === null) continue;
+      if (task.state !== "completed") throw new TaskFailedError(task, result.result);
+      const { resultBase64: base64 } = result;
+      // The copy has a buffer of its own, and the same class in every runtime.
+      const value = base64 === undefined ? result.result : new Uint8Array(base64Bytes(base64));
+      return parseWith(this.#schema, "result", value);
     }
   }
 
@@ -102,8 +117,4 @@ export class ClientTaskHandle implements TaskHandle {
   events(options?: CallOptions) {
     return this.#owner.tasks.events(this.id, options);
   }
-}
-
-function decodeBase64(text: string): Uint8Array {
-  return Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
 }

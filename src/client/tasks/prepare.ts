@@ -23,19 +23,25 @@ export function prepareTask(
   given: unknown,
   own: NewTaskOptions | undefined,
 ): PreparedTask | Promise<PreparedTask> {
-  const { payload: schema, options: defaults } = definition;
+  const { payload: schema } = definition;
   // The handler of a task without a schema need not have a payload.
   const payload = requirePayload(given === undefined && schema === undefined ? {} : given);
-  const finish = (stored: unknown, parsed: unknown): PreparedTask => {
-    const options = typeof defaults === "function" ? defaults(parsed as never) : defaults;
-    return { payload: stored, options: overriding(options, own) };
-  };
-  if (schema === undefined) return finish(payload, payload);
+  if (schema === undefined) return withOptions(definition, own, payload, payload);
   // The schema gets what the worker will get. A Date, for example, has become a string.
   const json = jsonOfValue("payload", payload);
   const parsed = parseWith(schema, "payload", JSON.parse(json));
-  if (!isThenable(parsed)) return finish(utf8Bytes(json), parsed);
-  return Promise.resolve(parsed).then((value) => finish(utf8Bytes(json), value));
+  if (!isThenable(parsed)) return withOptions(definition, own, utf8Bytes(json), parsed);
+  return Promise.resolve(parsed).then(withOptions.bind(null, definition, own, utf8Bytes(json)));
+}
+
+function withOptions(
+  { options: defaults }: TaskDefinition,
+  own: NewTaskOptions | undefined,
+  payload: unknown,
+  parsed: unknown,
+): PreparedTask {
+  const options = typeof defaults === "function" ? defaults(parsed as never) : defaults;
+  return { payload, options: overriding(options, own) };
 }
 
 /** HTTP takes null for a missing payload, and the transports must not differ. */

@@ -9,6 +9,7 @@ import type {
 import type { ClusterConnection } from "../connection.ts";
 import { invalidArgument } from "../errors.ts";
 import type { ConnectOptions } from "../grpc/connect.ts";
+import { warnVisibly } from "../logger.ts";
 import { MultiClusterWorker } from "../multi-cluster/worker.ts";
 import type { ClientEffects } from "../system.ts";
 import { isTaskDefinition, type SandboxOptions, type TaskDefinition } from "../tasks/definition.ts";
@@ -18,7 +19,7 @@ import { DeferredTransport } from "./deferred-transport.ts";
 import { hasDependencies, runDefinition } from "./definition-handler.ts";
 import { extendContext, type OpenContext, readResults } from "./handler-context.ts";
 import { HttpTransport } from "./http-transport.ts";
-import type { Worker } from "./options.ts";
+import { type Worker, workerOptionNames } from "./options.ts";
 import { sandboxMark } from "./sandbox/messages.ts";
 import { StreamWorker } from "./stream-worker.ts";
 import type { WorkerConnection } from "./transport.ts";
@@ -38,20 +39,7 @@ export interface WorkerPlatform {
   createSandboxes(name: string, options: SandboxOptions, effects: ClientEffects): Sandboxes;
 }
 
-const optionNames = namesOf<UntypedWorkerOptions>()([
-  "tasks",
-  "queues",
-  "handler",
-  "concurrency",
-  "prefetch",
-  "batch",
-  "leaseSeconds",
-  "timeLimitSeconds",
-  "workerId",
-  "isShutdownError",
-  "failureDelayMs",
-  "onError",
-]);
+const optionNames = namesOf<UntypedWorkerOptions>()(["tasks", ...workerOptionNames]);
 
 /** @throws QuorumQError invalid_argument */
 export function createClientWorker(
@@ -75,7 +63,9 @@ export function createClientWorker(
     if (handler) return (task, context) => handler(task, extendContext(context, task, own));
     return (task, context) => dispatcher.run(extendContext(context, task, own));
   });
-  const connections = clusters.map((one) => connectionOf(platform, one, dispatcher));
+  const connections = clusters.map((one) =>
+    connectionOf(platform, one, dispatcher, settings.prefetch),
+  );
   const options = {
     ...settings,
     queues: tasks?.map(({ name }) => name) ?? queues,
@@ -118,6 +108,7 @@ function connectionOf(
   platform: WorkerPlatform,
   cluster: ClusterConnection,
   dispatcher: Dispatcher,
+  prefetch = 0,
 ): WorkerConnection {
   const { effects, logger, tracing } = cluster;
   return {
@@ -128,10 +119,17 @@ function connectionOf(
       new DeferredTransport(new Connector(cluster, events), async () => {
         await dispatcher.prepare();
         const grpc = await cluster.findGrpc();
-        if (grpc === null) return new HttpTransport(cluster, settings, events);
-        return platform.connectGrpc({ ...grpc, effects }).open(settings, events);
+        if (grpc !== null) return platform.connectGrpc({ ...grpc, effects }).open(settings, events);
+        if (cluster.settings.transport !== "http") warnOfFallback(cluster, prefetch);
+        return new HttpTransport(cluster, settings, events);
       }),
   };
+}
+
+function warnOfFallback({ logger }: ClusterConnection, prefetch: number): void {
+  const text = "gRPC is not available, so the worker uses HTTP until it stops";
+  if (prefetch === 0) logger.warn({}, text);
+  else warnVisibly(logger, `${text}, and prefetch has no effect`, false);
 }
 
 interface Route {

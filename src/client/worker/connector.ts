@@ -1,8 +1,8 @@
 /** Repeats an asynchronous step of connecting until it succeeds, and reports the outage meanwhile. */
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
-import { describeThrown } from "../error-text.ts";
-import { type ClientErrorCode, QuorumQError } from "../errors.ts";
+import { asQuorumQError } from "../error-text.ts";
+import type { ClientErrorCode, QuorumQError } from "../errors.ts";
 import { Outage } from "../grpc/outage.ts";
 import { backoffMs } from "../retry.ts";
 import type { TransportEvents, WorkerConnection } from "./transport.ts";
@@ -53,9 +53,7 @@ export class Connector {
     const fail = (cause: unknown) => {
       if (this.isClosed) return;
       this.attempt = null;
-      const isOurs = cause instanceof QuorumQError;
-      const error = isOurs ? cause : new QuorumQError("internal", describeThrown(cause), { cause });
-      if (this.failed(error)) this.run(step, done);
+      if (this.failed(asQuorumQError(cause))) this.run(step, done);
     };
     this.afterBackoff(() => void step(attempt.signal).then(succeed, fail));
   }

@@ -3,6 +3,7 @@ import type { StandardSchemaV1 } from "@standard-schema/spec";
 import { FailTask, QuorumQError } from "../errors.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
 import { isThenable, parseWith } from "../tasks/validate.ts";
+import { storedResultOf } from "./worker-task.ts";
 
 /**
  * Validates the payload and the results of the dependencies, calls the handler, and validates its
@@ -29,11 +30,14 @@ export function runDefinition(
 function callHandler({ handler, result }: TaskDefinition, payload: unknown, context: object) {
   const returned = handler?.(payload as never, context as never);
   if (result === undefined) return returned;
-  const check = (value: unknown) => {
-    const parsed = parseOrFail(result, "result", value);
-    return isThenable(parsed) ? parsed.then(() => value) : value;
-  };
-  return isThenable(returned) ? returned.then(check) : check(returned);
+  if (!isThenable(returned)) return checkResult(result, returned);
+  return returned.then(checkResult.bind(null, result));
+}
+
+/** The schema gets what readers will get. A Date, for example, has become a string. */
+function checkResult(schema: StandardSchemaV1, value: unknown): unknown {
+  const parsed = parseOrFail(schema, "result", storedResultOf(value));
+  return isThenable(parsed) ? parsed.then(() => value) : value;
 }
 
 export function hasDependencies({ after }: TaskDefinition): boolean {

@@ -11,7 +11,7 @@
 import type { AckFailure, SettleAcks } from "../../api/protobuf/received-ack-coder.ts";
 import type { ResultInput } from "../../api/protobuf/settle-coder.ts";
 import { constants } from "../../base/constants/index.ts";
-import { describeThrown } from "../error-text.ts";
+import { asQuorumQError } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
 import { requestBatch } from "../http/batch.ts";
 import { jsonField } from "../http/decode.ts";
@@ -33,8 +33,6 @@ import type {
   WorkerTransport,
 } from "./transport.ts";
 
-/** The duration of one long poll, which is below the idle timeout of common proxies. */
-const pollSeconds = 25;
 /** How often a request tries each address before the connection counts as lost. */
 const rounds = 3;
 /** A race on the network takes real time, also under the clock of a test. */
@@ -115,7 +113,7 @@ export class HttpTransport implements WorkerTransport {
         else for (let i = 0; i < tasks.count; i++) this.abandon(tasks.claim(i));
       },
       (thrown: unknown) => {
-        if (this.session === session && !abort.signal.aborted) this.drop(errorOf(thrown));
+        if (this.session === session && !abort.signal.aborted) this.drop(asQuorumQError(thrown));
       },
     );
     session.claim = { abort, done, sentMs: real.clock.monotonicMs() };
@@ -124,9 +122,19 @@ export class HttpTransport implements WorkerTransport {
   /** Polls until there are tasks. */
   private async claim(count: number, signal: AbortSignal): Promise<readonly unknown[]> {
     const { http } = this;
-    const body = JSON.stringify({ ...this.settings, count, waitSeconds: pollSeconds });
+    const body = JSON.stringify({
+      ...this.settings,
+      count,
+      waitSeconds: constants.clientPollSeconds,
+    });
     const path = "/v1/tasks/claim/batch";
-    const spec = { ...writing, path, body, changes: false, serverMs: pollSeconds * 1000 };
+    const spec = {
+      ...writing,
+      path,
+      body,
+      changes: false,
+      serverMs: constants.clientPollSeconds * 1000,
+    };
     for (;;) {
       const sentMs = http.clock.monotonicMs();
       const tasks = jsonField(await this.request(spec, signal), "tasks");
@@ -222,7 +230,7 @@ export class HttpTransport implements WorkerTransport {
     if (this.isStopping && session.claim) earlier.push(session.claim.done);
     const done: Promise<void> = Promise.all(earlier)
       .then(() => request(abort.signal))
-      .catch((thrown: unknown) => () => this.drop(errorOf(thrown)))
+      .catch((thrown: unknown) => () => this.drop(asQuorumQError(thrown)))
       .then((report) => {
         aborts.delete(abort);
         for (const { id } of claims) if (lastRequests.get(id) === done) lastRequests.delete(id);
@@ -284,14 +292,9 @@ function claimOf({ taskId, leaseToken }: ResultInput): Claim {
   return { id: taskId, leaseToken };
 }
 
-function errorOf(thrown: unknown): QuorumQError {
-  if (thrown instanceof QuorumQError) return thrown;
-  return new QuorumQError("internal", describeThrown(thrown), { cause: thrown });
-}
-
 /** Returns the error with which a node rejected one request. @throws a failure of the connection */
 function rejectionOf(thrown: unknown): QuorumQError {
-  const error = errorOf(thrown);
+  const error = asQuorumQError(thrown);
   if (["timeout", "unknown_outcome", "unauthenticated"].includes(error.code)) throw error;
   return error;
 }
@@ -300,7 +303,7 @@ function tryEncode(encode: () => string): string | QuorumQError {
   try {
     return encode();
   } catch (thrown) {
-    return errorOf(thrown);
+    return asQuorumQError(thrown);
   }
 }
 

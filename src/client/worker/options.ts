@@ -10,6 +10,21 @@ import type { AnyTasks, QueueOf } from "../task-map.ts";
 import type { StopOptions } from "./shutdown.ts";
 import type { TaskHandler } from "./worker-task.ts";
 
+/** The names in `WorkerOptions`. */
+export const workerOptionNames = [
+  "queues",
+  "handler",
+  "concurrency",
+  "prefetch",
+  "batch",
+  "leaseSeconds",
+  "timeLimitSeconds",
+  "workerId",
+  "isShutdownError",
+  "failureDelayMs",
+  "onError",
+] as const;
+
 /** @typeParam Tasks - the payload type of each queue; by default any queue has any payload */
 export interface WorkerOptions<Tasks extends object = AnyTasks> {
   /** The queues to claim from. Defaults to all that the token allows. */

@@ -72,6 +72,13 @@ export function createTaskContext(held: ContextTask, parent: ClientLogger): Task
   const parts: Parts = { held, parent, logger: null };
   const getParts = (): Parts => parts;
   const context: object = {
+    // `extendContext` sets these. Declaring them here lets V8 allocate the object only once.
+    task: undefined,
+    progress: undefined,
+    log: undefined,
+    results: undefined,
+    client: undefined,
+    waitForTasks: undefined,
     setCost: (cost: number) => held.setCost(cost),
     heartbeat: (extendSeconds?: Duration) => held.heartbeat(extendSeconds),
     [partsKey]: getParts,

@@ -201,8 +201,17 @@ export function payloadValueOf(payload: Buffer): unknown {
   return jsonOrBytes(payload) ?? null;
 }
 
+/** Returns a handler's result as it is read back. @throws FailTask if it cannot be stored */
+export function storedResultOf(value: unknown): unknown {
+  try {
+    return jsonOrBytes(encodeResultValue(value));
+  } catch (error) {
+    throw unstorableResultError(error);
+  }
+}
+
 /** Parses the bytes as JSON, or returns them unchanged if they are not JSON. */
-function jsonOrBytes(bytes: Buffer | null): unknown {
+function jsonOrBytes(bytes: Uint8Array | null): unknown {
   if (bytes === null || bytes.length === 0) return undefined;
   try {
     return JSON.parse(utf8Text(bytes));

@@ -22,9 +22,9 @@ export interface PageOptions extends CallOptions {
   readonly cursor?: string | undefined;
 }
 
-/** A Date, or Unix time in ms. */
+/** A Date, Unix time in ms, or an RFC 3339 string with an offset, such as "2030-01-31T08:00:00Z". */
 // biome-ignore lint/style/noRestrictedGlobals: a type of the caller's values, not a clock
-export type TimeInput = Date | number;
+export type TimeInput = Date | number | string;
 
 /** The ends of a range of time. */
 export interface TimeRangeInput {
