@@ -23,7 +23,7 @@ export interface FailedAttempt {
 /** Default time limit of a call, including its retries, in ms. */
 export const defaultCallTimeoutMs = 30_000;
 
-/** Transient errors that can last for hours, so the caller is told instead of kept waiting. */
+/** Transient errors that can last for hours, so the caller is notified instead of kept waiting. */
 const longLasting: ReadonlySet<ClientErrorCode> = new Set(["insufficient_storage", "upgrading"]);
 
 export function decideRetry({ code, attempts, isRepeatable }: FailedAttempt): RetryDecision {

@@ -46,7 +46,7 @@ export interface TestServerLink {
   trackHandler(handler: RunningHandler): () => void;
   /**
    * Reports that a caller waits for a task's result.
-   * @param abort - called if the wait cannot end, because time stands still
+   * @param abort - called if the wait cannot end, because the clock is paused
    * @returns the function to call when the wait has ended
    */
   trackResultWait(taskId: string, abort: (reason: unknown) => void): () => void;

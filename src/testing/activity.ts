@@ -20,7 +20,7 @@ export class HandlerActivity {
     };
   }
 
-  /** The handlers for which time stands still. */
+  /** The handlers for which the clock is paused. */
   get active(): readonly RunningHandler[] {
     return [...this.running].filter((handler) => !this.blocked.has(handler));
   }

@@ -5,7 +5,7 @@
 import { QuorumQError } from "../client/index.ts";
 import type { RunningHandler } from "../client/system.ts";
 import { HandlerActivity } from "./activity.ts";
-import { ClaimGate } from "./claim-gate.ts";
+import { ClaimBarrier } from "./claim-barrier.ts";
 import type { TestNode } from "./node/test-node.ts";
 import type { VirtualClock } from "./virtual-time.ts";
 
@@ -22,9 +22,9 @@ const stuckMs = 30_000;
 
 export class Driver {
   /** Open while a run is in progress. It holds back the server's own worker. */
-  readonly ownGate = new ClaimGate(false);
+  readonly ownBarrier = new ClaimBarrier(false);
   /** Closed after a run that did not end, until the next one. It holds back all workers. */
-  readonly sharedGate = new ClaimGate(true);
+  readonly sharedBarrier = new ClaimBarrier(true);
   private readonly activity = new HandlerActivity();
   private readonly node: TestNode;
   private readonly clock: VirtualClock;
@@ -33,7 +33,7 @@ export class Driver {
   private tail: Promise<unknown> = Promise.resolve();
   private openRuns = 0;
   /** How many more handlers may start at this instant. */
-  private allowance = Number.POSITIVE_INFINITY;
+  private budget = Number.POSITIVE_INFINITY;
   private lastQueue = "";
   private isClosed = false;
 
@@ -52,7 +52,7 @@ export class Driver {
 
   trackHandler(handler: RunningHandler): () => void {
     this.lastQueue = handler.queue;
-    if (--this.allowance < 0) this.sharedGate.setOpen(false);
+    if (--this.budget < 0) this.sharedBarrier.setOpen(false);
     return this.activity.add(handler);
   }
 
@@ -63,8 +63,8 @@ export class Driver {
       .then(() => this.runUntil(endOf()))
       .finally(() => {
         this.openRuns--;
-        this.allowance = Number.POSITIVE_INFINITY;
-        this.ownGate.setOpen(false);
+        this.budget = Number.POSITIVE_INFINITY;
+        this.ownBarrier.setOpen(false);
       });
     this.tail = run.catch(() => undefined);
     return run;
@@ -75,9 +75,9 @@ export class Driver {
     this.checkOpen();
     this.activity.notify();
     for (let atMs = clock.wallMs(); ; ) {
-      this.allowance = node.waitingTasks + this.options.maxFollowUps;
-      this.sharedGate.setOpen(true);
-      this.ownGate.setOpen(true);
+      this.budget = node.waitingTasks + this.options.maxFollowUps;
+      this.sharedBarrier.setOpen(true);
+      this.ownBarrier.setOpen(true);
       await this.options.startWorker();
       // The node's periodic work can wait if only a client has something to do.
       const isForNode = atMs >= Math.min(endMs, clock.wallMs() + node.dueInMs);
@@ -94,7 +94,7 @@ export class Driver {
     const { activity, options } = this;
     for (; ; await this.clock.settle()) {
       this.checkOpen();
-      if (this.allowance < 0) throw this.endlessError();
+      if (this.budget < 0) throw this.endlessError();
       const isIdle = activity.quietMs >= options.idleMs;
       if (isIdle && endMs > this.clock.wallMs()) activity.blockUntil(endMs);
       if (activity.active.length === 0 && !this.node.isCallingWebhook) return;
@@ -113,7 +113,7 @@ export class Driver {
   private stuckError(limitMs: number): Error {
     const [first] = this.activity.active;
     const what = first ? `the handler of the task ${first.taskId} in ${first.queue}` : "a webhook";
-    const text = `${what} has not finished after ${limitMs / 1000} s of real time; the server's time stands still until it does`;
+    const text = `${what} has not finished after ${limitMs / 1000} s of real time; the server's clock is paused until it does`;
     return new QuorumQError("timeout", text);
   }
 
@@ -125,7 +125,7 @@ export class Driver {
   async close(steps: readonly (() => Promise<unknown>)[]): Promise<void> {
     const { activity, clock } = this;
     this.isClosed = true;
-    this.sharedGate.setOpen(false);
+    this.sharedBarrier.setOpen(false);
     activity.notify();
     await this.tail;
     for (const step of steps) {

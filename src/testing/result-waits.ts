@@ -1,5 +1,5 @@
 /**
- * Keeps `await handle.result()` from hanging while time stands still. A wait first drains the
+ * Keeps `await handle.result()` from hanging while the clock is paused. A wait first drains the
  * server. If the task is then still waiting, and the test moves no time either, the wait fails with
  * the reason.
  */
@@ -67,7 +67,7 @@ export class ResultWaits {
     const reason =
       state === "ready"
         ? `no worker takes it: pass the definition of ${queue} in the option tasks, and check for pauses and limits`
-        : "time stands still: call advance() first";
+        : "the clock is paused: call advance() first";
     wait.abort(new QuorumQError("timeout", `the task ${wait.taskId} is ${state}, and ${reason}`));
   }
 }

@@ -30,7 +30,7 @@ import {
 import { ResultWaits } from "./result-waits.ts";
 import { VirtualClock } from "./virtual-time.ts";
 
-/** A server whose time stands still until the test moves it. */
+/** A server whose clock is paused until the test moves it. */
 export interface TestServer extends AsyncDisposable {
   /** A client of this server. `close` closes it, together with its workers. */
   readonly client: Client;
@@ -117,7 +117,7 @@ class InProcessServer {
   readonly url: string;
   readonly clock: VirtualClock;
   readonly client: Client;
-  /** The client of the server's own worker, whose claims pass `Driver.ownGate`. */
+  /** The client of the server's own worker, whose claims pass `Driver.ownBarrier`. */
   private readonly workerClient: Client;
   private readonly worker: { start(): Promise<unknown> } | null;
   private readonly options: TestServerOptions;
@@ -158,10 +158,10 @@ class InProcessServer {
       hasConnections: () => this.sockets.size > 0,
       getTask: (id) => this.workerClient.tasks.get(id),
     });
-    const send = this.driver.sharedGate.guard((request) => this.send(request));
+    const send = this.driver.sharedBarrier.guard((request) => this.send(request));
     const base = { clock, timers: clock.clientTimers, random };
     this.effects = { ...base, testServer: this.linkFor(send) };
-    const own = { ...base, testServer: this.linkFor(this.driver.ownGate.guard(send)) };
+    const own = { ...base, testServer: this.linkFor(this.driver.ownBarrier.guard(send)) };
     this.client = createClient(this.url, { effects: this.effects, logger });
     this.workerClient = createClient(this.url, { effects: own, logger });
     // A sandbox would load its module without the test runner's transforms and mocks.

@@ -1,5 +1,5 @@
 /**
- * The clock and the timers of a test server and its clients. Time stands still until `moveTo`.
+ * The clock and the timers of a test server and its clients. The clock is paused until `moveTo`.
  *
  * The node has many periodic timers, such as Raft's tick, and running them all would make a virtual
  * day take minutes. So its timers do not determine where time stops: an overdue one fires once at

@@ -211,7 +211,7 @@ class Bench {
     const payloads = new Array<Buffer>(this.plan.batch).fill(this.payload);
     const { clock } = this.session.effects;
     const pump = (): void => {
-      while (this.isCreating && stream.hasRoom && this.created - this.completed < backlogMax) {
+      while (this.isCreating && stream.hasCapacity && this.created - this.completed < backlogMax) {
         const sentMs = clock.monotonicMs();
         stream.sendBatch(options, payloads, (outcome) => {
           if (outcome.kind !== "acked") this.failure ??= outcome.error;

@@ -36,7 +36,7 @@ export interface GrpcSessionEvents {
   /** The stream was lost. The session reconnects automatically. */
   lost(error: QuorumQError): void;
   /** No connection has worked for several seconds. The error lists each address and its failure. */
-  waits(error: QuorumQError): void;
+  outage(error: QuorumQError): void;
   /** The server rejected this client permanently. Only `connect` tries again. */
   refused(error: QuorumQError): void;
 }
@@ -89,12 +89,12 @@ export class GrpcSession {
     this.outage = new Outage({
       effects,
       probe: (endpoint) => this.diagnose(endpoint),
-      report: (error) => events.waits(error),
+      report: (error) => events.outage(error),
     });
   }
 
   /** The addresses that are currently failing and their reasons, or "" if there are none. */
-  get trouble(): string {
+  get lastError(): string {
     return this.outage.summary;
   }
 
@@ -132,7 +132,7 @@ export class GrpcSession {
   }
 
   /** Shortens the current backoff and all later ones. */
-  hurry(): void {
+  beginShutdown(): void {
     this.backoffMsMax = constants.clientStopBackoffMsMax;
     if (this.state.kind !== "waiting") return;
     this.state.timer.cancel();

@@ -32,7 +32,7 @@ export class NodeDirectory {
   private advertised: readonly string[] = [];
   private readMs = Number.NEGATIVE_INFINITY;
   private reading: Promise<boolean> | null = null;
-  /** Whether each advertised URL led to this cluster, and until when that is believed. */
+  /** Whether each advertised URL led to this cluster, and until when that is cached. */
   private readonly checks = new Map<string, { isMember: boolean; untilMs: number }>();
 
   constructor(clock: Clock, configured: readonly string[], readNodes: NodeReader) {

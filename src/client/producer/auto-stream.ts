@@ -32,7 +32,7 @@ export class AutoTaskStream implements TaskStream {
   /** When gRPC may be tried again, in monotonic ms; infinite during an attempt. */
   private nextTryMs = Number.NEGATIVE_INFINITY;
   private tries = 0;
-  /** Why the search has failed, and when the application is told. Null if a node has responded. */
+  /** Why the search has failed, and when the application is notified. Null if a node has responded. */
   private outage: { readonly error: QuorumQError; readonly reportMs: number } | null = null;
   private isClosed = false;
 
@@ -44,14 +44,14 @@ export class AutoTaskStream implements TaskStream {
     this.isGrpcOnly = transport === "grpc" || grpc !== undefined;
   }
 
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     return this.route === "http"
-      ? this.http.hasRoom
-      : this.route === "grpc" && !!this.grpc?.hasRoom;
+      ? this.http.hasCapacity
+      : this.route === "grpc" && !!this.grpc?.hasCapacity;
   }
 
-  get trouble(): string {
-    return this.outage?.error.message ?? this.grpc?.trouble ?? "";
+  get lastError(): string {
+    return this.outage?.error.message ?? this.grpc?.lastError ?? "";
   }
 
   encodeOptions(queue: string, options: TaskOptions, known?: ReadonlySet<string>) {
@@ -110,7 +110,7 @@ export class AutoTaskStream implements TaskStream {
     let reportMs = this.outage?.reportMs ?? nowMs + constants.clientOutageReportMs;
     if (nowMs >= reportMs) {
       reportMs = nowMs + constants.clientOutageReportMsMax;
-      this.events.waits(error);
+      this.events.outage(error);
     }
     this.outage = { error, reportMs };
     const timer = timers.after(backoffMs(Math.min(this.tries++, 3), random), () => {
@@ -134,10 +134,10 @@ export class AutoTaskStream implements TaskStream {
         if (!isGrpcOnly && this.route === "grpc") this.route = "waiting";
         events.lost(error);
       },
-      waits: (error) => {
+      outage: (error) => {
         // A stream that is open but makes no progress keeps its frames.
         if (!isGrpcOnly && this.route === "waiting") this.switchTo("http");
-        events.waits(error);
+        events.outage(error);
       },
       // HTTP then reports why to each call.
       rejected: () => isGrpcOnly || this.fallBack(),

@@ -23,7 +23,7 @@ import type { TaskStream } from "./task-stream.ts";
 const noFields = new Uint8Array(0);
 
 export class HttpTaskStream implements TaskStream {
-  trouble = "";
+  lastError = "";
   private readonly http: HttpRequester;
   private readonly frames = new Set<HttpFrame>();
 
@@ -31,7 +31,7 @@ export class HttpTaskStream implements TaskStream {
     this.http = http;
   }
 
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     return this.frames.size < constants.clientHttpFrames;
   }
 
@@ -119,19 +119,19 @@ class HttpFrame implements SentFrame, RequestObserver {
   /** Returns one outcome per task. Never rejects. */
   async send(parts: readonly StreamPart[]): Promise<Outcomes> {
     const items = parts.map((part) => this.itemsOf(part));
-    const outcomes = await this.request(items.flat()).catch(async (error: QuorumQError) => {
+    const all = await this.request(items.flat()).catch(async (error: QuorumQError) => {
       const isForOneCall = ["invalid_argument", "permission_denied"].includes(error.code);
       if (!isForOneCall || parts.length === 1) return items.flat().map(() => error);
       // One call's queue or options must not fail the other calls in the batch.
-      const apart: BatchOutcome<Enqueued>[] = [];
+      const outcomes: BatchOutcome<Enqueued>[] = [];
       for (const some of items)
-        apart.push(...(await this.request(some).catch((e) => some.map(() => e))));
-      return apart;
+        outcomes.push(...(await this.request(some).catch((e) => some.map(() => e))));
+      return outcomes;
     });
     // From here on, each error says by itself whether its task may exist.
     this.isUncertain = false;
     this.isUnanswered = false;
-    return outcomes;
+    return all;
   }
 
   private itemsOf({

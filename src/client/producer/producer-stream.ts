@@ -72,6 +72,10 @@ export interface ProducerStreamOptions extends ConnectOptions {
 export interface ProducerStream extends TaskStream {
   /** The number of unacknowledged frames. */
   readonly inFlight: number;
+  /** @deprecated Use `hasCapacity`. */
+  readonly hasRoom: boolean;
+  /** @deprecated Use `lastError`. */
+  readonly trouble: string;
   /** Connects now, and not only for the first frame. */
   connect(): void;
   /** Like `send`, for 1..256 payloads with the same options. */
@@ -180,7 +184,7 @@ class RawProducerStream implements ProducerStream {
           this.lost();
           events?.lost?.(error);
         },
-        waits: (error) => events?.waits?.(error),
+        outage: (error) => (events?.outage ?? events?.waits)?.call(events, error),
         refused: (error) => {
           this.failAll(error);
           events?.rejected?.(error);
@@ -189,17 +193,25 @@ class RawProducerStream implements ProducerStream {
     );
   }
 
-  get hasRoom(): boolean {
+  get hasCapacity(): boolean {
     const slots = this.frames.size - this.messages.piggybacked;
     return slots < this.window && this.bytesInFlight < constants.clientWindowBytes;
+  }
+
+  get hasRoom(): boolean {
+    return this.hasCapacity;
+  }
+
+  get trouble(): string {
+    return this.lastError;
   }
 
   get inFlight(): number {
     return this.frames.size;
   }
 
-  get trouble(): string {
-    return this.session.trouble;
+  get lastError(): string {
+    return this.session.lastError;
   }
 
   connect(): void {
@@ -213,7 +225,7 @@ class RawProducerStream implements ProducerStream {
 
   send(parts: readonly StreamPart[], done: (outcome: FrameOutcome) => void): SentFrame {
     if (this.isClosed) throw producerClosed();
-    if (!this.hasRoom) throw new QuorumQError("overloaded", "the window of frames is full");
+    if (!this.hasCapacity) throw new QuorumQError("overloaded", "the window of frames is full");
     const blockKey = checkFrameParts(parts) ? this.nextBlockKey() : null;
     const frame = new OutboundFrame(parts, this.nextSeq, blockKey, done, this.drop);
     // No node accepts it, so there is no need to wait for a connection.

@@ -86,7 +86,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
       opened: ({ nodeId }) => this.emit("connected", { nodeId }),
       cluster: (nodes) => this.emit("cluster", { nodes }),
       lost: (error) => this.emit("disconnected", { error }),
-      waits: (error) => this.reportOutage(error),
+      outage: (error) => this.reportOutage(error),
       wake: () => this.calls.size > 0 && this.schedulePump(),
     });
   }
@@ -164,7 +164,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
       size = calls.size;
       for (const call of calls) if (isResentWithout(calls, call)) calls.delete(call);
     }
-    for (const call of calls) this.failCall(call, timeoutOf(call, this.stream.trouble, false));
+    for (const call of calls) this.failCall(call, timeoutOf(call, this.stream.lastError, false));
     this.schedulePump();
   }
 
@@ -267,7 +267,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
 
   private pump(): void {
     this.stream.combine(() => {
-      while (this.stream.hasRoom) {
+      while (this.stream.hasCapacity) {
         const frame = this.waiting.take();
         if (frame === null) break;
         this.sendFrame(frame);
@@ -404,7 +404,7 @@ export class StreamProducer extends Emitter<ConnectionEvents> implements TaskPro
       const cutoffMs = nowMs - constants.clientAckMs;
       isStalled ||= call.frames.some(({ sent }) => (sent?.unansweredSinceMs ?? nowMs) < cutoffMs);
       const isInDoubt = mayHaveEffect(call) || isResentWithout(expired, call);
-      this.failCall(call, timeoutOf(call, this.stream.trouble, isInDoubt));
+      this.failCall(call, timeoutOf(call, this.stream.lastError, isInDoubt));
     }
     if (this.calls.size > 0) this.watchDeadline(earliest);
     // A stream without an ack for this long is presumed dead, so its frames are resent on a new
@@ -452,9 +452,9 @@ function expiryOf({ deadlineMs, frames }: CreateCall): number {
   return lastMs - deadlineMs <= jointExpiryMs ? lastMs : deadlineMs;
 }
 
-/** @param trouble - the failing addresses and their reasons */
-function timeoutOf(call: CreateCall, trouble: string, isInDoubt: boolean): QuorumQError {
-  const why = trouble === "" ? "" : `: ${trouble}`;
+/** @param lastError - the failing addresses and their reasons */
+function timeoutOf(call: CreateCall, lastError: string, isInDoubt: boolean): QuorumQError {
+  const why = lastError === "" ? "" : `: ${lastError}`;
   let cause: QuorumQError | undefined;
   for (const { sent } of call.frames) cause ??= sent?.refusal ?? undefined;
   const reason = cause === undefined ? why : `: ${cause.message}`;

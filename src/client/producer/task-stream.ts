@@ -18,21 +18,24 @@ export interface ProducerStreamEvents {
   /**
    * Called after several seconds without a working connection, with each address and its failure.
    */
+  outage?(error: QuorumQError): void;
+  /** @deprecated Use `outage`. */
   waits?(error: QuorumQError): void;
   /** Called when the server has rejected the client. The next frame connects again. */
   rejected?(error: QuorumQError): void;
 }
 
-export interface TaskStreamEvents extends Required<Omit<ProducerStreamEvents, "rejected">> {
-  /** Called when `hasRoom` may have become true although no frame has ended. */
+export interface TaskStreamEvents
+  extends Required<Omit<ProducerStreamEvents, "rejected" | "waits">> {
+  /** Called when `hasCapacity` may have become true although no frame has ended. */
   wake(): void;
 }
 
 export interface TaskStream {
   /** Whether the window has capacity for another frame. */
-  readonly hasRoom: boolean;
+  readonly hasCapacity: boolean;
   /** The addresses that are currently failing and their reasons, or "" if there are none. */
-  readonly trouble: string;
+  readonly lastError: string;
   /**
    * Validates and encodes options that many tasks share. Encode once and reuse the result.
    * @param known - the names that `options` may have; by default those of one `enqueue`

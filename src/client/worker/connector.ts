@@ -33,7 +33,7 @@ export class Connector {
   constructor(deps: Deps, events: TransportEvents) {
     this.deps = deps;
     this.events = events;
-    const report = (error: QuorumQError) => events.waits?.(error);
+    const report = (error: QuorumQError) => events.outage?.(error);
     this.outage = new Outage({ effects: deps.effects, probe: async () => null, report });
   }
 
@@ -99,7 +99,7 @@ export class Connector {
   }
 
   /** Ends the current backoff and shortens all later ones. */
-  hurry(): void {
+  beginShutdown(): void {
     this.backoffMsMax = constants.clientStopBackoffMsMax;
     this.backoff?.end();
   }

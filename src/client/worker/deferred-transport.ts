@@ -63,8 +63,8 @@ export class DeferredTransport implements WorkerTransport {
     this.chosen?.move(reason);
   }
 
-  hurry(): void {
-    this.chosen?.hurry();
+  beginShutdown(): void {
+    this.chosen?.beginShutdown();
   }
 
   async close(): Promise<void> {

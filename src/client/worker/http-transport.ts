@@ -81,7 +81,7 @@ export class HttpTransport implements WorkerTransport {
   connect(): void {
     if (this.session !== null) return;
     this.connector.run(
-      (signal) => this.greet(signal),
+      (signal) => this.handshake(signal),
       (body) => {
         this.session = { aborts: new Set(), lastRequests: new Map(), claim: null };
         const cluster = wireClusterOf(body);
@@ -93,7 +93,7 @@ export class HttpTransport implements WorkerTransport {
   }
 
   /** Checks that the token may work, and returns the list of nodes. */
-  private async greet(signal: AbortSignal): Promise<unknown> {
+  private async handshake(signal: AbortSignal): Promise<unknown> {
     const get = (path: string) => this.request({ ...reading, path }, signal);
     const roles = jsonField(await get("/v1/identity"), "roles");
     if (Array.isArray(roles) && roles.includes("worker")) return get("/v1/cluster/nodes");
@@ -250,8 +250,8 @@ export class HttpTransport implements WorkerTransport {
     if (this.connector.failed(error)) this.connect();
   }
 
-  hurry(): void {
-    this.connector.hurry();
+  beginShutdown(): void {
+    this.connector.beginShutdown();
     if (this.isStopping) return;
     this.isStopping = true;
     const claim = this.session?.claim;
@@ -266,7 +266,7 @@ export class HttpTransport implements WorkerTransport {
 
   async close(): Promise<void> {
     this.connector.close();
-    this.hurry();
+    this.beginShutdown();
     const { session } = this;
     if (session === null) return;
     await session.claim?.done;

@@ -6,7 +6,7 @@ import { SandboxPool } from "./sandbox/pool.ts";
 
 export const nodeWorkerPlatform: WorkerPlatform = {
   connectGrpc: grpcConnection,
-  // A sandbox starts and ends in real time, also while the time of a test server stands still.
+  // A sandbox starts and ends in real time, also while the clock of a test server is paused.
   createSandboxes: (name, options, { timers, testServer }) =>
     new SandboxPool(name, options, testServer ? createClientEffects().timers : timers),
 };

@@ -164,7 +164,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const promise = settled.then(() => this.close());
     this.stopping = { promise, idle };
     this.stopDrained();
-    this.stream.hurry();
+    this.stream.beginShutdown();
     for (const end of this.stopWaiters) end();
     // Avoid an unhandled rejection in a program that calls `stop` without awaiting `start`.
     this.started?.catch(() => undefined);
@@ -191,7 +191,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       canceled: (taskId, leaseToken) => this.canceled(taskId, leaseToken),
       lost: (error) => this.lost(error),
       paused: (queues) => this.paused(queues),
-      waits: (error) => this.reportOutage(error),
+      outage: (error) => this.reportOutage(error),
       refused: (error) => this.onRejected(error),
     });
   }

@@ -53,7 +53,7 @@ export interface TransportEvents {
   /**
    * Called after several seconds without a working connection, with each address and its failure.
    */
-  waits?(error: QuorumQError): void;
+  outage?(error: QuorumQError): void;
   /** Called when the server rejects this client. Call `connect` to try again. */
   refused(error: QuorumQError): void;
 }
@@ -100,7 +100,7 @@ export interface WorkerTransport {
   /** Abandons the current stream and reconnects to the leader or the next endpoint. */
   move(reason: QuorumQError): void;
   /** Reconnects with a short backoff from now on, because the process is about to end. */
-  hurry(): void;
+  beginShutdown(): void;
   /**
    * Closes the stream gracefully, releasing the leases of its unsettled tasks. Resolves when it has
    * closed.

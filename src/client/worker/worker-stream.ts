@@ -64,12 +64,16 @@ export interface WorkerStreamEvents extends Omit<TransportEvents, "tasks" | "res
   tasks(tasks: TaskFrame): void;
   /** Called with the acks for one frame of results, in the same order. */
   resultAcks(acks: ResultAckFrame): void;
+  /** @deprecated Use `outage`. */
+  waits?: TransportEvents["outage"];
 }
 
 /** A low-level worker stream. Messages sent while it is not open are dropped. */
 export interface WorkerStream extends WorkerTransport {
   /** Completes all tasks of a frame, without result values, in one message. */
   complete(tasks: TaskFrame): void;
+  /** @deprecated Use `beginShutdown`. */
+  hurry(): void;
 }
 
 /**
@@ -110,7 +114,7 @@ export function createWorkerStream(
     cluster: (nodes) => events.cluster?.(nodes),
     event: (event) => dispatch(session, event, events),
     lost: (error) => events.lost(error),
-    waits: (error) => events.waits?.(error),
+    outage: (error) => (events.outage ?? events.waits)?.call(events, error),
     refused: (error) => events.refused(error),
   });
   return {
@@ -128,7 +132,8 @@ export function createWorkerStream(
     heartbeat: ({ id, leaseToken }, beat) => session.write(encodeHeartbeat(id, leaseToken, beat)),
     abandon: ({ id, leaseToken }) => session.write(encodeAbandon(id, leaseToken)),
     move: (reason) => session.move(reason),
-    hurry: () => session.hurry(),
+    beginShutdown: () => session.beginShutdown(),
+    hurry: () => session.beginShutdown(),
     close: () => new Promise((resolve) => session.close(resolve, encodeStop())),
   };
 }

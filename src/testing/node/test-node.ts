@@ -101,7 +101,7 @@ export class TestNode {
         files,
         engine: createVolatileEngine(files),
         createHttpEdge: (parts, node) => {
-          // Event streams poll for changes, and must also do so while time stands still.
+          // Event streams poll for changes, and must also do so while the clock is paused.
           const { live } = createHttpDeps({ ...parts, timers: createTimers() }, node);
           this.edge = new TestEdge({ ...createHttpDeps(parts, node), live }, httpOptionsOf(node));
           return this.edge;

@@ -63,11 +63,11 @@ test("a full window rejects another frame until one is acknowledged", async () =
   const stream = producer(2);
   const first = sent(stream);
   const second = sent(stream);
-  assert.equal(stream.hasRoom, false);
+  assert.equal(stream.hasCapacity, false);
   const options = stream.encodeOptions("mail", {});
   assert.throws(() => stream.sendBatch(options, payloads, () => undefined), codeIs("overloaded"));
   await Promise.all([first, second]);
-  assert.equal(stream.hasRoom, true);
+  assert.deepEqual([stream.hasCapacity, stream.hasRoom], [true, true]);
   assert.equal(server.frames.length, 2);
 });
 

@@ -249,7 +249,7 @@ describe("a wait for a result", () => {
   test("fails with the reason if the task cannot finish", async (t) => {
     const { client, job } = await startRecording(t, { idleSeconds: "1ms" });
     const delayed = await client.tasks.enqueue(job, {}, { delaySeconds: "1h" });
-    const stands = { code: "timeout", message: /is delayed, and time stands still/ };
+    const stands = { code: "timeout", message: /is delayed, and the clock is paused/ };
     await assert.rejects(delayed.result(), stands);
     await assert.rejects(delayed.result({ timeoutMs: 100 }), stands);
     const unserved = await client.tasks.enqueue("other", {});

@@ -23,8 +23,8 @@ function stalledProducer() {
   const effects = new ManualEffects();
   const forgotten: unknown[] = [];
   const stream: TaskStream = {
-    hasRoom: true,
-    trouble: "",
+    hasCapacity: true,
+    lastError: "",
     encodeOptions: (queue, options, known) =>
       encodeOptions(queue, options, known, effects.clock, () => new Uint8Array(0)),
     send: (parts) => ({

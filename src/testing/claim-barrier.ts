@@ -3,7 +3,7 @@ import type { DirectRequest, DirectResponse } from "./node/direct-api.ts";
 
 type Send = (request: DirectRequest) => Promise<DirectResponse>;
 
-export class ClaimGate {
+export class ClaimBarrier {
   private isOpen: boolean;
   private readonly listeners = new Set<() => void>();
 
@@ -17,7 +17,7 @@ export class ClaimGate {
     for (const listener of [...this.listeners]) listener();
   }
 
-  /** Returns a `send` whose claims are withdrawn when the gate closes, and resent when it opens. */
+  /** Returns a `send` whose claims are withdrawn when the barrier closes, and resent when it opens. */
   guard(send: Send): Send {
     return (request) => {
       if (!request.path.startsWith("/v1/tasks/claim")) return send(request);
