@@ -175,7 +175,7 @@ test("unknown options are rejected before anything is sent", async () => {
     client.setSchedule("a", "mail", 1, { everySeconds: 1, ...more });
   await assert.rejects(schedule(wrong), /delay: unknown option/u);
   await assert.rejects(schedule({ tz: "Asia/Tokyo" }), /tz: unknown option; use timeZone/u);
-  await assert.rejects(schedule({ uniqueKey: "a" }), /cannot be unique/u);
+  await assert.rejects(schedule({ uniqueKey: "a" }), /uniqueKey: unknown option/u);
   const ship = { name: "ship", queue: "ship", payload: 1, dependsOn: ["pay"] };
   await assert.rejects(client.createWorkflow([ship]), /dependsOn: unknown option; use after/u);
   assert.throws(() => createHttpClient(undefined as never), codeIs("invalid_argument"));
