@@ -5,7 +5,9 @@ import { type ClusterSettings, readClientArguments } from "./client-options.ts";
 import type { ClusterConnection } from "./connection.ts";
 import type { LeaderElector, LeaderElectorOptions } from "./coordination/leader-elector.ts";
 import type { Owner, OwnerOptions } from "./coordination/owner.ts";
+import { checkListener } from "./emitter.ts";
 import { clientClosed, invalidArgument } from "./errors.ts";
+import { connectionEventNames } from "./events.ts";
 import { Api, type OpenCalls } from "./http/api.ts";
 import { HttpRequester } from "./http/request.ts";
 import { silentLogger } from "./logger.ts";
@@ -145,6 +147,7 @@ class Resources {
     };
     const listen = (method: "on" | "once" | "off") =>
       ((event, listener) => {
+        checkListener(connectionEventNames, event, listener);
         (this.current ?? this.producer())[method](event, listener);
         return self();
       }) as ClientLifecycle["on"];

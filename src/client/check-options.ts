@@ -7,6 +7,7 @@
 import { type Duration, durationRule, parseDuration } from "../base/task/duration.ts";
 import { invalidArgument, QuorumQError } from "./errors.ts";
 import { suggestionFor } from "./suggestions.ts";
+import { isThenable } from "./tasks/validate.ts";
 
 /** Fails to compile, and names the missing options, unless `Names` has all of `All`. */
 export type AllNames<All, Names extends readonly unknown[]> = [
@@ -59,6 +60,7 @@ export function checkOptions<Options extends object>(
   }
   // Methods and getters of a class are not enumerable.
   if (Object.getPrototypeOf(Object.getPrototypeOf(given) ?? {}) === null) return options as never;
+  if (isThenable(given)) throw invalidArgument(`${path || "options"}: is a Promise; await it`);
   for (const name of known) options[name] ??= (given as typeof options)[name] ?? undefined;
   return options as InSeconds<Options>;
 }
@@ -78,6 +80,22 @@ function optionError(path: string, name: string, rule: string): QuorumQError {
 /** @throws QuorumQError invalid_argument */
 export function checkList(name: string, value: unknown): void {
   if (!Array.isArray(value)) throw invalidArgument(`${name}: must be an array`);
+}
+
+/**
+ * Calls the function of an `update`. A missing return value would otherwise erase all settings.
+ * @throws QuorumQError invalid_argument
+ */
+export async function applyChange<Current, Next>(
+  change: (current: Current) => Next | PromiseLike<Next>,
+  current: Current,
+): Promise<Next> {
+  if (typeof change !== "function") {
+    throw invalidArgument("change: must be a function, such as (current) => ({ ...current })");
+  }
+  const next = await change(current);
+  if (typeof next === "object" && next !== null) return next;
+  throw invalidArgument("change: must return an object with the new settings");
 }
 
 /** Returns `options` without those that are null. A payload or result is a value, and stays. */

@@ -11,6 +11,8 @@ import type { TlsSource } from "./tls.ts";
 import type { TokenSource } from "./token.ts";
 import type { TracingOptions } from "./tracing.ts";
 
+export const defaultUrl = "http://localhost:8080";
+
 /** The base URL of a node, such as "http://localhost:8080". Several are an array or comma-separated. */
 export type ServerUrl = string | URL | readonly (string | URL)[];
 
@@ -106,7 +108,7 @@ export function readClientArguments(first: unknown, second: unknown): readonly C
     : { ...checkOptions(second as ClientOptions, optionNames), url: first as ServerUrl };
   if (clusters === undefined) {
     if (url !== undefined && url !== null) return [settingsOf(undefined, url, shared)];
-    const fallback = environmentValue("QUORUMQ_URL") ?? "http://localhost:8080";
+    const fallback = environmentValue("QUORUMQ_URL") ?? defaultUrl;
     return [
       settingsOf(undefined, fallback, { token: environmentValue("QUORUMQ_TOKEN"), ...shared }),
     ];

@@ -34,7 +34,10 @@ export interface TaskConfig<Payload, Input, ResultSchema, Returned, After extend
    */
   readonly result?: ResultSchema;
   /** The default options of its tasks, or a function that derives them from the payload. */
-  readonly options?: NewTaskOptions | ((payload: Payload) => NewTaskOptions) | undefined;
+  readonly options?:
+    | NewTaskOptions
+    | ((payload: Payload) => NewTaskOptions | PromiseLike<NewTaskOptions>)
+    | undefined;
   /**
    * The tasks of a workflow that must complete first, by their names in that workflow. The handler
    * receives their results in `context.results`.

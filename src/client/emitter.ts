@@ -1,5 +1,8 @@
 /** A typed event emitter for producers and workers. */
 
+import { invalidArgument } from "./errors.ts";
+import { suggestionFor } from "./suggestions.ts";
+
 export type Listener<Detail> = (detail: Detail) => void;
 
 /** @typeParam Events - the listener argument for each event name */
@@ -14,6 +17,16 @@ export interface Emits<Events extends object> {
   once<Name extends keyof Events>(event: Name, listener: Listener<Events[Name]>): this;
   /** Removes a listener. */
   off<Name extends keyof Events>(event: Name, listener: Listener<Events[Name]>): this;
+}
+
+/** @throws QuorumQError invalid_argument for an event that is never emitted, or a missing listener */
+export function checkListener(known: ReadonlySet<string>, event: string, listener: unknown): void {
+  if (!known.has(event)) {
+    const [name, names] = [String(event), [...known]];
+    const advice = suggestionFor(name, names) || `; use one of ${names.join(", ")}`;
+    throw invalidArgument(`${name}: unknown event${advice}`);
+  }
+  if (typeof listener !== "function") throw invalidArgument("listener: must be a function");
 }
 
 interface Entry {

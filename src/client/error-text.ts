@@ -29,10 +29,21 @@ export function describeThrown(thrown: unknown, causes = causesMax): string {
       next = (next as Thrown | null | undefined)?.cause;
       if (next === undefined || next === null) break;
     }
-    return texts.join(": ");
+    return wellFormed(texts.join(": "));
   } catch {
     return "an error whose message cannot be read";
   }
+}
+
+/** Replaces unpaired surrogates with U+FFFD. UTF-8 cannot encode them, so the server rejects them. */
+export function wellFormed(text: string): string {
+  return text.replace(/\p{Surrogate}/gu, "\ufffd");
+}
+
+/** Returns a well-formed text of at most `lengthMax` UTF-16 code units, cut between code points. */
+export function truncateText(text: string, lengthMax: number): string {
+  const splitsPair = (text.codePointAt(lengthMax - 1) ?? 0) > 0xffff;
+  return wellFormed(text.slice(0, splitsPair ? lengthMax - 1 : lengthMax));
 }
 
 /** @param depth - remaining levels of nested errors to read */

@@ -1,5 +1,6 @@
 /** Events of producers and workers. */
 import type { WireNode } from "../api/protobuf/events.ts";
+import { namesOf } from "./check-options.ts";
 import type { QuorumQError } from "./errors.ts";
 import type { AnyTasks } from "./task-map.ts";
 import type { WorkerTask } from "./worker/worker-task.ts";
@@ -89,3 +90,23 @@ export interface WorkerEvents<Tasks extends object = AnyTasks> extends Connectio
   /** Emitted when `stop` has finished. */
   stopped: Record<never, never>;
 }
+
+const connectionNames = ["connected", "disconnected", "waiting", "cluster"] as const;
+export const connectionEventNames = namesOf<ConnectionEvents>()(connectionNames);
+export const workerEventNames = namesOf<WorkerEvents>()([
+  ...connectionNames,
+  "claimed",
+  "started",
+  "completed",
+  "failed",
+  "retried",
+  "postponed",
+  "timedOut",
+  "dead",
+  "abandoned",
+  "lost",
+  "canceled",
+  "drained",
+  "error",
+  "stopped",
+]);

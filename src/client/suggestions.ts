@@ -1,4 +1,4 @@
-/** Suggests the option that was meant by an unknown one. */
+/** Suggests the option or event that was meant by an unknown one. */
 
 import { isTypo } from "../base/typos.ts";
 
@@ -8,8 +8,11 @@ import { isTypo } from "../base/typos.ts";
  */
 const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
   Object.entries({
+    active: ["started"],
     attempts: ["maxAttempts"],
     backoff: ["backoffPolicy", "backoffSeconds"],
+    children: ["after"],
+    closed: ["stopped"],
     command: ["queue"],
     commands: ["queues"],
     countdown: ["delaySeconds"],
@@ -22,6 +25,7 @@ const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
     endpoint: ["endpoints", "url"],
     endpoints: ["url"],
     eta: ["runAt"],
+    forSeconds: ["seconds"],
     group: ["fairnessKey"],
     id: ["idempotencyKey"],
     input: ["payload"],
@@ -38,9 +42,11 @@ const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
     name: ["queue"],
     onRepeat: ["onDuplicate"],
     output: ["result"],
+    parent: ["after"],
     pattern: ["cron"],
     processor: ["handler"],
     queue: ["name"],
+    ready: ["connected"],
     reason: ["error"],
     removeOnComplete: ["doneRetentionSeconds"],
     removeOnFail: ["deadRetentionSeconds"],
@@ -48,7 +54,9 @@ const equivalents: ReadonlyMap<string, readonly string[]> = new Map(
     retry: ["maxAttempts"],
     run: ["handler"],
     schema: ["payload"],
+    seconds: ["forSeconds"],
     shows: ["scope"],
+    stalled: ["lost"],
     startDate: ["startAt"],
     status: ["state"],
     timeout: ["timeLimitSeconds", "timeoutMs"],

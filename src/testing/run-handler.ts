@@ -1,5 +1,5 @@
 /** Calls one handler as a worker would, but without a server. */
-import type { TaskFields } from "../base/task/fields.ts";
+import { type TaskFields, taskFields } from "../base/task/fields.ts";
 import { checkOptions, namesOf } from "../client/check-options.ts";
 import type { Client } from "../client/client.ts";
 import { invalidArgument } from "../client/errors.ts";
@@ -50,6 +50,8 @@ const optionNames = namesOf<RunHandlerOptions>()([
   "client",
   "logger",
 ]);
+
+const taskNames = new Set(["id", "priority", ...Object.keys(taskFields)]);
 
 /**
  * Calls a definition's handler in this thread, even if it has a sandbox. The payload and the result
@@ -107,7 +109,7 @@ async function run(
     createdAtMs: Date.now(),
     leaseToken: attempt,
     results: {},
-    ...options.task,
+    ...checkOptions(options.task, taskNames, "task"),
     ...reporter,
   };
   const base: TaskContext = {

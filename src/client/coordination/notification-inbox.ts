@@ -5,7 +5,7 @@
  */
 
 import { constants } from "../../base/constants/index.ts";
-import { describeThrown } from "../error-text.ts";
+import { describeThrown, truncateText } from "../error-text.ts";
 import type { HandledNotification, NotificationRecord } from "../http/types/elections.ts";
 import { abortableSleep, backoffMs } from "../retry.ts";
 import type { ClientEffects } from "../system.ts";
@@ -76,7 +76,7 @@ export class NotificationInbox {
         const isLast = attempt === attemptsMax;
         failed(error, channel.channel, isLast);
         if (isLast) {
-          this.report({ number: id, error: describeThrown(error).slice(0, 1000) || "failed" });
+          this.report({ number: id, error: truncateText(describeThrown(error), 1000) || "failed" });
           break;
         }
         await abortableSleep(effects.timers, backoffMs(attempt, effects.random));

@@ -2,7 +2,7 @@
 
 import type { LimitRule } from "../../base/limit-rules.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
-import { checkList, checkOptions } from "../check-options.ts";
+import { applyChange, checkList, checkOptions } from "../check-options.ts";
 import { invalidArgument, TaskWaits } from "../errors.ts";
 import type { Api } from "../http/api.ts";
 import type { Listing } from "../http/listing.ts";
@@ -87,7 +87,12 @@ export function oldQueueCalls(api: Api) {
     queue: string,
     change: (now: OldSettings) => OldSettings,
     options?: CallOptions,
-  ) => queues.update(queue, (now) => current(change(toOld(now, settingNames))), options);
+  ) =>
+    queues.update(
+      queue,
+      async (now) => current(await applyChange(change, toOld(now, settingNames))),
+      options,
+    );
   return {
     listTasks,
     allTasks,

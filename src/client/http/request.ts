@@ -173,7 +173,7 @@ export class HttpRequester {
    */
   async update(
     path: string,
-    change: (current: unknown) => object,
+    change: (current: unknown) => Promise<object>,
     options: CallOptions = {},
   ): Promise<unknown> {
     const deadlineMs = this.deadlineOf(options);
@@ -182,7 +182,7 @@ export class HttpRequester {
       return this.exchange({ ...spec, path, isRepeatable: true }, { ...options, timeoutMs });
     };
     const write = async (current: unknown, headers: RequestSpec["headers"]) => {
-      const body = JSON.stringify(change(current));
+      const body = JSON.stringify(await change(current));
       return (await send({ method: "PUT", body, headers, changes: true })).body;
     };
     for (let round = 0; ; round++) {
@@ -341,7 +341,12 @@ function retryAfterOf(result: HttpAttempt, { code }: QuorumQError): number {
 
 /** Converts an attempt without a 2xx response into an error. */
 export function errorOfAttempt(result: HttpAttempt): QuorumQError {
-  if (result.kind === "responded") return errorOfBody(result.status, result.body);
+  if (result.kind === "responded") {
+    const { status, body, base } = result;
+    const mayNeedTls = status === 400 && body === null && base.startsWith("http:");
+    const error = `HTTP 400 from ${base}; if that port uses TLS, the URL must start with https://`;
+    return errorOfBody(status, mayNeedTls ? { error } : body);
+  }
   const { cause, kind } = result;
   const message = cause instanceof Error ? cause.message : String(cause);
   return new QuorumQError(kind === "unsent" ? "draining" : "unknown_outcome", message, { cause });
@@ -354,10 +359,18 @@ export function errorOfBody(status: number, body: unknown): QuorumQError {
   const known = typeof code === "string" && isErrorCode(code) ? code : codeOfStatus(status);
   return errorOfAck({
     code: known,
-    message: typeof message === "string" ? message : `HTTP ${status}`,
+    message: typeof message === "string" ? withUpgradeAdvice(message) : `HTTP ${status}`,
     field: optionalString(body, "field"),
     requestId: optionalString(body, "requestId"),
   });
+}
+
+/** How a server from before the current field names rejects a new task or a claim. */
+const fromEarlierServer = /^(\S+\.)?command is required|^queues is not a known field/u;
+
+function withUpgradeAdvice(message: string): string {
+  if (!fromEarlierServer.test(message)) return message;
+  return `the server is older than this client, and must be upgraded first (${message})`;
 }
 
 /** Maps the status of a response that did not come from a node, typically a proxy's. */

@@ -2,7 +2,7 @@
 
 import type { LimitFields, LimitRule } from "../../base/limit-rules.ts";
 import type { Duration } from "../../base/task/duration.ts";
-import { checkOptions, namesOf } from "../check-options.ts";
+import { applyChange, checkOptions, namesOf } from "../check-options.ts";
 import { type Api, callOf, inputOf } from "../http/api.ts";
 import { decodeResponse } from "../http/decode.ts";
 import { encodePath } from "../http/encode.ts";
@@ -40,7 +40,7 @@ export interface LimitCalls {
    */
   update(
     name: string,
-    change: (current: LimitFields | null) => LimitOptions,
+    change: (current: LimitFields | null) => LimitOptions | PromiseLike<LimitOptions>,
     options?: CallOptions,
   ): Promise<LimitRecord>;
   /** Returns one limit. @throws QuorumQError not_found */
@@ -102,8 +102,10 @@ export function createLimitCalls(api: Api): LimitCalls {
       api.put("limit", pathOf(name), callOf(options), { body: settingsOf(settings) }),
     async update(name, change, options) {
       const { call } = callOf(options);
-      const next = (body: unknown) =>
-        settingsOf(change(body ? settingsOf(decodeResponse("limit", body)) : null));
+      const next = async (body: unknown) => {
+        const current = body ? settingsOf(decodeResponse("limit", body)) : null;
+        return settingsOf(await applyChange(change, current));
+      };
       const body = await api.calls.run(() => api.http.update(pathOf(name), next, call));
       return decodeResponse("limit", body);
     },

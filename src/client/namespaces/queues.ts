@@ -3,7 +3,7 @@
 import { constants } from "../../base/constants/index.ts";
 import type { Duration } from "../../base/task/duration.ts";
 import { pickQueueSettings, type QueueSettings } from "../../base/task/queue-settings.ts";
-import { checkOptions, namesOf } from "../check-options.ts";
+import { applyChange, checkOptions, namesOf } from "../check-options.ts";
 import { type Api, callOf, inputOf } from "../http/api.ts";
 import { decodeResponse } from "../http/decode.ts";
 import { encodePath } from "../http/encode.ts";
@@ -60,7 +60,7 @@ export interface QueueCalls {
    */
   update(
     queue: string,
-    change: (current: QueueSettings) => QueueOptions,
+    change: (current: QueueSettings) => QueueOptions | PromiseLike<QueueOptions>,
     options?: CallOptions,
   ): Promise<Queues.QueueSettingsRecord>;
   /**
@@ -221,8 +221,8 @@ function settingCalls(api: Api): Pick<QueueCalls, "getSettings" | "set" | "updat
     },
     async update(queue, change, options) {
       const { call } = callOf(options);
-      const next = (body: unknown) =>
-        checkOptions(change(pickQueueSettings(body ?? {}) ?? {}), settingNames);
+      const next = async (body: unknown) =>
+        checkOptions(await applyChange(change, pickQueueSettings(body ?? {}) ?? {}), settingNames);
       return recordOf(await api.calls.run(() => api.http.update(pathOf(queue), next, call)));
     },
   };

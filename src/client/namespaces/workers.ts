@@ -3,6 +3,7 @@
 import type { Duration } from "../../base/task/duration.ts";
 import type { ProgressReport } from "../../base/task/progress.ts";
 import { checkList, checkOptions, namesOf } from "../check-options.ts";
+import { wellFormed } from "../error-text.ts";
 import { QuorumQError } from "../errors.ts";
 import { type Api, type CallInput, callOf, inputOf } from "../http/api.ts";
 import { requestBatch } from "../http/batch.ts";
@@ -165,8 +166,15 @@ function claimCalls({ http, calls }: Api): Pick<LeaseCalls, "claim" | "claimMany
 type SettleFields = Pick<Work.SettleItem, "leaseToken" | "result">;
 
 function settleRequest({ result, leaseToken, ...fields }: SettleFields) {
-  const body = withValue({ ...fields, leaseToken: leaseToken?.toString() }, "result", result);
+  const own: Record<string, unknown> = { ...fields, leaseToken: leaseToken?.toString() };
+  for (const name of ["error", "progressText", "log"]) own[name] = wellFormedTexts(own[name]);
+  const body = withValue(own, "result", result);
   return { body, isRepeatable: leaseToken !== undefined };
+}
+
+function wellFormedTexts(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(wellFormedTexts);
+  return typeof value === "string" ? wellFormed(value) : value;
 }
 
 function settleCalls(api: Api): Omit<LeaseCalls, "claim" | "claimMany"> {

@@ -53,7 +53,10 @@ export interface TaskDefinition<
   readonly name: string;
   readonly payload: StandardSchemaV1 | undefined;
   readonly result: StandardSchemaV1 | undefined;
-  readonly options: NewTaskOptions | ((payload: never) => NewTaskOptions) | undefined;
+  readonly options:
+    | NewTaskOptions
+    | ((payload: never) => NewTaskOptions | PromiseLike<NewTaskOptions>)
+    | undefined;
   readonly after: Dependencies;
   readonly sandbox: SandboxOptions | undefined;
   readonly handler: ((payload: never, context: never) => unknown) | undefined;

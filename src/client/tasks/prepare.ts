@@ -15,7 +15,7 @@ export interface PreparedTask {
 }
 
 /**
- * Returns a Promise only if the schema is asynchronous.
+ * Returns a Promise only if the schema or the function for the options is asynchronous.
  * @throws QuorumQError invalid_argument
  */
 export function prepareTask(
@@ -39,9 +39,10 @@ function withOptions(
   own: NewTaskOptions | undefined,
   payload: unknown,
   parsed: unknown,
-): PreparedTask {
+): PreparedTask | Promise<PreparedTask> {
   const options = typeof defaults === "function" ? defaults(parsed as never) : defaults;
-  return { payload, options: overriding(options, own) };
+  if (!isThenable(options)) return { payload, options: overriding(options, own) };
+  return Promise.resolve(options).then((value) => ({ payload, options: overriding(value, own) }));
 }
 
 /** HTTP takes null for a missing payload, and the transports must not differ. */

@@ -14,12 +14,14 @@ import { MultiClusterWorker } from "../multi-cluster/worker.ts";
 import type { ClientEffects } from "../system.ts";
 import { isTaskDefinition, type SandboxOptions, type TaskDefinition } from "../tasks/definition.ts";
 import { ClientTracer } from "../tracing.ts";
+import { checkedWorker } from "./checked-worker.ts";
 import { Connector } from "./connector.ts";
 import { DeferredTransport } from "./deferred-transport.ts";
 import { hasDependencies, runDefinition } from "./definition-handler.ts";
 import { extendContext, type OpenContext, readResults } from "./handler-context.ts";
 import { HttpTransport } from "./http-transport.ts";
 import { type Worker, workerOptionNames } from "./options.ts";
+import { checkGrpcQueues } from "./permissions.ts";
 import { sandboxMark } from "./sandbox/messages.ts";
 import { StreamWorker } from "./stream-worker.ts";
 import type { WorkerConnection } from "./transport.ts";
@@ -75,7 +77,7 @@ export function createClientWorker(
     "clusters" in client
       ? new MultiClusterWorker(connections, options, handlers)
       : new StreamWorker(connections[0] as WorkerConnection, options);
-  return worker.once("stopped", () => dispatcher.close());
+  return checkedWorker(worker.once("stopped", () => dispatcher.close()));
 }
 
 function checkTaskSource(options: Record<"tasks" | "queues" | "handler", unknown>): void {
@@ -119,7 +121,10 @@ function connectionOf(
       new DeferredTransport(new Connector(cluster, events), async () => {
         await dispatcher.prepare();
         const grpc = await cluster.findGrpc();
-        if (grpc !== null) return platform.connectGrpc({ ...grpc, effects }).open(settings, events);
+        if (grpc !== null) {
+          await checkGrpcQueues(cluster, settings.queues);
+          return platform.connectGrpc({ ...grpc, effects }).open(settings, events);
+        }
         if (cluster.settings.transport !== "http") warnOfFallback(cluster, prefetch);
         return new HttpTransport(cluster, settings, events);
       }),

@@ -4,7 +4,7 @@ import {
   exceptionBounds,
   type TaskException,
 } from "../../base/task/exception.ts";
-import { describeThrown } from "../error-text.ts";
+import { describeThrown, wellFormed } from "../error-text.ts";
 
 type Thrown = Partial<Record<"name" | "stack" | "cause" | "errors", unknown>>;
 
@@ -41,7 +41,8 @@ function describeError(error: unknown): ExceptionCause {
   }
   try {
     const { stack } = error as Thrown;
-    return { type: classOf(error), message, stack: typeof stack === "string" ? stack : "" };
+    const type = wellFormed(classOf(error));
+    return { type, message, stack: typeof stack === "string" ? wellFormed(stack) : "" };
   } catch {
     return { message };
   }

@@ -25,6 +25,7 @@ import {
   resultRequestOf,
   wireClusterOf,
 } from "./http-messages.ts";
+import { checkAllowedQueues } from "./permissions.ts";
 import type {
   Claim,
   ClaimSettings,
@@ -95,9 +96,13 @@ export class HttpTransport implements WorkerTransport {
   /** Checks that the token may work, and returns the list of nodes. */
   private async handshake(signal: AbortSignal): Promise<unknown> {
     const get = (path: string) => this.request({ ...reading, path }, signal);
-    const roles = jsonField(await get("/v1/identity"), "roles");
-    if (Array.isArray(roles) && roles.includes("worker")) return get("/v1/cluster/nodes");
-    throw new QuorumQError("permission_denied", "the token lacks the role worker");
+    const identity = await get("/v1/identity");
+    const roles = jsonField(identity, "roles");
+    if (!Array.isArray(roles) || !roles.includes("worker")) {
+      throw new QuorumQError("permission_denied", "the token lacks the role worker");
+    }
+    checkAllowedQueues(identity, this.settings.queues);
+    return get("/v1/cluster/nodes");
   }
 
   ready(count: number): void {

@@ -12,7 +12,7 @@ import { constants } from "../../base/constants/index.ts";
 import { type Duration, durationRule, parseDuration } from "../../base/task/duration.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import { LineCollector, type ProgressReport } from "../../base/task/progress.ts";
-import { describeThrown } from "../error-text.ts";
+import { describeThrown, truncateText } from "../error-text.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { type ClientLogger, warnOnce } from "../logger.ts";
 import type { WorkSpan } from "./spans.ts";
@@ -188,7 +188,7 @@ export class LeasedTask implements ProgressReporter {
     if (share > 1) warnOnce("progress", "progress: expected a fraction from 0 to 1");
     this.unsentProgress = {
       progress: share,
-      progressText: String(text).slice(0, constants.progressTextChars),
+      progressText: truncateText(String(text), constants.progressTextChars),
     };
     if (isNew) this.leases?.scheduleProgress(this);
   }
@@ -197,7 +197,7 @@ export class LeasedTask implements ProgressReporter {
     const isNew = !this.hasProgress;
     this.lines ??= new LineCollector();
     const text = typeof line === "string" ? line : describeThrown(line);
-    this.lines.add(text.slice(0, constants.taskLogLineChars));
+    this.lines.add(truncateText(text, constants.taskLogLineChars));
     if (isNew) this.leases?.scheduleProgress(this);
   }
 

@@ -14,7 +14,7 @@ import type { ClientEffects } from "../system.ts";
 import type { LeasedTask, NewLease } from "./leased-task.ts";
 import type { WorkSpans } from "./spans.ts";
 import type { Claim, WorkerTransport } from "./transport.ts";
-import { failureOfResult } from "./worker-task.ts";
+import { failureOfResult, plainFailureOf } from "./worker-task.ts";
 
 /** The final result of a settlement. */
 export interface SettlementResult {
@@ -34,7 +34,7 @@ export interface SettlerEvents {
   sent(): void;
   /** The token lacks permission to settle. Called once until no denied settlement remains. */
   denied(error: QuorumQError, taskId: string): void;
-  /** The server rejected the task's result, so the task is failed without one. */
+  /** The server rejected the task's result or error, so the task is settled without it. */
   unstorable(error: QuorumQError, taskId: string): void;
 }
 
@@ -215,6 +215,16 @@ export class Settler {
     }
     const hasResult =
       settlement?.kind === "complete" || (settlement?.kind === "fail" && settlement.result);
+    const isContent = error.code === "invalid_argument" || error.code === "payload_too_large";
+    const plain = isContent && !hasResult ? plainFailureOf(settlement) : null;
+    if (plain !== null) {
+      // Otherwise the task would wait for its lease to expire, and record no error at all.
+      held.settlement = plain;
+      held.failures = 0;
+      this.events.unstorable(error, held.task.id);
+      this.enqueue(held);
+      return;
+    }
     if (!hasResult || isLeaseGone(error)) {
       this.fail(held, isConclusive(held, error) ? error : asAmbiguous(error));
       return;

@@ -13,7 +13,7 @@ import {
   withOldOutcomeFields,
   withOldTaskFields,
 } from "../deprecated/fields.ts";
-import { describeThrown } from "../error-text.ts";
+import { describeThrown, truncateText } from "../error-text.ts";
 import { FailTask, PostponeTask, QuorumQError, RetryTask, TaskWaits } from "../errors.ts";
 import { utf8Text } from "../host.ts";
 import { warnDataLoss } from "../json-loss.ts";
@@ -295,6 +295,21 @@ export function failureOfResult(error: QuorumQError): TaskSettlement {
   };
 }
 
+/**
+ * Returns a nack or failure without its exception and with a short ASCII text, to replace one whose
+ * content was rejected. Returns null if there is nothing left to remove.
+ */
+export function plainFailureOf(settlement: TaskSettlement | null): TaskSettlement | null {
+  if (settlement?.kind !== "nack" && settlement?.kind !== "fail") return null;
+  const { exception, ...rest } = settlement;
+  const text = rest.kind === "nack" ? rest.reason : rest.error;
+  const plain = text.replace(/[^ -~]/gu, "?").slice(0, plainReasonChars);
+  if (plain === text && exception === undefined) return null;
+  return rest.kind === "nack" ? { ...rest, reason: plain } : { ...rest, error: plain };
+}
+
+const plainReasonChars = 200;
+
 export function unstorableResultError(error: unknown): FailTask {
   return new FailTask(`finished, but its result cannot be stored: ${describeThrown(error, 0)}`);
 }
@@ -313,5 +328,5 @@ export function encodeResultValue(value: unknown): Uint8Array | null {
  * Truncates to a quarter of the byte limit in characters, so that the UTF-8 encoding always fits.
  */
 function reasonOf(text: string): string {
-  return text.slice(0, constants.reasonBytes / 4);
+  return truncateText(text, constants.reasonBytes / 4);
 }

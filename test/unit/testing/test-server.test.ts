@@ -325,6 +325,11 @@ describe("runHandler", () => {
     );
   });
 
+  test("rejects unknown fields of the task", async () => {
+    const run = runHandler(double, {}, { task: { key: "a" } as never });
+    await assert.rejects(run, { message: /^task\.key: unknown option; use fairnessKey/ });
+  });
+
   test("validates the payload, the result and the results of dependencies", async () => {
     const failsWith = (text: RegExp) => (error: unknown) =>
       error instanceof FailTask && text.test(error.message);

@@ -13,7 +13,7 @@ from ._errors import AbortReason, FailTask, QuorumQError
 from ._options import encode_json
 from ._records import Json, parse_time
 from ._runner import Execution
-from ._settlement import ABANDON, Settlement, failure
+from ._settlement import ABANDON, Settlement, failure, plain_failure
 from ._transport import Request, Transport
 
 logger = logging.getLogger("quorumq.worker")
@@ -165,8 +165,11 @@ class Lease:
             left = self._renewed_at + self._seconds - time.monotonic()
             await self._send(settlement.route, fields, max(left, _REQUEST_SECONDS_MIN))
         except QuorumQError as rejection:
-            if rejection.code in ("payload_too_large", "invalid_argument") and "result" in fields:
+            is_content = rejection.code in ("payload_too_large", "invalid_argument")
+            if is_content and "result" in fields:
                 await self._settle(failure(FailTask(f"the result cannot be stored: {rejection}")))
+            elif is_content and "exception" in fields:
+                await self._settle(plain_failure(settlement))
             elif not (self._is_lost and settlement is ABANDON):
                 logger.warning("could not settle %s: %s", self._name, rejection, extra=self._extra)
 

@@ -16,6 +16,7 @@ _TEXT_BYTES = 1024
 _STACK_BYTES = 8 * 1024
 _CAUSE_STACK_BYTES = 3 * 1024
 _CAUSES = 5
+_PLAIN_CHARS = 200
 
 _PACKAGE = Path(__file__).parent
 
@@ -55,6 +56,13 @@ def failure(error: BaseException) -> Settlement:
     if isinstance(error, RetryTask):
         fields["delaySeconds"] = error.delay_seconds
     return Settlement("nack", fields, error)
+
+
+def plain_failure(rejected: Settlement) -> Settlement:
+    """Replaces a failure whose content was rejected: it has no exception, and a short ASCII text."""
+    fields = {name: value for name, value in rejected.fields.items() if name != "exception"}
+    fields["error"] = fields["error"].encode("ascii", "replace").decode()[:_PLAIN_CHARS]
+    return Settlement(rejected.route, fields)
 
 
 def _causes(error: BaseException) -> list[BaseException]:

@@ -7,7 +7,7 @@
 import { constants } from "../../../base/constants/index.ts";
 import type { Duration } from "../../../base/task/duration.ts";
 import { LineCollector } from "../../../base/task/progress.ts";
-import { describeThrown } from "../../error-text.ts";
+import { describeThrown, truncateText } from "../../error-text.ts";
 import { invalidArgument, QuorumQError } from "../../errors.ts";
 import type { ClientLogger } from "../../logger.ts";
 import { createClientEffects } from "../../system.ts";
@@ -89,13 +89,13 @@ class SandboxedRun {
   private contextOf({ task, payload: bytes, results, trace }: ToSandbox & { kind: "run" }) {
     const payload = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     const progress = (share: number, text = "") => {
-      const shown = String(text).slice(0, constants.progressTextChars);
+      const shown = truncateText(String(text), constants.progressTextChars);
       this.heldProgress = { kind: "progress", share: Number(share), text: shown };
       if (this.mayReport()) this.sendHeld();
     };
     const log = (line: string) => {
       const text = typeof line === "string" ? line : describeThrown(line);
-      this.heldLines.add(text.slice(0, constants.taskLogLineChars));
+      this.heldLines.add(truncateText(text, constants.taskLogLineChars));
       if (this.mayReport()) this.sendHeld();
     };
     const json = () => (payload.length === 0 ? null : JSON.parse(payload.toString()));

@@ -116,9 +116,30 @@ test("tasks reject the options of BullMQ and of earlier releases, wherever they 
     [() => workflows.create({ tasks: { a: mail.with(1, { uniqueKey: "a" }) } }), /a\.uniqueKey/u],
     [() => workflows.create(loose({ key: "a", tasks: {} })), /use id/u],
     [() => queues.set("a", loose({ attempts: 1 })), /use maxAttempts/u],
+    [() => queues.set("a", loose(Promise.resolve({}))), /is a Promise; await it/u],
+    [() => queues.pause("a", loose({ forSeconds: 1 })), /use seconds$/u],
+    [
+      () => workflows.create({ tasks: { a: loose({ queue: "a", payload: 1, children: [] }) } }),
+      /use after$/u,
+    ],
     [() => limits.set("a", loose({ max: 1 })), /use rate/u],
   ];
   for (const [call, message] of cases) await assertRejected(call, message);
+});
+
+test("workers and clients reject unknown events, and stop rejects unknown options", async () => {
+  const listener = () => undefined;
+  const worker = client.createWorker({ handler: listener });
+  const cases: readonly (readonly [() => unknown, RegExp])[] = [
+    [() => worker.on(loose("complete"), listener), /unknown event; did you mean completed\?$/u],
+    [() => worker.on("dead", listener).once(loose("stalled"), listener), /use lost$/u],
+    [() => worker.on("dead", loose(undefined)), /^listener: must be a function/u],
+    [() => client.on(loose("error"), listener), /^error: unknown event; use one of connected, /u],
+    [() => worker.stop(loose({ grace: 0 })), /use graceSeconds$/u],
+    [() => worker.stop(loose(true)), /must be an object$/u],
+  ];
+  for (const [call, message] of cases) await assertRejected(call, message);
+  await worker.stop({ graceSeconds: loose("10") });
 });
 
 test("a token that no header can carry is rejected at once", async () => {
