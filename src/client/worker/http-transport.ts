@@ -171,20 +171,30 @@ export class HttpTransport implements WorkerTransport {
     this.send(results.map(claimOf), async (signal) => {
       const bodies = results.map((result) => tryEncode(() => resultRequestOf(result)));
       const valid = bodies.filter((body) => typeof body === "string");
-      const batch = { path: "/v1/tasks/batch/results", name: "results", bodies: valid };
-      const request = { ...batch, read: () => undefined, isRepeatable: () => true };
-      const outcomes =
-        valid.length === 0
-          ? []
-          : await requestBatch(this.http, { signal }, request).catch((thrown: unknown) => {
-              const error = rejectionOf(thrown);
-              return valid.map(() => error);
-            });
+      const outcomes = valid.length === 0 ? [] : await this.postResults(valid, signal);
       let next = 0;
       const failures = bodies.map((body) => (typeof body === "string" ? outcomes[next++] : body));
       const acks = acksOf("result_ack_batch", results.map(claimOf), failures);
       return () => this.events.resultAcks({ decode: () => acks });
     });
+  }
+
+  /** A node rejects a whole batch for one unacceptable value, which is then found by bisection. */
+  private async postResults(
+    bodies: readonly string[],
+    signal: AbortSignal,
+  ): Promise<readonly (QuorumQError | undefined)[]> {
+    const batch = { path: "/v1/tasks/batch/results", name: "results", bodies };
+    const request = { ...batch, read: () => undefined, isRepeatable: () => true };
+    try {
+      return await requestBatch(this.http, { signal }, request);
+    } catch (thrown) {
+      const error = rejectionOf(thrown);
+      if (error.code !== "invalid_argument" || bodies.length === 1) return bodies.map(() => error);
+      const half = Math.ceil(bodies.length / 2);
+      const first = await this.postResults(bodies.slice(0, half), signal);
+      return [...first, ...(await this.postResults(bodies.slice(half), signal))];
+    }
   }
 
   nack(claim: Claim, options: Parameters<WorkerTransport["nack"]>[1]): void {
