@@ -365,8 +365,8 @@ export function errorOfBody(status: number, body: unknown): QuorumQError {
   });
 }
 
-/** How a server from before the current field names rejects a new task or a claim. */
-const fromEarlierServer = /^(\S+\.)?command is required|^queues is not a known field/u;
+/** How a server from before the current field names rejects a task, a workflow or a claim. */
+const fromEarlierServer = /^(\S+\.)?command is required|^(queues|id) is not a known field/u;
 
 function withUpgradeAdvice(message: string): string {
   if (!fromEarlierServer.test(message)) return message;
