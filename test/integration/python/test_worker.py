@@ -111,6 +111,16 @@ class OutcomeTest(WorkerCase):
             error = self.failure_of(self.enqueue(size))
             self.assertEqual((error.state, error.task.attempts), ("failed", 1))
 
+    def test_an_error_that_the_server_rejects_is_reported_as_plain_text(self):
+        def handler(payload):
+            raise ValueError("aé")
+
+        self.work(handler)
+        with mock.patch("quorumq._settlement._shorten", lambda text, size: text + "b" * 5000):
+            error = self.failure_of(self.enqueue(max_attempts=1))
+        self.assertEqual(error.state, "dead")
+        self.assertIn("a?b", str(error))
+
     def test_progress_log_and_workflow_results(self):
         proceed = threading.Event()
 
