@@ -138,7 +138,7 @@ export type TaskSettlement =
       readonly kind: "fail";
       readonly error: string;
       readonly result: Uint8Array | null;
-      readonly exception: TaskException;
+      readonly exception?: TaskException;
     }
   | {
       readonly kind: "nack";

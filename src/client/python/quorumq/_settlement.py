@@ -59,7 +59,7 @@ def failure(error: BaseException) -> Settlement:
 
 
 def plain_failure(rejected: Settlement) -> Settlement:
-    """Replaces a failure whose content was rejected: it has no exception, and a short ASCII text."""
+    """Returns a rejected failure without its exception, and with a short ASCII text."""
     fields = {name: value for name, value in rejected.fields.items() if name != "exception"}
     fields["error"] = fields["error"].encode("ascii", "replace").decode()[:_PLAIN_CHARS]
     return Settlement(rejected.route, fields)
