@@ -4,7 +4,7 @@
  */
 
 import { type ByteReader, type ByteWriter, DecodeError } from "../../base/bytes.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { backoffPolicies } from "../../base/task/backoff-policies.ts";
 import type { ConfigureCommand, RaiseTokensCommand, Settings } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
@@ -15,6 +15,7 @@ import {
   doneResult,
   type QueueModule,
 } from "../module.ts";
+import { replicateDiagnosticCounts } from "../state/time-indexes.ts";
 
 /** The log indexes that `raiseTokens` skips: more than the lost tail of a log can contain. */
 const tokenOffsetStep = 2 ** 24;
@@ -93,8 +94,10 @@ const raiseLevel: CommandType<RaiseLevelCommand, DoneResult> = {
   level: featureLevels.first,
   admission: "leader",
   result: doneCodec,
-  apply({ counters }, { level }) {
-    counters.featureLevel = Math.max(counters.featureLevel, level);
+  apply(state, { level }) {
+    const wasCounted = hasLevel(state, "diagnostics");
+    state.counters.featureLevel = Math.max(state.counters.featureLevel, level);
+    if (!wasCounted && hasLevel(state, "diagnostics")) replicateDiagnosticCounts(state);
     return doneResult;
   },
 };

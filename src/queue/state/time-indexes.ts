@@ -83,3 +83,15 @@ export function addDiagnosticCounts(block: TaskBlock): void {
   queue.failed += failed;
   queue.addUnindexed(unindexed, untilMs);
 }
+
+/**
+ * Call it when the shard reaches `featureLevels.diagnostics`. Until then each replica has derived the
+ * counts on its own. From now on they are part of every queue row, which must be equal on all replicas.
+ */
+export function replicateDiagnosticCounts(state: State): void {
+  for (const queue of state.queues.values()) {
+    queue.unindexedUntilMs = 0;
+    if (queue.unindexed > 0) queue.addUnindexed(0, state.counters.timeMs);
+    state.touchQueue(queue);
+  }
+}
