@@ -19,12 +19,13 @@ import * as grpc from "@grpc/grpc-js";
 import { type AnyDefinition, loadSync } from "@grpc/proto-loader";
 import type { JWK } from "jose";
 import type { Reference } from "../../src/base/task/references.ts";
-import { type OldNames, oldCommonNames, oldRoutes } from "../../src/edge/http/deprecated/names.ts";
+import { oldCommonNames, oldRoutes } from "../../src/edge/http/deprecated/names.ts";
 import { eachItem, type NamedField } from "../../src/edge/http/named-fields.ts";
 import type { HttpRoute } from "../../src/edge/http/route.ts";
 import { allRoutes } from "../../src/edge/http/routes/index.ts";
 import { features } from "../../src/node/features.ts";
 import { makeKey, sign, type TestKey } from "../unit/auth/issuer.ts";
+import { bodyForPath, withCodeqNames } from "../unit/http/fakes/codeq-client.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
 const roles = ["producer", "worker", "admin", "operator", "monitor"];
@@ -203,7 +204,7 @@ function callRoute(
   const url =
     schedule.replace("{id}", place).replace(/\{(?:queue|election|group)\}/u, queue) + query;
   const example = requestBody?.content["application/json"].example;
-  return send(method, url, token, example === undefined ? undefined : aim(example, target));
+  return send(method, url, token, bodyForPath(method, url, aim(example, target)));
 }
 
 const isRejected = ({ status }: Reply): boolean => status === 401 || status === 403;
@@ -412,17 +413,6 @@ function withValue(object: unknown, [name, ...rest]: readonly string[], value: s
   return { ...fields, [name]: withValue(fields[name], rest, value) };
 }
 
-/** Returns a query or a body with codeQ's names and values. */
-function withOldNames(value: unknown, names: OldNames = {}): unknown {
-  if (Array.isArray(value)) return value.map((item) => withOldNames(item, names));
-  if (typeof value !== "object" || value === null) return value;
-  const entries = Object.entries(value).map(([name, field]) => {
-    const { oldName = name, values, fields } = names[name] ?? {};
-    return [oldName, values?.[field] ?? withOldNames(field, fields)];
-  });
-  return Object.fromEntries(entries);
-}
-
 /** Sends the route's example for the queue `open`, with one field replaced. */
 function sendProbe(
   prefix: string,
@@ -440,7 +430,7 @@ function sendProbe(
   } as Record<string, string>;
   const url = pattern.replace(/:(\w+)/gu, (_, name) => parameters[name] ?? "open");
   const ending = url.endsWith("/events") ? { seconds: "0" } : {};
-  const values = withOldNames(
+  const values = withCodeqNames(
     { ...ending, ...given("query") },
     old ? { ...oldCommonNames, ...old.query } : {},
   );
@@ -459,7 +449,7 @@ function sendProbe(
     method,
     `${prefix}${url}?${query}`,
     who,
-    withOldNames(body, old?.body),
+    withCodeqNames(body, old?.body),
     given("header"),
   );
 }
@@ -571,7 +561,8 @@ describe("each field that names something", () => {
         }
       }
       assert.deepEqual(wrong, []);
-      const deliveries = await send("GET", `${prefix}/tasks?queue=$webhook`, "owner");
+      const name = prefix === "/v1" ? "queue" : "command";
+      const deliveries = await send("GET", `${prefix}/tasks?${name}=$webhook`, "owner");
       assert.deepEqual(deliveries, { status: 200, text: '{"tasks":[]}' });
     });
   }

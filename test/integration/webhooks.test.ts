@@ -88,7 +88,7 @@ test("a URL with a private address is rejected wherever it is submitted", async 
           ),
       ),
     ),
-    (webhook) => send(target, "POST /codeq/tasks", { ...task, webhook }),
+    (webhook) => send(target, "POST /codeq/tasks", { command: "a", payload: 1, webhook }),
     (webhook) => http.createUnique("a", 1, { uniqueKey: "k", webhook }),
     (webhook) => http.createWorkflow([{ ...step, webhook }]),
     (webhook) => http.addWorkflowTasks("w", [{ ...step, name: "second", webhook }]),

@@ -60,7 +60,7 @@ const settings = {
     }),
   ),
   webhookStates: apiField.batch(
-    Type.Union(finalStates.map((name) => Type.Literal(name))),
+    apiField.oneOf(finalStates, "A final state"),
     finalStates.length,
     "Final states that trigger the webhook; default: all",
   ),

@@ -227,13 +227,11 @@ interface SchemaNode {
 }
 
 /** Returns the fields of an object schema, of its objects, and of the items of its lists. */
-function fieldsOf(dialect: Dialect, { properties = {} }: SchemaNode = {}): [string, SchemaNode][] {
-  return Object.entries(properties).flatMap(([name, node]) =>
-    // codeQ ignores this field, so its clients may send anything in it.
-    dialect === "codeq" && name === "exception"
-      ? []
-      : [[name, node], ...fieldsOf(dialect, node.items ?? node)],
-  );
+function fieldsOf({ properties = {} }: SchemaNode = {}): [string, SchemaNode][] {
+  return Object.entries(properties).flatMap(([name, node]) => [
+    [name, node],
+    ...fieldsOf(node.items ?? node),
+  ]);
 }
 
 /** Returns the hook that replaces the bytes of a body by the parsed object. */
@@ -247,7 +245,7 @@ function bodyParser(
   const { required = [], properties } = schema;
   const requiresBody = route.requiresBody ?? required.length > 0;
   const isBatch = route.item || required.some((name) => properties?.[name]?.items?.properties);
-  const declared = [...fieldsOf(dialect, schema), ...fieldsOf(dialect, route.item)];
+  const declared = [...fieldsOf(schema), ...fieldsOf(route.item)];
   const fields = new Set([...declared.map(([name]) => name), ...oldFieldsOf(route)]);
   const objectFields = new Set(
     declared.filter(([, node]) => node.properties).map(([name]) => name),

@@ -3,6 +3,7 @@ import { after, before, test } from "node:test";
 import { sha256OfToken, type TokenEntry, type TokenRole } from "../../../src/auth/token-entries.ts";
 import { ClientRateLimiter } from "../../../src/base/client-rate-limiter.ts";
 import { createClock } from "../../../src/platform/system.ts";
+import { bodyForPath } from "./fakes/codeq-client.ts";
 import { granted, idText, taskView } from "./fakes/router.ts";
 import { assertRejected, closeAll, type Harness, startHttp, type TestResponse } from "./harness.ts";
 
@@ -269,7 +270,7 @@ for (const prefix of ["/v1", "/v1/codeq"]) {
         http.send(
           method,
           prefix + path,
-          body,
+          bodyForPath(method, prefix + path, body),
           token === undefined ? {} : { authorization: `Bearer ${token}` },
         );
       assertRejected(await send(), 401, "unauthenticated");

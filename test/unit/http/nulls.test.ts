@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { createHttpClient } from "../../../src/client/index.ts";
+import { bodyForPath } from "./fakes/codeq-client.ts";
 import { granted, taskView } from "./fakes/router.ts";
 import { assertRejected, closeAll, type Harness, startHttp } from "./harness.ts";
 
@@ -73,7 +74,8 @@ function* withRequiredNull(schema: Schema, value: Body): Generator<[string, Body
 for (const prefix of ["/v1", "/v1/codeq"]) {
   test(`every route under ${prefix} accepts null for its optional fields`, async () => {
     for (const { method, path, schema, example } of requests) {
-      const { status, text } = await http.send(method, prefix + path, withNulls(schema, example));
+      const body = bodyForPath(method, prefix + path, withNulls(schema, example));
+      const { status, text } = await http.send(method, prefix + path, body);
       assert.ok(status < 300 && !text.includes("invalid_argument"), `${method} ${path}: ${text}`);
     }
   });

@@ -13,6 +13,7 @@ import { createOpenApi } from "../../../src/edge/http/openapi.ts";
 import type { HttpRoute } from "../../../src/edge/http/route.ts";
 import { allRoutes } from "../../../src/edge/http/routes/index.ts";
 import { features } from "../../../src/node/features.ts";
+import { bodyForPath, withCodeqNames } from "./fakes/codeq-client.ts";
 import { taskView } from "./fakes/router.ts";
 import { assertRejected, closeAll, type Harness, startHttp, type TestResponse } from "./harness.ts";
 
@@ -117,7 +118,11 @@ describe("every row of the table", () => {
       const current =
         route.mount === "codeq" ? null : await send(route, `/v1${pathOf(route)}`, body);
       const old = await send(route, `/v1${path}`, body);
-      const codeq = await send(route, `/v1/codeq${path}`, body);
+      const codeq = await send(
+        route,
+        `/v1/codeq${path}`,
+        withCodeqNames(body, oldRoutes[route.endpoint]?.body) as object,
+      );
       for (const { text } of [old, codeq]) assert.doesNotMatch(text, /no such route|this method/u);
       if (current)
         assert.deepEqual([old.status, codeq.status], [current.status, current.status], path);
@@ -133,7 +138,17 @@ describe("every row of the table", () => {
         const name = path.at(-1) as string;
         const prefix = path.length > 1 ? `${path[0]}[0].` : "";
         const attempt = async (mount: string, fields: Values) =>
-          failureOf(await send(route, mount + pathOf(route), exampleWith(route, path, fields)));
+          failureOf(
+            await send(
+              route,
+              mount + pathOf(route),
+              bodyForPath(
+                route.endpoint.split(" ")[0] ?? "",
+                mount + pathOf(route),
+                exampleWith(route, path, fields),
+              ),
+            ),
+          );
         const current = await attempt("/v1", { [name]: true });
         assert.equal(current["field"], prefix + name, route.endpoint);
         for (const mount of ["/v1", "/v1/codeq"]) {
@@ -314,6 +329,25 @@ describe("an old caller", () => {
       assert.equal((await http.post("/v1/codeq/tasks", body, guest)).status, 403);
     }
   });
+});
+
+test("under /v1/codeq the current names are unknown fields", async () => {
+  const post = (path: string, body: object) => http.post(`/v1/codeq${path}`, body, owner);
+  const task = { command: "q", payload: 1, fairnessKey: "7 8", workflowId: 42, onDuplicate: 1 };
+  assert.equal((await post("/tasks", task)).status, 202);
+  assert.doesNotMatch((await post("/tasks/batch", { tasks: [task] })).text, /error|7 8/u);
+  const unnamed = await post("/tasks", { queue: "q", payload: 1 });
+  assertRejected(unnamed, 400, "invalid_argument", "command");
+  assert.equal((await post(`/tasks/${id}/nack`, { error: { code: 1 } })).status, 200);
+  assert.ok((await post("/tasks/claim", { queues: 7 })).status < 300);
+  assert.equal((await http.get("/v1/codeq/tasks?queue=a%20b&order=asc", owner)).status, 200);
+  // This path is not codeQ's.
+  assertRejected(await post("/tasks/count", { queue: "a b" }), 400, "invalid_argument", "queue");
+});
+
+test("an unknown webhook state is rejected with the allowed ones", async () => {
+  const { text } = await http.send("PUT", "/v1/queues/q", { webhookStates: ["x"] }, owner);
+  assert.match(text, /webhookStates\[0\] must be one of completed,/u);
 });
 
 test("an entry of the tokens file lists its queues under either name, but not both", () => {

@@ -2,7 +2,8 @@
  * Serves the old names of names.ts. A request is translated before it is validated and authorized,
  * so schemas, rights and handlers see only the current names. A response is translated last.
  *
- * - Under /v1/codeq, every response has only the old names.
+ * - Under /v1/codeq, every response has only the old names, and the paths that have always been
+ *   served there ignore the current names in requests.
  * - Elsewhere, a request with an old path, name or User-Agent gets the old names in addition to the
  *   current ones, the old values, and a `Deprecation` header.
  */
@@ -17,7 +18,7 @@ import {
   oldRoutes,
   oldUserAgent,
 } from "./names.ts";
-import { RequestTranslator, translateError } from "./requests.ts";
+import { type CurrentNames, RequestTranslator, translateError } from "./requests.ts";
 import { type ResponseRules, ResponseTranslator, translationStepChars } from "./responses.ts";
 
 type Values = Readonly<Record<string, unknown>>;
@@ -52,14 +53,17 @@ export function withOldNames(
 
 function translating(route: MountedRoute, url: string, isOldPath: boolean): RouteOptions {
   const { options, declared, prefix, context } = route;
-  const { params, query, body, response } = oldRoutes[declared.endpoint] ?? {};
+  const { path, params, query, body, response } = oldRoutes[declared.endpoint] ?? {};
   const isCodeq = prefix === "/v1/codeq";
-  const queries = new RequestTranslator({ ...oldCommonNames, ...query }, !isCodeq);
-  const bodies = body && new RequestTranslator(body, !isCodeq);
+  // No codeQ client uses a renamed path, and ignoring a filter there would widen a bulk change.
+  const isRenamed = path !== undefined && url !== prefix + path;
+  const current = !isCodeq ? "strict" : isRenamed ? "lenient" : "ignored";
+  const queries = new RequestTranslator({ ...oldCommonNames, ...query }, current);
+  const bodies = body && new RequestTranslator(body, current);
   const names = { request: { ...oldCommonNames, ...params, ...query, ...body }, response };
   const markAsOld = (request: FastifyRequest, reply: FastifyReply): OldCaller => {
     if (request.oldCaller === null) {
-      request.oldCaller = new OldCaller(names, !isCodeq);
+      request.oldCaller = new OldCaller(names, current);
       if (!isCodeq) reply.header("deprecation", deprecationDate);
     }
     return request.oldCaller as OldCaller;
@@ -110,10 +114,12 @@ class OldCaller {
   body: Values | null = null;
   private readonly names: { readonly request: OldNames; readonly response: OldNames | undefined };
   private readonly keepsCurrent: boolean;
+  private readonly readsCurrent: boolean;
 
-  constructor(names: OldCaller["names"], keepsCurrent: boolean) {
+  constructor(names: OldCaller["names"], current: CurrentNames) {
     this.names = names;
-    this.keepsCurrent = keepsCurrent;
+    this.keepsCurrent = current === "strict";
+    this.readsCurrent = current !== "ignored";
   }
 
   translateEvent(json: string): string {
@@ -165,7 +171,7 @@ class OldCaller {
 
   private translateFailure({ query, body }: FastifyRequest, json: string): string {
     const parsed = this.body ?? (Buffer.isBuffer(body) ? null : (body as Values | undefined));
-    const sent = { ...(this.query ?? (query as Values)), ...parsed };
+    const sent = this.readsCurrent ? { ...(this.query ?? (query as Values)), ...parsed } : {};
     return JSON.stringify(translateError(JSON.parse(json), this.names.request, sent));
   }
 }

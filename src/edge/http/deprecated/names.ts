@@ -11,6 +11,8 @@ export interface OldName {
   readonly oldName?: string;
   /** The old values by the current ones, if they differ. */
   readonly values?: Readonly<Record<string, string>>;
+  /** The request field or parameter did not exist. */
+  readonly isNew?: true;
   /** The old response had both names. */
   readonly keepsBoth?: true;
   /** The fields of the value, which is an object or a list of objects. */
@@ -38,6 +40,7 @@ const expiresAt = { oldName: "until" };
 const rejected = { oldName: "refused" };
 const eventTypes = { queues: { oldName: "eventTypes" } };
 const itemError = { field: { marksError: true } } as const;
+const added = { isNew: true } as const;
 const settledStatus = { completed: "COMPLETED", failed: "FAILED" };
 const finalStatus = { ...settledStatus, dead: "FAILED", canceled: "FAILED", expired: "FAILED" };
 
@@ -67,7 +70,8 @@ const task: OldNames = {
 };
 const tasks = { tasks: { fields: task } };
 const claim = { queues: { oldName: "commands" } };
-const settlement = { state: { oldName: "status", values: settledStatus } };
+const settlement = { state: { oldName: "status", values: settledStatus }, exception: added };
+const taskFilter = { queue, errorFingerprint: added };
 const result = {
   state: { oldName: "status", values: finalStatus },
   finishedAt: { oldName: "completedAt" },
@@ -127,7 +131,10 @@ export const oldRoutes: Readonly<Record<string, OldRoute>> = {
     body: { tasks: { fields: newTask } },
     response: { results: { fields: { task: { fields: task }, ...itemError } } },
   },
-  "GET /tasks": { response: tasks },
+  "GET /tasks": {
+    query: { order: added, shortId: added, errorFingerprint: added },
+    response: tasks,
+  },
   "GET /tasks/by-idempotency-key": {
     path: "/tasks/by-key",
     query: { idempotencyKey: { oldName: "key" } },
@@ -141,15 +148,18 @@ export const oldRoutes: Readonly<Record<string, OldRoute>> = {
   "POST /tasks/claim": { body: claim, response: task },
   "POST /tasks/claim/batch": { body: claim, response: tasks },
   "POST /tasks/:id/abandon": { response: requeued },
-  "POST /tasks/:id/nack": { body: { error: { oldName: "reason" } }, response: requeued },
+  "POST /tasks/:id/nack": {
+    body: { error: { oldName: "reason" }, exception: added },
+    response: requeued,
+  },
   "POST /tasks/:id/result": { body: settlement, response: result },
   "POST /tasks/batch/results": {
     body: { results: { fields: settlement } },
     response: { results: { fields: { result: { fields: result }, ...itemError } } },
   },
   ...admin("POST /tasks/cleanup"),
-  ...admin("POST /tasks/count", { body: { queue } }),
-  ...admin("POST /tasks/change", { body: { queue } }),
+  ...admin("POST /tasks/count", { body: taskFilter }),
+  ...admin("POST /tasks/change", { body: taskFilter }),
 
   ...admin("GET /queues", { response: { queues: { fields: listedQueue } } }),
   "GET /queues/:queue/stats": { path: "/admin/queues/:queue", response: queueStats },
@@ -192,7 +202,10 @@ export const oldRoutes: Readonly<Record<string, OldRoute>> = {
     body: { ...workflowKey, retentionSeconds: { oldName: "keepSeconds" }, ...workflowTasks },
     response: workflow,
   },
-  "GET /workflows": { response: { workflows: { fields: { ...workflowKey, finishedAt } } } },
+  "GET /workflows": {
+    query: { state: added, text: added, order: added },
+    response: { workflows: { fields: { ...workflowKey, finishedAt } } },
+  },
   "GET /workflows/:id": { response: workflow },
   "POST /workflows/:id/tasks": { body: workflowTasks },
   "POST /workflows/:id/cancel": { response: workflow },

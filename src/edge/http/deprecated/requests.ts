@@ -4,6 +4,14 @@ import { type OldName, type OldNames, oldPhrases } from "./names.ts";
 
 type Values = Readonly<Record<string, unknown>>;
 
+/**
+ * How a request's current names are treated:
+ * - `strict`: they are read, and one together with its old name is an error.
+ * - `lenient`: they are read, but the old name takes precedence.
+ * - `ignored`: they are dropped, like any field that codeQ does not know.
+ */
+export type CurrentNames = "strict" | "lenient" | "ignored";
+
 /** Translates one kind of object in a request. */
 export class RequestTranslator {
   private readonly rows: readonly (readonly [name: string, row: OldName])[];
@@ -12,49 +20,54 @@ export class RequestTranslator {
   /** The translators of the items of lists, by the list's current name. */
   private readonly lists: (readonly [name: string, items: RequestTranslator])[] = [];
   private readonly isStrict: boolean;
+  private readonly ignored: readonly string[];
 
-  /** @param isStrict - whether an old name together with its current name is an error */
-  constructor(names: OldNames, isStrict: boolean) {
-    this.isStrict = isStrict;
+  constructor(names: OldNames, current: CurrentNames) {
+    this.isStrict = current === "strict";
     this.rows = Object.entries(names).filter(([, { fields }]) => fields === undefined);
+    this.ignored = this.rows.flatMap(([name, { oldName, isNew }]) =>
+      current === "ignored" && (oldName || isNew) ? [name] : [],
+    );
     for (const [name, row] of this.rows) this.byOldName.set(row.oldName ?? name, [name, row]);
     for (const [name, { fields }] of Object.entries(names)) {
-      if (fields) this.lists.push([name, new RequestTranslator(fields, isStrict)]);
+      if (fields) this.lists.push([name, new RequestTranslator(fields, current)]);
     }
   }
 
   /**
-   * Returns a copy with the current names, or the object itself if it has no old ones.
+   * Returns a copy with the current names, or the object itself if nothing changes.
    * @param path - the object's path in error messages
    * @throws QueueError invalid_argument
    */
   translate(sent: Values, path = ""): Values {
-    let translated = this.hasOldName(sent) ? this.rename(sent, path) : sent;
+    let translated = this.needsRename(sent) ? this.rename(sent, path) : sent;
     for (const [name, items] of this.lists) {
       const list = sent[name];
-      if (!Array.isArray(list) || !list.some((item) => items.hasOldName(item))) continue;
+      if (!Array.isArray(list) || !list.some((item) => items.needsRename(item))) continue;
       const translateItem = (item: Values, i: number) =>
-        items.hasOldName(item) ? items.translate(item, `${name}[${i}]`) : item;
+        items.needsRename(item) ? items.translate(item, `${name}[${i}]`) : item;
       translated = { ...translated, [name]: list.map(translateItem) };
     }
     return translated;
   }
 
-  private hasOldName(sent: Values | null): boolean {
+  private needsRename(sent: Values | null): boolean {
     if (typeof sent !== "object" || sent === null) return false;
     for (const [name, { oldName, values }] of this.rows) {
       if (oldName ? sent[oldName] !== undefined : currentValue(values, sent[name])) return true;
     }
+    for (const name of this.ignored) if (sent[name] !== undefined) return true;
     return false;
   }
 
   private rename(sent: Values, path: string): Values {
     const renamed: Record<string, unknown> = {};
     for (const given in sent) {
+      if (this.ignored.includes(given)) continue;
       const value = sent[given];
       const found = this.byOldName.get(given);
       if (found === undefined) {
-        // codeQ's dialect ignores unknown fields, so there the old name takes precedence.
+        // The old name takes precedence.
         if (!Object.hasOwn(renamed, given)) renamed[given] = value;
         continue;
       }
