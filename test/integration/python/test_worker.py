@@ -105,6 +105,18 @@ class OutcomeTest(WorkerCase):
         self.assertEqual(attempts, [1, 1, 2])
         self.assertEqual((error.task.error, error.result), ("no account", {"account": 7}))
 
+    def test_a_delay_that_is_out_of_range_is_clamped(self):
+        steps = [PostponeTask("busy", delay_seconds=-1), RetryTask("limited", delay_seconds=2e9)]
+
+        def handler(payload):
+            raise steps.pop(0)
+
+        self.work(handler)
+        handle = self.enqueue()
+        stored = until(lambda: (one := handle.get()).exception and one)
+        self.assertEqual((stored.state, stored.exception.type), ("delayed", "quorumq.RetryTask"))
+        self.assertNotIn("_errors", stored.exception.stack)
+
     def test_a_result_that_cannot_be_stored_fails_its_task(self):
         self.work(lambda size: "x" * size if size else object())
         for size in (0, 1_100_000, 20_000_000):
@@ -304,6 +316,23 @@ class AsyncTest(WorkerCase):
 
         stored = asyncio.run(main())
         self.assertEqual((stored.state, stored.attempts, reasons[-1]), ("ready", 0, "closed"))
+
+    def test_an_async_handler_that_exits_fails_only_its_attempt(self):
+        async def handler(payload):
+            raise KeyboardInterrupt if payload == "KeyboardInterrupt" else SystemExit
+
+        async def main():
+            async with AsyncClient() as client:
+                worker = client.create_worker(queues=[self.queue], handler=handler)
+                running = asyncio.create_task(worker.run())
+                for kind in ("KeyboardInterrupt", "SystemExit"):
+                    handle = await client.tasks.enqueue(self.queue, kind, max_attempts=1)
+                    with self.assertRaisesRegex(TaskFailedError, f"dead: {kind}"):
+                        await handle.result(DEADLINE)
+                await worker.stop()
+                await running
+
+        asyncio.run(main())
 
     def test_a_worker_notices_that_its_event_loop_is_closed(self):
         async def start():

@@ -1,5 +1,6 @@
 """The client's errors, and the exceptions with which a handler controls how its task ends."""
 
+import math
 from collections.abc import Sequence
 from typing import Any, Literal, TypeAlias
 
@@ -7,6 +8,9 @@ from ._options import Duration, to_seconds
 from ._records import ExceptionInfo, Task
 
 AbortReason: TypeAlias = Literal["canceled", "lease_lost", "timeout", "closed"]
+
+# The server's limit.
+_DELAY_SECONDS_MAX = 10 * 365 * 86_400
 
 
 class QuorumQError(Exception):
@@ -89,9 +93,7 @@ class RetryTask(Exception):
 
     def __init__(self, message: str, *, delay_seconds: Duration | None = None) -> None:
         super().__init__(message)
-        self.delay_seconds = (
-            None if delay_seconds is None else to_seconds("delay_seconds", delay_seconds)
-        )
+        self.delay_seconds = None if delay_seconds is None else _clamp_delay(delay_seconds)
 
 
 class PostponeTask(Exception):
@@ -99,7 +101,7 @@ class PostponeTask(Exception):
 
     def __init__(self, message: str, *, delay_seconds: Duration) -> None:
         super().__init__(message)
-        self.delay_seconds = to_seconds("delay_seconds", delay_seconds)
+        self.delay_seconds = _clamp_delay(delay_seconds)
 
 
 class TaskAborted(BaseException):
@@ -108,3 +110,24 @@ class TaskAborted(BaseException):
     def __init__(self, reason: AbortReason) -> None:
         super().__init__(reason)
         self.reason = reason
+
+
+def _clamp_delay(delay: Duration) -> float:
+    """An error about a computed delay would hide the failure that the handler reports."""
+    if not (isinstance(delay, float) and math.isinf(delay)):
+        delay = to_seconds("delay_seconds", delay, -math.inf)
+    return min(max(delay, 0), _DELAY_SECONDS_MAX)
+
+
+# Tracebacks and stored exceptions show the public names.
+for _class in (
+    QuorumQError,
+    BatchError,
+    RemoteError,
+    TaskFailedError,
+    FailTask,
+    RetryTask,
+    PostponeTask,
+    TaskAborted,
+):
+    _class.__module__ = "quorumq"

@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import inspect
 import queue
+import signal
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
@@ -12,7 +13,7 @@ from typing import Any
 
 from ._context import AttemptState, Context
 from ._definition import Schema, takes_context
-from ._errors import AbortReason, FailTask, TaskAborted
+from ._errors import AbortReason, FailTask
 from ._records import Task
 from ._settlement import Settlement, completion, failure
 
@@ -94,12 +95,16 @@ class Execution:
         try:
             self.context.raise_if_aborted()
             self.done.set_result(self._handler.complete(await call()))
-        except KeyboardInterrupt:
-            self.state.abort_reason = "closed"
-            self.done.set_result(failure(TaskAborted("closed")))
-            raise
         except BaseException as error:
             self.done.set_result(failure(error))
+            if isinstance(error, KeyboardInterrupt) and _is_interruptible():
+                raise
+
+
+def _is_interruptible() -> bool:
+    """Whether Ctrl-C raises KeyboardInterrupt here. `run` and asyncio.run (3.11) prevent that."""
+    is_main = threading.current_thread() is threading.main_thread()
+    return is_main and signal.getsignal(signal.SIGINT) is signal.default_int_handler
 
 
 class ThreadPool:
