@@ -1,6 +1,6 @@
 /**
  * Decides which errors are the same: those with the same queue, class, innermost application frame,
- * and message apart from its numbers and ids.
+ * and message apart from its numbers and ids. Status codes are compared.
  */
 import { fnvBytes, fnvStart } from "../../base/fnv1a64.ts";
 import type { ExceptionCause } from "../../base/task/exception.ts";
@@ -34,9 +34,21 @@ export function summarizeError(
   return { type, message: shown, location, fingerprint };
 }
 
+/** The text before a status code, as in `HTTP/1.1 404`, `"statusCode": 429` or `SMTP error 550`. */
+const statusLabel =
+  /(?:https?(?:\/[\d.]+)?|smtp|ftp|status(?: of)?|code|error|response|responded(?: with)?)[\s"':=([]+$/iu;
+const statusLabelChars = 24;
+
+function isStatusCode(message: string, word: string, at: number): boolean {
+  if (!/^[1-5]\d\d\.?$/u.test(word)) return false;
+  return statusLabel.test(message.slice(Math.max(0, at - statusLabelChars), at));
+}
+
 /** Replaces each word that has a digit or an @ inside: numbers, ids, times and addresses. */
 function normalize(message: string): string {
-  return message.replace(/[\w@.+-]+/gu, (word) => (/\d|.@/u.test(word) ? "#" : word));
+  return message.replace(/[\w@.+-]+/gu, (word, at: number) =>
+    /\d|.@/u.test(word) && !isStatusCode(message, word, at) ? "#" : word,
+  );
 }
 
 /** The frames of V8 and the JVM with and without a function, and those of Python, Ruby and Go. */

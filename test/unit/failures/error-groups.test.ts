@@ -105,6 +105,23 @@ test("numbers, ids and addresses do not change a fingerprint, but other words do
   assert.notEqual(of("x", "TypeError"), of("x"));
 });
 
+test("status codes change a fingerprint, but other numbers of three digits do not", () => {
+  const groupsOf = (text: string) => {
+    const messages = ["404", "429", "500"].map((code) => text.replace("%", code));
+    return new Set(messages.map((message) => summarizeError("q", { message }).fingerprint)).size;
+  };
+  for (const text of [
+    "HTTP %",
+    "HTTP/1.1 %",
+    "status code %.",
+    '{"statusCode":%}',
+    "SMTP error: %",
+  ])
+    assert.equal(groupsOf(text), 3, text);
+  for (const text of ["no user %", "HTTP 404 for order %", "code %17", "http://%.example"])
+    assert.equal(groupsOf(text), 1, text);
+});
+
 test("workflows can be filtered and ordered by time, and show durations and errors", async () => {
   const api = await Api.start(4);
   const tasks = [
