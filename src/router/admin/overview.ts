@@ -16,7 +16,7 @@ import { scanInSteps } from "../../base/fair-scheduler.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { type HealthWarning, isWarningVisible } from "../../base/health-warning.ts";
 import { queueCountsQuery, totalsQuery, workersQuery } from "../../shard/queries/core-queries.ts";
-import { failureKind } from "../../shard/queries/failing-queues.ts";
+import { failureKind, recentDeadQuery } from "../../shard/queries/failing-queues.ts";
 import { type QueueOutcomes, sumOutcomes } from "../../shard/queries/queue-counts.ts";
 import {
   longestHeld,
@@ -117,7 +117,14 @@ export class OverviewRouter {
       // Nothing is left to fix if the tasks that failed have since completed, or were deleted.
       if (all.reduce((sum, counts) => sum + (counts?.tasks ?? 0), 0) === outcomes.completed)
         continue;
-      const text = failingText(queue, outcomes);
+      // Older nodes report no outcomes, and cannot count recent dead tasks.
+      const dead = all.map((counts) => (counts?.outcomes ? counts.dead : 0));
+      const holders = this.readers().filter((_, shard) => dead[shard] !== 0);
+      const recentDead =
+        failureKind(outcomes, sumOf(dead)) === "tasks"
+          ? await Promise.all(holders.map((one) => one.query(recentDeadQuery, { tenant, queue })))
+          : [];
+      const text = failingText(queue, outcomes, sumOf(recentDead));
       if (text !== null && problems.push(text) === maxListedQueues) break;
     }
     return problems;
@@ -220,10 +227,15 @@ function unservedText({ queue, ready, ageMs }: WaitingQueue): string {
   return `queue ${queue}: ${waits} for ${formatAge(ageMs)}, and no worker is claiming: start a worker (quorumq work ${queue})`;
 }
 
-function failingText(queue: string, outcomes: QueueOutcomes): string | null {
-  const kind = failureKind(outcomes);
+function sumOf(counts: readonly number[]): number {
+  return counts.reduce((sum, count) => sum + count, 0);
+}
+
+function failingText(queue: string, outcomes: QueueOutcomes, dead: number): string | null {
+  const kind = failureKind(outcomes, dead);
   if (kind === null) return null;
-  const { failed, completed, failures, successes } = outcomes;
+  const { completed, failures, successes } = outcomes;
+  const failed = outcomes.failed + dead;
   const fact =
     kind === "tasks"
       ? `${failed} of ${failed + completed} finished tasks have failed`

@@ -6,6 +6,7 @@ import { firstByName } from "../../base/fair-scheduler.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
+import { recentDeadQuery } from "./failing-queues.ts";
 import {
   readTasks,
   type Scan,
@@ -352,5 +353,6 @@ export const coreQueries: readonly Query[] = [
   existingBlocksQuery,
   newestQuery,
   errorGroupsQuery,
+  recentDeadQuery,
   compactionQuery,
 ];

@@ -155,7 +155,7 @@ class Sums {
       if (this.failing.length > 4 * maxListedQueues) this.failing = mostFailing(this.failing);
     }
     if (queue.readyTotal > 0) this.addWaiting(queue, settledPerSecond);
-    if (queue.ended > 0 || failed > 0 || settledPerSecond > 0) this.addOutcomes(queue);
+    if (queue.ended + queue.dead > 0 || failed > 0 || settledPerSecond > 0) this.addOutcomes(queue);
   }
 
   private addOutcomes(queue: Queue): void {
@@ -165,7 +165,7 @@ class Sums {
     outcomes.failed += own.failed;
     outcomes.completedPerSecond += own.completedPerSecond;
     outcomes.failedPerSecond += own.failedPerSecond;
-    const rank = failingRank(own);
+    const rank = failingRank(own, queue.dead);
     if (rank <= 0) return;
     if (this.mostlyFailing.push([queue.name, rank]) > 4 * maxListedQueues) this.keepWorst();
   }

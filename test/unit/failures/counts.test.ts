@@ -101,3 +101,28 @@ test("the counts of an old store are derived only for a caller that needs them",
   };
   assert.deepEqual([await completedBy(readState), await completedBy(readStateRows)], [3, 0]);
 });
+
+test("dead tasks count as failed for as long as completed ones are retained", async () => {
+  const api = await Api.start(4);
+  await api.call("PUT /queues/:queue", {
+    params: { queue: "q" },
+    body: { doneRetentionSeconds: 60 },
+  });
+  const kill = async (count: number) => {
+    await api.createMany("q", count, () => ({ maxAttempts: 1 }));
+    for (let i = 0; i < count; i++) await api.nack("q");
+    await api.restart("clean");
+  };
+  await kill(6);
+  assert.match((await problemsOf(api)).join(), /^queue q: 6 of 6 finished tasks have failed/u);
+  await api.advance(62_000);
+  assert.deepEqual(await problemsOf(api), []);
+
+  await api.createMany("q", 7);
+  await api.settleMany("q", 4, completed);
+  await api.settleMany("q", 3, failed);
+  await kill(1);
+  assert.deepEqual(await problemsOf(api), []);
+  await kill(2);
+  assert.match((await problemsOf(api)).join(), /^queue q: 6 of 10 finished tasks have failed/u);
+});
