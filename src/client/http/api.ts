@@ -40,6 +40,8 @@ export function inputOf<
   for (const name of timeNames) {
     if (fields[name] !== undefined) fields[name] = formatTimeInput(name, fields[name] as TimeInput);
   }
+  // The HTTP API has no value for its default.
+  if (fields["consistency"] === "linearizable") fields["consistency"] = undefined;
   return { fields: fields as never, call: { timeoutMs, signal } };
 }
 
