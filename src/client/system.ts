@@ -83,7 +83,7 @@ export function createClientEffects(): ClientEffects {
     },
     random: {
       fill(bytes) {
-        globalThis.crypto.getRandomValues(bytes);
+        globalThis.crypto.getRandomValues(bytes as Uint8Array<ArrayBuffer>);
       },
       unit: () => Math.random(),
     },
