@@ -145,9 +145,10 @@ test("another worker gets a stopped worker's tasks at once", async () => {
   });
   await running;
   await first.stop({ graceSeconds: 0 });
-  assert.equal((await http.getTask(id)).state, "ready");
-  await work("stop", () => "second");
-  assert.equal((await resultOf(id)).result?.result, "second");
+  // The first worker's open claim may get the returned task, which the node releases only after the
+  // stream has closed. The wait for the result is shorter than a lease.
+  await work("stop", (task) => `second worker, attempt ${task.attempt}`);
+  assert.equal((await resultOf(id)).result?.result, "second worker, attempt 1");
 });
 
 test("no task is lost when handlers block the event loop for longer than the ping timeout", async () => {
