@@ -90,9 +90,9 @@ test("KEDA can scale to zero, and keeps one pod by default", needsHelm, () => {
 test("a deployment that serves several queues has one trigger for each", needsHelm, () => {
   const text = render({ scaling: [{ ...scaling, queue: ["mail", "sms"] }] });
   const queues = specOf(text, "ScaledObject").triggers.map(({ metadata }) =>
-    metadata["url"]?.split("/").at(-1),
+    metadata["url"]?.split("/v1/").at(-1),
   );
-  assert.deepEqual(queues, ["mail", "sms"]);
+  assert.deepEqual(queues, ["queues/mail/stats", "queues/sms/stats"]);
   assert.throws(() => render({ scaling: [scaling, scaling] }), /mailer has two entries/u);
 });
 

@@ -4,6 +4,7 @@ import type { MethodDefinition } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import { allRoutes } from "../../../src/edge/http/routes/index.ts";
 import { features } from "../../../src/node/features.ts";
+import { bodyForPath } from "../../unit/http/fakes/codeq-client.ts";
 
 const id = "01890a5d-ac96-774b-bcce-b30209900000";
 
@@ -25,7 +26,10 @@ export function httpCorpus(): Buffer[] {
       const head = `${method} ${url} HTTP/1.1\r\nHost: a\r\n`;
       if (method === "GET") return Buffer.from(`${head}Connection: close\r\n\r\n`);
       // without the wait, so that no request waits
-      const text = JSON.stringify(example ?? {}).replace(/"waitSeconds":\d+,?/u, "");
+      const text = JSON.stringify(bodyForPath(method ?? "", url, example ?? {})).replace(
+        /"waitSeconds":\d+,?/u,
+        "",
+      );
       const lines = `Content-Type: application/json\r\nContent-Length: ${Buffer.byteLength(text)}\r\n`;
       return Buffer.from(`${head}${lines}Connection: close\r\n\r\n${text}`);
     });

@@ -35,7 +35,7 @@ for (const keyConcurrency of [1, 3]) {
       const claim = { route: "POST /tasks/claim", body: { waitSeconds: 30 } };
       const { id, leaseToken } = await send(claim);
       waitsMs.push(loop.now - fromMs);
-      const body = { status: "COMPLETED", result: {}, leaseToken };
+      const body = { state: "completed", result: {}, leaseToken };
       await send({ route: "POST /tasks/:id/result", params: { id }, body });
     }
     assert.ok(Math.max(...waitsMs) < 15 * diskMs, waitsMs.join());
