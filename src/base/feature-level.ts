@@ -22,6 +22,7 @@
  * - sequential: payload rows at the end of the key space, and copies of blocks in retention rows.
  * - diagnostics: the exceptions of attempts, counts of completed and failed tasks in queue rows, and
  *   the indexes of failures and of keyed tasks by time.
+ * - steps: durable steps, signals, child tasks and batches.
  */
 export const featureLevels = {
   first: 1,
@@ -33,10 +34,11 @@ export const featureLevels = {
   layout: 7,
   sequential: 8,
   diagnostics: 9,
+  steps: 10,
 } as const;
 
 /** The newest level that this build reads and writes. */
-export const newestFeatureLevel = 9;
+export const newestFeatureLevel = 10;
 
 /** Returns whether a shard's state has reached a level. */
 export function hasLevel(
