@@ -17,6 +17,8 @@ export interface DaemonOptions {
   readonly program: string;
   readonly args: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
+  /** The account to run as. Defaults to that of this process. */
+  readonly user?: { readonly uid: number; readonly gid: number } | undefined;
 }
 
 export class Daemon {
@@ -24,11 +26,12 @@ export class Daemon {
   private readonly child: ChildProcess;
   private output = "";
 
-  constructor({ program, args, env }: DaemonOptions) {
+  constructor({ program, args, env, user }: DaemonOptions) {
     this.program = program;
     const child = spawn(program, args, {
       stdio: ["ignore", "pipe", "pipe"],
       ...(env && { env }),
+      ...user,
     });
     const keep = (text: string) => {
       this.output = (this.output + text).slice(-outputTailLength);
