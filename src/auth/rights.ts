@@ -60,6 +60,9 @@ export const rights = {
   task: "lookup",
   schedule: "lookup",
   workflow: "lookup",
+  batch: "lookup",
+  // router/batch-access.ts
+  batchMember: "operation",
   // queue/allowed-queues.ts
   subscription: "operation",
   // router/settle-guard.ts

@@ -40,6 +40,7 @@ export const errorCodes = {
   queue_closed: { number: 22, http: 409, grpc: "FAILED_PRECONDITION", retry: "never" },
   precondition_failed: { number: 23, http: 412, grpc: "FAILED_PRECONDITION", retry: "never" },
   issuer_unavailable: { number: 24, http: 503, grpc: "UNAVAILABLE", retry: "later" },
+  batch_closed: { number: 25, http: 409, grpc: "FAILED_PRECONDITION", retry: "never" },
 } as const satisfies Record<string, ErrorCodeRow>;
 
 export type ErrorCode = keyof typeof errorCodes;

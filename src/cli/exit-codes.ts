@@ -41,6 +41,7 @@ const byCode: Readonly<Record<ClientErrorCode, number>> = {
   lease_lost: cliExitCodes.conflict,
   already_settled: cliExitCodes.conflict,
   queue_closed: cliExitCodes.conflict,
+  batch_closed: cliExitCodes.conflict,
   precondition_failed: cliExitCodes.conflict,
   not_leader: cliExitCodes.unavailable,
   no_leader: cliExitCodes.unavailable,

@@ -56,6 +56,7 @@ const conclusiveCodes: ReadonlySet<ClientErrorCode> = new Set([
   "payload_too_large",
   "idempotency_conflict",
   "queue_closed",
+  "batch_closed",
 ]);
 
 /**

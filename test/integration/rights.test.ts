@@ -515,6 +515,8 @@ describe("each field that names something", () => {
         task: { value: id, expected: absent },
         schedule: { value: "hidden", expected: absent },
         workflow: { value: "hidden", expected: absent },
+        batch: { value: "hidden", expected: absent },
+        batchMember: { value: "hidden", expected: absent },
         subscription: { value: subscriptionId, expected: absent },
         leasedTask: { value: id, expected: absent },
         selectedTask: { value: id, expected: /"(purged|redriven|changed)":0/u },

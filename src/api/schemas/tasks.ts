@@ -42,9 +42,10 @@ function schemaOf(field: TaskField) {
 
 const taskFieldSchemas = schemasOfTaskFields(taskFieldList) as OptionalFieldSchemas<TaskFields>;
 
-const { schedule, scheduledAt, workflowId, workflowTask, ...optionFields } = taskFieldSchemas;
+const { followsBatch, ...inputFields } = taskFieldSchemas;
+const { schedule, scheduledAt, workflowId, workflowTask, batchId, ...optionFields } = inputFields;
 
-/** The task fields without those that name the schedule or workflow that created a task. */
+/** The task fields without those that name the schedule, workflow or batch of a task. */
 export const taskOptionFields = optionFields;
 
 /** The fields that every way of creating a task accepts. */
@@ -100,7 +101,7 @@ export const createTaskBody = strictObject(
     ),
     uniqueKey: Optional(uniqueKeyField),
     ...uniqueOptionFields,
-    ...taskFieldSchemas,
+    ...inputFields,
   },
   "CreateTask",
 );

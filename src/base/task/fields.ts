@@ -56,6 +56,10 @@ export interface TaskFields {
   readonly fairnessKey?: string;
   /** The amount that the task consumes of its rate limits, 1..1,000,000,000. Default 1. */
   readonly cost?: number;
+  /** ID of the open batch that the task joins. */
+  readonly batchId?: string;
+  /** ID of the batch whose `onSuccess` or `onFinish` this task is. Set by the server. */
+  readonly followsBatch?: string;
 }
 
 /** Task fields as an application supplies them, where unset fields may be undefined. */
@@ -316,6 +320,29 @@ export const taskFields: {
     isCompared: true,
     rule: "task",
     doc: "Amount that the task consumes of its rate limits",
+  },
+  batchId: {
+    form: "text",
+    names: "batchMember",
+    kind: "a batch's ID",
+    charsMax: 128,
+    pattern: "^[A-Za-z0-9._:-]+$",
+    create: 38,
+    task: 38,
+    isCompared: true,
+    rule: "task",
+    doc: "ID of the batch that the task belongs to",
+  },
+  followsBatch: {
+    form: "text",
+    names: "nothing",
+    kind: "a batch's ID",
+    charsMax: 128,
+    pattern: "^[A-Za-z0-9._:-]+$",
+    create: 39,
+    task: 39,
+    isCompared: false,
+    doc: "ID of the batch whose follow-up task this is",
   },
 };
 

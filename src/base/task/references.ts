@@ -23,7 +23,10 @@ export type Reference =
   | "task"
   | "schedule"
   | "workflow"
+  | "batch"
   | "subscription"
+  /** The batch that a new task joins. */
+  | "batchMember"
   /** A task whose lease is extended or settled. */
   | "leasedTask"
   /** A task that an action on many tasks selects. */

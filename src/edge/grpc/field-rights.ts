@@ -37,7 +37,8 @@ const createTask: Declarations<CreateFrame> = {
     taskFieldList.flatMap((field) => {
       if (field.form === "number") return [];
       const read = ({ fields }: CreateFrame) => (fields ? taskFieldOf(fields, field) : undefined);
-      return [[protoNameOf(field), field.names === "nothing" ? field.names : [field.names, read]]];
+      const hasValueRight = typeof rights[field.names] === "object";
+      return [[protoNameOf(field), hasValueRight ? [field.names, read] : field.names]];
     }),
   ),
 };

@@ -44,6 +44,7 @@ const statuses: Readonly<Record<ErrorCode, number>> = {
   insufficient_storage: 507,
   upgrading: 503,
   queue_closed: 409,
+  batch_closed: 409,
   precondition_failed: 412,
 };
 

@@ -84,7 +84,10 @@ export interface RequestRunOptions extends CallOptions {
 
 /** The settings and the current state of a schedule. */
 export interface ScheduleRecord
-  extends Omit<TaskFields, "schedule" | "scheduledAt" | "workflowId" | "workflowTask"> {
+  extends Omit<
+    TaskFields,
+    "schedule" | "scheduledAt" | "workflowId" | "workflowTask" | "batchId" | "followsBatch"
+  > {
   readonly name: string;
   readonly queue: string;
   readonly payload: unknown;
