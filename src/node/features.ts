@@ -8,6 +8,7 @@ import { limitsFeature } from "../features/limits/index.ts";
 import { orderingFeature } from "../features/ordering/index.ts";
 import { ownershipFeature } from "../features/ownership/index.ts";
 import { schedulesFeature } from "../features/schedules/index.ts";
+import { stepsFeature } from "../features/steps/index.ts";
 import { topicsFeature } from "../features/topics/index.ts";
 import { uniqueFeature } from "../features/unique/index.ts";
 import { webhooksFeature } from "../features/webhooks/index.ts";
@@ -24,6 +25,7 @@ export const features: readonly Feature[] = [
   orderingFeature,
   workflowsFeature,
   uniqueFeature,
+  stepsFeature,
   webhooksFeature,
   topicsFeature,
   clockFeature,

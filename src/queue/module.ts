@@ -20,6 +20,7 @@ import type { Growth, MemoryUse, ReducedCommand } from "./pools.ts";
 import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";
 import type { State, WallPositions } from "./state/state.ts";
+import type { StepHooks } from "./state/task-steps.ts";
 
 /** Any command or result. */
 export interface Kinded {
@@ -189,6 +190,8 @@ export interface QueueModule {
   readonly createLimiters?: (host: LimiterHost) => Limiters;
   /** Creates the ordered keys of a shard (key-order.ts). At most one module provides this. */
   readonly createKeyOrder?: (state: State) => KeyOrder;
+  /** Creates the hooks of steps (state/task-steps.ts). At most one module provides this. */
+  readonly createStepHooks?: (state: State) => StepHooks;
   readonly createRebuilder?: (put: PutRow) => BlockRebuilder;
   /**
    * Called offline after a restore or a recovery (shard/rebuild/resume.ts). Invalidates whatever

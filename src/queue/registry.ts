@@ -165,8 +165,10 @@ export class ModuleRegistry {
     const state = new State(isEmpty, this.createLimiters);
     state.guards = this.modules.flatMap(({ guard }) => guard ?? []);
     state.wallPositions = this.modules.flatMap(({ wallPositions }) => wallPositions ?? []);
-    for (const { createKeyOrder } of this.modules)
+    for (const { createKeyOrder, createStepHooks } of this.modules) {
       state.order = createKeyOrder?.(state) ?? state.order;
+      state.steps = createStepHooks?.(state) ?? state.steps;
+    }
     return state;
   }
 

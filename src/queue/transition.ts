@@ -2,7 +2,7 @@
  * The one place where a task changes state. A command decides which tasks to move and why;
  * `Transition` checks the move against `operations`, and applies everything that follows from it:
  * attempts, the start deadline, indexes and counts, limits and breakers, webhooks, dead letters,
- * and the follow-ups of workflows and unique keys. docs/internals/transitions.md has the table of
+ * and the follow-ups of workflows, steps and unique keys. docs/internals/transitions.md has the table of
  * operations against features.
  */
 import { assert } from "../base/assert.ts";
@@ -28,6 +28,7 @@ import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
 import type { State } from "./state/state.ts";
 import { dropHistory } from "./state/task-history.ts";
+import { usesSteps } from "./state/task-steps.ts";
 import { indexFailure, isIndexedByCreation, unindexFailure } from "./state/time-indexes.ts";
 import { wallDueBase } from "./state/wall-time.ts";
 
@@ -122,11 +123,11 @@ export const operations = {
   /** A redrive or a replay. Commands use `redriveTasks`, which asks the guards first. */
   redrive: operation(finished, queued, { attempts: "reset", startDeadline: "restart" }),
   reschedule: operation(queued, queued, { startDeadline: "restart" }),
-  /** A running task begins to wait for other tasks. */
-  suspend: operation([leased], [delayed], handedBack),
+  /** A running task begins to wait for other tasks, or for its steps, which may have finished. */
+  suspend: operation([leased], queued, handedBack),
   /** A queued task waits again, because a task that it depends on runs again. */
   recall: operation(queued, [delayed], { startDeadline: "restart" }),
-  /** The tasks that a task waits for have finished. */
+  /** The tasks or the step that a task waits for have finished. */
   resume: operation([delayed], queued, { startDeadline: "restart" }),
   /** The earlier tasks of a task's key have finished. */
   takeTurn: operation([delayed], [ready], { startDeadline: "restart" }),
@@ -244,6 +245,7 @@ export class Transition {
     const needsHooks = block.queue.limiter !== null || operation.revokesLease;
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
+    if (usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
     if (isFailedOrDead(from)) unindexFailure(state, block, offset);
     if (to === removed) {
       this.remove(offset);

@@ -30,6 +30,14 @@ import type {
   RequestRunsResult,
   StartWaitingRunsCommand,
 } from "../../src/features/schedules/manual-runs.ts";
+import type {
+  ChangeStepsCommand,
+  ContinueStepsCommand,
+  RetryFromStepCommand,
+  SignalTaskCommand,
+  StepActionResult,
+  StepsChangedResult,
+} from "../../src/features/steps/commands.ts";
 import type { CreateUniqueCommand, UniqueResult } from "../../src/features/unique/commands.ts";
 import type {
   EndSubscriptionsCommand,
@@ -157,6 +165,10 @@ export type Op =
   | Extract<Command, { readonly kind: "setWallClock" | "repairClock" | "setSlots" }>
   | SettingsLogOp
   | WorkflowOp
+  | ChangeStepsCommand
+  | SignalTaskCommand
+  | RetryFromStepCommand
+  | ContinueStepsCommand
   | CreateUniqueCommand
   | LimitOp
   | ElectionOp
@@ -297,6 +309,8 @@ export type OwnershipOutcome = Extract<CommandResult, { readonly kind: "holdings
 
 export type Outcome =
   | WorkflowResult
+  | StepsChangedResult
+  | StepActionResult
   | UniqueResult
   | SkipHeadResult
   | SubscribeResult

@@ -28,6 +28,10 @@ const kinds = [
   "lendKeys",
   "setKeyParts",
   "setSlots",
+  "changeSteps",
+  "signalTask",
+  "retryFromStep",
+  "continueSteps",
 ] as const;
 
 export function isOutsideModel(op: Op): op is Extract<Op, { kind: (typeof kinds)[number] }> {

@@ -42,7 +42,7 @@ export interface RawJson {
 export interface BodyShape {
   /** The fields to build, in the body and in the items of its lists. */
   readonly fields: ReadonlySet<string>;
-  /** The field whose value is returned as RawJson, or null. */
+  /** The field whose value is returned as RawJson, or null. So is an object field's `payload`. */
   readonly rawField: string | null;
   /** The fields whose value is an object, in the body and in the items of its lists. */
   readonly objectFields?: ReadonlySet<string>;
@@ -174,7 +174,7 @@ export class JsonReader extends JsonScanner {
         this.reject(`exceeds the limit of ${constants.bodyFields} fields`);
       this.skipSpace();
       const isKnown = this.shape.fields.has(name);
-      if (!isKnown || name === this.shape.rawField) {
+      if (!isKnown || name === this.shape.rawField || (isField && name === "payload")) {
         const { bytes, at: from, depthMax } = this;
         this.depthMax = this.depth + constants.jsonDepth;
         this.begin();

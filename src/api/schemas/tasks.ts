@@ -42,7 +42,7 @@ function schemaOf(field: TaskField) {
 
 const taskFieldSchemas = schemasOfTaskFields(taskFieldList) as OptionalFieldSchemas<TaskFields>;
 
-const { followsBatch, ...inputFields } = taskFieldSchemas;
+const { followsBatch, parentId, ...inputFields } = taskFieldSchemas;
 const { schedule, scheduledAt, workflowId, workflowTask, batchId, ...optionFields } = inputFields;
 
 /** The task fields without those that name the schedule, workflow or batch of a task. */
@@ -209,9 +209,11 @@ export const taskSchema = namedObject(
     exception: Optional(exceptionSchema),
     waitsFor: Optional(
       apiField.string(
-        "Name of the limit that holds back a ready task, or `earlier task` in an ordered queue",
+        "Name of the limit that holds back a ready task; for a delayed task, `earlier task` in an " +
+          "ordered queue, or `sleep`, `signal` or `child` if it is suspended",
       ),
     ),
+    hasSteps: Optional(apiField.boolean("True if the task has stored steps or signals")),
     progress: Optional(
       apiField.number("Fraction done, as reported by the worker", { minimum: 0, maximum: 1 }),
     ),

@@ -10,6 +10,7 @@ import { electionConstants } from "./elections.ts";
 import { identityConstants } from "./identity.ts";
 import { outboundConstants } from "./outbound.ts";
 import { scheduleConstants } from "./schedules.ts";
+import { stepConstants } from "./steps.ts";
 import { telemetryConstants } from "./telemetry.ts";
 import { tenancyConstants } from "./tenancy.ts";
 import { webhookConstants } from "./webhooks.ts";
@@ -616,6 +617,7 @@ export const constants = {
   ...telemetryConstants,
   ...webhookConstants,
   ...workflowConstants,
+  ...stepConstants,
 } as const;
 
 /** Returns the largest gRPC message that a node with this `limits.payloadBytes` accepts. */

@@ -27,6 +27,8 @@ export interface TaskFields {
   readonly workflowId?: string;
   /** Name of the task in its workflow. */
   readonly workflowTask?: string;
+  /** ID of the task that invoked this one as a step. Set by the server. */
+  readonly parentId?: string;
   /** Lease duration in seconds if the worker does not specify one, 1..86,400. */
   readonly leaseSeconds?: number;
   /** How the delay grows from attempt to attempt. */
@@ -236,6 +238,17 @@ export const taskFields: {
     task: 33,
     isCompared: false,
     doc: "Name of the task in its workflow",
+  },
+  parentId: {
+    form: "text",
+    names: "nothing",
+    kind: "a task's ID",
+    charsMax: 36,
+    pattern: "^[0-9a-f-]+$",
+    create: 34,
+    task: 34,
+    isCompared: false,
+    doc: "ID of the task that invoked this one as a step",
   },
   leaseSeconds: {
     ...secondsOf(1, 86_400),

@@ -29,12 +29,14 @@ export const emptyMetadata = Buffer.alloc(2 * headNames.length);
 
 /**
  * Numbers of items that clients cannot set or read as fields.
+ * - parent: in a block's rules, the id of the task that invoked it (features/steps).
  * - replacement: in a block's rules, marks a unique task that replaced another one.
  * - unique: in a block's rules, the task's unique key (features/unique).
  * - workflow: in a block's rules, the key of its workflow.
  * - results: on a claimed task, the results of its dependencies (dependency-results.ts).
  */
 export const internalItems = {
+  parent: 247,
   replacement: 248,
   unique: 249,
   workflow: 250,

@@ -57,7 +57,7 @@ export interface ItemOf<Queue extends string, Payload> extends TaskOptions {
 }
 
 const fieldNames = taskFieldList.map(({ name }) => name);
-const originNames = ["schedule", "scheduledAt", "workflowId", "workflowTask"];
+const originNames = ["schedule", "scheduledAt", "workflowId", "workflowTask", "parentId"];
 
 /** The names of the options of a task. */
 export const taskOptionNames = namesOf<TaskOptions>()([

@@ -250,7 +250,7 @@ function bodyParser(
   const objectFields = new Set(
     declared.filter(([, node]) => node.properties).map(([name]) => name),
   );
-  const rawField = ["payload", "result"].find((name) => fields.has(name)) ?? null;
+  const rawField = ["result", "payload"].find((name) => fields.has(name)) ?? null;
   const shape: BodyShape = { fields, rawField, objectFields, keepUnknown: dialect === "v1" };
   const isSized = route.item !== undefined && typeof route.bodyBytes === "string";
   const accept = (request: FastifyRequest, body: Record<string, unknown>): void => {

@@ -69,6 +69,7 @@ export class TaskSerializer {
     if (task.leaseUntilMs !== 0) json += `,"leaseUntil":"${formatTime(task.leaseUntilMs)}"`;
     if (task.runAtMs !== 0) json += `,"runAt":"${formatTime(task.runAtMs)}"`;
     if (task.waitsFor) json += `,"waitsFor":"${task.waitsFor}"`;
+    if (task.hasSteps) json += ',"hasSteps":true';
     if (task.error !== "") json += `,"error":${JSON.stringify(task.error)}`;
     json += `,"tenantId":"${tenant}","createdAt":"${formatTime(task.createdAtMs)}"`;
     json += `,"updatedAt":"${formatTime(task.updatedAtMs)}"`;

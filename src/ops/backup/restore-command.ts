@@ -255,7 +255,10 @@ function isDirectory(path: string): boolean {
 
 function describeCounts({ restored, known, skipped }: RestoreCounts): readonly string[] {
   const lines = [`${restored} tasks restored, ${known} already on the server and left unchanged`];
-  if (skipped > 0) lines.push(`${skipped} skipped: workflow tasks, or payloads that are not JSON`);
+  if (skipped > 0)
+    lines.push(
+      `${skipped} skipped: tasks with a workflow, a parent or steps, or payloads that are not JSON`,
+    );
   return lines;
 }
 

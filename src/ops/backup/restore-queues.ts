@@ -28,7 +28,7 @@ export interface RestoreCounts {
   restored: number;
   /** Tasks that still exist on the server, waiting or finished. */
   known: number;
-  /** Workflow tasks, and tasks whose payload is not JSON. */
+  /** Workflow and child tasks, tasks with steps, and tasks whose payload is not JSON. */
   skipped: number;
 }
 
@@ -141,7 +141,7 @@ function bodyOf(task: TaskRead, id: string): string | null {
     workflowTask: ___,
     ...fields
   } = decodeFields(task);
-  if (workflow !== undefined) return null;
+  if (workflow !== undefined || fields.parentId !== undefined || task.hasSteps) return null;
   const payload = task.payload.toString("utf8");
   try {
     JSON.parse(payload);

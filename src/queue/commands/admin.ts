@@ -56,7 +56,7 @@ export function cancelTask(state: State, block: TaskBlock, offset: number): Canc
 
 /** A workflow revives the tasks that it canceled itself, unless a client has canceled them too. */
 function makeCancelFinal(state: State, block: TaskBlock, offset: number): void {
-  if (!hasLevel(state, "rules")) return;
+  if (!hasLevel(state, "rules") || block.rules?.parent) return;
   if (cancelReasonOf(block.get(col.RESULT, offset)) === null) return;
   state.setResult(block, offset, 0);
   state.touch(block);

@@ -197,7 +197,7 @@ export function createBlock(
 
 /**
  * Copies a block to its queue's `copyTo` targets, in the same command and shard, so that the copies
- * exist if and only if the block does. Workflow tasks and unique tasks are not copied.
+ * exist if and only if the block does. Workflow, unique and child tasks are not copied.
  */
 function createCopies(
   state: State,
@@ -205,7 +205,7 @@ function createCopies(
   command: CreateCommand,
   at: CreateOrigin,
 ): void {
-  if (rules !== null && (rules.workflow ?? rules.unique) !== null) return;
+  if (rules !== null && (rules.workflow ?? rules.unique ?? rules.parent) !== null) return;
   for (const [number, text] of (queue.settings?.copyTo ?? []).entries()) {
     const to = copyTargetOf(text);
     const { count, records } = to.tag === null ? command : withTag(command.records, to.tag);

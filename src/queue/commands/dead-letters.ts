@@ -162,7 +162,7 @@ function copyToDeadLetterQueue(
 
 /** Drops the fields that apply only to the original task, such as its webhook. */
 function copiedFields(fields: TaskFields): TaskFields {
-  const { webhook, startWithinSeconds, workflowId, workflowTask, ...kept } = fields;
+  const { webhook, startWithinSeconds, workflowId, workflowTask, parentId, ...kept } = fields;
   return kept;
 }
 

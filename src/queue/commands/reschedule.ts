@@ -6,6 +6,7 @@ import { field, structCodec } from "../field-codec.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../state/block.ts";
 import type { State } from "../state/state.ts";
+import { stepFlags, stepFlagsOf, suspendedFlags } from "../state/task-steps.ts";
 import { enqueueTasks, operations } from "../transition.ts";
 import { redrivenCodec } from "./redrive.ts";
 import type { TaskRefs } from "./task-refs.ts";
@@ -13,7 +14,7 @@ import { findTasks, prefetchTasks } from "./task-refs.ts";
 
 export interface RescheduleCommand extends TaskRefs {
   readonly kind: "reschedule";
-  /** Unix time in ms. A time in the past makes the tasks ready now. */
+  /** Unix time in ms. A time in the past makes the tasks ready now. Only 0 ends the sleep of a step. */
   readonly atMs: number;
 }
 
@@ -32,6 +33,14 @@ const reschedule: CommandType<RescheduleCommand, RedriveResult> = {
     const atMs = state.dueAt(command.atMs);
     let count = 0;
     for (const [block, offset] of findTasks(state, command)) {
+      const flags = stepFlagsOf(block, offset);
+      if (flags & suspendedFlags) {
+        // At another time the task would only suspend again, so its sleep itself must end.
+        if (command.atMs !== 0 || (flags & stepFlags.awaitsSleep) === 0) continue;
+        state.steps.endSleep(block, offset);
+        count++;
+        continue;
+      }
       if (!canReschedule(state, block, offset, atMs)) continue;
       enqueueTasks(state, operations.reschedule, block, [offset], atMs);
       count++;

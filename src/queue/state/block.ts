@@ -65,6 +65,8 @@ export const col = {
   SUPERSEDED: 17,
   /** The task's position within its key in an ordered queue (key-order.ts); 0 = none. */
   POSITION: 18,
+  /** Which rows of steps the task has, and whether it is suspended (task-steps.ts); 0 = none. */
+  STEPS: 19,
 } as const;
 
 /** A task that finished in the current command (`State.finishedTasks`). */
@@ -75,7 +77,7 @@ export interface FinishedTask {
 
 /** The number of columns that every block has. The optional ones are added on first use. */
 export const columnCount = 12;
-export const columnCountMax = 19;
+export const columnCountMax = 20;
 
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;
@@ -83,10 +85,10 @@ export const leaseExpiredResult = 1;
 /** The RESULT of a workflow task that was canceled because a dependency failed. */
 export const predecessorFailedResult = 2;
 
-/** The RESULT of a workflow task that was canceled with the task that waited for it. */
+/** The RESULT of a task that was canceled with the task that waited for it. */
 export const parentCanceledResult = 3;
 
-/** Returns the error of a task that its workflow canceled, given its RESULT; otherwise null. */
+/** Returns the error of a task that its workflow or parent canceled, given its RESULT; otherwise null. */
 export function cancelReasonOf(reference: number): string | null {
   if (reference === predecessorFailedResult) return "PREDECESSOR_FAILED";
   return reference === parentCanceledResult ? "PARENT_CANCELED" : null;
@@ -101,6 +103,9 @@ export const never = 0xfffe_ffff_ffff;
 
 /** The DUE of a task that would be ready, but waits for an earlier task of its key. */
 export const untilItsTurn = never - 1;
+
+/** The DUE of a suspended task whose waits no time ends. It is the lowest DUE that is not a time. */
+export const untilResumed = never - 2;
 
 export class TaskBlock {
   /** The block key as a latin1 string of 14 or 16 characters. */

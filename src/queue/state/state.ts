@@ -44,6 +44,7 @@ import { RateMeters } from "./rate-meters.ts";
 import { ReadyList, ReadyWindows } from "./ready-list.ts";
 import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
+import { noStepHooks, type StepHooks } from "./task-steps.ts";
 import { WallTime, wallDueBase } from "./wall-time.ts";
 
 /** The wall times up to which a module has done its work. */
@@ -160,6 +161,8 @@ export class State {
   guards: readonly RedriveGuard<State>[] = [];
   /** The keys of ordered queues. Set once, by the registry. */
   order: KeyOrder = noKeyOrder;
+  /** The hooks of steps and child tasks. Set once, by the registry. */
+  steps: StepHooks = noStepHooks;
   /**
    * The names of closed queues (commands/closed-queues.ts); null if there are none, so that a
    * create pays only one comparison.

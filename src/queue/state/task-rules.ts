@@ -12,6 +12,8 @@ export interface TaskRules {
   readonly workflow: string | null;
   /** The uniqueness key of the block's only task, as a latin1 string; null = none. */
   readonly unique: string | null;
+  /** The id of the task that invoked the block's only task; null = none. */
+  readonly parent: string | null;
 }
 
 /**
@@ -27,17 +29,18 @@ const recentBytesMax = 160;
 /** Decodes rules. The result does not refer to `encoded`. @throws DecodeError */
 export function readRules(encoded: Buffer): TaskRules {
   const unique = itemIn(encoded, internalItems.unique)?.toString("latin1") ?? null;
-  const name =
-    unique === null && encoded.length <= recentBytesMax ? encoded.toString("latin1") : "";
+  const parent = itemIn(encoded, internalItems.parent)?.toString("latin1") ?? null;
+  const isShared = unique === null && parent === null && encoded.length <= recentBytesMax;
+  const name = isShared ? encoded.toString("latin1") : "";
   const known = recent.get(name);
   if (known) return known;
   const workflow = itemIn(encoded, internalItems.workflow)?.toString("latin1") ?? null;
   const fields = decodeMetadata(encoded);
   if (name === "" || workflow !== null) {
-    return { bytes: Buffer.from(encoded), fields, workflow, unique };
+    return { bytes: Buffer.from(encoded), fields, workflow, unique, parent };
   }
   // A copy from Node's pool would keep 8 KiB alive.
-  const rules = { bytes: kept.copy(encoded), fields, workflow, unique };
+  const rules = { bytes: kept.copy(encoded), fields, workflow, unique, parent };
   if (recent.size === recentMax) recent.clear();
   recent.set(name, rules);
   return rules;

@@ -6,7 +6,7 @@
  * clock is corrected (commands/wall-clock.ts). Timestamps are stored in queue time and converted
  * when they are read, with the offset of their moment, so a step rewrites no row.
  */
-import { untilItsTurn } from "./block.ts";
+import { untilResumed } from "./block.ts";
 
 /**
  * Added to a wall time, such as `runAt`, that is stored as a due time. Such times have their own
@@ -84,5 +84,5 @@ export class WallTime {
 }
 
 function isWallDue(dueMs: number): boolean {
-  return dueMs >= wallDueBase && dueMs < untilItsTurn;
+  return dueMs >= wallDueBase && dueMs < untilResumed;
 }

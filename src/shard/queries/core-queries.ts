@@ -80,7 +80,7 @@ export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> 
 };
 
 /** One task. The message must end with `writeTaskTails`. */
-export const taskReadCodec: WireCodec<TaskRead> = struct<Omit<TaskRead, "waitsFor">>({
+export const taskReadCodec: WireCodec<TaskRead> = struct<Omit<TaskRead, "waitsFor" | "hasSteps">>({
   tenant: latin1,
   queue: latin1,
   priority: wire.u8,
@@ -107,14 +107,20 @@ export const taskReadCodec: WireCodec<TaskRead> = struct<Omit<TaskRead, "waitsFo
 });
 const nullableTaskCodec = nullable(taskReadCodec);
 
-/** Writes the rest of the tasks' metadata (metadata-codec.ts), and their `waitsFor` as list 1. */
+/**
+ * Writes the rest of the tasks' metadata (metadata-codec.ts), their `waitsFor` as list 1, and
+ * `hasSteps` as list 2.
+ */
 export function writeTaskTails(out: ByteWriter, tasks: readonly (TaskRead | null)[]): void {
   writeMetadataTails(out, [tasks.map((task) => task?.metadata ?? null)]);
-  for (const [index, task] of tasks.entries()) {
-    if (!task?.waitsFor) continue;
-    out.varint(1);
+  const write = (list: number, index: number, text: string) => {
+    out.varint(list);
     out.varint(index);
-    out.sized(Buffer.from(task.waitsFor));
+    out.utf8(text);
+  };
+  for (const [index, task] of tasks.entries()) {
+    if (task?.waitsFor) write(1, index, task.waitsFor);
+    if (task?.hasSteps) write(2, index, "");
   }
 }
 
@@ -124,11 +130,14 @@ export function readTaskTails(
   tasks: readonly (TaskRead | null)[],
 ): (TaskRead | null)[] {
   const metadata = tasks.map((task) => task?.metadata ?? null);
-  const holds = new Map<number, Pick<TaskRead, "waitsFor">>();
-  readMetadataTails(input, [metadata], (i, name) => holds.set(i, { waitsFor: name.toString() }));
-  return tasks.map(
-    (task, i) => task && { ...task, metadata: metadata[i] ?? null, ...holds.get(i) },
+  const more = new Map<number, Pick<TaskRead, "waitsFor" | "hasSteps">>();
+  readMetadataTails(
+    input,
+    [metadata],
+    (i, name) => more.set(i, { ...more.get(i), waitsFor: name.toString() }),
+    (i) => more.set(i, { ...more.get(i), hasSteps: true }),
   );
+  return tasks.map((task, i) => task && { ...task, metadata: metadata[i] ?? null, ...more.get(i) });
 }
 
 /** Part of a request for tasks. Older nodes reject a response with `waitsFor`, and do not set it. */

@@ -44,19 +44,20 @@ export function writeMetadataTails(
 
 /**
  * Reads the tails and joins them to the heads in `lists`, in place.
- * @param other - receives the tails with the list number that follows those of `lists`
+ * @param others - receive the tails with the list numbers that follow those of `lists`
  * @throws DecodeError
  */
 export function readMetadataTails(
   input: ByteReader,
   lists: readonly (Metadata[] | null)[],
-  other?: (index: number, tail: Buffer) => void,
+  ...others: readonly ((index: number, tail: Buffer) => void)[]
 ): void {
   while (input.left > 0) {
     const number = input.varint();
     const index = input.varint();
     const rest = input.sized();
-    if (other && number === lists.length) {
+    const other = others[number - lists.length];
+    if (other) {
       other(index, rest);
       continue;
     }

@@ -59,6 +59,8 @@ export function versionTagOf(shard: ShardData, { tenant, runKey, place }: Versio
   const parts = [col.ATTEMPTS, col.TOKEN, col.UPDATED, col.DUE].map((column) =>
     block.get(column, place).toString(36),
   );
+  const steps = block.getOptional(col.STEPS, place);
+  if (steps > 0) parts.push(steps.toString(36));
   return [state, ...parts, block.getOptional(col.HISTORY, place)].join(".");
 }
 

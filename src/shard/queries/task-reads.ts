@@ -8,12 +8,13 @@ import {
   isHeld,
   leaseExpiredResult,
   type TaskBlock,
-  untilItsTurn,
+  untilResumed,
 } from "../../queue/state/block.ts";
 import { decodeBlock } from "../../queue/state/block-codec.ts";
 import { keyBytes, prefixes } from "../../queue/state/keys.ts";
 import { resultKey } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
+import { stepNumberOf, suspensionOf } from "../../queue/state/task-steps.ts";
 import type { WallTime } from "../../queue/state/wall-time.ts";
 import type { ShardData } from "./query.ts";
 
@@ -40,8 +41,9 @@ export interface TaskRead {
   readonly runAtMs: number;
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
-  /** The name of the limit that holds back a ready task, or `waitsForEarlierTask`. */
+  /** The name of the limit that holds back a ready task, `waitsForEarlierTask`, or `suspensionOf`. */
   readonly waitsFor?: string;
+  readonly hasSteps?: true;
   readonly error: string;
   /** The encoded task fields (base/task/metadata.ts), or null. */
   readonly metadata: Buffer | null;
@@ -136,12 +138,18 @@ export function headOf(wall: WallTime, block: TaskBlock, offset: number): Head |
     updatedAtMs: wall.of(block.get(col.UPDATED, offset)),
     ...(state === "ready" && block.queue.limiter && heldBy(block, offset)),
     ...(isHeld(block, offset) && { waitsFor: waitsForEarlierTask }),
+    ...(stepNumberOf(block, offset) > 0 && stepsOf(block, offset)),
   };
 }
 
-/** Returns 0 for a task that waits for its dependencies, or for its turn. */
+function stepsOf(block: TaskBlock, offset: number): Pick<Head, "waitsFor" | "hasSteps"> {
+  const waitsFor = suspensionOf(block, offset);
+  return { hasSteps: true, ...(waitsFor && { waitsFor }) };
+}
+
+/** Returns 0 for a task that waits for its dependencies, its turn, a signal or a child. */
 function timeOf(wall: WallTime, due: number): number {
-  return due >= untilItsTurn ? 0 : wall.ofDue(due);
+  return due >= untilResumed ? 0 : wall.ofDue(due);
 }
 
 function heldBy(block: TaskBlock, offset: number): Pick<Head, "waitsFor"> {

@@ -20,6 +20,7 @@ import {
 } from "../../queue/state/block.ts";
 import { decodeBlock, encodeBlock } from "../../queue/state/block-codec.ts";
 import {
+  endOfPrefix,
   isTimedPayloadKey,
   keyBytes,
   payloadPrefixes,
@@ -35,6 +36,7 @@ import type { Queue } from "../../queue/state/queue.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
+import { stepDirectoryKey, stepNumberOf } from "../../queue/state/task-steps.ts";
 import { addDiagnosticCounts, failureKeys } from "../../queue/state/time-indexes.ts";
 import { type Kv, type KvBatch, type KvRow, StorageError } from "../../storage/kv.ts";
 import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
@@ -202,6 +204,7 @@ class BlocksRebuild {
       this.writer.put(keyBytes(block.payloadKey), block.inlineRecords ? noValue : records);
     await this.keepResults(block);
     await this.keepHistory(block);
+    await this.keepSteps(block);
     await this.putIndexes(block);
     this.count(block);
     for (const rebuilder of this.rebuilders) rebuilder.add(block);
@@ -242,6 +245,22 @@ class BlocksRebuild {
         const row = await this.source.get(keyBytes(key));
         this.writer.put(keyBytes(key), row ?? noValue);
       }
+    }
+  }
+
+  /** Copies the rows of its tasks' steps, replacing a missing directory with an empty one. */
+  private async keepSteps(block: TaskBlock): Promise<void> {
+    for (let i = 0; i < block.count; i++) {
+      const number = stepNumberOf(block, i);
+      if (number === 0) continue;
+      this.report.maxSeq = Math.max(this.report.maxSeq, number);
+      const prefix = stepDirectoryKey(number);
+      if (!(await this.source.get(keyBytes(prefix)))) {
+        this.writer.put(keyBytes(prefix), noValue);
+        continue;
+      }
+      for await (const { key, value } of rowsOf(this.source, prefix)) this.writer.put(key, value);
+      await this.writer.maybeFlush();
     }
   }
 
@@ -400,7 +419,7 @@ function countOfRow(row: Buffer): number {
 /** Yields the rows with this prefix, reading a limited number of rows and bytes at a time. */
 export async function* rowsOf(kv: Kv, prefix: string): AsyncIterable<KvRow> {
   let gte = keyBytes(prefix);
-  const lt = keyBytes(String.fromCharCode(prefix.charCodeAt(0) + 1));
+  const lt = keyBytes(endOfPrefix(prefix));
   for (;;) {
     const rows = await kv.range({ gte, lt, limit: rowsAtOnce, limitBytes: bytesAtOnce });
     yield* rows;

@@ -125,6 +125,10 @@ async function lease(node: Node, fields: object = {}) {
   return leased;
 }
 
+function waitItem({ params, body }: Awaited<ReturnType<typeof lease>>[number]) {
+  return { taskId: params.id, op: "wait", name: "quote", ...body };
+}
+
 async function kill(node: Node, fields?: object): Promise<void> {
   for (const one of await lease(node, fields)) await node.prepare("POST /tasks/:id/nack", one);
 }
@@ -161,6 +165,23 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
           ...body,
         }));
         return { body: { results } };
+      },
+    ],
+    [/\/tasks\/steps/u, async (node) => ({ body: { items: (await lease(node)).map(waitItem) } })],
+    [
+      /^POST \/signals/u,
+      async (node) => {
+        await node.prepare("POST /tasks", { body: { ...task, idempotencyKey: "order-7" } });
+        return undefined;
+      },
+    ],
+    [
+      /\/tasks\/:id\/(signals|retry)/u,
+      async (node) => {
+        const one = present((await lease(node))[0], "a lease");
+        await node.prepare("POST /tasks/steps", { body: { items: [waitItem(one)] } });
+        await node.prepare("POST /tasks/:id/nack", one);
+        return { params: one.params };
       },
     ],
     [

@@ -86,7 +86,13 @@ export interface RequestRunOptions extends CallOptions {
 export interface ScheduleRecord
   extends Omit<
     TaskFields,
-    "schedule" | "scheduledAt" | "workflowId" | "workflowTask" | "batchId" | "followsBatch"
+    | "schedule"
+    | "scheduledAt"
+    | "workflowId"
+    | "workflowTask"
+    | "parentId"
+    | "batchId"
+    | "followsBatch"
   > {
   readonly name: string;
   readonly queue: string;

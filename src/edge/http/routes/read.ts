@@ -225,17 +225,29 @@ export async function readVisibleTask(
   }
 }
 
-/** Searches every shard, because the task's `fairnessKey` decides which of them has it. */
-async function taskByKey(call: HttpCall, consistency: ReadConsistency, baseId: Buffer) {
+function taskByKey(call: HttpCall, consistency: ReadConsistency, baseId: Buffer) {
   const { shardCount } = call.deps.router;
-  const first = shardOfTaskId(baseId, 0, shardCount);
   // A redirect to each shard's leader in turn would never end.
   const level = consistency === "leader" && shardCount > 1 ? "linearizable" : consistency;
+  return findByKeyedId(call, baseId, (id) => taskWithHistory(call, level, id));
+}
+
+/**
+ * Reads the id that an idempotency key has in each shard until one is found, because the task's
+ * `fairnessKey` decides which of them has it.
+ */
+export async function findByKeyedId<T>(
+  call: HttpCall,
+  baseId: Buffer,
+  read: (id: Buffer) => Promise<T>,
+): Promise<T> {
+  const { shardCount } = call.deps.router;
+  const first = shardOfTaskId(baseId, 0, shardCount);
   let failure: unknown;
   for (let i = 0; i < shardCount; i++) {
     const id = keyedIdIn(baseId, (first + i) % shardCount, shardCount);
     try {
-      return await taskWithHistory(call, level, id);
+      return await read(id);
     } catch (error) {
       if (failure === undefined || isNotFoundError(failure)) failure = error;
     }

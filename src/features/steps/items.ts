@@ -1,0 +1,212 @@
+/** Validates the items of `POST /tasks/steps`, and converts them to changes and loads. */
+import type Type from "typebox";
+import type { RawJson } from "../../api/json/reader.ts";
+import { ByteWriter } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
+import { QueueError } from "../../base/errors.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
+import { pickTaskFields } from "../../base/task/fields.ts";
+import { blockKeyLength, parseTaskId, shardOfTask, taskIdBytes } from "../../base/task/id.ts";
+import { encodeMetadata } from "../../base/task/metadata.ts";
+import { identityAs } from "../../edge/http/authorize.ts";
+import {
+  delayMsOf,
+  fieldTooLarge,
+  leaseTokenOf,
+  maxAttemptsOf,
+  priorityOf,
+  rejectDotSegment,
+  rejectOrderedKey,
+  timeFieldMs,
+  validateNewTask,
+} from "../../edge/http/fields.ts";
+import type { HttpCall } from "../../edge/http/route.ts";
+import { fieldError, parseItem } from "../../edge/http/validation.ts";
+import { encodeTaskRecord } from "../../queue/state/task-record.ts";
+import { changeOps } from "./changes.ts";
+import { noSuchTask } from "./commands.ts";
+import type { stepItemBody } from "./schema.ts";
+import type { ShardItems, StepOutcome } from "./service.ts";
+
+type Item = Type.Static<typeof stepItemBody>;
+type Change = { -readonly [Key in keyof ShardItems["changes"][0]]: ShardItems["changes"][0][Key] };
+
+const common = ["taskId", "leaseToken", "op"];
+
+const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
+  load: new Set(common),
+  save: new Set([...common, "name", "result", "error", "durationMs"]),
+  cursor: new Set([...common, "name", "result"]),
+  sleep: new Set([...common, "name", "durationSeconds", "until"]),
+  wait: new Set([...common, "name", "signal", "timeoutSeconds"]),
+  invoke: new Set([...common, "name", "task"]),
+  suspend: new Set([...common, "names"]),
+};
+
+/** The items that one step validates, in about 200 µs. */
+const itemsPerStep = 50;
+const noValue = Buffer.alloc(0);
+const id = Buffer.alloc(taskIdBytes);
+
+/** @param outcomes - receives the errors of invalid items */
+export function* parseStepItems(
+  call: HttpCall<unknown, { readonly items: readonly unknown[] }>,
+  outcomes: StepOutcome[],
+): Steps<Map<number, ShardItems>> {
+  const byShard = new Map<number, ShardItems>();
+  const { items } = call.body;
+  for (let index = 0; index < items.length; index++) {
+    if (index % itemsPerStep === itemsPerStep - 1) yield;
+    try {
+      addItem(call, items[index], index, byShard);
+    } catch (error) {
+      if (!(error instanceof QueueError)) throw error;
+      outcomes[index] = error;
+    }
+  }
+  return byShard;
+}
+
+function addItem(call: HttpCall, value: unknown, index: number, byShard: Map<number, ShardItems>) {
+  const path = `items[${index}]`;
+  const item = parseItem<Item>(callFor(call, value, path), value, path);
+  for (const name in item) {
+    if (fieldsOfOp[item.op].has(name)) continue;
+    throw fieldError(`${path}.${name}`, `is not allowed with the op ${item.op}`);
+  }
+  const shard = parseTaskId(item.taskId, id) ? shardOfTask(id, 0, call.deps.router.shardCount) : -1;
+  if (shard < 0) throw noSuchTask;
+  const length = blockKeyLength(id);
+  const blockKey = id.toString("latin1", 0, length);
+  const offset = length === taskIdBytes ? 0 : (id[length] as number);
+  const token = leaseTokenOf(item.leaseToken);
+  let own = byShard.get(shard);
+  if (!own) {
+    own = { changes: [], loads: [] };
+    byShard.set(shard, own);
+  }
+  if (item.op === "load") own.loads.push({ index, blockKey, offset, token });
+  else {
+    const name = item.op === "suspend" ? "" : checkName(item.name, path, "name");
+    const change = {
+      index,
+      op: 0,
+      blockKey,
+      offset,
+      token,
+      name,
+      amount: 0,
+      subject: "",
+      value: noValue,
+    };
+    completeChange(call, item, change, path);
+    own.changes.push(change);
+  }
+}
+
+/**
+ * Returns the call whose identity must allow the item's fields. A child needs the token's producer
+ * entry, or else its worker entry with the right to claim.
+ */
+function callFor(call: HttpCall, value: unknown, path: string): HttpCall {
+  const queue = (value as { readonly task?: { readonly queue?: unknown } } | null)?.task?.queue;
+  if (typeof queue !== "string") return call;
+  const producer = identityAs(call, "producer");
+  if (producer?.mayUse(queue)) return { ...call, identity: producer };
+  if (call.identity.can("codeq:claim")) return call;
+  const field = `${path}.task.queue`;
+  const message = `${field} needs the role producer, or the scope codeq:claim`;
+  throw new QueueError("permission_denied", message, { field });
+}
+
+function checkName(name: string | undefined, path: string, field: string): string {
+  if (name === undefined) throw fieldError(`${path}.${field}`, "is required");
+  if (name[0] === ".") rejectDotSegment(`${path}.${field}`, name);
+  return name;
+}
+
+/** Sets the fields of a change that depend on its op. */
+function completeChange(call: HttpCall, item: Item, change: Change, path: string): void {
+  switch (item.op) {
+    case "save":
+      change.op = item.error === undefined ? changeOps.save : changeOps.fail;
+      change.amount = Math.round(item.durationMs ?? 0);
+      change.value =
+        item.error === undefined
+          ? rawBytesOf(call, item.result, path, "result")
+          : errorOf(item, path);
+      return;
+    case "cursor":
+      if (item.result === undefined) throw fieldError(`${path}.result`, "is required");
+      change.op = changeOps.cursor;
+      change.value = rawBytesOf(call, item.result, path, "result");
+      return;
+    case "sleep":
+      if ((item.until === undefined) === (item.durationSeconds === undefined)) {
+        throw fieldError(`${path}.durationSeconds`, "or until is required, but not both");
+      }
+      change.op = item.until === undefined ? changeOps.sleep : changeOps.sleepUntil;
+      change.amount =
+        item.until === undefined
+          ? delayMsOf(item.durationSeconds ?? 0)
+          : untilMsOf(call, item.until, `${path}.until`);
+      return;
+    case "wait":
+      change.op = changeOps.wait;
+      change.subject = checkName(item.signal ?? change.name, path, "signal");
+      change.amount = item.timeoutSeconds === undefined ? 0 : 1 + delayMsOf(item.timeoutSeconds);
+      return;
+    case "invoke":
+      addChild(call, item, change, `${path}.task`);
+      return;
+    default:
+      if (item.names === undefined) throw fieldError(`${path}.names`, "is required");
+      change.op = changeOps.suspend;
+      change.value = Buffer.from(item.names.join("\n"), "latin1");
+  }
+}
+
+/**
+ * Returns the bytes of a result or payload; empty if it is absent.
+ * @throws QueueError payload_too_large
+ */
+export function rawBytesOf(call: HttpCall, raw: RawJson | undefined, path: string, field: string) {
+  if (raw === undefined) return noValue;
+  const { payloadBytes } = call.context.options;
+  if (raw.to - raw.from <= payloadBytes) return raw.bytes.subarray(raw.from, raw.to);
+  throw fieldTooLarge(path === "" ? field : `${path}.${field}`, payloadBytes);
+}
+
+function errorOf({ error = "", result }: Item, path: string): Buffer {
+  if (result !== undefined) throw fieldError(`${path}.result`, "must be absent with an error");
+  const text = Buffer.from(error);
+  if (text.length > constants.errorBytes)
+    throw fieldTooLarge(`${path}.error`, constants.errorBytes);
+  return text;
+}
+
+function untilMsOf({ deps }: HttpCall, text: string, field: string): number {
+  const untilMs = timeFieldMs(field, text);
+  if (untilMs <= deps.clock.wallMs() + constants.delaySecondsMax * 1000)
+    return Math.max(untilMs, 1);
+  throw fieldError(field, "must be at most ten years from now");
+}
+
+function addChild(call: HttpCall, { task, taskId }: Item, change: Change, path: string): void {
+  if (task === undefined) throw fieldError(path, "is required");
+  validateNewTask(call, task, path);
+  rejectOrderedKey(call, task, "child tasks", path);
+  const header = {
+    maxAttempts: maxAttemptsOf(call, task),
+    delayMs: delayMsOf(task.delaySeconds ?? 0),
+    runAtMs: 0,
+    metadata: encodeMetadata({ ...pickTaskFields(task), parentId: taskId.toLowerCase() }),
+  };
+  const { bytes, from, to } = task.payload;
+  const out = new ByteWriter(to - from + (header.metadata?.length ?? 0) + 48);
+  encodeTaskRecord(out, header, bytes, from, to);
+  change.op = changeOps.invoke;
+  change.amount = priorityOf(task);
+  change.subject = task.queue;
+  change.value = out.finish();
+}

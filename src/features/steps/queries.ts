@@ -1,0 +1,115 @@
+/** Reads of the steps and signals of tasks. Entries are returned as `viewOfEntry` converts them. */
+import type { QueueError } from "../../base/errors.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
+import type { State } from "../../queue/state/state.ts";
+import { type Query, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import { findBlock } from "../../shard/queries/task-reads.ts";
+import { wire } from "../../shard/queries/wire.ts";
+import { checkHolder, stepErrorCodec } from "./commands.ts";
+import { anyEntry } from "./directory.ts";
+import { entryCodec, entryKind, type StepEntry } from "./entry.ts";
+import { hasTask, type TaskAddress, TaskSteps, viewOfEntry } from "./state.ts";
+
+/** The property names of the arguments are wire names. */
+export interface HeldTask extends TaskAddress {
+  readonly token: number;
+}
+
+interface LoadArgs {
+  readonly tenant: string;
+  /** The caller's queues; absent for all. */
+  readonly allowed?: readonly string[];
+  readonly tasks: readonly HeldTask[];
+  /** The approximate size of the response after which no further task is read. */
+  readonly bytesMax: number;
+}
+
+export interface LoadedSteps {
+  readonly error: QueueError | null;
+  readonly steps: readonly StepEntry[];
+}
+
+/** The approximate size of a step in a response, without its name and value. */
+const stepJsonBytes = 200;
+
+/** Returns the steps of a prefix of the tasks, at least one, in the order in which they finished. */
+export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
+  number: subtypedQueryNumber,
+  subtype: "loadSteps",
+  result: wire.list(
+    wire.struct<LoadedSteps>({
+      error: wire.nullable(stepErrorCodec),
+      steps: wire.list(entryCodec),
+    }),
+  ),
+  *run(shard, { tenant, allowed: queues, tasks, bytesMax }): Steps<LoadedSteps[]> {
+    const allowed = queues && new Set(queues);
+    const loaded: LoadedSteps[] = [];
+    let bytes = 0;
+    for (const task of tasks) {
+      if (bytes >= bytesMax) break;
+      const block = findBlock(shard, task.blockKey);
+      const error = checkHolder(block, task, tenant, allowed);
+      const own = block && !error ? new TaskSteps(shard.state, block, task.offset) : null;
+      const steps = own ? viewsOf(shard.state, own, bytesMax - bytes).filter(isStep) : [];
+      steps.sort((a, b) => orderOf(a) - orderOf(b));
+      for (const { name, value } of steps) {
+        bytes += stepJsonBytes + name.length + (value?.length ?? 0);
+      }
+      loaded.push({ error, steps });
+      yield;
+    }
+    return loaded;
+  },
+};
+
+const isStep = ({ kind }: StepEntry) => kind !== entryKind.received;
+
+/** Waiting steps come last. */
+const orderOf = ({ finishOrder }: StepEntry) => finishOrder || Number.MAX_SAFE_INTEGER;
+
+/** @param spareBytes - how much to include of the steps' values that have rows of their own */
+function viewsOf(state: State, steps: TaskSteps, spareBytes = 0): StepEntry[] {
+  const entries = steps.select(anyEntry);
+  let bySequence: Map<number, StepEntry> | undefined;
+  let left = spareBytes;
+  return entries.map((entry) => {
+    let source = entry;
+    if (entry.kind === entryKind.wait) {
+      bySequence ??= new Map(entries.map((one) => [one.sequence, one]));
+      source = bySequence.get(entry.link) ?? entry;
+    }
+    const view = viewOfEntry(state, entry, source);
+    if (view.value === null && view.valueBytes <= left && isStep(entry)) {
+      left -= view.valueBytes;
+      view.value = steps.wholeValue(source);
+    }
+    return view;
+  });
+}
+
+interface TaskStepsArgs extends TaskAddress {
+  readonly tenant: string;
+  readonly allowed?: readonly string[];
+  /** Selects one step, with its whole value. */
+  readonly name?: string;
+}
+
+/** Returns a task's steps and signals; null if there is no such task. */
+export const taskStepsQuery: Query<TaskStepsArgs, readonly StepEntry[] | null> = {
+  number: subtypedQueryNumber,
+  subtype: "taskSteps",
+  result: wire.nullable(wire.list(entryCodec)),
+  run(shard, { tenant, allowed, blockKey, offset, name }) {
+    const { state } = shard;
+    const block = findBlock(shard, blockKey);
+    if (!hasTask(block, offset) || block.queue.tenant.name !== tenant) return null;
+    if (allowed?.includes(block.queue.name) === false) return null;
+    const steps = new TaskSteps(state, block, offset);
+    if (name === undefined) return viewsOf(state, steps);
+    const step = steps.step(name);
+    if (!step) return [];
+    const source = steps.sourceOf(step);
+    return [viewOfEntry(state, step, { ...source, value: steps.wholeValue(source) })];
+  },
+};
