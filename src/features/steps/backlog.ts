@@ -32,7 +32,7 @@ import {
   suspendedFlags,
 } from "../../queue/state/task-steps.ts";
 import {
-  type ChildOutcome,
+  type ChildReport,
   cancelChild,
   finishChildStep,
   outcomeOfChild,
@@ -63,7 +63,7 @@ export const stepBacklogPrefix = "i";
  */
 const itemKinds = ["report", "cancel", "delete", "wake", "repair"] as const;
 
-interface BacklogItem extends TaskAddress, ChildOutcome {
+interface BacklogItem extends TaskAddress, ChildReport {
   readonly kind: (typeof itemKinds)[number];
   /** The number of the task's rows, and its lease token, when the item was added; 0 in a report. */
   readonly number: number;

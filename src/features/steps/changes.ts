@@ -105,7 +105,7 @@ export const tooManyValueBytes = new QueueError(
  * Applies a change, and commits it unless it is rejected.
  * @returns the step to respond with, if any, or the error
  */
-export function applyChange(
+export function applyStepChange(
   state: State,
   steps: TaskSteps,
   change: StepChange,

@@ -14,7 +14,7 @@ import type { StepDirectory } from "./directory.ts";
 import { entryState, type StepEntry } from "./entry.ts";
 import { addressOfId, type FoundTask, loadTask, rowOrNull } from "./state.ts";
 
-export interface ChildOutcome {
+export interface ChildReport {
   /** The STATE in which the child finished. */
   readonly childState: number;
   /** Its result if it completed, otherwise its error. */
@@ -26,7 +26,7 @@ const noValue = Buffer.alloc(0);
 /** The work of canceling a task, in the unit of `constants.stepWorkBytes`. */
 const cancelWork = 2048;
 
-function failure(childState: number, error: string): ChildOutcome {
+function failure(childState: number, error: string): ChildReport {
   return { childState, value: Buffer.from(error) };
 }
 
@@ -38,7 +38,7 @@ export function outcomeOfChild(
   state: State,
   { block, offset }: FoundTask,
   childState: number,
-): ChildOutcome {
+): ChildReport {
   const reference = block.get(col.RESULT, offset);
   if (childState === taskState.expired) return failure(childState, "EXPIRED");
   if (reference === parentCanceledResult) return parentCanceledOutcome;
@@ -56,7 +56,7 @@ export function finishChildStep(
   state: State,
   steps: StepDirectory,
   step: StepEntry,
-  { childState, value }: ChildOutcome,
+  { childState, value }: ChildReport,
 ): void {
   const fits = steps.hasCapacity(value.length);
   step.state =

@@ -47,7 +47,7 @@ import {
   stepBacklogPrefix,
 } from "./backlog.ts";
 import {
-  applyChange,
+  applyStepChange,
   changeCodec,
   changeOps,
   consume,
@@ -201,7 +201,7 @@ function applyChanges(
       continue;
     }
     const steps = new TaskSteps(state, block, change.offset);
-    const outcome = applyChange(state, steps, change, at);
+    const outcome = applyStepChange(state, steps, change, at);
     if (outcome instanceof QueueError) outcomes.push({ index, error: outcome, step: null });
     else if (outcome) {
       const step = viewOfEntry(state, outcome, steps.sourceOf(outcome));

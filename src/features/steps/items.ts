@@ -26,7 +26,7 @@ import { encodeTaskRecord } from "../../queue/state/task-record.ts";
 import { changeOps } from "./changes.ts";
 import { noSuchTask } from "./commands.ts";
 import type { stepItemBody } from "./schema.ts";
-import type { ShardItems, StepOutcome } from "./service.ts";
+import type { ShardItems, StepItemOutcome } from "./service.ts";
 
 type Item = Type.Static<typeof stepItemBody>;
 type Change = { -readonly [Key in keyof ShardItems["changes"][0]]: ShardItems["changes"][0][Key] };
@@ -51,7 +51,7 @@ const id = Buffer.alloc(taskIdBytes);
 /** @param outcomes - receives the errors of invalid items */
 export function* parseStepItems(
   call: HttpCall<unknown, { readonly items: readonly unknown[] }>,
-  outcomes: StepOutcome[],
+  outcomes: StepItemOutcome[],
 ): Steps<Map<number, ShardItems>> {
   const byShard = new Map<number, ShardItems>();
   const { items } = call.body;

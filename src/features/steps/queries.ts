@@ -11,7 +11,7 @@ import { entryCodec, entryKind, type StepEntry } from "./entry.ts";
 import { hasTask, type TaskAddress, TaskSteps, viewOfEntry } from "./state.ts";
 
 /** The property names of the arguments are wire names. */
-export interface HeldTask extends TaskAddress {
+export interface StepLease extends TaskAddress {
   readonly token: number;
 }
 
@@ -19,7 +19,7 @@ interface LoadArgs {
   readonly tenant: string;
   /** The caller's queues; absent for all. */
   readonly allowed?: readonly string[];
-  readonly tasks: readonly HeldTask[];
+  readonly tasks: readonly StepLease[];
   /** The approximate size of the response after which no further task is read. */
   readonly bytesMax: number;
 }

@@ -32,7 +32,7 @@ import {
   stepSchema,
   taskStepsSchema,
 } from "./schema.ts";
-import type { StepOutcome, StepService } from "./service.ts";
+import type { StepItemOutcome, StepService } from "./service.ts";
 
 type StepCall<Body = unknown> = HttpCall<StepService, Body>;
 
@@ -64,7 +64,7 @@ export const stepRoutes = [
     bodyBytes: "result",
     response: [200, stepResultsSchema, "One entry per item"],
     async handle(call) {
-      const outcomes = new Array<StepOutcome>(call.body.items.length).fill(undefined);
+      const outcomes = new Array<StepItemOutcome>(call.body.items.length).fill(undefined);
       const byShard = await inSteps(call, parseStepItems(call, outcomes));
       await call.service.run(call.identity, byShard, outcomes);
       const error = sharedError(outcomes);
@@ -181,14 +181,14 @@ async function findKeyedTask(call: StepCall, key: string): Promise<Buffer> {
 const sharedCodes = ["not_leader", "no_leader", "overloaded", "draining", "insufficient_storage"];
 
 /** Returns the error that all items share, if it is one for which a client repeats the request. */
-function sharedError(outcomes: readonly StepOutcome[]): QueueError | null {
+function sharedError(outcomes: readonly StepItemOutcome[]): QueueError | null {
   const [first] = outcomes;
   if (!(first instanceof QueueError) || !sharedCodes.includes(first.code)) return null;
   const isShared = outcomes.every((one) => one instanceof QueueError && one.code === first.code);
   return isShared ? first : null;
 }
 
-function* resultsJson(call: HttpCall, outcomes: readonly StepOutcome[]): Steps<JsonText> {
+function* resultsJson(call: HttpCall, outcomes: readonly StepItemOutcome[]): Steps<JsonText> {
   const parts = new Array<string>(outcomes.length).fill("{}");
   for (const [i, outcome] of outcomes.entries()) {
     if (outcome === undefined) continue;

@@ -7,7 +7,7 @@ import { locateTask } from "../../router/task-reads.ts";
 import type { StepChange } from "./changes.ts";
 import { needsAdmission, noSuchTask, type StepActionResult } from "./commands.ts";
 import type { StepEntry } from "./entry.ts";
-import { type HeldTask, loadStepsQuery, taskStepsQuery } from "./queries.ts";
+import { loadStepsQuery, type StepLease, taskStepsQuery } from "./queries.ts";
 
 /** A tenant, and the queues to which its token is restricted. */
 export interface StepCaller {
@@ -18,13 +18,13 @@ export interface StepCaller {
 /** The items of a request that concern one shard. `index` is an item's position in the request. */
 export interface ShardItems {
   readonly changes: IndexedChange[];
-  readonly loads: (HeldTask & { readonly index: number })[];
+  readonly loads: (StepLease & { readonly index: number })[];
 }
 
 type IndexedChange = StepChange & { readonly index: number };
 
 /** The outcome of an item: an error, a step, the steps of a load, or undefined for none of them. */
-export type StepOutcome = QueueError | StepEntry | readonly StepEntry[] | undefined;
+export type StepItemOutcome = QueueError | StepEntry | readonly StepEntry[] | undefined;
 
 export interface NewSignal {
   readonly name: string;
@@ -61,7 +61,7 @@ export class StepService {
   async run(
     caller: StepCaller,
     byShard: ReadonlyMap<number, ShardItems>,
-    outcomes: StepOutcome[],
+    outcomes: StepItemOutcome[],
   ): Promise<void> {
     if (!this.isSupported) throw notUpgraded;
     const loading = [...byShard.values()].filter(({ loads }) => loads.length > 0).length;
@@ -125,10 +125,10 @@ class ChangeSubmitter {
   private readonly shards: ShardClient;
   private readonly shard: number;
   private readonly tenant: string;
-  private readonly outcomes: StepOutcome[];
+  private readonly outcomes: StepItemOutcome[];
   private splitsLeft: number = constants.stepAdmissionSplits;
 
-  constructor(shards: ShardClient, shard: number, tenant: string, outcomes: StepOutcome[]) {
+  constructor(shards: ShardClient, shard: number, tenant: string, outcomes: StepItemOutcome[]) {
     this.shards = shards;
     this.shard = shard;
     this.tenant = tenant;

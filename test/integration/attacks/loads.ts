@@ -4,7 +4,15 @@
  */
 import { createFrames, newQueues } from "./hostile-frames.ts";
 import { RawStream } from "./target.ts";
-import { batchItems, inParallel, listOf, longName, rejectionOf, type Tenant } from "./tenant.ts";
+import {
+  batchItems,
+  type ClaimedTask,
+  inParallel,
+  listOf,
+  longName,
+  rejectionOf,
+  type Tenant,
+} from "./tenant.ts";
 
 export interface Attacker {
   readonly tenant: Tenant;
@@ -246,6 +254,46 @@ const workflows: Load = {
   },
 };
 
+/** Invokes the maximum number of children with the longest names, from a leased task. */
+export function fullDirectory({ id: taskId, leaseToken }: ClaimedTask, count: number) {
+  const task = { queue: "children", payload: 1 };
+  return listOf(count, (i) => ({ taskId, leaseToken, op: "invoke", name: longName(i), task }));
+}
+
+const steps: Load = {
+  actions: {
+    async tree({ tenant, scaled }, n) {
+      const queue = `parent-${n % 16}`;
+      await tenant.create(1, () => ({ queue }));
+      for (const parent of await tenant.claim([queue])) {
+        const items = fullDirectory(parent, scaled(batchItems));
+        await tenant.sendBatch("POST /tasks/steps", { items });
+        await tenant.send(`GET /tasks/${parent.id}/steps`);
+        await tenant.send(`POST /tasks/${parent.id}/cancel`);
+      }
+    },
+    async values({ tenant, scaled }) {
+      await tenant.create(scaled(batchItems), () => ({
+        queue: "stepping",
+        doneRetentionSeconds: 1,
+      }));
+      const leases = (await tenant.claim(["stepping"])).map(({ id: taskId, leaseToken }) => {
+        return { taskId, leaseToken };
+      });
+      if (leases.length === 0) return;
+      const each = (fields: object) => leases.map((lease) => ({ ...lease, ...fields }));
+      for (let i = 0; i < 10; i++) {
+        const items = each({ op: "save", name: longName(i), result: "r".repeat(4_000) });
+        await tenant.sendBatch("POST /tasks/steps", { items });
+      }
+      await tenant.send("POST /tasks/steps", { items: each({ op: "load" }) });
+      await tenant.sendBatch("POST /tasks/batch/results", {
+        results: each({ state: "completed" }),
+      });
+    },
+  },
+};
+
 const replacing = { queue: "unique", uniqueFor: "waiting", onDuplicate: "replace" };
 
 const unique: Load = {
@@ -341,6 +389,7 @@ export const featureLoads: Readonly<Record<string, Load>> = {
   ordering,
   workflows,
   unique,
+  steps,
   webhooks,
   topics,
   clock,

@@ -4,8 +4,9 @@
  */
 import assert from "node:assert/strict";
 import { after, afterEach, before, beforeEach, describe, test } from "node:test";
-import { denseGraph } from "../attacks/loads.ts";
+import { denseGraph, fullDirectory } from "../attacks/loads.ts";
 import { iterationMsMax, longestIterations, targetEnv, tokens } from "../attacks/target.ts";
+import type { ClaimedTask } from "../attacks/tenant.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
 const directory = makeDirectory();
@@ -146,6 +147,29 @@ async function workflows(): Promise<void> {
   await measureAtOnce("list of workflows", "GET /workflows?limit=1000");
 }
 
+async function steps(): Promise<void> {
+  const claim = async (queue: string) => {
+    await send("POST /tasks", { queue, payload: 1 });
+    const { tasks = [] } = await send("POST /tasks/claim/batch", { queues: [queue] });
+    return tasks[0] as ClaimedTask;
+  };
+  const parents = [await claim("parent"), await claim("parent")];
+  const parent = (i: number) => parents[i] as ClaimedTask;
+  await measure("steps, 1,000 children", (i) =>
+    send("POST /tasks/steps", { items: fullDirectory(parent(i), 1000) }),
+  );
+  await measure("steps, 1,000 loads", (i) => {
+    const { id: taskId, leaseToken } = parent(i);
+    return send("POST /tasks/steps", {
+      items: times(1000, () => ({ taskId, leaseToken, op: "load" })),
+    });
+  });
+  await measureAtOnce("steps, read", `GET /tasks/${parent(0).id}/steps`);
+  await measure("batch of 1,000 children, cancel", (i) =>
+    send(`POST /tasks/${parent(i).id}/cancel`, {}),
+  );
+}
+
 async function ownership(): Promise<void> {
   const membersOf = (i: number, count: number) =>
     times(count, (n) => ({ group: `g${i}`, member: `member-${n}` }));
@@ -251,7 +275,7 @@ describe("an event-loop iteration takes at most 20 ms, or 60 ms with the largest
     slow = [];
   });
   afterEach(() => assert.deepEqual(slow, []));
-  for (const run of [workflows, ownership, elections, limits, schedules, tasksAndQueues]) {
+  for (const run of [workflows, steps, ownership, elections, limits, schedules, tasksAndQueues]) {
     test(run.name, { timeout: 240_000 }, run);
   }
 });

@@ -52,11 +52,11 @@ const allFields = { has: () => true } as unknown as ReadonlySet<string>;
 /** @throws QueueError invalid_argument */
 function parseBody({ reader }: HttpContext, route: HttpRoute, body: object = {}): unknown {
   if (!route.body) return undefined;
-  const rawField = route.endpoint.includes("/result") ? "result" : "payload";
+  const rawField = /\/(result|steps$|batch\/results)/u.test(route.endpoint) ? "result" : "payload";
   const shape = {
     fields: allFields,
     rawField,
-    objectFields: new Set(["exception"]),
+    objectFields: new Set(["exception", "task"]),
     keepUnknown: true,
   };
   const parsed = reader.parse(Buffer.from(JSON.stringify(body)), shape);

@@ -32,6 +32,7 @@ import { fakeHistory, fakeOverview } from "./fakes/overview.ts";
 import { fakeOwners } from "./fakes/owners.ts";
 import { FakeRouter } from "./fakes/router.ts";
 import { FakeSchedules } from "./fakes/schedules.ts";
+import { fakeSteps } from "./fakes/steps.ts";
 import { FakeWorkflows } from "./fakes/workflows.ts";
 
 export interface Setup {
@@ -90,6 +91,7 @@ export class Harness {
     const services = {
       schedules: this.schedules,
       workflows: this.workflows,
+      steps: fakeSteps,
       ordering: {
         blockedKeys: () => Promise.resolve({ items: [], next: null }),
         skip: () => Promise.resolve("01890a5d-ac96-774b-bcce-b30209900000"),

@@ -397,7 +397,10 @@ describe("old names", () => {
   );
 
   test("do not appear in the OpenAPI document", () => {
-    assert.deepEqual(createOpenApi(routes, "0").match(pattern), null);
+    const others = routes.filter(({ tag }) => tag.name !== "steps");
+    assert.deepEqual(createOpenApi(others, "0").match(pattern), null);
+    // An old name of other routes is the current name of a step's field.
+    assert.deepEqual(new Set(createOpenApi(routes, "0").match(pattern)), new Set(['"until"']));
   });
 
   test("do not appear in the documentation", () => {
@@ -412,7 +415,10 @@ describe("old names", () => {
         (name) => `${page}: ${name}`,
       ),
     );
-    assert.deepEqual(found, []);
+    assert.deepEqual(
+      found.filter((one) => one !== "src/docs/features/steps.md: `until`"),
+      [],
+    );
   });
 
   test("are all listed in the changelog", () => {

@@ -1,0 +1,129 @@
+/** Child tasks, through the HTTP API of a node on virtual time. */
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { assertHas, type Body, itemOf, StepNode } from "./harness.ts";
+
+const endings: Record<string, [(node: StepNode, id: string) => Promise<unknown>, Partial<Body>]> = {
+  completes: [
+    async (node) => node.finish(await node.claim("kids"), { state: "completed", result: [1] }),
+    { state: "completed", childState: "completed", result: [1] },
+  ],
+  fails: [
+    async (node) => node.finish(await node.claim("kids"), { state: "failed", error: "no" }),
+    { state: "failed", childState: "failed", error: "no" },
+  ],
+  "loses its last lease": [
+    (node) => node.claim("kids").then(() => node.wait(31_000)),
+    { state: "failed", childState: "dead", error: "LEASE_EXPIRED" },
+  ],
+  expires: [(node) => node.wait(11_000), { childState: "expired", error: "EXPIRED" }],
+  "is canceled": [(node, id) => node.change("cancel", id), { error: "CANCELED" }],
+  "is purged": [
+    (node, id) => node.change("delete", id),
+    { childState: "canceled", error: "PURGED" },
+  ],
+};
+
+describe("a parent resumes with the outcome", () => {
+  for (const [name, [end, expected]] of Object.entries(endings)) {
+    test(`if its child ${name}`, async () => {
+      const node = await StepNode.start(2);
+      const lease = await node.lease();
+      const id = await node.invoke(lease, "kid", { maxAttempts: 1, startWithinSeconds: 10 });
+      assert.equal(await node.invoke(lease), id);
+      await node.suspend(lease, "kid");
+      assertHas(await node.task(id), { parentId: lease.id });
+      assertHas(await node.task(lease.id), { waitsFor: "child" });
+      await end(node, id);
+      assertHas((await node.op(await node.claim(), "load")).steps[0], expected);
+      await node.check();
+    });
+  }
+});
+
+describe("a child", () => {
+  for (const action of ["cancel", "delete"]) {
+    test(`is canceled with its own children by its parent's ${action}`, async () => {
+      const node = await StepNode.start();
+      const lease = await node.lease();
+      const child = await node.invoke(lease);
+      const grandchild = await node.invoke(await node.claim("kids"));
+      await node.change(action, lease.id);
+      await node.must("POST /tasks/:id/cancel", child);
+      for (const id of [child, grandchild])
+        assertHas(await node.task(id), { error: "PARENT_CANCELED" });
+      await node.check();
+    });
+  }
+
+  test("that was canceled is invoked again after its parent's redrive", async () => {
+    const node = await StepNode.start();
+    const lease = await node.lease();
+    const child = await node.invoke(lease);
+    await node.change("cancel", lease.id);
+    await node.change("redrive", lease.id);
+    assert.notEqual(await node.invoke(await node.claim()), child);
+    await node.change("redrive", child);
+    await node.change("cancel", child);
+    assert.equal(await node.states(lease.id), "kid:waiting");
+    await node.check();
+  });
+
+  test("outlives a parent that has failed, and does not report to a later task with its id", async () => {
+    const node = await StepNode.start();
+    const lease = await node.lease({ idempotencyKey: "k" });
+    await node.invoke(lease);
+    await node.finish(lease, { state: "failed", error: "no" });
+    await node.change("delete", lease.id);
+    const later = await node.lease({ idempotencyKey: "k" });
+    await node.invoke(later);
+    await node.finish(await node.claim("kids"));
+    assert.equal(await node.states(later.id), "kid:waiting");
+    await node.check();
+  });
+
+  test("is not copied, and its dead letter has no parent", async () => {
+    const node = await StepNode.start();
+    await node.must("PUT /queues/:queue", "kids", { copyTo: ["copy"], deadLetterQueue: "dead" });
+    await node.invoke(await node.lease(), "kid", { maxAttempts: 1 });
+    await node.must("POST /tasks/:id/nack", (await node.claim("kids")).id);
+    await node.wait(100);
+    assert.equal((await node.claim("copy")).id, undefined);
+    assertHas(await node.claim("dead"), { queue: "dead", parentId: undefined });
+  });
+
+  test("that its queue rejects leaves no step, and does not affect other items", async () => {
+    const node = await StepNode.start();
+    await node.must("POST /queues/:queue/close", "closed");
+    await node.must("PUT /queues/:queue", "ordered", { ordered: true });
+    const lease = await node.lease();
+    const invoke = (queue: string) =>
+      itemOf(lease, { op: "invoke", name: queue, task: { queue, payload: 1, fairnessKey: "k" } });
+    const results = await node.items(["closed", "ordered", "open"].map(invoke));
+    assert.deepEqual(
+      results.map(({ code }) => code),
+      ["queue_closed", "invalid_argument", undefined],
+    );
+    assert.equal(await node.states(lease.id), "open:waiting");
+  });
+
+  test("that admission rejects does not hold back small steps, or its own repeat", async () => {
+    const node = await StepNode.start();
+    const lease = await node.lease();
+    await node.invoke(lease, "earlier");
+    node.product.services.router.admission.setSpaceLevel("no_creates");
+    const task = { queue: "kids", payload: 1 };
+    const items = [
+      { op: "invoke", name: "new", task },
+      { op: "save", name: "small", result: 1 },
+      { op: "invoke", name: "earlier", task },
+      { op: "save", name: "large", result: "x".repeat(300) },
+      { op: "suspend", names: ["earlier"] },
+    ];
+    const results = await node.items(items.map((item) => itemOf(lease, item)));
+    assert.deepEqual(
+      results.map(({ code }) => code),
+      ["insufficient_storage", undefined, undefined, "insufficient_storage", undefined],
+    );
+  });
+});
