@@ -18,6 +18,7 @@ import type { TaskCalls } from "./namespaces/tasks.ts";
 import type { WebhookCalls } from "./namespaces/webhooks.ts";
 import type { LeaseCalls, WorkerCalls } from "./namespaces/workers.ts";
 import type { WorkflowCalls, WorkflowTasks } from "./namespaces/workflows.ts";
+import type { StepCalls } from "./steps/api.ts";
 import type {
   BoundTask,
   NoDependencies,
@@ -39,6 +40,8 @@ export interface HandlerContext<Results = NoDependencies>
   readonly task: TaskOf<string, unknown>;
   /** The results of the tasks in the definition's `after`, parsed by their schemas. */
   readonly results: Results;
+  /** Stores the handler's progress with the task, and waits for times, signals and child tasks. */
+  readonly step: StepCalls;
   /** The client of the task's cluster, for enqueueing further tasks. A sandbox has none. */
   readonly client: Client;
   /**

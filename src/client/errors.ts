@@ -41,8 +41,9 @@ function markOf(prototype: object): unknown {
  * - `closed`: the client or worker was closed.
  * - `canceled`: the task was canceled while its handler was running.
  * - `paused`: the queues that a worker is waiting on are paused.
+ * - `suspended`: the handler's task waits for a sleep, a signal or a child task.
  */
-export type ClientErrorCode = ErrorCode | "closed" | "canceled" | "paused";
+export type ClientErrorCode = ErrorCode | "closed" | "canceled" | "paused" | "suspended";
 
 export interface QuorumQErrorDetail {
   readonly cause?: unknown;

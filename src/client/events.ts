@@ -68,6 +68,11 @@ export interface WorkerEvents<Tasks extends object = AnyTasks> extends Connectio
     readonly delayMs: number;
   };
   /**
+   * Emitted when a task has given up its lease to wait for a sleep, a signal or other tasks. The
+   * attempt does not count.
+   */
+  suspended: EndEvent<Tasks>;
+  /**
    * Emitted when a handler exceeds its time limit and its signal is aborted. A separate event
    * reports the task's outcome.
    */
@@ -101,6 +106,7 @@ export const workerEventNames = namesOf<WorkerEvents>()([
   "failed",
   "retried",
   "postponed",
+  "suspended",
   "timedOut",
   "dead",
   "abandoned",

@@ -5,6 +5,9 @@ import { types, inspect as utilInspect } from "node:util";
 
 export const { isBoxedPrimitive, isDate, isNativeError, isUint8Array } = types;
 
+/** Whether `timers.soon` runs its callback only after all pending promise reactions. */
+export const hasImmediates: boolean = true;
+
 /** Formats any value on one line. */
 export function inspectValue(value: unknown): string {
   return utilInspect(value, {

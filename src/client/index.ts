@@ -59,6 +59,7 @@ export * from "./http/types/ownership.ts";
 export * from "./http/types/queues.ts";
 export * from "./http/types/records.ts";
 export * from "./http/types/schedules.ts";
+export * from "./http/types/steps.ts";
 export * from "./http/types/tasks.ts";
 export * from "./http/types/webhooks.ts";
 export * from "./http/types/work.ts";
@@ -97,6 +98,7 @@ export {
   type StreamPart,
 } from "./producer/producer-stream.ts";
 export type { ProducerStreamEvents } from "./producer/task-stream.ts";
+export type * from "./steps/api.ts";
 export type { ClientEffects } from "./system.ts";
 export * from "./task-map.ts";
 export type * from "./tasks/definition.ts";

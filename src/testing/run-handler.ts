@@ -15,8 +15,9 @@ import { parseWith } from "../client/tasks/validate.ts";
 import { runDefinition } from "../client/worker/definition-handler.ts";
 import { extendContext } from "../client/worker/handler-context.ts";
 import type { TaskContext, TaskOf } from "../client/worker/worker-task.ts";
+import { MemorySteps, type RecordedStep, type StepOptions } from "./memory-steps.ts";
 
-export interface RunHandlerOptions {
+export interface RunHandlerOptions extends StepOptions {
   /** The number of the attempt. Defaults to 1. */
   readonly attempt?: number | undefined;
   /** Defaults to 5, or to `attempt` if that is higher. */
@@ -39,6 +40,8 @@ export interface HandlerRun<Result> extends Promise<Result> {
   readonly progress: readonly { readonly share: number; readonly text: string }[];
   /** The lines of `log`, in order. */
   readonly log: readonly string[];
+  /** The steps that have finished in this run, in order. */
+  readonly steps: readonly RecordedStep[];
 }
 
 const optionNames = namesOf<RunHandlerOptions>()([
@@ -49,13 +52,17 @@ const optionNames = namesOf<RunHandlerOptions>()([
   "signal",
   "client",
   "logger",
+  "steps",
+  "signals",
+  "children",
 ]);
 
 const taskNames = new Set(["id", "priority", ...Object.keys(taskFields)]);
 
 /**
  * Calls a definition's handler in this thread, even if it has a sandbox. The payload and the result
- * pass through JSON and their schemas, as they do on their way through a server.
+ * pass through JSON and their schemas, as they do on their way through a server. Steps are kept in
+ * memory, and the handler runs only once: sleeps end at once, and so do timeouts without a signal.
  *
  * @example
  * const run = runHandler(sendMail, { to: "ada@example.org" }, { attempt: 2 });
@@ -76,8 +83,9 @@ export function runHandler<Definition extends TaskDefinition>(
     progress: (share, text = "") => void progress.push({ share, text }),
     log: (line) => void log.push(line),
   };
-  const result = run(definition, payload, options, reporter) as Promise<TaskResultOf<Definition>>;
-  return Object.assign(result, { progress, log });
+  const steps: RecordedStep[] = [];
+  const result = run(definition, payload, options, { reporter, steps });
+  return Object.assign(result as Promise<TaskResultOf<Definition>>, { progress, log, steps });
 }
 
 type Reporter = Pick<TaskOf<string, unknown>, "progress" | "log">;
@@ -86,7 +94,7 @@ async function run(
   definition: TaskDefinition,
   payload: unknown,
   given: RunHandlerOptions | undefined,
-  reporter: Reporter,
+  { reporter, steps }: { readonly reporter: Reporter; readonly steps: RecordedStep[] },
 ): Promise<unknown> {
   if (!isTaskDefinition(definition) || definition.handler === undefined)
     throw invalidArgument("definition: must come from defineTask, and have a handler");
@@ -121,7 +129,10 @@ async function run(
   };
   const context = extendContext(base, task, client);
   context.results = stored(options.results ?? {}) as typeof context.results;
-  const returned = await runDefinition(definition, task.json(), context);
+  const returned = await new MemorySteps(task.id, base.signal, options, steps).run((step) => {
+    context.step = step;
+    return runDefinition(definition, task.json(), context);
+  });
   return parseWith(definition.result, "result", stored(returned));
 }
 

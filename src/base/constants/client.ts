@@ -189,6 +189,16 @@ export const clientConstants = {
   sandboxSlackMb: 128,
   /** Progress reports and log lines that a sandbox sends. Further ones are merged or dropped. */
   sandboxReportsPerSecond: 2_000,
+  /** The requests for steps that one worker has in flight, and the items and characters of each. */
+  clientStepRequests: 4,
+  clientStepItems: 1000,
+  clientStepChars: 1 * MiB,
+  /** Interval at which a handler's waits are checked while one of its steps is running. */
+  clientStepPollMs: 1_000,
+  /** How long the steps of a handler that has ended may take to finish and be stored. */
+  clientStepDrainMs: 5_000,
+  /** Retries of a child task that exceeds a quota. With backoff they take 13 to 23 s. */
+  clientInvokeRetries: 9,
   /** Links per span. OpenTelemetry keeps 128 by default. */
   clientSpanLinks: 127,
 } as const;

@@ -21,6 +21,7 @@ import type { GroupRecord, GroupSummary } from "./types/ownership.ts";
 import type { ActionResult, BlockedKeyRecord, QueueRecord, RerunResult } from "./types/queues.ts";
 import type * as Records from "./types/records.ts";
 import type { RequestedRunRecord, ScheduleRecord } from "./types/schedules.ts";
+import type { SentSignal, StepList, StepRecord } from "./types/steps.ts";
 import type { ErrorGroupRecord } from "./types/tasks.ts";
 import type { SubscriptionRecord, WebhookSecret } from "./types/webhooks.ts";
 import type { NackRecord } from "./types/work.ts";
@@ -78,6 +79,8 @@ export interface Responses {
   runTimes: { times: readonly string[] };
   schedule: ScheduleRecord;
   schedulePage: PageOf<"schedules", ScheduleRecord>;
+  signalSent: SentSignal;
+  step: StepRecord;
   subscription: SubscriptionRecord;
   skipped: { taskId: string };
   task: Records.TaskRecord;
@@ -85,6 +88,7 @@ export interface Responses {
   taskLog: Records.TaskLog;
   taskPage: PageOf<"tasks", Records.TaskRecord> & { isExact?: boolean };
   taskResult: { task: Records.TaskRecord; result: Records.ResultRecord | null };
+  taskSteps: StepList;
   taskWorker: { worker: Records.TaskWorker | null };
   taskCount: { count: number; isExact: boolean };
   changedTasks: { changed: number; cursor: string | undefined; more: boolean };

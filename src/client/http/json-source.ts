@@ -57,8 +57,8 @@ class SourceScanner {
   }
 
   private object(parsed: Envelope): void {
-    // Only in a result record is `result` the worker's value. Elsewhere it holds such a record.
-    const isRecord = typeof parsed["finishedAt"] === "string";
+    // Only in a result record or a step is `result` the worker's value. Elsewhere it holds a record.
+    const isRecord = typeof parsed["finishedAt"] === "string" || "sequence" in parsed;
     this.at++;
     this.space();
     while (this.text[this.at] === '"') {

@@ -27,6 +27,11 @@ export class ClusterRouter {
     getLog: this.byTask(({ tasks }) => tasks.getLog),
     getWorker: this.byTask(({ tasks }) => tasks.getWorker),
     cancel: this.byTask(({ tasks }) => tasks.cancel),
+    signal: (...args) => this.signal(...args),
+    steps: this.byTask(({ tasks }) => tasks.steps),
+    getStep: async (id, name, options) =>
+      (await this.locate(id, options)).tasks.getStep(id, name, options),
+    retry: this.byTask(({ tasks }) => tasks.retry),
     createLink: this.byTask(({ tasks }) => tasks.createLink),
     events: (id, options) => this.events(id, options),
   };
@@ -61,6 +66,15 @@ export class ClusterRouter {
     const member = this.locations.get(id);
     if (member === undefined) return this.search((tasks, own) => tasks.get(id, own), options);
     return this.remember(member, await member.tasks.get(id, options));
+  }
+
+  private async signal(...[task, name, payload, options]: Parameters<TaskAccess["signal"]>) {
+    const { timeoutMs, signal } = options ?? {};
+    const { id } =
+      typeof task === "object"
+        ? await this.tasks.getByIdempotencyKey(task?.idempotencyKey, { timeoutMs, signal })
+        : { id: task };
+    return (await this.locate(id, options)).tasks.signal(id, name, payload, options);
   }
 
   private async *events(id: string, options: CallOptions | undefined) {

@@ -1,13 +1,15 @@
 /** The calls of `client.tasks` for one existing task. */
 
 import type { Duration } from "../../base/task/duration.ts";
+import { checkOptions } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { type Api, callOf, inputOf } from "../http/api.ts";
 import { decodeResponse } from "../http/decode.ts";
-import { encodePath, withQuery } from "../http/encode.ts";
+import { encodePath, randomHex, withQuery, withValue } from "../http/encode.ts";
 import { followEvents } from "../http/event-stream.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type * as Records from "../http/types/records.ts";
+import type { SentSignal, SignalOptions, StepList, StepRecord } from "../http/types/steps.ts";
 import type { ReadOptions } from "../http/types/tasks.ts";
 import { backoffMs } from "../retry.ts";
 
@@ -38,6 +40,32 @@ export interface TaskAccess {
    * @throws QuorumQError, such as already_settled or unknown_outcome
    */
   cancel(id: string, options?: CallOptions): Promise<Records.TaskRecord>;
+  /**
+   * Sends a signal, which ends a `step.waitFor` of the task. It is kept until the handler waits for
+   * it. Requires the role `producer` for the task's queue.
+   * @param task - its id, or the idempotency key with which it was created
+   * @param payload - any JSON value
+   * @throws QuorumQError already_settled if the task has completed, expired or was canceled
+   */
+  signal(
+    task: string | { readonly idempotencyKey: string },
+    name: string,
+    payload?: unknown,
+    options?: SignalOptions,
+  ): Promise<SentSignal>;
+  /** Returns a task's steps and signals. Large values are omitted. */
+  steps(id: string, options?: ReadOptions): Promise<StepList>;
+  /** Returns one step with its whole value. */
+  getStep(id: string, name: string, options?: ReadOptions): Promise<StepRecord>;
+  /**
+   * Discards a step and all that were created later, and runs the task again. Requires the rights for
+   * a redrive.
+   * @throws QuorumQError precondition_failed if the task is leased; not_found; unknown_outcome
+   */
+  retry(
+    id: string,
+    options: CallOptions & { readonly fromStep: string },
+  ): Promise<Records.TaskRecord>;
   /**
    * Creates a link with which a web page can read one task without a token.
    * @param options.seconds - the link's lifetime; defaults to 600
@@ -75,6 +103,15 @@ export function createTaskAccess(api: Api): TaskAccess {
       (await api.get("taskWorker", encodePath`/v1/tasks/${id}/worker`, callOf(options))).worker,
     cancel: async (id, options) =>
       api.post("task", encodePath`/v1/tasks/${id}/cancel`, callOf(options)),
+    signal: (...args) => sendSignal(api, ...args),
+    steps: async (id, options) =>
+      api.get("taskSteps", encodePath`/v1/tasks/${id}/steps`, read(options)),
+    getStep: async (id, name, options) =>
+      api.get("step", encodePath`/v1/tasks/${id}/steps/${name}`, read(options)),
+    async retry(id, options) {
+      const input = inputOf(options, ["fromStep"]);
+      return api.post("task", encodePath`/v1/tasks/${id}/retry`, input, { isRepeatable: false });
+    },
     async createLink(id, options) {
       const input = inputOf(options, ["seconds", "scope"]);
       return api.post("taskLink", encodePath`/v1/tasks/${id}/link`, input, { changes: false });
@@ -90,6 +127,23 @@ export function createTaskAccess(api: Api): TaskAccess {
       }
     },
   };
+}
+
+const keyNames = new Set(["idempotencyKey"]);
+
+async function sendSignal(
+  api: Api,
+  ...[task, name, payload, options]: Parameters<TaskAccess["signal"]>
+): Promise<SentSignal> {
+  const input = inputOf(options, ["signalId"]);
+  const isKeyed = typeof task === "object";
+  const key = isKeyed ? checkOptions(task, keyNames, "task") : {};
+  const path = isKeyed ? "/v1/signals" : encodePath`/v1/tasks/${task}/signals`;
+  // An id from the client makes the request safe to retry after an unknown outcome.
+  const { signalId = randomHex(api.http.effects.random, 16) } = input.fields;
+  const body = withValue({ ...key, name, signalId }, "payload", payload);
+  const sent = await api.post("signalSent", path, input, { body });
+  return input.fields.signalId === undefined ? { ...sent, duplicate: false } : sent;
 }
 
 const unfinishedStates: readonly Records.TaskState[] = ["delayed", "ready", "leased"];

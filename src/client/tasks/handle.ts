@@ -7,6 +7,7 @@ import { base64Bytes } from "../host.ts";
 import { callOf, type OpenCalls } from "../http/api.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { TaskRecord, TaskUpdate } from "../http/types/records.ts";
+import type { SentSignal, SignalOptions } from "../http/types/steps.ts";
 import type { TaskAccess } from "../namespaces/task-access.ts";
 import type { Enqueued } from "../producer/create-call.ts";
 import { orAborted } from "../retry.ts";
@@ -43,6 +44,11 @@ export interface TaskHandle<Result = unknown, Payload = unknown> {
   get(options?: CallOptions): Promise<TaskRecordOf<Payload>>;
   /** Cancels the task. @throws QuorumQError, such as already_settled */
   cancel(options?: CallOptions): Promise<TaskRecordOf<Payload>>;
+  /**
+   * Sends a signal, which ends a `step.waitFor` of the task. See `client.tasks.signal`.
+   * @throws QuorumQError, such as already_settled
+   */
+  signal(name: string, payload?: unknown, options?: SignalOptions): Promise<SentSignal>;
   /** Yields the task's state and progress now and after each change, until it has finished. */
   events(options?: CallOptions): AsyncIterable<TaskUpdate>;
 }
@@ -112,6 +118,10 @@ export class ClientTaskHandle implements TaskHandle {
 
   cancel(options?: CallOptions) {
     return this.#owner.tasks.cancel(this.id, options);
+  }
+
+  signal(name: string, payload?: unknown, options?: SignalOptions) {
+    return this.#owner.tasks.signal(this.id, name, payload, options);
   }
 
   events(options?: CallOptions) {

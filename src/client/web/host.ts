@@ -5,6 +5,7 @@ import type * as Host from "../host.ts";
 const tagOf = (value: unknown) => Object.prototype.toString.call(value).slice(8, -1);
 const encoder = new TextEncoder();
 
+export const hasImmediates = false;
 export const isBoxedPrimitive = (value: unknown) => /^(Number|String|Boolean)$/u.test(tagOf(value));
 export const isDate = (value: unknown) => tagOf(value) === "Date";
 export const isNativeError = (value: unknown) => tagOf(value) === "Error";

@@ -112,8 +112,9 @@ function connectionOf(
   dispatcher: Dispatcher,
   prefetch = 0,
 ): WorkerConnection {
-  const { effects, logger, tracing } = cluster;
+  const { effects, logger, tracing, http } = cluster;
   return {
+    http,
     effects,
     logger,
     tracer: tracing === undefined ? null : new ClientTracer(tracing),

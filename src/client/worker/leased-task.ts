@@ -3,7 +3,7 @@
  *
  * | state    | meaning                             | next state                               |
  * | waiting  | prefetched, no handler yet          | running, settling (stop), done           |
- * | running  | the handler is running              | settling (returned, threw, stop), done   |
+ * | running  | the handler is running              | settling (ended, suspended, stop), done  |
  * | settling | settlement unsent or unacknowledged | done (acknowledged or rejected)          |
  * | done     | settled, lost or canceled           |                                          |
  */
@@ -15,6 +15,9 @@ import { LineCollector, type ProgressReport } from "../../base/task/progress.ts"
 import { describeThrown, truncateText } from "../error-text.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
 import { type ClientLogger, warnOnce } from "../logger.ts";
+import type { StepBatcher } from "../steps/batcher.ts";
+import type { StepExecution } from "../steps/execution.ts";
+import { LeaseLink } from "../steps/lease-link.ts";
 import type { WorkSpan } from "./spans.ts";
 import { createTaskContext, type TimeLimit } from "./task-context.ts";
 import type { Claim } from "./transport.ts";
@@ -59,6 +62,13 @@ export interface HeartbeatSender {
   extend(held: LeasedTask, extendMs: number | undefined): void;
   /** Schedules a heartbeat that carries the result of `takeProgress`. */
   scheduleProgress(held: LeasedTask): void;
+}
+
+/** What the steps of a task need of its worker. */
+export interface StepHost {
+  readonly batcher: StepBatcher;
+  /** See `SteppingTask.suspend`. */
+  suspend(held: LeasedTask, request: () => Promise<unknown>): void;
 }
 
 export class LeasedTask implements ProgressReporter {
@@ -106,6 +116,9 @@ export class LeasedTask implements ProgressReporter {
   startsAtConfirm = -1;
   /** When progress or log lines were last sent, in monotonic ms. */
   progressSentMs = 0;
+  /** Null unless the handler has used `step`. */
+  steps: LeaseLink | null = null;
+  private stepHost: StepHost | null = null;
   private leases: HeartbeatSender | null = null;
   private unsentProgress: Pick<ProgressReport, "progress" | "progressText"> | null = null;
   private lines: LineCollector | null = null;
@@ -154,9 +167,36 @@ export class LeasedTask implements ProgressReporter {
   }
 
   /** Creates the context for a handler that is about to start. */
-  context(leases: HeartbeatSender, parent: ClientLogger): TaskContext {
+  context(leases: HeartbeatSender, parent: ClientLogger, stepHost: StepHost | null): TaskContext {
     this.leases = leases;
+    this.stepHost = stepHost;
     return createTaskContext(this, parent);
+  }
+
+  /** See `TaskContext.trace`. */
+  trace(): TaskContext["trace"] {
+    const { traceParent, traceState } = this.span?.fields ?? this.task.fields ?? {};
+    return {
+      ...(traceParent === undefined ? {} : { traceParent }),
+      ...(traceState === undefined ? {} : { traceState }),
+    };
+  }
+
+  /** @throws QuorumQError invalid_argument in a deprecated worker */
+  stepLink(): LeaseLink {
+    if (this.steps !== null) return this.steps;
+    if (this.stepHost === null) throw invalidArgument("step: needs client.createWorker");
+    this.steps = new LeaseLink(this, this.stepHost.batcher);
+    if (this.aborted !== null) this.steps.abort(this.aborted);
+    return this.steps;
+  }
+
+  execution(): StepExecution {
+    return this.stepLink().execution();
+  }
+
+  suspend(request: () => Promise<unknown>): void {
+    this.stepHost?.suspend(this, request);
   }
 
   /** See `TaskContext.setCost`. */
@@ -204,6 +244,11 @@ export class LeasedTask implements ProgressReporter {
   /** Whether the handler has reported progress or log lines that have not been sent yet. */
   get hasProgress(): boolean {
     return this.unsentProgress !== null || this.lines !== null;
+  }
+
+  /** See `SteppingTask.hasUnconfirmedReports`. */
+  get hasUnconfirmedReports(): boolean {
+    return this.hasProgress || (this.progressSentMs > 0 && this.hasHeartbeatInFlight);
   }
 
   /** Returns and clears the unsent progress and log lines. */
@@ -261,6 +306,7 @@ export class LeasedTask implements ProgressReporter {
 
   /** Aborts the handler's signal and its pending heartbeats. */
   abort(reason: QuorumQError): void {
+    this.steps?.abort(reason);
     if (this.aborted !== null) return;
     this.aborted = reason;
     this.controller?.abort(reason);

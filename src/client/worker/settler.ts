@@ -7,6 +7,7 @@ import type { AckFailure, SettleAcks } from "../../api/protobuf/received-ack-cod
 import type { ResultInput } from "../../api/protobuf/settle-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
+import { asQuorumQError } from "../error-text.ts";
 import { errorOfAck, type QuorumQError } from "../errors.ts";
 import { assumedSizeLimits, type SizeLimits, sizeError } from "../grpc/size-limits.ts";
 import { asAmbiguous, backoffMs, decideRetry, isAmbiguous } from "../retry.ts";
@@ -14,7 +15,7 @@ import type { ClientEffects } from "../system.ts";
 import type { LeasedTask, NewLease } from "./leased-task.ts";
 import type { WorkSpans } from "./spans.ts";
 import type { Claim, WorkerTransport } from "./transport.ts";
-import { failureOfResult, plainFailureOf } from "./worker-task.ts";
+import { failureOfResult, plainFailureOf, settlementOfError } from "./worker-task.ts";
 
 /** The final result of a settlement. */
 export interface SettlementResult {
@@ -86,9 +87,26 @@ export class Settler {
   }
 
   /**
+   * Follows the request that suspends a task, which does not travel on the stream. The node of a
+   * stream still counts the lease as held, and a revoked lease keeps its permits. Both end with an
+   * abandon, which the shard rejects.
+   */
+  async followSuspension(held: LeasedTask, request: Promise<unknown>): Promise<void> {
+    const error = await request.then(() => null, asQuorumQError);
+    if (this.settling.get(held.task.id) !== held) return;
+    if (error === null || isLeaseGone(error)) held.settlement = { kind: "abandon", hasLeft: true };
+    else {
+      held.settlement = settlementOfError(error);
+      held.outcome = error;
+    }
+    if (error !== null || this.stream.protocol === "grpc") this.enqueue(held);
+    else this.finish(held, { error: null, delayMs: 0, isDead: false });
+  }
+
+  /**
    * Handles a task that is delivered again while its settlement is pending. A result is resent
-   * under the new lease, so that the work is not repeated. After a nack or an abandon, the task
-   * runs again.
+   * under the new lease, so that the work is not repeated. After a nack, an abandon or a
+   * suspension, the task runs again.
    * @returns whether the pending settlement also settles the new claim
    */
   onRedelivery(claim: Claim, lease: NewLease): boolean {
@@ -260,6 +278,7 @@ export class Settler {
     let bytes = 0;
     for (const held of unsent) {
       if (held.state !== "settling" || held.isSent) continue;
+      if (held.settlement?.kind === "suspend") continue;
       held.isSent = true;
       const result = resultOf(held);
       if (result === null) {

@@ -18,10 +18,12 @@ import type { WorkerEvents } from "../events.ts";
 import { sizeLimitsOf } from "../grpc/size-limits.ts";
 import { type ClientLogger, warnVisibly } from "../logger.ts";
 import type { SharedSlots } from "../multi-cluster/shared-slots.ts";
+import { StepBatcher } from "../steps/batcher.ts";
+import { suspensionReason } from "../steps/link.ts";
 import type { ClientEffects } from "../system.ts";
 import { exceptionOf } from "./exception.ts";
 import { isFresh, LeaseRenewer } from "./lease-renewer.ts";
-import { isLastAttempt, LeasedTask, type NewLease } from "./leased-task.ts";
+import { isLastAttempt, LeasedTask, type NewLease, type StepHost } from "./leased-task.ts";
 import {
   checkQueues,
   checkRange,
@@ -58,6 +60,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly settler: Settler;
   private readonly spans: WorkSpans | null;
   private readonly leases: LeaseRenewer;
+  private readonly stepHost: StepHost | null;
   private readonly concurrency: number;
   private readonly capacity: number;
   private readonly batch: number;
@@ -141,6 +144,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const { stream, settler, live } = this;
     const lose = (held: LeasedTask, reason: QuorumQError): void => this.lose(held, reason);
     this.leases = new LeaseRenewer({ effects, stream, settler, live, lose });
+    const suspend: StepHost["suspend"] = (held, request) => this.suspend(held, request);
+    this.stepHost = connection.http ? { batcher: new StepBatcher(connection.http), suspend } : null;
   }
 
   start(): Promise<void> {
@@ -231,6 +236,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       this.warn(new QuorumQError("unknown_outcome", text));
     }
     this.settler.stop();
+    this.stepHost?.batcher.close();
     await this.stream.close();
     this.emit("stopped", {});
   }
@@ -359,10 +365,17 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     }
   }
 
-  /** Adopts the new claim of a task that is already held, so that it does not run twice at once. */
+  /**
+   * Adopts the new claim of a task that is already held, so that it does not run twice at once. A
+   * handler with steps starts again instead, because its steps may have changed between the leases.
+   */
   private adoptRedelivery(task: ReceivedTask, lease: NewLease): boolean {
     const known = this.live.get(task.id);
     if (known === undefined) return this.settler.onRedelivery(task, lease);
+    if (known.steps !== null) {
+      this.lose(known, new QuorumQError("lease_lost", "the lease has expired"));
+      return false;
+    }
     known.adoptClaim(task, lease);
     if (this.unconfirmed.has(known)) this.leases.extend(known, undefined);
     return true;
@@ -456,7 +469,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const { options } = this;
     const span = this.spans?.begin(held.task) ?? null;
     held.span = span;
-    const context = held.context(this.leases, this.logger);
+    const context = held.context(this.leases, this.logger, this.stepHost);
     if (this.has("started")) this.emit("started", { task: held.workerTask });
     held.timeLimit = this.limitTime(held);
     let outcome: unknown;
@@ -474,6 +487,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
         : settlementOfError(error);
     }
     held.timeLimit?.cancel();
+    const violation = held.steps && (await held.steps.close(settlement !== null));
+    if (violation !== null) [outcome, settlement] = [violation, settlementOfError(violation)];
     if (settlement?.kind === "nack" && !settlement.postpone && held.timeoutError === null) {
       const { isShutdownError = isTerminatedChild } = options;
       if (isShutdownError(outcome)) {
@@ -489,6 +504,14 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     }
     if (settlement !== null) this.releaseSlot(held, outcome, settlement);
     else this.returned(held, outcome);
+  }
+
+  /** Settles a task that waits for its steps. Its handler never ends, and is garbage collected. */
+  private suspend(held: LeasedTask, request: () => Promise<unknown>): void {
+    held.timeLimit?.cancel();
+    this.releaseSlot(held, undefined, { kind: "suspend" });
+    if (held.settlement?.kind === "suspend") void this.settler.followSuspension(held, request());
+    held.abort(suspensionReason());
   }
 
   /** Returns whether the worker is stopping, after waiting briefly for a signal on its way. */
@@ -594,8 +617,8 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     this.scheduleRequest();
     this.watchDrained();
     this.maybeIdle();
-    if (isSuspended(held.settlement)) return;
-    if (end.error === null) this.emitOutcome(held, end);
+    held.steps?.end();
+    if (end.error === null || isSuspended(held.settlement)) this.emitOutcome(held, end);
     else {
       this.emit("lost", { task: held.workerTask, error: end.error });
       this.report(end.error, held.task.id);
@@ -604,7 +627,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
 
   /** Emits the event for a task's outcome. */
   private emitOutcome(held: LeasedTask, { delayMs, isDead }: SettlementResult): void {
-    const kind = held.settlement?.kind;
+    const kind = isSuspended(held.settlement) ? "suspend" : held.settlement?.kind;
     const hasRun = kind !== "abandon" && held.startedMs > 0;
     const durationMs = hasRun ? this.effects.clock.monotonicMs() - held.startedMs : 0;
     const { outcome } = held;
@@ -615,6 +638,9 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
         return;
       case "fail":
         this.emit("failed", { task: held.workerTask, error: outcome, durationMs });
+        return;
+      case "suspend":
+        if (this.has("suspended")) this.emit("suspended", { task: held.workerTask, durationMs });
         return;
       case "nack": {
         const end = { task: held.workerTask, error: outcome, durationMs };

@@ -7,7 +7,8 @@
 import type { ReceivedTask } from "../../api/protobuf/task-coder.ts";
 import type { Duration } from "../../base/task/duration.ts";
 import type { ClientLogger } from "../logger.ts";
-import type { WorkSpan } from "./spans.ts";
+import { type ExecutionSource, HandlerSteps } from "../steps/handler-steps.ts";
+import type { LeaseLink } from "../steps/lease-link.ts";
 import type { TaskContext } from "./worker-task.ts";
 
 /** The timer of a handler's time limit. */
@@ -18,11 +19,12 @@ export interface TimeLimit {
 }
 
 /** The parts of a task that its context needs. */
-export interface ContextTask extends Pick<TaskContext, "heartbeat" | "setCost"> {
+export interface ContextTask extends Pick<TaskContext, "heartbeat" | "setCost">, ExecutionSource {
   readonly task: ReceivedTask;
-  readonly span: WorkSpan | null;
   readonly timeLimit: TimeLimit | null;
   signal(): AbortSignal;
+  trace(): TaskContext["trace"];
+  stepLink(): LeaseLink;
 }
 
 interface Parts {
@@ -52,19 +54,11 @@ const logger = getter((parts) => {
   return parts.logger;
 });
 
-const trace = getter(({ held }) => {
-  const { traceParent, traceState } = held.span?.fields ?? held.task.fields ?? {};
-  return {
-    ...(traceParent === undefined ? {} : { traceParent }),
-    ...(traceState === undefined ? {} : { traceState }),
-  };
-});
+const trace = getter(({ held }) => held.trace());
 
-/** Returns the time limit of the task of a context, or null if it has none. */
-export function timeLimitOf(context: TaskContext): TimeLimit | null {
-  return (
-    (context as Partial<Record<typeof partsKey, () => Parts>>)[partsKey]?.().held.timeLimit ?? null
-  );
+/** Returns the task of a context that `createTaskContext` has created. */
+export function taskOfContext(context: TaskContext): ContextTask {
+  return (context as unknown as Record<typeof partsKey, () => Parts>)[partsKey]().held;
 }
 
 /** @param parent - the connection's logger */
@@ -79,6 +73,7 @@ export function createTaskContext(held: ContextTask, parent: ClientLogger): Task
     results: undefined,
     client: undefined,
     waitForTasks: undefined,
+    step: new HandlerSteps(held),
     setCost: (cost: number) => held.setCost(cost),
     heartbeat: (extendSeconds?: Duration) => held.heartbeat(extendSeconds),
     [partsKey]: getParts,

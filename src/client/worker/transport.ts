@@ -6,6 +6,7 @@ import type { ReceivedTask } from "../../api/protobuf/task-coder.ts";
 import type { TaskException } from "../../base/task/exception.ts";
 import type { ProgressReport } from "../../base/task/progress.ts";
 import type { QuorumQError } from "../errors.ts";
+import type { HttpRequester } from "../http/request.ts";
 import type { ClientLogger } from "../logger.ts";
 import type { ClientEffects } from "../system.ts";
 import type { ClientTracer } from "../tracing.ts";
@@ -121,6 +122,8 @@ export interface WorkerConnection {
   readonly effects: ClientEffects;
   readonly logger: ClientLogger;
   readonly tracer: ClientTracer | null;
+  /** Carries the steps of handlers. The deprecated workers have none. */
+  readonly http?: HttpRequester;
   /** Creates a transport, which does nothing until `connect` is called. */
   open(settings: ClaimSettings, events: TransportEvents): WorkerTransport;
 }

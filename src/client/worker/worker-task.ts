@@ -92,8 +92,8 @@ export type TaskOutcomes = Readonly<Record<string, TaskOutcome>>;
 export interface TaskContext {
   /**
    * Aborted when the handler should stop. The reason is a QuorumQError with the code `canceled`,
-   * `lease_lost`, `timeout` (the time limit was exceeded) or `closed` (the worker is stopping and
-   * the grace period has ended).
+   * `lease_lost`, `timeout` (the time limit was exceeded), `closed` (the worker is stopping and
+   * the grace period has ended) or `suspended` (the task waits for a step).
    */
   readonly signal: AbortSignal;
   /**
@@ -156,7 +156,9 @@ export type TaskSettlement =
        * is still sent, and the server rejects it.
        */
       readonly hasLeft?: true;
-    };
+    }
+  /** The request that suspends the task for its steps is in progress. */
+  | { readonly kind: "suspend" };
 
 export function isSuspended(settlement: TaskSettlement | null): boolean {
   return settlement?.kind === "abandon" && settlement.hasLeft === true;
@@ -233,12 +235,17 @@ export function timeLimitError(seconds: number): QuorumQError {
   return new QuorumQError("timeout", `exceeded its time limit of ${seconds} s`);
 }
 
+/** Returns an error's own message, in a length that the server stores. */
+export function failureTextOf(error: unknown): string {
+  return reasonOf(describeThrown(error, 0));
+}
+
 /** Returns the settlement of a task whose handler threw. */
 export function settlementOfError(error: unknown): TaskSettlement {
   if (error instanceof TaskWaits) return { kind: "abandon", hasLeft: true };
   // These three carry a message written for others to read, so their causes are omitted.
   const hasOwnReason = [FailTask, RetryTask, PostponeTask].some((type) => error instanceof type);
-  const reason = reasonOf(hasOwnReason ? describeThrown(error, 0) : describeThrown(error));
+  const reason = hasOwnReason ? failureTextOf(error) : reasonOf(describeThrown(error));
   if (error instanceof PostponeTask) {
     return {
       kind: "nack",

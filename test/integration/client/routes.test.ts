@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { test } from "node:test";
-import { type Client, createClient } from "../../../src/client/index.ts";
+import { type Client, createClient, defineTask } from "../../../src/client/index.ts";
 import { makeDirectory, startServer } from "../process.ts";
 import { startProxy } from "./proxy.ts";
 
@@ -58,6 +58,20 @@ async function callTasks({ tasks, workers }: Client): Promise<void> {
   const { subscriptionId } = await workers.subscribe("http://127.0.0.1:1/", ["z"]);
   await workers.renewSubscription(subscriptionId, { ttlSeconds: "1m" });
   await workers.unsubscribe(subscriptionId);
+}
+
+async function callSteps({ tasks, createWorker }: Client): Promise<void> {
+  const job = defineTask({ name: "steps", handler: (_: object, { step }) => step.waitFor("go") });
+  const handle = await tasks.enqueue(job, {}, { idempotencyKey: "steps" });
+  assert.equal((await handle.signal("go", 1)).taskId, handle.id);
+  await tasks.signal({ idempotencyKey: "steps" }, "other");
+  const worker = createWorker({ tasks: [job] });
+  await worker.start();
+  assert.equal(await handle.result(), 1);
+  await worker.stop();
+  assert.equal((await tasks.steps(handle.id)).signals[0]?.consumedBy, "go");
+  assert.equal((await tasks.getStep(handle.id, "go")).result, 1);
+  assert.equal((await tasks.retry(handle.id, { fromStep: "go" })).state, "ready");
 }
 
 async function callQueues({ queues, limits, webhooks }: Client): Promise<void> {
@@ -168,6 +182,7 @@ test("every route has a call", async (t) => {
     callQueues,
     callSchedulesAndWorkflows,
     callCoordination,
+    callSteps,
     callCluster,
   ]) {
     await call(client, proxy.seen);

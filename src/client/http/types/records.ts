@@ -36,8 +36,13 @@ export interface TaskRecord extends TaskFields {
   readonly error: string | undefined;
   /** The error of the last failed attempt in detail. It is set only when a single task is fetched. */
   readonly exception?: TaskException;
-  /** The name of the limit that holds back a ready task. */
+  /**
+   * The name of the limit that holds back a ready task, or what a suspended task waits for: `sleep`,
+   * `signal` or `child`.
+   */
   readonly waitsFor: string | undefined;
+  /** True if the task has steps or signals. */
+  readonly hasSteps?: boolean;
   /**
    * The completed fraction, 0..1, as reported by the worker. Like `attemptHistory`, it is set only
    * when a single task is fetched.

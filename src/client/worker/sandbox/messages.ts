@@ -26,10 +26,21 @@ export type ToSandbox = { readonly run: number } & (
       readonly trace: TaskContext["trace"];
     }
   | { readonly kind: "abort"; readonly reason: ErrorCopy }
-  | { readonly kind: "renewed"; readonly call: number; readonly error: ErrorCopy | null }
+  | {
+      readonly kind: "response";
+      readonly call: number;
+      readonly value?: unknown;
+      readonly error: ErrorCopy | null;
+    }
 );
 
 export type LoggerMethod = "debug" | "info" | "warn" | "error";
+
+/** What a running handler asks its worker to do. Each gets a `response`. */
+export type WorkerRequest =
+  | { readonly kind: "heartbeat"; readonly extension: Duration | undefined }
+  | { readonly kind: "sendStep"; readonly fields: string }
+  | { readonly kind: "readStep"; readonly name: string };
 
 /** What a running handler reports. */
 export type HandlerReport =
@@ -42,7 +53,8 @@ export type HandlerReport =
       readonly text: string;
     }
   | { readonly kind: "cost"; readonly cost: number }
-  | { readonly kind: "heartbeat"; readonly call: number; readonly extension: Duration | undefined }
+  | (WorkerRequest & { readonly call: number })
+  | { readonly kind: "suspended"; readonly names: readonly string[] }
   | { readonly kind: "returned"; readonly value: ValueCopy }
   | { readonly kind: "threw"; readonly thrown: ThrownCopy };
 

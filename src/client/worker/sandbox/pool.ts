@@ -8,8 +8,8 @@ import { describeThrown } from "../../error-text.ts";
 import { QuorumQError } from "../../errors.ts";
 import type { SandboxOptions } from "../../tasks/definition.ts";
 import type { OpenContext } from "../handler-context.ts";
-import { timeLimitOf } from "../task-context.ts";
-import { Sandbox } from "./sandbox.ts";
+import { taskOfContext } from "../task-context.ts";
+import { Sandbox, SuspendedRun } from "./sandbox.ts";
 
 export class SandboxPool {
   private readonly name: string;
@@ -40,16 +40,20 @@ export class SandboxPool {
 
   async run(context: OpenContext): Promise<unknown> {
     // The time limit is the handler's, and does not include the start of a sandbox.
-    const limit = timeLimitOf(context);
+    const held = taskOfContext(context);
+    const limit = held.timeLimit;
     limit?.cancel();
     const sandbox = this.takeIdle() ?? (await this.start());
     limit?.restart();
+    let outcome: unknown;
     try {
       context.signal.throwIfAborted();
-      return await sandbox.run(context);
+      outcome = await sandbox.run(context);
     } finally {
       this.release(sandbox);
     }
+    if (outcome instanceof SuspendedRun) held.stepLink().suspend(outcome.names);
+    return outcome;
   }
 
   /** Kills all sandboxes. */

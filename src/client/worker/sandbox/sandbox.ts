@@ -13,6 +13,7 @@ import { describeThrown } from "../../error-text.ts";
 import type { QuorumQError } from "../../errors.ts";
 import type { SandboxOptions } from "../../tasks/definition.ts";
 import type { OpenContext } from "../handler-context.ts";
+import { taskOfContext } from "../task-context.ts";
 import { type Isolate, launch } from "./launch.ts";
 import {
   type ErrorCopy,
@@ -29,6 +30,15 @@ class SandboxError extends Error {
   constructor(reason: string, cause?: unknown) {
     super(`the sandbox ${reason}`, cause === undefined ? undefined : { cause });
     this.stack = `${this.name}: ${this.message}`;
+  }
+}
+
+/** The outcome of a handler that waits for these steps. */
+export class SuspendedRun {
+  readonly names: readonly string[];
+
+  constructor(names: readonly string[]) {
+    this.names = names;
   }
 }
 
@@ -123,6 +133,14 @@ export class Sandbox {
     }
   }
 
+  private respond(call: number, result: Promise<unknown>): void {
+    const response = { kind: "response", run: this.runs, call } as const;
+    result.then(
+      (value) => this.isolate.send({ ...response, value, error: null }),
+      (error) => this.isolate.send({ ...response, error: copyError(error) }),
+    );
+  }
+
   private report(context: OpenContext, report: HandlerReport): void {
     switch (report.kind) {
       case "progress":
@@ -137,14 +155,18 @@ export class Sandbox {
       case "cost":
         context.setCost(Number(report.cost) || 1);
         break;
-      case "heartbeat": {
-        const response = { kind: "renewed", run: this.runs, call: report.call } as const;
-        context.heartbeat(report.extension).then(
-          () => this.isolate.send({ ...response, error: null }),
-          (error) => this.isolate.send({ ...response, error: copyError(error) }),
-        );
+      case "heartbeat":
+        this.respond(report.call, context.heartbeat(report.extension));
         break;
-      }
+      case "sendStep":
+        this.respond(report.call, taskOfContext(context).stepLink().send(report.fields));
+        break;
+      case "readStep":
+        this.respond(report.call, taskOfContext(context).stepLink().read(report.name));
+        break;
+      case "suspended":
+        this.finish()?.resolve(new SuspendedRun(report.names));
+        break;
       case "returned": {
         const value = restoreValue(report.value);
         this.finish()?.resolve(value);

@@ -10,6 +10,9 @@ import { LineCollector } from "../../../base/task/progress.ts";
 import { describeThrown, truncateText } from "../../error-text.ts";
 import { invalidArgument, QuorumQError } from "../../errors.ts";
 import type { ClientLogger } from "../../logger.ts";
+import { StepExecution } from "../../steps/execution.ts";
+import { HandlerSteps } from "../../steps/handler-steps.ts";
+import { suspensionReason } from "../../steps/link.ts";
 import { createClientEffects } from "../../system.ts";
 import type { TaskDefinition } from "../../tasks/definition.ts";
 import { runDefinition } from "../definition-handler.ts";
@@ -21,6 +24,7 @@ import {
   type HandlerReport,
   type LoggerMethod,
   type ToSandbox,
+  type WorkerRequest,
 } from "./messages.ts";
 
 /** What the bootstrap script (launch.ts) provides. */
@@ -43,12 +47,16 @@ export function serveSandbox(definition: TaskDefinition, port: SandboxPort): voi
   port.send({ kind: "ready" });
 }
 
+type WorkerResponse = ToSandbox & { kind: "response" };
+type RunMessage = ToSandbox & { kind: "run" };
+
 class SandboxedRun {
   readonly number: number;
   private readonly port: SandboxPort;
-  private readonly clock = createClientEffects().clock;
+  private readonly effects = createClientEffects();
   private readonly abort = new AbortController();
-  private readonly heartbeats = new Map<number, (error: QuorumQError | null) => void>();
+  private readonly requests = new Map<number, (response: WorkerResponse) => void>();
+  private steps: StepExecution | null = null;
   private calls = 0;
   private isFinished = false;
   /** The reports in the current second, and those that were held back beyond the bound. */
@@ -62,7 +70,7 @@ class SandboxedRun {
   }
 
   /** Never rejects. */
-  async execute(definition: TaskDefinition, message: ToSandbox & { kind: "run" }): Promise<void> {
+  async execute(definition: TaskDefinition, message: RunMessage): Promise<void> {
     const context = this.contextOf(message);
     let end: HandlerReport;
     try {
@@ -71,6 +79,11 @@ class SandboxedRun {
     } catch (thrown) {
       end = { kind: "threw", thrown: copyThrown(thrown) };
     }
+    const violation = await this.steps?.close(end.kind === "threw");
+    this.finish(violation ? { kind: "threw", thrown: copyThrown(violation) } : end);
+  }
+
+  private finish(end: HandlerReport): void {
     this.sendHeld();
     this.send(end);
     this.isFinished = true;
@@ -79,14 +92,33 @@ class SandboxedRun {
   receive(message: Exclude<ToSandbox, { kind: "run" }>): void {
     if (message.kind === "abort") {
       this.abort.abort(new QuorumQError(message.reason.code, message.reason.message));
+      this.steps?.abort(this.abort.signal.reason);
       return;
     }
-    const { call, error } = message;
-    this.heartbeats.get(call)?.(error && new QuorumQError(error.code, error.message));
-    this.heartbeats.delete(call);
+    this.requests.get(message.call)?.(message);
+    this.requests.delete(message.call);
   }
 
-  private contextOf({ task, payload: bytes, results, trace }: ToSandbox & { kind: "run" }) {
+  private executionOf({ task, trace }: RunMessage): StepExecution {
+    const { signal } = this.abort;
+    this.steps ??= new StepExecution({
+      taskId: task.id,
+      effects: this.effects,
+      signal: () => signal,
+      trace: () => trace,
+      send: (fields) => this.request({ kind: "sendStep", fields }),
+      read: (name) => this.request({ kind: "readStep", name }),
+      suspend: (names) => {
+        this.abort.abort(suspensionReason());
+        this.finish({ kind: "suspended", names });
+      },
+    });
+    if (signal.aborted) this.steps.abort(signal.reason);
+    return this.steps;
+  }
+
+  private contextOf(message: RunMessage) {
+    const { task, payload: bytes, results, trace } = message;
     const payload = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     const progress = (share: number, text = "") => {
       const shown = truncateText(String(text), constants.progressTextChars);
@@ -108,22 +140,25 @@ class SandboxedRun {
       signal: this.abort.signal,
       logger: this.loggerWith({}),
       setCost: (cost: number) => this.send({ kind: "cost", cost: Number(cost) }),
-      heartbeat: (extension?: Duration) => this.heartbeat(extension),
+      heartbeat: (extension?: Duration) => this.request({ kind: "heartbeat", extension }),
+      step: new HandlerSteps({ execution: () => this.executionOf(message) }),
       client: new Proxy({}, { get: (_, name) => unavailable(`client.${String(name)}`) }),
       waitForTasks: async () => unavailable("waitForTasks"),
     };
   }
 
-  private heartbeat(extension: Duration | undefined): Promise<void> {
-    const renewed = new Promise<void>((resolve, reject) => {
+  private request<Value>(request: WorkerRequest): Promise<Value> {
+    const response = new Promise<Value>((resolve, reject) => {
       if (this.isFinished) throw new QuorumQError("closed", "the handler has finished");
       const call = this.calls++;
-      this.heartbeats.set(call, (error) => (error === null ? resolve() : reject(error)));
-      this.send({ kind: "heartbeat", call, extension });
+      this.requests.set(call, ({ value, error }) =>
+        error ? reject(new QuorumQError(error.code, error.message)) : resolve(value as Value),
+      );
+      this.send({ ...request, call });
     });
-    // A handler need not await it.
-    renewed.catch(() => undefined);
-    return renewed;
+    // A handler need not await a heartbeat.
+    response.catch(() => undefined);
+    return response;
   }
 
   private loggerWith(bound: object): ClientLogger {
@@ -146,7 +181,7 @@ class SandboxedRun {
 
   /** Reports are sent at once, since the handler may never yield, but must not flood the worker. */
   private mayReport(): boolean {
-    const nowMs = this.clock.monotonicMs();
+    const nowMs = this.effects.clock.monotonicMs();
     if (nowMs >= this.window.endMs) this.window = { endMs: nowMs + 1000, reports: 0 };
     return ++this.window.reports <= constants.sandboxReportsPerSecond;
   }

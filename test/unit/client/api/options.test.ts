@@ -31,6 +31,7 @@ async function assertRejected(call: () => unknown, message: string | RegExp): Pr
 const leading: Readonly<Record<string, readonly unknown[]>> = {
   "tasks.enqueue": ["mail", {}],
   "tasks.enqueueMany": [[]],
+  "tasks.signal": ["a", "b", 1],
   "queues.set": ["mail", {}],
   "queues.update": ["mail", () => ({})],
   "schedules.set": ["a", { queue: "a", payload: 1 }],

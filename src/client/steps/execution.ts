@@ -1,0 +1,339 @@
+/**
+ * The steps of one execution of a handler: which are stored, which are in progress, and when the
+ * task can be suspended.
+ *
+ * A race between steps must have the same winner in every execution. Finished steps are therefore
+ * delivered in the order in which the server saw them finish, and one per turn of the event loop, so
+ * that the handler has reacted to each before the next. While a wait is pending, that order is only
+ * known after loading the steps again.
+ *
+ * | state   | meaning                                        | step calls                     |
+ * | running |                                                | work                           |
+ * | aborted | the signal was aborted, or a rule was violated | reject; running ones are saved |
+ * | closing | the handler has ended                          | hang; running ones are saved   |
+ * | ended   | the task is suspended or settled               | hang                           |
+ */
+
+import { constants } from "../../base/constants/index.ts";
+import type { TimerHandle } from "../../base/effects.ts";
+import { FailTask, invalidArgument, QuorumQError } from "../errors.ts";
+import { hasImmediates } from "../host.ts";
+import { createClientEffects } from "../system.ts";
+import { isThenable } from "../tasks/validate.ts";
+import type { StepKind, StepLink, StepResponse, StoredOutcome, StoredStep } from "./link.ts";
+import { callAsStep, isInsideStep } from "./nesting.ts";
+
+/** How to store a step that does not exist yet. */
+export interface NewStep {
+  /** The item's further members as JSON, with a leading comma; null to send nothing. */
+  readonly fields: string | null;
+  /** Its outcome, unless the response has another. */
+  readonly outcome?: StoredOutcome;
+}
+
+/** A step call that the handler is waiting for. */
+interface OpenCall {
+  step: StoredStep;
+  resolve(step: StoredStep): void;
+  reject(error: unknown): void;
+}
+
+const operations = {
+  run: "save",
+  cursor: "cursor",
+  sleep: "sleep",
+  signal: "wait",
+  child: "invoke",
+};
+const stepName = /^(?!\.\.?$)[ -~]{1,128}$/u;
+/** The clock of a test server is paused while a handler runs. */
+const realTimers = createClientEffects().timers;
+
+/** Returns a promise that never settles. A shared one would retain everything that awaits it. */
+export function neverSettles(): Promise<never> {
+  return new Promise(() => undefined);
+}
+
+export class StepExecution {
+  readonly link: StepLink;
+  private state: "running" | "aborted" | "closing" | "ended" = "running";
+  private abortReason: unknown;
+  /** The error with which the task fails, whatever its handler does. */
+  private violation: FailTask | null = null;
+  private readonly used = new Set<string>();
+  /** The steps as last loaded, with their ranks in the order of finishing. Null before that. */
+  private stored: Map<string, { step: StoredStep; rank: number }> | null = null;
+  private loading: Promise<void> | null = null;
+  private waits: OpenCall[] = [];
+  /** The steps that have finished but were not delivered yet. */
+  private finished: OpenCall[] = [];
+  /** Whether one of `waits` may have ended before one of `finished`. */
+  private isOrderUnknown = false;
+  /** The operations that prevent a suspension, and how many of them are functions of steps. */
+  private busy = 0;
+  private working = 0;
+  private isAdvancing = false;
+  private pollTimer: TimerHandle | null = null;
+  private onProgress: (() => void) | null = null;
+
+  constructor(link: StepLink) {
+    this.link = link;
+  }
+
+  /**
+   * Returns a step once it has finished.
+   * @param create - called if the step does not exist, in the caller's asynchronous context
+   */
+  async perform(
+    name: string,
+    kind: StepKind,
+    create: () => NewStep | Promise<NewStep>,
+  ): Promise<StoredStep> {
+    if (this.state === "running") this.reserve(name);
+    if (this.state !== "running") return this.rejectCall();
+    let step: StoredStep | undefined;
+    let isNew = false;
+    this.busy++;
+    try {
+      // Also when they are loaded, so that steps which start together are not taken for nested ones.
+      await (this.stored === null ? this.load() : undefined);
+      if (this.abortReason !== undefined || this.isOver) throw this.abortReason;
+      step = this.stored?.get(name)?.step;
+      if (step === undefined) {
+        const { clock } = this.link.effects;
+        const startMs = clock.monotonicMs();
+        const { fields, outcome } = await create();
+        const durationMs = kind === "run" ? Math.round(clock.monotonicMs() - startMs) : 0;
+        const members = durationMs > 0 ? `${fields},"durationMs":${durationMs}` : fields;
+        const response = members === null ? null : await this.send(kind, name, members);
+        step = response?.step ?? (Object.assign({ name, kind }, outcome) as StoredStep);
+        isNew = true;
+      }
+      if ((step.kind ?? kind) !== kind) {
+        throw this.fail(`the step "${name}" is stored with the kind ${step.kind}, not ${kind}`);
+      }
+    } catch (error) {
+      this.release();
+      return this.hasEnded ? neverSettles() : Promise.reject(error);
+    }
+    const delivery = this.deliver(step, isNew);
+    this.release();
+    return delivery;
+  }
+
+  /** Calls the function of a step. */
+  async call<Context>(work: (context: Context) => unknown, context: Context): Promise<unknown> {
+    this.working++;
+    this.watchWaits();
+    this.onProgress?.();
+    try {
+      return await callAsStep(work, context);
+    } finally {
+      this.working--;
+    }
+  }
+
+  /** Replaces the value of a cursor. This is still possible after an abort, like saving a step. */
+  async saveCursor(name: string, json: string): Promise<void> {
+    if (this.hasEnded) return neverSettles();
+    await this.during(this.send("cursor", name, `,"result":${json}`));
+  }
+
+  /** Returns a value. If it is a promise, the task is not suspended before it has settled. */
+  during(value: unknown): unknown {
+    if (!isThenable(value)) return value;
+    this.busy++;
+    return Promise.resolve(value).finally(() => {
+      this.release();
+      return this.hasEnded ? neverSettles() : undefined;
+    });
+  }
+
+  /** Makes the task fail permanently when its handler ends. @returns the error to throw */
+  fail(reason: string): FailTask {
+    this.violation ??= new FailTask(reason);
+    this.abort(this.violation);
+    return this.violation;
+  }
+
+  /** Rejects the pending waits and all later calls. */
+  abort(reason: unknown): void {
+    if (this.state !== "running") return;
+    this.state = "aborted";
+    this.abortReason = reason;
+    for (const { reject } of [...this.finished.splice(0), ...this.waits.splice(0)]) reject(reason);
+  }
+
+  /**
+   * Called when the handler has ended. Waits briefly for the steps in progress, which the next attempt
+   * would otherwise repeat. Never resolves if the task was suspended.
+   * @param isRetried - whether there may be a next attempt; otherwise only requests are awaited
+   * @returns the error that replaces the handler's outcome, or null
+   */
+  async close(isRetried: boolean): Promise<FailTask | null> {
+    if (this.state === "ended") return neverSettles();
+    const awaitsWork = isRetried && this.state === "running";
+    this.state = "closing";
+    const isIdle = () => this.busy <= (awaitsWork ? 0 : this.working);
+    if (!isIdle()) {
+      let timer: TimerHandle | undefined;
+      await new Promise<void>((resolve) => {
+        timer = realTimers.after(constants.clientStepDrainMs, resolve);
+        this.onProgress = () => (isIdle() ? resolve() : undefined);
+      });
+      timer?.cancel();
+    }
+    this.end();
+    return this.violation;
+  }
+
+  /** Continues after a suspension, for a link that can end a wait at once. */
+  resume(): void {
+    this.state = "running";
+    this.isOrderUnknown = true;
+  }
+
+  private get hasEnded(): boolean {
+    return this.state === "closing" || this.state === "ended";
+  }
+
+  private get isOver(): boolean {
+    return this.state === "ended";
+  }
+
+  private end(): void {
+    this.state = "ended";
+    this.pollTimer?.cancel();
+    this.pollTimer = null;
+  }
+
+  private reserve(name: string): void {
+    if (typeof name !== "string" || !stepName.test(name)) {
+      const rule = "1 to 128 visible ASCII characters or spaces";
+      throw invalidArgument(`name: ${JSON.stringify(name)} is not a valid step name (${rule})`);
+    }
+    if (this.used.has(name)) {
+      this.fail(`the step name "${name}" is used twice; in a loop, add the index to the name`);
+    } else if (this.working > 0 && isInsideStep()) {
+      this.fail(`the step "${name}" is called inside another step; steps cannot be nested`);
+    }
+    this.used.add(name);
+  }
+
+  /** Rejects after a turn, so that a loop that ignores errors does not block the event loop. */
+  private rejectCall(): Promise<never> {
+    return new Promise((_, reject) =>
+      this.afterTurn(() => (this.hasEnded ? undefined : reject(this.abortReason))),
+    );
+  }
+
+  private send(kind: StepKind, name: string, fields: string): Promise<StepResponse> {
+    if (this.state === "ended") return neverSettles();
+    if (this.violation !== null) return Promise.reject(this.violation);
+    const item = `"op":"${operations[kind]}","name":${JSON.stringify(name)}${fields}`;
+    return this.link.send(item).catch((error: unknown) => {
+      const code = error instanceof QuorumQError ? error.code : undefined;
+      if (code !== "invalid_argument" && code !== "payload_too_large") throw error;
+      // Another attempt would repeat the work, and be rejected in the same way.
+      throw this.fail(`the step "${name}" cannot be stored: ${(error as Error).message}`);
+    });
+  }
+
+  private load(): Promise<void> {
+    this.loading ??= this.link.send('"op":"load"').then(
+      ({ steps = [] }) => {
+        this.loading = null;
+        this.stored = new Map(steps.map((step, rank) => [step.name, { step, rank }]));
+        if (this.waits.length > 0) this.noticeEndedWaits();
+      },
+      (error: unknown) => {
+        this.loading = null;
+        throw error;
+      },
+    );
+    return this.loading;
+  }
+
+  private noticeEndedWaits(): void {
+    for (const call of this.waits) call.step = this.stored?.get(call.step.name)?.step ?? call.step;
+    this.finished.push(...this.waits.filter(({ step }) => step.state !== "waiting"));
+    this.waits = this.waits.filter(({ step }) => step.state === "waiting");
+  }
+
+  /** @param isNew - whether it was stored in this execution */
+  private deliver(step: StoredStep, isNew: boolean): StoredStep | Promise<StoredStep> {
+    if (this.state !== "running") {
+      // The work is done, so a handler that is at its last step may still return its result.
+      const isUsable = this.state === "aborted" && this.violation === null && step.kind === "run";
+      return isUsable && !step.omitted ? step : this.rejectCall();
+    }
+    const isWaiting = step.state === "waiting";
+    const isAlone = this.busy === 1 && this.waits.length === 0 && !this.isAdvancing;
+    if (isNew && isAlone && !isWaiting && !step.omitted && this.finished.length === 0) return step;
+    if (isNew && !isWaiting && this.waits.length > 0) this.isOrderUnknown = true;
+    return new Promise((resolve, reject) => {
+      (isWaiting ? this.waits : this.finished).push({ step, resolve, reject });
+      this.watchWaits();
+    });
+  }
+
+  private release(): void {
+    this.busy--;
+    this.onProgress?.();
+    this.scheduleAdvance();
+  }
+
+  private afterTurn(callback: () => void): void {
+    const { timers } = this.link.effects;
+    if (hasImmediates) timers.soon(callback);
+    else timers.after(0, callback);
+  }
+
+  private scheduleAdvance(): void {
+    const hasWork = this.finished.length > 0 || (this.waits.length > 0 && this.busy === 0);
+    if (this.isAdvancing || !hasWork || this.state !== "running") return;
+    this.isAdvancing = true;
+    this.afterTurn(async () => {
+      // Without the order or a value, the handler cannot continue correctly.
+      await this.advance().catch((error: unknown) => this.abort(error));
+      this.isAdvancing = false;
+      this.scheduleAdvance();
+    });
+  }
+
+  /** Delivers the step that finished first, or suspends the task if there are only waits. */
+  private async advance(): Promise<void> {
+    while (this.isOrderUnknown && this.state === "running") {
+      this.isOrderUnknown = false;
+      await this.load();
+    }
+    if (this.state !== "running") return;
+    const rankOf = ({ step }: OpenCall) =>
+      this.stored?.get(step.name)?.rank ?? Number.POSITIVE_INFINITY;
+    let first = this.finished[0];
+    for (const call of this.finished) if (rankOf(call) < rankOf(first as OpenCall)) first = call;
+    if (first?.step.omitted) {
+      first.step = { ...(await this.link.read(first.step.name)), omitted: false };
+    } else if (first !== undefined) {
+      this.finished.splice(this.finished.indexOf(first), 1);
+      first.resolve(first.step);
+    } else if (this.busy === 0 && this.waits.length > 0) {
+      this.end();
+      this.link.suspend(this.waits.map(({ step }) => step.name));
+    }
+  }
+
+  /** Polls for the end of the waits while a step's function keeps the task from being suspended. */
+  private watchWaits(): void {
+    if (this.waits.length === 0 || this.working === 0 || this.state !== "running") return;
+    this.pollTimer ??= this.link.effects.timers.after(constants.clientStepPollMs, () => {
+      this.pollTimer = null;
+      if (this.waits.length === 0 || this.state !== "running") return;
+      const next = () => {
+        this.scheduleAdvance();
+        this.watchWaits();
+      };
+      this.load().then(next, next);
+    });
+  }
+}

@@ -1,0 +1,191 @@
+/** Implements `context.step`: checks the arguments, and converts values to and from JSON. */
+
+import type { Duration } from "../../base/task/duration.ts";
+import { checkOptions, namesOf, secondsOfDuration } from "../check-options.ts";
+import { describeThrown } from "../error-text.ts";
+import { FailTask, invalidArgument, TaskFailedError } from "../errors.ts";
+import { base64Bytes } from "../host.ts";
+import { formatTimeInput, withValue } from "../http/encode.ts";
+import type { TimeInput } from "../http/types/common.ts";
+import { toJson, warnDataLoss } from "../json-loss.ts";
+import { checkQueueName, memberOptionNames } from "../producer/create-input.ts";
+import { isTaskDefinition, type TaskDefinition } from "../tasks/definition.ts";
+import { checkIndependent, prepareMember } from "../tasks/prepare.ts";
+import { parseOrFail } from "../worker/definition-handler.ts";
+import { failureTextOf } from "../worker/worker-task.ts";
+import type { InvokeOptions, StepCalls, StepContext, WaitForOptions } from "./api.ts";
+import type { StepExecution } from "./execution.ts";
+import type { StepLink, StoredStep } from "./link.ts";
+
+/** Creates the execution when a handler first needs it. */
+export interface ExecutionSource {
+  execution(): StepExecution;
+}
+
+const waitNames = namesOf<WaitForOptions>()(["timeout", "schema", "signal"]);
+const childNames = new Set([...memberOptionNames, "delaySeconds"]);
+const invokeNames = new Set([...childNames, "name"]);
+invokeNames.delete("queue");
+invokeNames.delete("payload");
+
+/** One is created for every task, so it has a single field and its methods are on the prototype. */
+export class HandlerSteps implements StepCalls {
+  readonly #source: ExecutionSource;
+
+  constructor(source: ExecutionSource) {
+    this.#source = source;
+  }
+
+  run(name: string, work: (context: StepContext) => unknown): Promise<never> {
+    return handled(run(this.#source.execution(), name, work));
+  }
+
+  sleep(name: string, duration: Duration): Promise<void> {
+    const end = () => ({ durationSeconds: secondsOf("duration", duration) });
+    return handled(sleep(this.#source.execution(), name, end));
+  }
+
+  sleepUntil(name: string, time: TimeInput): Promise<void> {
+    const end = () => ({ until: formatTimeInput("time", time) });
+    return handled(sleep(this.#source.execution(), name, end));
+  }
+
+  waitFor(name: string, options?: WaitForOptions): Promise<never> {
+    return handled(waitFor(this.#source.execution(), name, options));
+  }
+
+  invoke(task: TaskDefinition | string, payload: unknown, options?: InvokeOptions): Promise<never> {
+    return handled(invoke(this.#source.execution(), task, payload, options));
+  }
+
+  cursor(name: string, initial: unknown): Promise<never> {
+    return handled(cursor(this.#source.execution(), name, initial));
+  }
+}
+
+const ignore = () => undefined;
+
+/**
+ * A handler that starts two steps and awaits them in turn never sees the second one's error. That
+ * must not crash the process.
+ */
+function handled(promise: Promise<unknown>): Promise<never> {
+  promise.catch(ignore);
+  return promise as Promise<never>;
+}
+
+class RunContext implements StepContext {
+  readonly idempotencyKey: string;
+  readonly #link: StepLink;
+
+  constructor(link: StepLink, name: string) {
+    this.idempotencyKey = `${link.taskId}:${name}`;
+    this.#link = link;
+  }
+
+  /** A getter, because an AbortSignal costs more than the rest of a step. */
+  get signal(): AbortSignal {
+    return this.#link.signal();
+  }
+}
+
+async function run(execution: StepExecution, name: string, work: (c: StepContext) => unknown) {
+  if (typeof work !== "function") throw invalidArgument("step.run: needs a name and a function");
+  let failure: FailTask | undefined;
+  const step = await execution.perform(name, "run", async () => {
+    try {
+      const value = await execution.call(work, new RunContext(execution.link, name));
+      const json = jsonOf(execution, name, value);
+      if (json === undefined) return { fields: "", outcome: { state: "completed" } };
+      const outcome = { state: "completed", result: JSON.parse(json) } as const;
+      return { fields: `,"result":${json}`, outcome };
+    } catch (thrown) {
+      if (!(thrown instanceof FailTask)) throw thrown;
+      failure = thrown;
+      const error = failureTextOf(thrown);
+      return { fields: fieldsOf({ error }), outcome: { state: "failed", error } };
+    }
+  });
+  if (step.state === "completed") return step.result;
+  throw failure ?? new FailTask(step.error ?? `the step "${name}" has failed`);
+}
+
+/** Returns undefined for no value. @throws FailTask, and fails the task, if JSON cannot hold it */
+function jsonOf(execution: StepExecution, name: string, value: unknown): string | undefined {
+  try {
+    return value === undefined ? undefined : toJson("its result", value, warnDataLoss);
+  } catch (error) {
+    throw execution.fail(`the step "${name}" cannot be stored: ${describeThrown(error, 0)}`);
+  }
+}
+
+/** Returns the members of an object as JSON, with a leading comma. */
+function fieldsOf(fields: object): string {
+  const json = JSON.stringify(fields);
+  return json === "{}" ? "" : `,${json.slice(1, -1)}`;
+}
+
+/** A computed duration may have become negative, and then means no wait. */
+function secondsOf(name: string, duration: Duration): number {
+  const seconds = secondsOfDuration(name, duration);
+  if (Number.isFinite(seconds)) return Math.max(seconds, 0);
+  throw invalidArgument(`${name}: must be a finite number of seconds, or a string such as "5m"`);
+}
+
+async function sleep(execution: StepExecution, name: string, end: () => object): Promise<void> {
+  const fields = fieldsOf(end());
+  await execution.perform(name, "sleep", () => ({ fields }));
+}
+
+async function waitFor(execution: StepExecution, name: string, given: WaitForOptions | undefined) {
+  const { timeout, schema, signal } = checkOptions(given, waitNames);
+  const timeoutSeconds = timeout === undefined ? undefined : secondsOf("timeout", timeout);
+  const fields = fieldsOf({ signal, timeoutSeconds });
+  const { state, result = null } = await execution.perform(name, "signal", () => ({ fields }));
+  if (state === "timed_out") return undefined;
+  return execution.during(parseOrFail(schema, `signals.${signal ?? name}`, result));
+}
+
+async function invoke(
+  execution: StepExecution,
+  task: TaskDefinition | string,
+  payload: unknown,
+  given: InvokeOptions | undefined,
+) {
+  const definition = isTaskDefinition(task) ? task : undefined;
+  const queue = definition?.name ?? (task as string);
+  checkQueueName(queue, "task");
+  if (definition) checkIndependent(definition);
+  const { name = queue, ...options } = checkOptions(given, invokeNames);
+  const step = await execution.perform(name, "child", async () => {
+    const child = definition ? definition.with(payload, options) : { ...options, queue, payload };
+    const prepared = await prepareMember(child, childNames, "options");
+    const trace = prepared.fields["traceParent"] === undefined ? execution.link.trace() : {};
+    const json = withValue({ ...prepared.fields, ...trace }, "payload", prepared.payload);
+    return { fields: `,"task":${json}` };
+  });
+  if (step.state !== "completed") throw childErrorOf(step, queue);
+  const { resultBase64: base64 } = step;
+  const result = base64 === undefined ? step.result : new Uint8Array(base64Bytes(base64));
+  return execution.during(parseOrFail(definition?.result, `results.${name}`, result));
+}
+
+function childErrorOf(step: StoredStep, queue: string): TaskFailedError {
+  const { childId: id = "", childState: state = "failed", error, result } = step;
+  return new TaskFailedError({ id, queue, state, error }, result);
+}
+
+async function cursor(execution: StepExecution, name: string, initial: unknown) {
+  const encode = (value: unknown) => jsonOf(execution, name, value) ?? "null";
+  const step = await execution.perform(name, "cursor", () => {
+    const json = jsonOf(execution, name, initial);
+    return { fields: null, outcome: { state: "completed", result: json && JSON.parse(json) } };
+  });
+  const save = async (value: unknown) => {
+    const json = encode(value);
+    await execution.saveCursor(name, json);
+    opened.value = JSON.parse(json);
+  };
+  const opened = { value: step.result, save: (value: unknown) => handled(save(value)) };
+  return opened;
+}

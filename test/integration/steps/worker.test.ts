@@ -1,0 +1,102 @@
+/** Steps in the workers of a real server: over both transports, in sandboxes, and on two clusters. */
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import {
+  type Client,
+  createClient,
+  defineTask,
+  type TaskDefinition,
+} from "../../../src/client/index.ts";
+import { makeDirectory, type Server, startServer } from "../process.ts";
+
+const sandboxed: Record<string, TaskDefinition> = await import(
+  new URL("sandbox-child.mjs", import.meta.url).href
+);
+const directory = makeDirectory();
+const slow = { timeout: 180_000 };
+let servers: Server[];
+let client: Client;
+
+before(async () => {
+  servers = await Promise.all(["a", "b"].map((name) => startServer(join(directory.path, name))));
+  client = createClient(servers[0]?.url);
+});
+
+after(async () => {
+  await client.close();
+  for (const server of servers) server.signal("SIGKILL");
+  await Promise.all(servers.map(({ ended }) => ended));
+  directory.remove();
+});
+
+for (const transport of ["grpc", "http"] as const) {
+  test(`over ${transport}, short sleeps lose no lease, attempt or log line`, slow, async (t) => {
+    const own = createClient(servers[0]?.url, { transport });
+    t.after(() => own.close());
+    const logged = new Map<string, number>();
+    const job = defineTask({
+      name: `sleeps-${transport}`,
+      options: { maxAttempts: 1 },
+      async handler(_: object, { step, log, task }) {
+        for (let i = 0; i < 10; i++) {
+          await step.run(`log ${i}`, () => {
+            logged.set(task.id, (logged.get(task.id) ?? 0) + 1);
+            log("line");
+          });
+          await step.sleep(`sleep ${i}`, i / 1000);
+        }
+      },
+    });
+    const worker = own.createWorker({ tasks: [job], concurrency: 3 });
+    const faults: unknown[] = [];
+    for (const name of ["lost", "abandoned", "retried", "dead"] as const)
+      worker.on(name, () => void faults.push(name));
+    await worker.start();
+    const handles = await Promise.all([1, 2, 3, 4, 5].map(() => own.tasks.enqueue(job, {})));
+    for (const handle of handles) {
+      await handle.result();
+      const { lines } = await own.tasks.getLog(handle.id);
+      assert.deepEqual([logged.get(handle.id), lines.length], [10, 10]);
+    }
+    assert.deepEqual(faults, []);
+  });
+}
+
+for (const [name, job] of Object.entries(sandboxed)) {
+  test(`a handler ${name} has steps, and frees its sandbox while it waits`, slow, async (t) => {
+    const worker = client.createWorker({ tasks: [job], concurrency: 1 });
+    t.after(() => worker.stop());
+    const suspended = new Promise((resolve) => worker.once("suspended", resolve));
+    await worker.start();
+    const handle = await client.tasks.enqueue(job, {});
+    await suspended;
+    await assert.rejects(
+      (await client.tasks.enqueue(job, { repeats: true })).result(),
+      /used twice/,
+    );
+    await handle.signal("go", "yes");
+    assert.deepEqual(await handle.result(), ["yes", 9000]);
+    const lines = (await client.tasks.getLog(handle.id)).lines.map(({ text }) => text);
+    assert.deepEqual(lines, [lines[0], lines[0], "finally"]);
+  });
+}
+
+test("steps, signals and children stay in the cluster of their task", slow, async (t) => {
+  const clusters = servers.map(({ url }, i) => ({ name: `c${i}`, url }));
+  const both = createClient({ clusters });
+  t.after(() => both.close());
+  const echo = defineTask({ name: "echo", handler: (text: unknown) => text });
+  const job = defineTask({
+    name: "anywhere",
+    handler: async (_: object, { step }) => step.invoke(echo, await step.waitFor("go")),
+  });
+  await both.createWorker({ tasks: [job, echo] }).start();
+  for (const [idempotencyKey, one] of both.clusters) {
+    const handle = await one.tasks.enqueue(job, {}, { idempotencyKey });
+    await both.tasks.signal({ idempotencyKey }, "go", idempotencyKey);
+    assert.equal(await handle.result(), idempotencyKey);
+    assert.equal((await both.tasks.steps(handle.id)).steps.length, 2);
+    assert.equal((await both.tasks.getStep(handle.id, "echo")).result, idempotencyKey);
+  }
+});

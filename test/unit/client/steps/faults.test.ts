@@ -1,0 +1,103 @@
+/** Steps while requests fail, leases end and workers stop. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { HandlerContext } from "../../../../src/client/index.ts";
+import { gate, itemError, type Setup, startTask } from "./harness.ts";
+
+for (const op of ["load", "save", "sleep", "suspend"]) {
+  test(`a ${op} whose response is lost is repeated, and uses no attempt`, async (t) => {
+    let [calls, losses] = [0, 0];
+    const intercept: Setup["intercept"] = async (items, forward) => {
+      const response = await forward();
+      return items[0]?.op === op && losses++ === 0 ? itemError(items, "unknown_outcome") : response;
+    };
+    const handler = async ({ step }: HandlerContext) => {
+      await step.run("a", () => ++calls);
+      await step.sleep("b", 1);
+    };
+    const { advance, events } = await startTask(t, handler, { intercept });
+    await advance(2);
+    assert.deepEqual([calls, ...events], [1, "suspended", "completed"]);
+  });
+}
+
+test("a suspension that is rejected fails the attempt", async (t) => {
+  const intercept: Setup["intercept"] = async (items, forward) =>
+    items[0]?.op === "suspend" ? itemError(items, "permission_denied") : forward();
+  const { drain, handle } = await startTask(t, ({ step }) => step.sleep("a", 9), { intercept });
+  await drain();
+  assert.equal((await handle.get()).error, "permission_denied");
+});
+
+test("a task that is delivered again before its suspension is confirmed runs again", async (t) => {
+  const [response, restarted] = [gate(), gate()];
+  let signal = async (): Promise<unknown> => undefined;
+  const intercept: Setup["intercept"] = async (items, forward) => {
+    if (items[0]?.op !== "suspend") return forward();
+    await signal();
+    const result = await forward();
+    await response.opened;
+    return result;
+  };
+  const handler = async ({ step, client, task }: HandlerContext) => {
+    signal = () => client.tasks.signal(task.id, "go");
+    await step.waitFor("go");
+    restarted.open();
+    await step.run("after", () => response.opened);
+  };
+  const { drain, events } = await startTask(t, handler, { intercept });
+  await restarted.opened;
+  response.open();
+  await drain();
+  assert.deepEqual(events, ["suspended", "completed"]);
+});
+
+test("a value that the node rejects fails only its own task", async (t) => {
+  const { open, opened } = gate();
+  let started = 0;
+  const { handle, client, job } = await startTask(t, async ({ step, task }) => {
+    await step.run("a", async () => {
+      if (++started === 2) open();
+      await opened;
+      return task.priority === 0 ? JSON.parse('{"__proto__":1}') : 1;
+    });
+  });
+  await (await client.tasks.enqueue(job, {}, { priority: 1 })).result();
+  await assert.rejects(handle.result(), { state: "failed" });
+});
+
+test("a cancel rejects running steps, waits and later calls with its code", async (t) => {
+  const codes: unknown[] = [];
+  const { drain, events } = await startTask(t, async ({ step, client, task }) => {
+    const wait = step.waitFor("never");
+    const cancel = step.run("a", () => client.tasks.cancel(task.id));
+    await cancel.catch(({ code }) => codes.push(code));
+    await wait.catch(({ code }) => codes.push(code));
+    await step.run("b", () => codes.push("ran")).catch(({ code }) => codes.push(code));
+  });
+  await drain();
+  assert.deepEqual([...codes, ...events], ["canceled", "canceled", "canceled", "canceled"]);
+});
+
+test("a stopping worker stores the step that is running, and starts no other", async (t) => {
+  const { open, opened } = gate();
+  const { worker, handle, client, drain } = await startTask(t, async ({ step }) => {
+    await step.run("a", ({ signal }) => {
+      open();
+      return new Promise((resolve) => signal.addEventListener("abort", () => resolve(1)));
+    });
+    await step.run("b", () => 2);
+  });
+  await opened;
+  await Promise.all([worker.stop({ graceSeconds: 0 }), drain()]);
+  const { steps } = await client.tasks.steps(handle.id);
+  assert.deepEqual([steps.map(({ name }) => name), (await handle.get()).attempts], [["a"], 0]);
+});
+
+test("a child that exceeds a quota fails the attempt instead of holding its slot", async (t) => {
+  const intercept: Setup["intercept"] = async (items, forward) =>
+    items[0]?.op === "invoke" ? itemError(items, "rate_limited") : forward();
+  const { drain, events } = await startTask(t, ({ step }) => step.invoke("a", 1), { intercept });
+  await drain();
+  assert.deepEqual(events, ["retried"]);
+});
