@@ -71,7 +71,7 @@ function addItem(call: HttpCall, value: unknown, index: number, byShard: Map<num
   const path = `items[${index}]`;
   const item = parseItem<Item>(callFor(call, value, path), value, path);
   for (const name in item) {
-    if (fieldsOfOp[item.op].has(name)) continue;
+    if (fieldsOfOp[item.op].has(name) || (name === "result" && !hasResult(item))) continue;
     throw fieldError(`${path}.${name}`, `is not allowed with the op ${item.op}`);
   }
   const shard = parseTaskId(item.taskId, id) ? shardOfTask(id, 0, call.deps.router.shardCount) : -1;
@@ -177,9 +177,14 @@ export function rawBytesOf(call: HttpCall, raw: RawJson | undefined, path: strin
   throw fieldTooLarge(path === "" ? field : `${path}.${field}`, payloadBytes);
 }
 
-function errorOf({ error = "", result }: Item, path: string): Buffer {
-  if (result !== undefined) throw fieldError(`${path}.result`, "must be absent with an error");
-  const text = Buffer.from(error);
+/** Where a result is not allowed, `null` stands for an absent field. */
+function hasResult({ result }: Item): boolean {
+  return result !== undefined && result.bytes[result.from] !== "n".charCodeAt(0);
+}
+
+function errorOf(item: Item, path: string): Buffer {
+  if (hasResult(item)) throw fieldError(`${path}.result`, "must be absent with an error");
+  const text = Buffer.from(item.error ?? "");
   if (text.length > constants.errorBytes)
     throw fieldTooLarge(`${path}.error`, constants.errorBytes);
   return text;
