@@ -53,6 +53,7 @@ const schemaOverrides = {
   changedElection: schemas.changedElectionsSchema.properties.elections.items,
   changedMember: schemas.changedMembersSchema.properties.members.items,
   claimedTask: schemas.taskSchema,
+  createdBatch: schemas.batchSchema,
   createdTask: schemas.taskSchema,
   history: schemas.loadHistorySchema,
   taskUpdate: schemas.taskSchema,

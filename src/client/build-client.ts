@@ -13,6 +13,7 @@ import { HttpRequester } from "./http/request.ts";
 import { silentLogger } from "./logger.ts";
 import { ClusterRouter } from "./multi-cluster/http.ts";
 import { MultiClusterProducer } from "./multi-cluster/producer.ts";
+import { createBatchCalls } from "./namespaces/batches.ts";
 import { createClusterCalls } from "./namespaces/cluster.ts";
 import { createElectionAdmin } from "./namespaces/elections.ts";
 import { createGroupAdmin } from "./namespaces/groups.ts";
@@ -187,15 +188,13 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
     const { timeoutMs: _, ...http } = httpOptionsOf(runtime, connection.settings);
     return { log: connection.settings.logger, ...options, ...http };
   };
+  const creation = createTaskCreation({ ...owner, producer });
   const client: Client = {
-    tasks: {
-      ...createTaskCreation({ ...owner, producer }),
-      ...owner.tasks,
-      ...createTaskSearch(api),
-    },
+    tasks: { ...creation, ...owner.tasks, ...createTaskSearch(api) },
     queues: createQueueCalls(api),
     schedules: createScheduleCalls(api),
     workflows: createWorkflowCalls(api, owner),
+    batches: createBatchCalls(api, creation),
     limits: createLimitCalls(api),
     webhooks: createWebhookCalls(api),
     elections: {

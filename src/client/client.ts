@@ -7,6 +7,7 @@ import type { Emits } from "./emitter.ts";
 import type { ConnectionEvents } from "./events.ts";
 import type { HttpClientOptions } from "./http/types/client.ts";
 import type { CallOptions } from "./http/types/common.ts";
+import type { BatchCalls } from "./namespaces/batches.ts";
 import type { ClusterCalls } from "./namespaces/cluster.ts";
 import type { ElectionAdmin } from "./namespaces/elections.ts";
 import type { GroupAdmin } from "./namespaces/groups.ts";
@@ -136,6 +137,7 @@ export interface Client extends ClientLifecycle {
   readonly queues: QueueCalls;
   readonly schedules: ScheduleCalls;
   readonly workflows: WorkflowCalls;
+  readonly batches: BatchCalls;
   readonly limits: LimitCalls;
   readonly webhooks: WebhookCalls;
   readonly elections: ElectionCalls;

@@ -49,6 +49,7 @@ export {
 export * from "./events.ts";
 export type { ConnectOptions } from "./grpc/connect.ts";
 export type { Listing, Page } from "./http/listing.ts";
+export * from "./http/types/batches.ts";
 export * from "./http/types/client.ts";
 export * from "./http/types/cluster.ts";
 export type { CallOptions, PageOptions, TimeInput, TimeRangeInput } from "./http/types/common.ts";
@@ -65,6 +66,13 @@ export * from "./http/types/webhooks.ts";
 export * from "./http/types/work.ts";
 export * from "./http/types/workflows.ts";
 export type { ApplicationLogger, ClientLogger, LogLine } from "./logger.ts";
+export type {
+  BatchCalls,
+  BatchConfig,
+  BatchHandle,
+  BatchListOptions,
+  BatchResultsOptions,
+} from "./namespaces/batches.ts";
 export type { ClusterCalls } from "./namespaces/cluster.ts";
 export type { ElectionAdmin } from "./namespaces/elections.ts";
 export type { GroupAdmin, ResourceEditCall } from "./namespaces/groups.ts";

@@ -45,11 +45,15 @@ export interface TestServerLink {
   /** @returns the function to call when the handler has ended */
   trackHandler(handler: RunningHandler): () => void;
   /**
-   * Reports that a caller waits for a task's result.
+   * Reports that a caller waits for a task's result, or for a batch.
    * @param abort - called if the wait cannot end, because the clock is paused
    * @returns the function to call when the wait has ended
    */
-  trackResultWait(taskId: string, abort: (reason: unknown) => void): () => void;
+  trackResultWait(
+    id: string,
+    abort: (reason: unknown) => void,
+    kind?: "task" | "batch",
+  ): () => void;
 }
 
 /**

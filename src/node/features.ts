@@ -1,5 +1,6 @@
 /** The features of the product. This is the only list that a new feature is added to. */
 
+import { batchesFeature } from "../features/batches/index.ts";
 import { breakersFeature } from "../features/breakers/index.ts";
 import { clockFeature } from "../features/clock/index.ts";
 import { electionsFeature } from "../features/elections/index.ts";
@@ -24,6 +25,7 @@ export const features: readonly Feature[] = [
   // Before workflows, whose guard must not count on a task that this one refuses.
   orderingFeature,
   workflowsFeature,
+  batchesFeature,
   uniqueFeature,
   stepsFeature,
   webhooksFeature,

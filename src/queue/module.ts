@@ -11,6 +11,7 @@
 
 import type { ByteReader, ByteWriter } from "../base/bytes.ts";
 import type { Calendar } from "../base/calendar.ts";
+import type { BatchMembers } from "./batch-members.ts";
 import { structCodec } from "./field-codec.ts";
 import type { Footprint, JobAdmission } from "./footprint.ts";
 import type { RedriveGuard } from "./guard.ts";
@@ -192,6 +193,8 @@ export interface QueueModule {
   readonly createKeyOrder?: (state: State) => KeyOrder;
   /** Creates the hooks of steps (state/task-steps.ts). At most one module provides this. */
   readonly createStepHooks?: (state: State) => StepHooks;
+  /** Creates the batches of a shard (batch-members.ts). At most one module provides this. */
+  readonly createBatchMembers?: (state: State) => BatchMembers;
   readonly createRebuilder?: (put: PutRow) => BlockRebuilder;
   /**
    * Called offline after a restore or a recovery (shard/rebuild/resume.ts). Invalidates whatever

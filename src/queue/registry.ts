@@ -38,6 +38,7 @@ import { isPool, type Pool, queuePool } from "./pools.ts";
 import { progressPool } from "./state/activity.ts";
 import { prefixes } from "./state/keys.ts";
 import { State } from "./state/state.ts";
+import { levelOfRules } from "./state/task-rules.ts";
 
 const coreModules = [
   adminModule,
@@ -165,8 +166,9 @@ export class ModuleRegistry {
     const state = new State(isEmpty, this.createLimiters);
     state.guards = this.modules.flatMap(({ guard }) => guard ?? []);
     state.wallPositions = this.modules.flatMap(({ wallPositions }) => wallPositions ?? []);
-    for (const { createKeyOrder, createStepHooks } of this.modules) {
+    for (const { createKeyOrder, createStepHooks, createBatchMembers } of this.modules) {
       state.order = createKeyOrder?.(state) ?? state.order;
+      state.batches = createBatchMembers?.(state) ?? state.batches;
       state.steps = createStepHooks?.(state) ?? state.steps;
     }
     return state;
@@ -193,7 +195,7 @@ export class ModuleRegistry {
 
   /** Returns the lowest cluster feature level at which the command may be logged. */
   levelOf(command: Command): number {
-    if (command.kind === "create" && command.rules) return featureLevels.second;
+    if (command.kind === "create" && command.rules) return levelOfRules(command.rules);
     if (command.kind === "pause" && command.forMs) return featureLevels.second;
     if (command.kind === "setQueue" && command.settings?.ordered) return featureLevels.rules;
     const type = this.byKind.get(command.kind);

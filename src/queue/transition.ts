@@ -416,8 +416,8 @@ export class Transition {
     this.seq = block.get(col.SEQ, offset);
     // A ready row has one priority.
     this.priority = block.priorityOf(offset);
-    const hasFeatures =
-      block.rules !== null || block.queue.settings !== null || block.queue.limiter !== null;
+    const hasRules = block.rules !== null && !block.rules.isOnlyBatch;
+    const hasFeatures = hasRules || block.queue.settings !== null || block.queue.limiter !== null;
     const { operation } = this;
     const { create, claim, complete } = operations;
     this.isPlain =
@@ -435,6 +435,7 @@ export class Transition {
     this.index(to, this.toDueMs, count);
     this.addToCount(to, count);
     this.addToCount(from, -count);
+    if (block.rules?.batch) state.batches.countMoves(block, from, to, count);
     if (from === ready) state.leaveReady(block, this.priority, this.seq, count);
     if (isFinished(to) && !isFailedOrDead(to))
       state.recentFinishes.add(block, state.counters.timeMs);

@@ -20,6 +20,7 @@ import {
   writeTaskId,
 } from "../base/task/id.ts";
 import {
+  batchIdIn,
   equalsIgnoringWebhook,
   hasOnlyWebhook,
   rulesIn,
@@ -32,6 +33,7 @@ import type { CommandResult } from "../queue/registry.ts";
 import { encodeTaskRecord, RecordCursor } from "../queue/state/task-record.ts";
 import { type CommandCallback, canShareBlock, openBlockName } from "../shard/proposer.ts";
 import type { Admission } from "./admission.ts";
+import { BatchAccess, batchNotFoundMessage } from "./batch-access.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
 import { placeholderCreate, type ShardTarget } from "./remote/remote-shard.ts";
@@ -151,9 +153,21 @@ export class CreateBatchBuilder implements CreateBatch {
   private hasIds = false;
   private hasUnkeyed = false;
   private readonly traces: BatchTraces | null;
+  /** The queues of a restricted token, and the batches that its tasks name. */
+  private readonly queues: ReadonlySet<string> | null;
+  private access: BatchAccess | null = null;
+  /** The metadata of the last task, and its rules. Consecutive tasks often share them. */
+  private lastMetadata: Buffer | null = null;
+  private lastRules: Buffer | null = null;
   count = 0;
 
-  constructor(deps: CreateDeps, tenant: string, forwardPolicy: ForwardPolicy) {
+  constructor(
+    deps: CreateDeps,
+    tenant: string,
+    forwardPolicy: ForwardPolicy,
+    queues: ReadonlySet<string> | null = null,
+  ) {
+    this.queues = queues;
     this.deps = deps;
     this.tenant = tenant;
     this.forwardPolicy = forwardPolicy;
@@ -165,13 +179,17 @@ export class CreateBatchBuilder implements CreateBatch {
   }
 
   nextPart(): CreateBatch {
-    const next = new CreateBatchBuilder(this.deps, this.tenant, this.forwardPolicy);
+    const next = new CreateBatchBuilder(this.deps, this.tenant, this.forwardPolicy, this.queues);
     next.refused = this.refused;
     return next;
   }
 
   add(task: TaskToCreate, bytes: Uint8Array, from: number, to: number): void {
-    const rules = task.metadata && rulesIn(task.metadata);
+    if (task.metadata !== this.lastMetadata) {
+      this.lastMetadata = task.metadata;
+      this.lastRules = task.metadata && rulesIn(task.metadata);
+    }
+    const rules = this.lastRules;
     const group = task.runId
       ? this.groupOfRun(task, task.runId, rules, to - from)
       : this.groupFor(task, rules, to - from);
@@ -196,7 +214,7 @@ export class CreateBatchBuilder implements CreateBatch {
     if (task.idempotencyKey !== null) return mixedRunError;
     const last = this.groups.at(-1);
     if (last?.runId === runId) {
-      const hasSameRules = rules ? last.rules?.equals(rules) : last.rules === null;
+      const hasSameRules = rules === last.rules || (rules && last.rules?.equals(rules));
       const isSame = last.queue === task.queue && last.priority === task.priority && hasSameRules;
       return isSame && hasCapacity(last, bytes) ? last : mixedRunError;
     }
@@ -248,6 +266,10 @@ export class CreateBatchBuilder implements CreateBatch {
   private newGroup(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
     const group = new Group(task, rules, recordHeadBytes + (task.metadata?.length ?? 0) + bytes);
     if (group.key !== "") this.hasKeys = true;
+    if (this.queues !== null && batchIdIn(rules) !== "") {
+      this.access ??= new BatchAccess(this.tenant, this.queues);
+      this.access.add(batchIdIn(rules));
+    }
     this.groups.push(group);
     return group;
   }
@@ -276,12 +298,14 @@ export class CreateBatchBuilder implements CreateBatch {
     const invalid = runId && this.validateRunId(runId);
     const shouldForward = !invalid && this.shouldForward(runId);
     const step = this.createSender({ runId, invalid, shouldForward }, results, wait);
-    if (!this.hasKeys || invalid) return step;
-    const { idempotentIds } = this.deps;
+    const { idempotentIds, routes } = this.deps;
+    const rights = this.access?.lookUp(routes);
+    if (!rights && (!this.hasKeys || invalid)) return step;
     const keyed = [...(this.idempotent?.values() ?? [])].filter(({ key }) => key !== "");
     // A batch that is not forwarded is either redirected, or this node leads all shards.
     const lookup = shouldForward ? idempotentIds.lookUp(this.tenant, keyed) : null;
-    const isDeferred = idempotentIds.sendInOrder(this.tenant, lookup, () => {
+    const lookups = rights ? Promise.all([rights, lookup]) : lookup;
+    const isDeferred = idempotentIds.sendInOrder(this.tenant, lookups, () => {
       while (!step());
     });
     return isDeferred ? () => true : step;
@@ -416,7 +440,10 @@ export class CreateBatchBuilder implements CreateBatch {
     const { queue, priority, idempotent } = group;
     const count = group.items.length;
     try {
-      const refusal = idempotent?.error ?? this.refused?.get(`${queue}\0${group.key}`);
+      const refusal =
+        this.access?.errorOf(batchIdIn(group.rules)) ??
+        idempotent?.error ??
+        this.refused?.get(`${queue}\0${group.key}`);
       if (refusal) throw refusal;
       if (idempotent) deps.idempotentIds.findLocally(tenant, idempotent);
       const id = runId ?? idempotent?.id ?? null;
@@ -613,6 +640,8 @@ export const invalidPriorityMessage =
 
 const errorMessages: Partial<Record<string, string>> = {
   queue_closed: queueClosedMessage,
+  not_found: batchNotFoundMessage,
+  batch_closed: "the batch is closed and accepts no new tasks",
   invalid_argument: invalidPriorityMessage,
   idempotency_conflict: "the key or run id was used for another request",
   overloaded: "too many queues in this shard",

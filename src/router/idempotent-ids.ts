@@ -125,7 +125,7 @@ export class IdempotentIds {
    * that batches with keys do not overtake each other.
    * @returns false if there is nothing to wait for; `send` is then not called
    */
-  sendInOrder(tenant: string, lookup: Promise<void> | null, send: () => void): boolean {
+  sendInOrder(tenant: string, lookup: Promise<unknown> | null, send: () => void): boolean {
     const before = this.waiting.get(tenant);
     if (!lookup && !before) return false;
     const sent: Promise<void> = Promise.all([before, lookup]).then(() => {

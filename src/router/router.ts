@@ -252,7 +252,12 @@ export interface Router {
    * when it creates the task (`resolveMaxAttempts`).
    */
   inheritedAttempts(tenant: string, queue: string, serverDefault: number): number;
-  createBatch(tenant: string, forwardPolicy?: ForwardPolicy): CreateBatch;
+  /** @param queues - those of a restricted token, which limit the batches that tasks may join */
+  createBatch(
+    tenant: string,
+    forwardPolicy?: ForwardPolicy,
+    queues?: ReadonlySet<string> | null,
+  ): CreateBatch;
   claim(request: ClaimRequest, done: (outcome: ClaimOutcome) => void): ClaimHandle;
   /**
    * Returns those of `queues` that are paused. For null, returns the tenant's paused queues that

@@ -88,6 +88,8 @@ export interface RouterDeps extends Pick<Effects, "clock" | "timers"> {
   readonly otherProcesses?: () => readonly Pick<RouterHealth, "reason" | "shards">[];
 }
 
+type ChangeListener = (shard: Shard, topics: ReadonlySet<string>) => void;
+
 export class ShardRouter implements Router, ShardListener {
   readonly shardCount: number;
   readonly metrics: RouterMetrics;
@@ -109,6 +111,7 @@ export class ShardRouter implements Router, ShardListener {
   private readonly exchange: WorkExchange | null;
   private readonly usageExchange: UsageExchange | null;
   private readonly cancelListeners = new Set<(event: LeaseCancellation) => void>();
+  private readonly changeListeners = new Set<ChangeListener>();
   private readonly leadershipListeners = new Set<() => void>();
   private readonly readyListeners = new Map<string, (shard: Shard, queue: QueueState) => void>();
   private readonly caughtUp = new CatchUpTracker();
@@ -203,9 +206,13 @@ export class ShardRouter implements Router, ShardListener {
 
   // Creates and settles
 
-  createBatch(tenant: string, forwardPolicy: ForwardPolicy = "ifLeading"): CreateBatch {
+  createBatch(
+    tenant: string,
+    forwardPolicy: ForwardPolicy = "ifLeading",
+    queues: ReadonlySet<string> | null = null,
+  ): CreateBatch {
     this.scheduler.recordActivity(tenant);
-    const others = new CreateBatchBuilder(this, tenant, forwardPolicy);
+    const others = new CreateBatchBuilder(this, tenant, forwardPolicy, queues);
     return new UniqueBatch(this, tenant, forwardPolicy, others);
   }
 
@@ -440,8 +447,15 @@ export class ShardRouter implements Router, ShardListener {
     this.reads.finished(blockKeys);
   }
 
-  changed(_shard: Shard, topics: ReadonlySet<string>): void {
+  changed(shard: Shard, topics: ReadonlySet<string>): void {
     this.watches.changed(topics);
+    for (const listener of this.changeListeners) listener(shard, topics);
+  }
+
+  /** Subscribes to the topics that local replicas change, and returns a function that unsubscribes. */
+  onChanged(listener: ChangeListener): () => void {
+    this.changeListeners.add(listener);
+    return () => this.changeListeners.delete(listener);
   }
 
   leaseCanceled(

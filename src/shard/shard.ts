@@ -13,7 +13,7 @@ import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import { QueueError } from "../base/errors.ts";
 import { finishSteps, type Steps } from "../base/fair-scheduler.ts";
-import { featureLevels, hasLevel } from "../base/feature-level.ts";
+import { hasLevel } from "../base/feature-level.ts";
 import { createBlockKeySource } from "../base/task/id.ts";
 import { EntryWriter } from "../queue/command-codec.ts";
 import { hasBacklog } from "../queue/commands/claim.ts";
@@ -25,6 +25,7 @@ import type { MissingLimit } from "../queue/limiters.ts";
 import type { Command } from "../queue/registry.ts";
 import { col, taskState } from "../queue/state/block.ts";
 import type { State } from "../queue/state/state.ts";
+import { levelOfRules } from "../queue/state/task-rules.ts";
 import { NO_ONE, type SoftState, type StorageApplyMessage } from "../raft/types.ts";
 import type { Kv } from "../storage/kv.ts";
 import { EntryApplier } from "./applier.ts";
@@ -419,7 +420,7 @@ export class LiveShard implements Shard, ShardData {
   }
 
   create(draft: CreateDraft): void {
-    const rejection = draft.rules ? this.levels.rejectionAt(featureLevels.second) : null;
+    const rejection = draft.rules ? this.levels.rejectionAt(levelOfRules(draft.rules)) : null;
     if (this.failIfRejected(rejection, draft)) return;
     this.proposer.addCreate(draft);
     this.scheduleFlush();

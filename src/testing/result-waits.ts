@@ -14,10 +14,12 @@ export interface ResultWaitsDeps {
   /** Whether a worker in another process may be connected. */
   hasConnections(): boolean;
   getTask: Client["tasks"]["get"];
+  getBatch: Client["batches"]["get"];
 }
 
 interface ResultWait {
-  readonly taskId: string;
+  readonly id: string;
+  readonly kind: "task" | "batch";
   readonly abort: (reason: unknown) => void;
   timer?: NodeJS.Timeout;
 }
@@ -32,8 +34,8 @@ export class ResultWaits {
   }
 
   /** See `TestServerLink.trackResultWait`. */
-  add(taskId: string, abort: ResultWait["abort"]): () => void {
-    const wait: ResultWait = { taskId, abort };
+  add(id: string, abort: ResultWait["abort"], kind: ResultWait["kind"] = "task"): () => void {
+    const wait: ResultWait = { id, kind, abort };
     this.waits.add(wait);
     this.drain().then(() => this.watch(wait), abort);
     return () => {
@@ -61,13 +63,29 @@ export class ResultWaits {
     // The task may have been created, resumed or released since the last drain.
     await this.drain();
     if (!this.waits.has(wait)) return;
-    const { state, queue } = await deps.getTask(wait.taskId);
-    const mayProceed = state === "leased" || (state === "ready" && deps.hasConnections());
-    if (mayProceed || deps.isRunning()) return this.watch(wait);
-    const reason =
-      state === "ready"
-        ? `no worker takes it: pass the definition of ${queue} in the option tasks, and check for pauses and limits`
-        : "the clock is paused: call advance() first";
-    wait.abort(new QuorumQError("timeout", `the task ${wait.taskId} is ${state}, and ${reason}`));
+    const obstacle = await (wait.kind === "task" ? this.checkTask(wait) : this.checkBatch(wait));
+    if (obstacle === null || deps.isRunning()) return this.watch(wait);
+    wait.abort(new QuorumQError("timeout", `the ${wait.kind} ${wait.id} ${obstacle}`));
   }
+
+  /** Returns why the task cannot finish, or null if it may. */
+  private async checkTask({ id }: ResultWait): Promise<string | null> {
+    const { state, queue } = await this.deps.getTask(id);
+    if (state === "leased" || (state === "ready" && this.deps.hasConnections())) return null;
+    return `is ${state}, and ${state === "ready" ? noWorker(queue) : pausedClock}`;
+  }
+
+  private async checkBatch({ id }: ResultWait): Promise<string | null> {
+    const { state, counts } = await this.deps.getBatch(id);
+    if (counts.leased > 0 || (counts.ready > 0 && this.deps.hasConnections())) return null;
+    if (state === "open") return "is open: call close() first";
+    if (counts.ready > 0) return `has a ready task, and ${noWorker("its queue")}`;
+    return `has unfinished tasks, and ${pausedClock}`;
+  }
+}
+
+const pausedClock = "the clock is paused: call advance() first";
+
+function noWorker(queue: string): string {
+  return `no worker takes it: pass the definition of ${queue} in the option tasks, and check for pauses and limits`;
 }

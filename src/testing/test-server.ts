@@ -157,6 +157,7 @@ class InProcessServer {
       isRunning: () => this.driver.isRunning,
       hasConnections: () => this.sockets.size > 0,
       getTask: (id) => this.workerClient.tasks.get(id),
+      getBatch: (id) => this.workerClient.batches.get(id),
     });
     const send = this.driver.sharedBarrier.guard((request) => this.send(request));
     const base = { clock, timers: clock.clientTimers, random };
@@ -191,7 +192,7 @@ class InProcessServer {
           (this.isNodeStopped ? this.send(request) : send(request)).then(resolve, reject);
         }),
       trackHandler: (handler) => this.driver.trackHandler(handler),
-      trackResultWait: (taskId, abort) => this.waits.add(taskId, abort),
+      trackResultWait: (id, abort, kind) => this.waits.add(id, abort, kind),
     };
   }
 

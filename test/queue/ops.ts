@@ -170,6 +170,7 @@ export type Op =
   | RetryFromStepCommand
   | ContinueStepsCommand
   | CreateUniqueCommand
+  | Extract<Command, { readonly kind: `${string}Batch` | "raiseBatchClock" }>
   | LimitOp
   | ElectionOp
   | OwnershipOp
@@ -312,6 +313,7 @@ export type Outcome =
   | StepsChangedResult
   | StepActionResult
   | UniqueResult
+  | Extract<CommandResult, { readonly kind: "batchChanged" }>
   | SkipHeadResult
   | SubscribeResult
   | ElectionOutcome

@@ -60,6 +60,19 @@ export const poolObjects = {
       fromMs: 0,
     }),
   },
+  batches: {
+    pool: "batches",
+    isShared: true,
+    add: (tenant, i) => ({
+      kind: "createBatch",
+      tenant,
+      id: `batch-${i}`,
+      retentionMs: 0,
+      closeWithinMs: 86_400_000,
+      onSuccess: null,
+      onFinish: null,
+    }),
+  },
   "queue settings": {
     pool: "queues",
     isShared: true,

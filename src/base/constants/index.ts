@@ -5,6 +5,7 @@
  */
 
 import { assert } from "../assert.ts";
+import { batchConstants } from "./batches.ts";
 import { clientConstants } from "./client.ts";
 import { electionConstants } from "./elections.ts";
 import { identityConstants } from "./identity.ts";
@@ -610,6 +611,7 @@ export const constants = {
   rejectionLogEntries: 1024,
   ...clientConstants,
   ...electionConstants,
+  ...batchConstants,
   ...identityConstants,
   ...outboundConstants,
   ...tenancyConstants,

@@ -417,6 +417,16 @@ export function pickTaskFields(from: TaskFieldsInput): TaskFields | null {
   return fields;
 }
 
+/**
+ * Like `pickTaskFields`, for a task that a workflow, schedule or other feature creates. Such a task
+ * cannot join a batch, and codeQ's dialect passes the fields that a schema lacks.
+ */
+export function pickTaskOptions(from: TaskFieldsInput): TaskFields | null {
+  const fields = pickTaskFields(from);
+  if (fields?.batchId === undefined && fields?.followsBatch === undefined) return fields;
+  return pickTaskFields({ ...fields, batchId: undefined, followsBatch: undefined });
+}
+
 /** Describes the valid values of a field, such as "printable ASCII, at most 256 characters". */
 export function describeFieldRule(field: TaskField): string {
   switch (field.form) {

@@ -170,7 +170,16 @@ function findItem(metadata: Buffer, number: number): ByteReader | null {
 
 /** Returns the task field `key` without decoding the others; "" = none. */
 export function taskKeyIn(metadata: Buffer | null | undefined): string {
-  const input = metadata && findItem(metadata, taskFields.fairnessKey.create);
+  return asciiItemIn(metadata, taskFields.fairnessKey.create);
+}
+
+/** Returns the task field `batchId` without decoding the others; "" = none. */
+export function batchIdIn(metadata: Buffer | null | undefined): string {
+  return asciiItemIn(metadata, taskFields.batchId.create);
+}
+
+function asciiItemIn(metadata: Buffer | null | undefined, number: number): string {
+  const input = metadata && findItem(metadata, number);
   return input ? input.string(input.varint()) : "";
 }
 

@@ -7,6 +7,7 @@
  */
 import { QuorumQError } from "../errors.ts";
 import table from "./response-fields.json" with { type: "json" };
+import type { BatchRecord, BatchResultRecord } from "./types/batches.ts";
 import type {
   ClusterNodes,
   Compaction,
@@ -35,6 +36,9 @@ type PageOf<Key extends string, Item> = Record<Key, readonly Item[]> & {
 export interface Responses {
   assignment: { version: number; resources: readonly AssignedResource[] | undefined };
   backfilled: { runs: readonly RequestedRunRecord[]; next: string | undefined };
+  batch: BatchRecord;
+  batchPage: PageOf<"batches", BatchRecord>;
+  batchResultPage: PageOf<"results", BatchResultRecord>;
   blockedKeyPage: PageOf<"keys", BlockedKeyRecord>;
   campaignResult: Pick<ElectionRecord, "token" | "version" | "isDeposed"> & {
     isHolder: boolean;
@@ -49,6 +53,7 @@ export interface Responses {
   cleanedUp: ActionResult & { before: string; limit: number };
   closed: { closed: boolean };
   clusterNodes: ClusterNodes;
+  createdBatch: { duplicate: boolean };
   createdTask: Records.CreatedRecord;
   editedResources: { changed: number };
   election: ElectionRecord;

@@ -5,7 +5,7 @@
  */
 
 import type { Clock } from "../../base/effects.ts";
-import { type ClientErrorCode, QuorumQError } from "../errors.ts";
+import { type ClientErrorCode, invalidArgument, QuorumQError } from "../errors.ts";
 import type { TaskOptions } from "../producer/create-input.ts";
 import { homesOf, type NamedCluster } from "./selection.ts";
 
@@ -28,10 +28,18 @@ export interface TaskPlacement<Member extends NamedCluster, Item, Result extends
   send(to: Member, items: Item[], timeoutMs: number, isKeyed: boolean): Promise<readonly Result[]>;
 }
 
-/** Returns a task's idempotency key, or its queue and unique key, or undefined if it has neither. */
+/**
+ * Returns a task's idempotency key, or its queue and unique key, or undefined if it has neither.
+ * @throws QuorumQError invalid_argument for a task of a batch, whose cluster only the caller knows
+ */
 export function homeKeyOf(
   item: (TaskOptions & { readonly queue: string }) | null,
 ): string | undefined {
+  if (item?.batchId !== undefined) {
+    throw invalidArgument(
+      "batchId: a batch belongs to one cluster; use its client in client.clusters",
+    );
+  }
   const uniqueKey = item?.uniqueKey ?? undefined;
   return uniqueKey === undefined
     ? (item?.idempotencyKey ?? undefined)

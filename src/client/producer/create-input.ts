@@ -58,6 +58,7 @@ export interface ItemOf<Queue extends string, Payload> extends TaskOptions {
 
 const fieldNames = taskFieldList.map(({ name }) => name);
 const originNames = ["schedule", "scheduledAt", "workflowId", "workflowTask", "parentId"];
+const batchNames = ["batchId", "followsBatch"];
 
 /** The names of the options of a task. */
 export const taskOptionNames = namesOf<TaskOptions>()([
@@ -87,7 +88,7 @@ export const itemOptionNames: ReadonlySet<string> = new Set([
 ]);
 /** The names in a task of a schedule or workflow. */
 export const memberOptionNames: readonly string[] = [
-  ...fieldNames.filter((name) => !originNames.includes(name)),
+  ...fieldNames.filter((name) => !originNames.includes(name) && !batchNames.includes(name)),
   "queue",
   "payload",
   "priority",

@@ -33,6 +33,7 @@ const fieldErrors = {
   runAt: fieldError("run_at", "at most ten years from now"),
   delay: fieldError("delay_seconds", `0 to ${constants.delaySecondsMax}`),
   delayMs: fieldError("delay_ms", `0 to ${constants.delaySecondsMax * 1000}`),
+  followsBatch: fieldError("follows_batch", "only the server sets it"),
   parent: fieldError("parent_id", "only the server sets it"),
   key: fieldError("idempotency_key", `at most ${constants.idempotencyKeyBytes} bytes`),
 } as const;
@@ -145,6 +146,7 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules):
   }
   if (fields === null) return null;
   if (fields.parentId !== undefined) return fieldErrors.parent;
+  if (fields.followsBatch !== undefined) return fieldErrors.followsBatch;
   const invalid = findInvalidField(fields);
   if (invalid !== null)
     return (

@@ -137,7 +137,7 @@ export class ProducerHandler {
       while (!step());
       return;
     }
-    this.singlesBatch ??= this.deps.router.createBatch(this.tenant);
+    this.singlesBatch ??= this.newBatch();
     this.addTask(this.singlesBatch, frame, this.deps.clock.wallMs());
     this.singles.push(frame);
     this.singlesBytes += frame.buffer.length;
@@ -193,7 +193,7 @@ export class ProducerHandler {
   }
 
   private receiveSmall(frame: CreateFrame): void {
-    const batch = this.deps.router.createBatch(this.tenant);
+    const batch = this.newBatch();
     const nowMs = this.deps.clock.wallMs();
     while (frame.next()) this.addTask(batch, frame, nowMs);
     this.core.received(frame);
@@ -237,7 +237,7 @@ export class ProducerHandler {
         blocks.onGranted = () => this.deps.timers.soon(this.resume);
         yield "suspend";
       }
-      const batch = this.deps.router.createBatch(this.tenant);
+      const batch = this.newBatch();
       const nowMs = this.deps.clock.wallMs();
       if (!(yield* this.readPart(frame, batch, nowMs)))
         return yield* this.sendParts(frame, batch, nowMs);
@@ -293,9 +293,13 @@ export class ProducerHandler {
     return present(part.results, "the results resume the frame");
   }
 
+  private newBatch(): CreateBatch {
+    return this.deps.router.createBatch(this.tenant, "ifLeading", this.core.identity?.queues);
+  }
+
   /** Returns a batch with only the task at the frame's cursor. */
   private batchOf(frame: CreateFrame): CreateBatch {
-    const batch = this.deps.router.createBatch(this.tenant);
+    const batch = this.newBatch();
     this.addTask(batch, frame, this.deps.clock.wallMs());
     return batch;
   }
@@ -343,7 +347,7 @@ export class ProducerHandler {
   }
 
   private rejectedBatch(frame: CreateFrame, rule: string): CreateBatch {
-    const batch = this.deps.router.createBatch(this.tenant);
+    const batch = this.newBatch();
     const error = new QueueError("invalid_argument", `run_id: ${rule}`, { field: "run_id" });
     for (let i = 0; i < frame.count; i++) batch.addRejected(error);
     return batch;

@@ -32,6 +32,27 @@ export function waitMsOf(seconds: number, secondsMax: number): number {
   return ms === 0 ? 0 : ms - constants.waitMarginMs;
 }
 
+/** Declares the query parameter `waitSeconds`, which `requestedWaitMs` parses. */
+export function waitSecondsParameter(description: string) {
+  return { ...apiField.count(description), maximum: constants.resultWaitSecondsMax, default: 0 };
+}
+
+/** @throws QueueError invalid_argument */
+export function requestedWaitMs(call: HttpCall<unknown, unknown, "waitSeconds">): number {
+  const { waitSeconds = "0" } = call.query;
+  const secondsMax = constants.resultWaitSecondsMax;
+  if (
+    !/^\d{1,9}$/u.test(waitSeconds) ||
+    (call.dialect === "v1" && Number(waitSeconds) > secondsMax)
+  ) {
+    throw fieldError(
+      "waitSeconds",
+      `must be an integer from 0 to ${secondsMax}, or a duration such as "5s"`,
+    );
+  }
+  return waitMsOf(Number(waitSeconds), secondsMax);
+}
+
 /** Converts the lease duration of an election or a group membership to milliseconds. */
 export function ttlMsOf(ttlSeconds: number = constants.holdSeconds): number {
   const seconds = Math.max(ttlSeconds, constants.holdSecondsMin);

@@ -140,7 +140,8 @@ export class TaskSerializer {
       : `"payloadBase64":"${bytes.toString("base64")}"`;
   }
 
-  private resultValue(bytes: Buffer): string {
+  /** Serializes the field `result`, or `resultBase64` if the bytes are not JSON. */
+  resultValue(bytes: Buffer): string {
     return this.reader.isJson(bytes, 0, bytes.length)
       ? `"result":${bytes.toString("utf8")}`
       : `"resultBase64":"${bytes.toString("base64")}"`;

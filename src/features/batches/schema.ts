@@ -15,15 +15,15 @@ const { boolean, count, duration, list, oneOf, string, time, uuid } = apiField;
 
 export const batchStates = ["open", "closed", "completed", "failed", "canceled"] as const;
 
-export const batchCallbackBody = strictObject(
+export const batchFollowUpBody = strictObject(
   { ...newTaskFields, ...taskOptionFields },
   "BatchFollowUp",
 );
 
 export const createBatchBody = strictObject({
   id: Optional(naming("newId", apiField.name("Unique ID of the batch; default: a random ID"))),
-  onSuccess: Optional(batchCallbackBody),
-  onFinish: Optional(batchCallbackBody),
+  onSuccess: Optional(batchFollowUpBody),
+  onFinish: Optional(batchFollowUpBody),
   retentionSeconds: Optional(
     duration("Seconds to retain the batch and its tasks after it has finished"),
   ),

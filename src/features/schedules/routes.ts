@@ -7,7 +7,7 @@ import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
-import { pickTaskFields } from "../../base/task/fields.ts";
+import { pickTaskOptions } from "../../base/task/fields.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import { decodeMetadata, encodeMetadata } from "../../base/task/metadata.ts";
 import { inheritsAttempts } from "../../base/task/queue-settings.ts";
@@ -211,7 +211,7 @@ function toSchedule(
   const { payload } = body;
   checkPayload(payload, constants.schedulePayloadBytes, "");
   validateNewTask(call, body, "");
-  const fields = pickTaskFields(body);
+  const fields = pickTaskOptions(body);
   const out = new ByteWriter(payload.to - payload.from + 64);
   encodeRecord(out, maxAttemptsOf(call, body), fields && encodeMetadata(fields), payload);
   return {

@@ -5,7 +5,7 @@ import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
-import { pickTaskFields } from "../../base/task/fields.ts";
+import { pickTaskOptions } from "../../base/task/fields.ts";
 import { blockKeyLength, parseTaskId, shardOfTask, taskIdBytes } from "../../base/task/id.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
@@ -205,7 +205,7 @@ function addChild(call: HttpCall, { task, taskId }: Item, change: Change, path: 
     maxAttempts: maxAttemptsOf(call, task),
     delayMs: delayMsOf(task.delaySeconds ?? 0),
     runAtMs: 0,
-    metadata: encodeMetadata({ ...pickTaskFields(task), parentId: taskId.toLowerCase() }),
+    metadata: encodeMetadata({ ...pickTaskOptions(task), parentId: taskId.toLowerCase() }),
   };
   const { bytes, from, to } = task.payload;
   const out = new ByteWriter(to - from + (header.metadata?.length ?? 0) + 48);

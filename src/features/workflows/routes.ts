@@ -5,7 +5,7 @@ import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
-import { pickTaskFields } from "../../base/task/fields.ts";
+import { pickTaskOptions } from "../../base/task/fields.ts";
 import { formatTaskId, parseTaskId } from "../../base/task/id.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
@@ -267,7 +267,7 @@ function toItems(
     const task = parseItem<Type.Static<typeof workflowTaskBody>>(call, value, path);
     validateNewTask(call, task, path);
     rejectOrderedKey(call, task, "workflow tasks", path);
-    const fields = { ...pickTaskFields(task), workflowId, workflowTask: task.name };
+    const fields = { ...pickTaskOptions(task), workflowId, workflowTask: task.name };
     return {
       name: task.name,
       queue: task.queue,

@@ -139,6 +139,8 @@ function bodyOf(task: TaskRead, id: string): string | null {
     scheduledAt: __,
     workflowId: workflow,
     workflowTask: ___,
+    batchId,
+    followsBatch,
     ...fields
   } = decodeFields(task);
   if (workflow !== undefined || fields.parentId !== undefined || task.hasSteps) return null;

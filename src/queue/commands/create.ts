@@ -12,7 +12,13 @@ import {
   legacyBlockKey,
   taskIdBytes,
 } from "../../base/task/id.ts";
-import { decodeMetadata, encodeMetadata, hasTag, taskKeyIn } from "../../base/task/metadata.ts";
+import {
+  batchIdIn,
+  decodeMetadata,
+  encodeMetadata,
+  hasTag,
+  taskKeyIn,
+} from "../../base/task/metadata.ts";
 import {
   copyTargetOf,
   inheritsAttempts,
@@ -74,7 +80,10 @@ export function createForClient(
   at: CreateOrigin,
 ): CreateResult {
   state.loadBlock(key);
-  const code = checkQueueAccepts(state, command) || checkHomeShard(state, command);
+  const code =
+    checkQueueAccepts(state, command) ||
+    checkHomeShard(state, command) ||
+    checkBatch(state, command);
   if (code !== 0 && !state.block(key)) return rejected(state, code);
   return create(state, command, key, at);
 }
@@ -89,6 +98,11 @@ function checkHomeShard(state: State, { tenant, queue, rules }: CreateCommand): 
     return 0;
   const key = taskKeyIn(rules);
   return key === "" || homeShardOfKey(key, shards) === shard ? 0 : errorCodes.no_leader.number;
+}
+
+function checkBatch({ batches }: State, { tenant, rules }: CreateCommand): number {
+  const id = batchIdIn(rules);
+  return id === "" ? 0 : batches.checkOpen(tenant, id);
 }
 
 /** Returns the number of task keys in memory. Most ordered keys also have a key queue. */
@@ -150,6 +164,7 @@ export function create(
     recordBytes: command.records.length,
   });
   state.addBlock(block);
+  if (rules?.batch) state.batches.countBlock(block, 1);
   if (block.hasPayloadRow)
     state.overlay.put(block.payloadKey, inline ? noRecords : command.records);
   if (!isIndexedByCreation(block)) queue.addUnindexed(1, block.createdAt);
@@ -223,13 +238,13 @@ export function createCopy(state: State, command: CreateCommand): void {
 }
 
 /**
- * Removes the original's webhook, and those of its settings that the copy's queue has itself. The
+ * Removes the original's webhook and batch, and those of its settings that the copy's queue has itself. The
  * producer chose them for another queue.
  */
 function asCopyIn(state: State, command: CreateCommand): CreateCommand {
   const settings = state.findQueue(command.tenant, command.queue)?.settings ?? {};
   const replaced = queueSettingFields.map(({ name }) => name).filter((name) => name in settings);
-  const dropped: readonly string[] = ["webhook", ...replaced];
+  const dropped: readonly string[] = ["webhook", "batchId", ...replaced];
   const kept = (metadata: Buffer | null | undefined) => {
     const fields = Object.entries(metadata ? decodeMetadata(metadata) : {});
     return encodeMetadata(Object.fromEntries(fields.filter(([name]) => !dropped.includes(name))));

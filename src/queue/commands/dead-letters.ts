@@ -162,7 +162,8 @@ function copyToDeadLetterQueue(
 
 /** Drops the fields that apply only to the original task, such as its webhook. */
 function copiedFields(fields: TaskFields): TaskFields {
-  const { webhook, startWithinSeconds, workflowId, workflowTask, parentId, ...kept } = fields;
+  const { webhook, startWithinSeconds, workflowId, workflowTask, parentId, batchId, ...kept } =
+    fields;
   return kept;
 }
 

@@ -17,6 +17,7 @@ import { asBuffer, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
+import { type BatchMembers, noBatchMembers } from "../batch-members.ts";
 import type { Settings } from "../command.ts";
 import type { RedriveGuard } from "../guard.ts";
 import { type KeyOrder, noKeyOrder } from "../key-order.ts";
@@ -163,6 +164,8 @@ export class State {
   order: KeyOrder = noKeyOrder;
   /** The hooks of steps and child tasks. Set once, by the registry. */
   steps: StepHooks = noStepHooks;
+  /** The tasks that belong to batches. Set once, by the registry. */
+  batches: BatchMembers = noBatchMembers;
   /**
    * The names of closed queues (commands/closed-queues.ts); null if there are none, so that a
    * create pays only one comparison.
@@ -325,6 +328,7 @@ export class State {
         `${followUpPrefixes.unique}${tenant.name}\0${name}\0${block.rules.unique}`,
       );
     }
+    if (block.rules?.batch) this.batches.countBlock(block, -1);
     this.blocks.delete(block.key);
     this.blockBytes -= block.memoryBytes;
     // A block that was never saved has no row. The next checkpoint skips it because it has no
@@ -544,6 +548,7 @@ export class State {
     assert(isFinished(state), "retention of a finished task", state);
     // A workflow's tasks are removed together, some time after the last one has finished.
     if (block.rules !== null && block.rules.workflow !== null) return never;
+    if (block.rules?.batch && this.batches.retains(block)) return never;
     const { deadRetentionMs, doneRetentionMs } = effectiveSettings(this.settings, block);
     const length = state === taskState.dead ? deadRetentionMs : doneRetentionMs;
     const step = length >= 3_600_000 ? 60_000 : 1_000;

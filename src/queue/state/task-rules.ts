@@ -1,8 +1,9 @@
 /** The settings that a block's tasks override. rules.ts resolves the effective values. */
 
+import { featureLevels } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
-import { decodeMetadata, internalItems, itemIn } from "../../base/task/metadata.ts";
+import { batchIdIn, decodeMetadata, internalItems, itemIn } from "../../base/task/metadata.ts";
 
 export interface TaskRules {
   /** As logged and stored: metadata (base/task/metadata.ts) with only the fields that are rules. */
@@ -14,6 +15,10 @@ export interface TaskRules {
   readonly unique: string | null;
   /** The id of the task that invoked the block's only task; null = none. */
   readonly parent: string | null;
+  /** The id of the tasks' batch; null = none. */
+  readonly batch: string | null;
+  /** Whether there is no other rule than the batch, so that the tasks move like plain ones. */
+  readonly isOnlyBatch: boolean;
 }
 
 /**
@@ -36,12 +41,19 @@ export function readRules(encoded: Buffer): TaskRules {
   if (known) return known;
   const workflow = itemIn(encoded, internalItems.workflow)?.toString("latin1") ?? null;
   const fields = decodeMetadata(encoded);
-  if (name === "" || workflow !== null) {
-    return { bytes: Buffer.from(encoded), fields, workflow, unique, parent };
-  }
+  const batch = fields.batchId ?? null;
+  const isOnlyBatch = batch !== null && Object.keys(fields).length === 1;
+  const isKept = isShared && workflow === null;
   // A copy from Node's pool would keep 8 KiB alive.
-  const rules = { bytes: kept.copy(encoded), fields, workflow, unique, parent };
+  const bytes = isKept ? kept.copy(encoded) : Buffer.from(encoded);
+  const rules = { bytes, fields, workflow, unique, parent, batch, isOnlyBatch };
+  if (!isKept) return rules;
   if (recent.size === recentMax) recent.clear();
   recent.set(name, rules);
   return rules;
+}
+
+/** Returns the lowest feature level at which tasks with these rules may be created. */
+export function levelOfRules(encoded: Buffer): number {
+  return batchIdIn(encoded) === "" ? featureLevels.second : featureLevels.steps;
 }

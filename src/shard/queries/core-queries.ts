@@ -310,6 +310,17 @@ export const existingBlocksQuery: Query<{ tenant: string; keys: readonly string[
     }),
 };
 
+/** Returns those of the batches that use a queue which is not allowed. */
+export const hiddenBatchesQuery: Query<
+  { tenant: string; ids: readonly string[]; allowed: readonly string[] },
+  string[]
+> = {
+  number: subtypedQueryNumber,
+  subtype: "hiddenBatches",
+  run: ({ state }, { tenant, ids, allowed }) =>
+    ids.filter((id) => state.batches.isHidden(tenant, id, allowed)),
+};
+
 /** Reads the last version of the settings log that the shard has applied. */
 export const settingsVersionQuery: Query<object, number> = {
   number: subtypedQueryNumber,
@@ -360,6 +371,7 @@ export const coreQueries: readonly Query[] = [
   taskHistoryQuery,
   versionTagQuery,
   existingBlocksQuery,
+  hiddenBatchesQuery,
   newestQuery,
   errorGroupsQuery,
   recentDeadQuery,

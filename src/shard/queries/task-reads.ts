@@ -179,12 +179,18 @@ export function findBlock(shard: ShardData, blockKey: string): TaskBlock | null 
   return row ? decodeBlock(blockKey, row, (id) => state.queues.get(id)) : null;
 }
 
-/** Reads a task's result or last error. Returns null if the row was replaced meanwhile. */
-export async function readOutcome(shard: ShardData, reference: number): Promise<Outcome | null> {
+/** Returns the outcome of a RESULT that refers to no row; otherwise null. */
+export function fixedOutcome(reference: number): Outcome | null {
   if (reference === 0) return { result: null, error: "" };
   if (reference === leaseExpiredResult) return { result: null, error: "LEASE_EXPIRED" };
   const reason = cancelReasonOf(reference);
-  if (reason !== null) return { result: null, error: reason };
+  return reason === null ? null : { result: null, error: reason };
+}
+
+/** Reads a task's result or last error. Returns null if the row was replaced meanwhile. */
+export async function readOutcome(shard: ShardData, reference: number): Promise<Outcome | null> {
+  const fixed = fixedOutcome(reference);
+  if (fixed) return fixed;
   const key = resultKey(Math.floor(reference / 256));
   const unsaved = shard.state.overlay.get(key);
   const row = unsaved ?? (await shard.kv.get(keyBytes(key)));

@@ -47,6 +47,8 @@ const finalStatus = { ...settledStatus, dead: "FAILED", canceled: "FAILED", expi
 const taskOptions = { queue, fairnessKey };
 const uniqueTask: OldNames = {
   ...taskOptions,
+  batchId: added,
+  followsBatch: added,
   uniqueFor: { values: { unfinished: "unended" } },
   onDuplicate: {
     oldName: "onRepeat",

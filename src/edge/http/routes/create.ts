@@ -92,7 +92,7 @@ export function respondToCreate(
   const { context, deps, tenant, body } = call;
   const task = toNewTask(call, body, idempotencyKey, "");
   const { payload } = body;
-  const batch = deps.router.createBatch(tenant, "ifConcerned");
+  const batch = deps.router.createBatch(tenant, "ifConcerned", call.identity.queues);
   batch.add(task, payload.bytes, payload.from, payload.to);
   const step = batch.sendInSteps(null, (results) => {
     const error = results.error(0);
@@ -122,7 +122,7 @@ function createTasks(call: HttpCall<unknown, Type.Static<typeof createTasksBody>
   if (call.dialect === "v1" && headerKey(call) !== undefined) {
     throw fieldError("Idempotency-Key", "is for single tasks: give each task its idempotencyKey");
   }
-  const batch = deps.router.createBatch(tenant, "ifConcerned");
+  const batch = deps.router.createBatch(tenant, "ifConcerned", call.identity.queues);
   const items: Item[] = [];
   const respond = (results: CreateResults) => {
     const error = wholeBatchError([results]);

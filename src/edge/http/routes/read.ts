@@ -28,9 +28,10 @@ import {
   publicQueueName,
   queueRestriction,
   requestedId,
+  requestedWaitMs,
   taskNotFound,
   timeFieldMs,
-  waitMsOf,
+  waitSecondsParameter,
 } from "../fields.ts";
 import {
   cursorPosition,
@@ -91,11 +92,7 @@ const errorsQuery = {
 const shortIdPattern = new RegExp(`^[0-9a-f]{8,${shortIdDigits}}$`, "u");
 
 const resultQuery = {
-  waitSeconds: {
-    ...apiField.count("Seconds to wait for the task to finish"),
-    maximum: constants.resultWaitSecondsMax,
-    default: 0,
-  },
+  waitSeconds: waitSecondsParameter("Seconds to wait for the task to finish"),
   ...consistencyQuery,
 };
 
@@ -272,15 +269,7 @@ async function readHistory(call: HttpCall, { tenant }: TaskView, id: Buffer) {
 
 async function getResult(call: HttpCall<unknown, unknown, keyof typeof resultQuery>) {
   const { context, deps, identity, json, dialect } = call;
-  const { waitSeconds = "0" } = call.query;
-  const secondsMax = constants.resultWaitSecondsMax;
-  if (!/^\d{1,9}$/u.test(waitSeconds) || (dialect === "v1" && Number(waitSeconds) > secondsMax)) {
-    throw fieldError(
-      "waitSeconds",
-      `must be an integer from 0 to ${secondsMax}, or a duration such as "5s"`,
-    );
-  }
-  const waitMs = waitMsOf(Number(waitSeconds), secondsMax);
+  const waitMs = requestedWaitMs(call);
   const consistency = consistencyOf(call);
   const id = requestedId(call);
   const read = async (wait: { readonly waitMs: number }) => {

@@ -1,0 +1,451 @@
+/** The commands of batches. Clients change a record; reconcile.ts submits the other commands. */
+import { asBuffer, ByteReader } from "../../base/bytes.ts";
+import { type ErrorCode, errorCodes } from "../../base/errors.ts";
+import { featureLevels } from "../../base/feature-level.ts";
+import { rulesIn } from "../../base/task/metadata.ts";
+import { confinedToQueues } from "../../queue/allowed-queues.ts";
+import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
+import { createBlock } from "../../queue/commands/create.ts";
+import {
+  encodeRow,
+  enumOf,
+  field,
+  nullable,
+  recordOf,
+  structCodec,
+} from "../../queue/field-codec.ts";
+import { footprintOfBytes, noFootprint } from "../../queue/footprint.ts";
+import {
+  type CommandType,
+  type DoneResult,
+  doneCodec,
+  doneResult,
+  type LeaderJob,
+  type LogPosition,
+  type QueueModule,
+  recoverIfValid,
+} from "../../queue/module.ts";
+import { namedKey } from "../../queue/named-objects.ts";
+import type { State } from "../../queue/state/state.ts";
+import { RecordCursor } from "../../queue/state/task-record.ts";
+import { BatchRebuilder, checkBatches, recoverResidentRow } from "./rebuild.ts";
+import {
+  type BatchDirective,
+  type BatchRecord,
+  batchesOf,
+  batchObjectBytes,
+  batchPool,
+  batchPrefixes,
+  batchQueuesCodec,
+  directiveCodec,
+  ShardBatches,
+} from "./state.ts";
+import { sweepBatch, sweepJob } from "./sweep.ts";
+
+export interface BatchFollowUp {
+  readonly queue: string;
+  readonly priority: number;
+  readonly record: Buffer;
+}
+
+interface FollowUps {
+  readonly onSuccess: BatchFollowUp | null;
+  readonly onFinish: BatchFollowUp | null;
+}
+
+const followUpCodec = nullable(
+  recordOf<BatchFollowUp>({ queue: field.latin1, priority: field.u8, record: field.sized }),
+);
+const followUpFields = { onSuccess: followUpCodec, onFinish: followUpCodec };
+const followUpsCodec = recordOf<FollowUps>(followUpFields);
+
+interface BatchName {
+  readonly tenant: string;
+  readonly id: string;
+}
+
+const nameFields = { tenant: field.latin1, id: field.latin1 };
+
+export interface CreateBatchCommand extends BatchName, FollowUps {
+  readonly kind: "createBatch";
+  /** 0 = the server's. */
+  readonly retentionMs: number;
+  readonly closeWithinMs: number;
+}
+
+const batchActions = ["close", "cancel", "redrive", "delete"] as const;
+export type BatchAction = (typeof batchActions)[number];
+
+export interface ChangeBatchCommand extends BatchName {
+  readonly kind: "changeBatch";
+  readonly action: BatchAction;
+}
+
+export interface SyncBatchCommand extends BatchName {
+  readonly kind: "syncBatch";
+  readonly directive: BatchDirective;
+  /** The home's clock when the directive was read. */
+  readonly stamp: number;
+}
+
+/** `running`: a task runs again. `dropped`: no part of the deleted batch is left. */
+const observations = ["completed", "failed", "running", "dropped"] as const;
+
+/** Reports what the parts were seen to do. It has no effect if the record has changed since. */
+export interface ObserveBatchCommand extends BatchName {
+  readonly kind: "observeBatch";
+  readonly version: number;
+  readonly observed: (typeof observations)[number];
+  /** The sum of the parts' `reruns`. */
+  readonly reruns: number;
+}
+
+/** Lets the directives of a home that has lost part of its history pass the fences of the parts. */
+export interface RaiseBatchClockCommand {
+  readonly kind: "raiseBatchClock";
+  readonly tenant: string;
+  readonly to: number;
+}
+
+interface ExpireBatchCommand {
+  readonly kind: "expireBatch";
+  readonly key: string;
+}
+
+export interface BatchChangeResult {
+  readonly kind: "batchChanged";
+  readonly code: number;
+  /** False if there was nothing to do, as for a repeated create. */
+  readonly isChanged: boolean;
+}
+
+const changed: BatchChangeResult = { kind: "batchChanged", code: 0, isChanged: true };
+const unchanged: BatchChangeResult = { ...changed, isChanged: false };
+const rejected = (code: ErrorCode) => ({ ...unchanged, code: errorCodes[code].number });
+
+const result = {
+  ...structCodec<BatchChangeResult>("batchChanged", { code: field.u8, isChanged: field.bool }),
+  number: 230,
+};
+const level = featureLevels.steps;
+
+function recordIn(state: State, { tenant, id }: BatchName): BatchRecord | undefined {
+  return batchesOf(state).records.find(tenant, id);
+}
+
+function followUpList({ onSuccess, onFinish }: FollowUps): BatchFollowUp[] {
+  return [onSuccess, onFinish].filter((task) => task !== null);
+}
+
+const createBatch: CommandType<CreateBatchCommand, BatchChangeResult> = {
+  ...structCodec<CreateBatchCommand>("createBatch", {
+    ...nameFields,
+    retentionMs: field.varint,
+    closeWithinMs: field.varint,
+    ...followUpFields,
+  }),
+  number: 230,
+  level,
+  result,
+  // The follow-up tasks are admitted now, so that a full quota cannot keep a batch from finishing.
+  admission(state, command) {
+    if (recordIn(state, command)) return noFootprint;
+    const tasks = followUpList(command);
+    const bytes = tasks.reduce((sum, { record }) => sum + record.length, 1);
+    return { tasks: tasks.length, queues: [...new Set(tasks.map(({ queue }) => queue))], bytes };
+  },
+  growth(state, { tenant, id }) {
+    const [batches, key] = [batchesOf(state), namedKey(tenant, id)];
+    const objects = batches.homeOf(key) === state.home.shard ? 2 : 1;
+    const bytes = batches.parts.has(key) ? 0 : objects * batchObjectBytes(key);
+    return { pool: batchPool, bytes, isInEveryShard: true };
+  },
+  apply(state, command) {
+    const { tenant, id, retentionMs, closeWithinMs } = command;
+    const existing = recordIn(state, command);
+    if (existing) return existing.row.state === "deleted" ? rejected("overloaded") : unchanged;
+    const tasks = followUpList(command);
+    for (const { queue, priority } of tasks) {
+      const code = checkQueueAccepts(state, { tenant, queue, priority });
+      if (code !== 0) return { ...unchanged, code };
+    }
+    const [batches, key, { timeMs }] = [batchesOf(state), namedKey(tenant, id), state.counters];
+    const record = batches.addRecord(key, {
+      state: "open",
+      version: 0,
+      action: "none",
+      actionId: 0,
+      createdMs: timeMs,
+      closedMs: 0,
+      finishedMs: 0,
+      expiresMs: timeMs + closeWithinMs,
+      retentionMs,
+      reruns: 0,
+      hasFollowUps: tasks.length > 0,
+      onSuccessKey: "",
+      onFinishKey: "",
+    });
+    batches.saveRecord(record);
+    state.tally("batch created");
+    for (const { queue } of tasks) batches.addQueue(key, queue);
+    if (tasks.length > 0) {
+      state.overlay.replace(batchPrefixes.followUps + key, encodeRow(followUpsCodec, command));
+    }
+    return changed;
+  },
+};
+
+function change(state: State, record: BatchRecord, action: BatchAction): BatchChangeResult {
+  const batches = batchesOf(state);
+  const { row } = record;
+  const isFinished = row.finishedMs > 0;
+  if (action === "delete") {
+    if (!isFinished) return rejected("precondition_failed");
+    Object.assign(row, { state: "deleted", expiresMs: 0 });
+    if (row.hasFollowUps) state.overlay.remove(batchPrefixes.followUps + record.key);
+  } else if (action === "close") {
+    if (row.state !== "open") return unchanged;
+    setUnfinished(state, record, "closed");
+  } else {
+    if (row.state === "completed")
+      return action === "cancel" ? rejected("already_settled") : unchanged;
+    if (action === "cancel" && row.state === "canceled" && isFinished) return unchanged;
+    if (action === "cancel") setUnfinished(state, record, "canceled");
+    else if (row.state !== "open") setUnfinished(state, record, "closed");
+    Object.assign(row, { action, actionId: Math.max(batches.clock, row.version) + 1 });
+  }
+  batches.saveRecord(record);
+  return changed;
+}
+
+function setUnfinished({ counters }: State, { row }: BatchRecord, to: "closed" | "canceled"): void {
+  const closedMs = row.closedMs || counters.timeMs;
+  Object.assign(row, { state: to, closedMs, finishedMs: 0, expiresMs: 0 });
+}
+
+const changeBatch = confinedToQueues<ChangeBatchCommand, BatchChangeResult>(
+  {
+    ...structCodec<ChangeBatchCommand>("changeBatch", {
+      ...nameFields,
+      action: enumOf(batchActions),
+    }),
+    number: 231,
+    level,
+    result,
+    // The sweep of a redrive is admitted step by step.
+    admission: (_, { action }) => (action === "redrive" ? footprintOfBytes(1) : noFootprint),
+    apply(state, command) {
+      const record = recordIn(state, command);
+      if (!record || record.row.state === "deleted") return rejected("not_found");
+      return change(state, record, command.action);
+    },
+  },
+  (state, { tenant, id }) => batchesOf(state).queuesOf(namedKey(tenant, id)),
+  rejected("not_found"),
+);
+
+const syncBatch: CommandType<SyncBatchCommand, BatchChangeResult> = {
+  ...structCodec<SyncBatchCommand>("syncBatch", {
+    ...nameFields,
+    directive: directiveCodec,
+    stamp: field.varint,
+  }),
+  number: 232,
+  level,
+  result,
+  // The create has been admitted with all parts.
+  admission: "settle",
+  apply(state, { tenant, id, directive, stamp }) {
+    batchesOf(state).adopt(namedKey(tenant, id), directive, stamp);
+    return changed;
+  },
+};
+
+/** Returns the record that an observation may change. */
+function observedRecord(state: State, command: ObserveBatchCommand): BatchRecord | null {
+  const record = recordIn(state, command);
+  return record?.row.version === command.version ? record : null;
+}
+
+function createsFollowUps(state: State, command: ObserveBatchCommand): boolean {
+  const isFinish = command.observed === "completed" || command.observed === "failed";
+  return isFinish && observedRecord(state, command)?.row.hasFollowUps === true;
+}
+
+const observeBatch: CommandType<ObserveBatchCommand, BatchChangeResult> = {
+  ...structCodec<ObserveBatchCommand>("observeBatch", {
+    ...nameFields,
+    version: field.varint,
+    observed: enumOf(observations),
+    reruns: field.varint,
+  }),
+  number: 233,
+  level,
+  result,
+  admission: (state, command) =>
+    createsFollowUps(state, command) ? footprintOfBytes(1) : noFootprint,
+  prefetch(state, command) {
+    const key = batchPrefixes.followUps + namedKey(command.tenant, command.id);
+    return createsFollowUps(state, command) && !state.isRowLoaded(key)
+      ? [{ kind: "row", key }]
+      : null;
+  },
+  apply(state, command, at) {
+    const batches = batchesOf(state);
+    const record = observedRecord(state, command);
+    if (!record) return unchanged;
+    if (command.observed === "dropped") {
+      batches.dropRecord(record);
+      return changed;
+    }
+    if (command.observed !== "running") return finish(state, record, command, at);
+    setUnfinished(state, record, "closed");
+    batches.saveRecord(record);
+    return changed;
+  },
+};
+
+function finish(
+  state: State,
+  record: BatchRecord,
+  { observed, reruns }: ObserveBatchCommand,
+  at: LogPosition,
+): BatchChangeResult {
+  const batches = batchesOf(state);
+  const { key, row } = record;
+  if (!batches.parts.get(key)?.isIdle) return unchanged;
+  const outcome = row.state === "canceled" ? "canceled" : observed;
+  const code = row.hasFollowUps ? createFollowUps(state, record, outcome === "completed", at) : 0;
+  if (code !== 0) return { ...unchanged, code };
+  const { doneRetentionMs, deadRetentionMs } = state.settings;
+  // The dead tasks of a batch must not disappear sooner than others would.
+  const serverMs = Math.max(doneRetentionMs, observed === "failed" ? deadRetentionMs : 0);
+  const finishedMs = state.counters.timeMs;
+  const expiresMs = finishedMs + (row.retentionMs || serverMs);
+  Object.assign(row, { state: outcome, finishedMs, expiresMs, reruns });
+  batches.saveRecord(record);
+  state.tally(`batch ${outcome}`);
+  return changed;
+}
+
+/** Creates the follow-up tasks that are due. Returns the code with which one is rejected, or 0. */
+function createFollowUps(
+  state: State,
+  record: BatchRecord,
+  isSuccess: boolean,
+  at: LogPosition,
+): number {
+  const { key, tenant, row } = record;
+  const stored = state.loadedRow(batchPrefixes.followUps + key);
+  // `recover` may have lost the row.
+  if (!stored) return 0;
+  const { onSuccess, onFinish } = followUpsCodec.read(new ByteReader(asBuffer(stored)));
+  const due = [
+    ["onSuccessKey", isSuccess ? onSuccess : null],
+    ["onFinishKey", onFinish],
+  ] as const;
+  let blockCount = 0;
+  for (const [name, task] of due) {
+    if (task === null || row[name] !== "") continue;
+    const { queue, priority, record: records } = task;
+    const cursor = new RecordCursor(records);
+    cursor.next();
+    const metadata = cursor.metadata();
+    const rules = metadata && rulesIn(metadata);
+    const block = { tenant, queue, priority, count: 1, records, rules };
+    const { code, blockKey } = createBlock(state, at, blockCount, block);
+    if (code !== 0) {
+      if (blockCount > 0) batchesOf(state).saveRecord(record);
+      return code;
+    }
+    row[name] = blockKey;
+    blockCount++;
+  }
+  row.hasFollowUps = onSuccess !== null && row.onSuccessKey === "";
+  if (!row.hasFollowUps) state.overlay.remove(batchPrefixes.followUps + key);
+  return 0;
+}
+
+const raiseBatchClock: CommandType<RaiseBatchClockCommand, BatchChangeResult> = {
+  ...structCodec<RaiseBatchClockCommand>("raiseBatchClock", {
+    tenant: field.latin1,
+    to: field.varint,
+  }),
+  number: 234,
+  level,
+  result,
+  admission: "settle",
+  apply(state, { to }) {
+    batchesOf(state).raiseClock(to);
+    return unchanged;
+  },
+};
+
+const expireBatch: CommandType<ExpireBatchCommand, DoneResult> = {
+  ...structCodec<ExpireBatchCommand>("expireBatch", { key: field.latin1 }),
+  number: 235,
+  level,
+  result: doneCodec,
+  admission: "leader",
+  apply(state, { key }) {
+    const record = batchesOf(state).records.byKey.get(key);
+    const expiresMs = record?.row.expiresMs ?? 0;
+    if (record && expiresMs > 0 && expiresMs <= state.counters.timeMs) {
+      change(state, record, record.row.state === "open" ? "cancel" : "delete");
+    }
+    return doneResult;
+  },
+};
+
+const expiryJob: LeaderJob<ExpireBatchCommand> = {
+  admission: "settle",
+  wait: (state, { queueMs }) =>
+    (batchesOf(state).expiring.first?.dueMs ?? Number.POSITIVE_INFINITY) - queueMs,
+  command: (state) => ({ kind: "expireBatch", key: batchesOf(state).expiring.first?.key ?? "" }),
+};
+
+const recoverFollowUps = recoverIfValid((_, row) => followUpsCodec.read(new ByteReader(row)));
+const recoverQueues = recoverIfValid((_, row) => batchQueuesCodec.read(new ByteReader(row)));
+
+export const batchModule = {
+  commands: [createBatch, changeBatch, syncBatch, observeBatch, raiseBatchClock, expireBatch],
+  rows: [
+    {
+      prefix: batchPrefixes.resident,
+      memory: batchPool,
+      load: (state, key, row) => batchesOf(state).load(key, row),
+      recover: recoverResidentRow,
+    },
+    {
+      prefix: batchPrefixes.stored,
+      recover(key, row, put) {
+        if (key.startsWith(batchPrefixes.followUps)) recoverFollowUps(key, row, put);
+        else if (key.startsWith(batchPrefixes.queues)) recoverQueues(key, row, put);
+      },
+    },
+  ],
+  leaderJob: expiryJob,
+  followUp: {
+    prefix: batchPrefixes.resident,
+    prefetch: () => null,
+    apply(state, key) {
+      const part = batchesOf(state).parts.get(key);
+      if (part) batchesOf(state).savePart(part);
+    },
+  },
+  createBatchMembers: (state) => new ShardBatches(state),
+  createRebuilder: (put) => new BatchRebuilder(put),
+  check: checkBatches,
+} as const satisfies QueueModule;
+
+export const batchSweepModule = {
+  commands: [sweepBatch],
+  leaderJob: sweepJob,
+} as const satisfies QueueModule;
+
+declare module "../../queue/registry.ts" {
+  interface RegisteredModules {
+    batches: typeof batchModule;
+    batchSweeps: typeof batchSweepModule;
+  }
+}

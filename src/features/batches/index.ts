@@ -1,0 +1,22 @@
+import type { Feature } from "../feature.ts";
+import { batchModule, batchSweepModule } from "./commands.ts";
+import { startBatchCoordinator } from "./jobs.ts";
+import { registerBatchMetrics } from "./metrics.ts";
+import {
+  batchPageQuery,
+  batchPartsQuery,
+  batchRecordsQuery,
+  batchResultsQuery,
+} from "./queries.ts";
+import { batchRoutes } from "./routes.ts";
+import { BatchService } from "./service.ts";
+
+export const batchesFeature: Feature<BatchService> = {
+  name: "batches",
+  modules: [batchModule, batchSweepModule],
+  queries: [batchRecordsQuery, batchPartsQuery, batchPageQuery, batchResultsQuery],
+  createService: ({ shards, router }) => new BatchService(shards, router.watches),
+  routes: batchRoutes,
+  startJobs: (context) => [startBatchCoordinator(context)],
+  registerMetrics: registerBatchMetrics,
+};

@@ -1,0 +1,106 @@
+/**
+ * Reconciles a batch whenever its record or a part reports a change in a shard that this node leads.
+ * A new leader reconciles all batches of its shard, which completes whatever a crash has interrupted.
+ */
+import { constants } from "../../base/constants/index.ts";
+import type { TimerHandle } from "../../base/effects.ts";
+import { type Job, type JobDeps, startPeriodicJob } from "../../router/periodic-job.ts";
+import type { ShardRouter } from "../../router/shard-router.ts";
+import type { Shard } from "../../shard/shard-port.ts";
+import { reconcileBatches } from "./reconcile.ts";
+import { batchesOf, batchPrefixes } from "./state.ts";
+
+export interface BatchCoordinatorDeps extends JobDeps {
+  readonly router: Pick<ShardRouter, "onChanged" | "onLeadership">;
+}
+
+export function startBatchCoordinator(deps: BatchCoordinatorDeps): Job {
+  return new BatchCoordinator(deps);
+}
+
+class BatchCoordinator implements Job {
+  private readonly deps: BatchCoordinatorDeps;
+  /** The keys of the batches to reconcile now, and after the next pause. The pool bounds both. */
+  private readonly changed = new Set<string>();
+  private readonly postponed = new Set<string>();
+  private readonly led = new Set<number>();
+  private readonly stops: (() => unknown)[];
+  private retryTimer: TimerHandle | null = null;
+  private isRunning = false;
+  private isStopped = false;
+
+  constructor(deps: BatchCoordinatorDeps) {
+    const { router, shards } = deps;
+    this.deps = deps;
+    this.stops = [
+      router.onLeadership(() => this.checkLeadership()),
+      router.onChanged((shard, topics) => {
+        for (const topic of shard.leads ? topics : []) {
+          if (topic.startsWith(batchPrefixes.resident)) this.add(topic.slice(1));
+        }
+      }),
+    ];
+    this.checkLeadership();
+    if (shards.routes.replicas().length === shards.ids.length) return;
+    const timing = { busyMs: constants.batchAuditMs, idleMs: constants.batchAuditMs };
+    const audit = startPeriodicJob(deps, timing, async () => {
+      for (const shard of shards.routes.replicas()) this.addAll(shard);
+      return false;
+    });
+    this.stops.push(audit.stop);
+  }
+
+  private checkLeadership(): void {
+    for (const shard of this.deps.shards.routes.replicas()) {
+      if (!shard.leads) this.led.delete(shard.id);
+      else if (!this.led.has(shard.id)) {
+        this.led.add(shard.id);
+        this.addAll(shard);
+      }
+    }
+  }
+
+  private addAll({ state }: Shard): void {
+    const { parts, records } = batchesOf(state);
+    for (const keys of [parts.keys(), records.byKey.keys()]) for (const key of keys) this.add(key);
+  }
+
+  private add(key: string): void {
+    this.changed.add(key);
+    if (this.isRunning) return;
+    this.isRunning = true;
+    this.deps.timers.soon(() => void this.run());
+  }
+
+  private async run(): Promise<void> {
+    const { shards } = this.deps;
+    while (this.changed.size > 0 && !this.isStopped) {
+      const keys: string[] = [];
+      for (const key of this.changed) {
+        this.changed.delete(key);
+        if (keys.push(key) === constants.batchesPerRound) break;
+      }
+      for (const { key, record, error } of await reconcileBatches(shards, { tenant: "", keys })) {
+        // A node that has dropped its part and then crashed no longer knows the batch.
+        if (error || record?.state === "deleted") this.postpone(key);
+      }
+    }
+    this.isRunning = false;
+  }
+
+  private postpone(key: string): void {
+    if (this.isStopped || this.led.size === 0) return;
+    this.postponed.add(key);
+    this.retryTimer ??= this.deps.timers.after(constants.batchRetryMs, () => {
+      this.retryTimer = null;
+      for (const one of this.postponed) this.add(one);
+      this.postponed.clear();
+    });
+  }
+
+  stop(): void {
+    this.isStopped = true;
+    this.retryTimer?.cancel();
+    for (const stop of this.stops) stop();
+  }
+}

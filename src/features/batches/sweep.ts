@@ -1,0 +1,192 @@
+/**
+ * Cancels, redrives or removes the tasks of a part. The leader logs one bounded command after another,
+ * and the part's cursor records how far they have come, so a new leader continues there.
+ */
+import { constants } from "../../base/constants/index.ts";
+import { featureLevels } from "../../base/feature-level.ts";
+import { cancelTask } from "../../queue/commands/admin.ts";
+import { prefetchBlock } from "../../queue/commands/task-refs.ts";
+import { field, structCodec } from "../../queue/field-codec.ts";
+import { type Footprint, type JobAdmission, noFootprint } from "../../queue/footprint.ts";
+import type { TaskGroup } from "../../queue/guard.ts";
+import {
+  type CommandType,
+  type DoneResult,
+  doneCodec,
+  doneResult,
+  type LeaderJob,
+} from "../../queue/module.ts";
+import { parseNamedKey } from "../../queue/named-objects.ts";
+import type { Prefetch } from "../../queue/prefetch.ts";
+import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import { rangeAfter, rowKeysIn } from "../../queue/state/row-range.ts";
+import type { State } from "../../queue/state/state.ts";
+import { operations, prefetchGuards, redriveTasks, Transition } from "../../queue/transition.ts";
+import { type BatchPart, batchBlocksPrefix, batchesOf, sweptStates } from "./state.ts";
+
+export interface SweepBatchCommand {
+  readonly kind: "sweepBatch";
+  readonly key: string;
+  /** The part's action when the command was admitted. */
+  readonly actionId: number;
+  /** The command ends with the block in which it reaches this many tasks. */
+  readonly limit: number;
+}
+
+/** The blocks that are loaded at once. The shard reads so few synchronously. */
+const loadedBlocksMax = 32;
+/** The tasks that a command may pass over for each one that it may change. */
+const scannedPerTask = 16;
+
+interface SweepPlan {
+  readonly missing: Prefetch[] | null;
+  readonly groups: readonly TaskGroup[];
+  /** The last block that the command passes; null if that is the part's last. */
+  readonly cursor: string | null;
+}
+
+function planSweep(state: State, part: BatchPart, limit: number): SweepPlan {
+  const prefix = batchBlocksPrefix(part.key);
+  const range = rangeAfter(state.overlay, prefix, part.row.cursor, constants.batchWindowBlocks);
+  const stored = state.loadedRanges.get(range.gte);
+  if (!stored) return { missing: [{ kind: "range", ...range }], groups: [], cursor: null };
+  const keys = rowKeysIn(state.overlay, range, stored)
+    .slice(0, constants.batchWindowBlocks)
+    .map((rowKey) => rowKey.slice(prefix.length));
+  const groups: TaskGroup[] = [];
+  let missing: Prefetch[] | null = null;
+  let [selected, scanned] = [0, 0];
+  for (const [i, key] of keys.entries()) {
+    missing = prefetchBlock(state, key, missing);
+    const block = state.block(key);
+    const offsets = block ? select(part, block) : [];
+    if (block && offsets.length > 0) groups.push({ block, offsets });
+    selected += offsets.length;
+    scanned += block?.count ?? 0;
+    const isFull =
+      selected >= limit ||
+      scanned >= scannedPerTask * constants.stepTasks ||
+      i + 1 === constants.batchWindowBlocks;
+    if (isFull || missing?.length === loadedBlocksMax) return { missing, groups, cursor: key };
+  }
+  return { missing, groups, cursor: null };
+}
+
+function select({ row }: BatchPart, block: TaskBlock): number[] {
+  // An open batch may grow faster than it is swept.
+  if (row.sweep === "redrive" && block.createdAt > row.sweepMs) return [];
+  const offsets: number[] = [];
+  for (let i = 0; i < block.count; i++) {
+    if (((sweptStates[row.sweep] >> block.get(col.STATE, i)) & 1) === 0) continue;
+    // Removing a task that blocks its key would let the later ones overtake it.
+    if (row.sweep !== "delete" || block.getOptional(col.POSITION, i) === 0) offsets.push(i);
+  }
+  return offsets;
+}
+
+function sweptPart(state: State, { key, actionId }: SweepBatchCommand): BatchPart | null {
+  const part = batchesOf(state).parts.get(key);
+  return part?.row.actionId === actionId && part.row.sweep !== "none" ? part : null;
+}
+
+function cancelGroup(state: State, { block, offsets }: TaskGroup): void {
+  const isLeased = (offset: number) => block.get(col.STATE, offset) === taskState.leased;
+  const leased = offsets.filter(isLeased);
+  const transition = new Transition(state, block);
+  for (const offset of offsets) {
+    if (!isLeased(offset)) transition.move(operations.cancel, offset, taskState.canceled);
+  }
+  transition.commit();
+  for (const offset of leased) cancelTask(state, block, offset);
+}
+
+function removeGroup(state: State, { block, offsets }: TaskGroup): void {
+  const transition = new Transition(state, block);
+  for (const offset of offsets) transition.move(operations.retentionEnd, offset, taskState.removed);
+  transition.commit();
+}
+
+export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
+  ...structCodec<SweepBatchCommand>("sweepBatch", {
+    key: field.latin1,
+    actionId: field.varint,
+    limit: field.varint,
+  }),
+  number: 236,
+  level: featureLevels.steps,
+  admission: "leader",
+  result: doneCodec,
+  prefetch(state, command) {
+    const part = sweptPart(state, command);
+    if (!part) return null;
+    const { missing, groups } = planSweep(state, part, command.limit);
+    return missing ?? (part.row.sweep === "redrive" ? prefetchGuards(state, groups) : null);
+  },
+  apply(state, command) {
+    const part = sweptPart(state, command);
+    if (!part) return doneResult;
+    const { row, topic } = part;
+    const { groups, cursor } = planSweep(state, part, command.limit);
+    if (row.sweep === "redrive") redriveTasks(state, groups);
+    else
+      for (const group of groups)
+        (row.sweep === "cancel" ? cancelGroup : removeGroup)(state, group);
+    if (cursor === null) row.sweep = "none";
+    row.cursor = cursor ?? "";
+    // The next command is for another part, if there is one.
+    const { sweeping } = batchesOf(state);
+    sweeping.delete(part);
+    sweeping.add(part);
+    state.pendingFollowUps.add(topic);
+    return doneResult;
+  },
+};
+
+/**
+ * Returns what the next command of a sweep adds. As in a queue's redrive, dead tasks already count
+ * against the quota, unless each death adds a copy to a dead-letter queue.
+ */
+function footprintOfSweep(state: State, part: BatchPart, admission?: JobAdmission): Footprint {
+  if (part.row.sweep !== "redrive") return noFootprint;
+  const { tenant } = parseNamedKey(part.key);
+  const free = admission?.freeTasks(tenant) ?? Number.POSITIVE_INFINITY;
+  const hasCopies = (queue: string) => state.findQueue(tenant, queue)?.settings?.deadLetterQueue;
+  const isCounted =
+    free < Number.POSITIVE_INFINITY &&
+    (part.countOf(sweptStates.redrive & ~(1 << taskState.dead)) > 0 ||
+      batchesOf(state).queuesOf(part.key).some(hasCopies));
+  const tasks = Math.min(part.countOf(sweptStates.redrive), constants.stepTasks, free);
+  return { tasks: isCounted ? Math.max(tasks, 1) : 0, queues: [], bytes: 1 };
+}
+
+/** The parts that one poll tries. The rejected ones go to the end, so all get their turn. */
+const triedPartsMax = 16;
+
+function nextSweep(state: State, admission: JobAdmission | undefined): BatchPart | null {
+  const { sweeping } = batchesOf(state);
+  let left = Math.min(sweeping.size, triedPartsMax);
+  for (const part of sweeping) {
+    if (left-- === 0) break;
+    const { tenant } = parseNamedKey(part.key);
+    if (!admission?.check(tenant, footprintOfSweep(state, part, admission))) return part;
+    sweeping.delete(part);
+    sweeping.add(part);
+  }
+  return null;
+}
+
+export const sweepJob: LeaderJob<SweepBatchCommand> = {
+  admission: "create",
+  wait(state, { admission }) {
+    if (batchesOf(state).sweeping.size === 0) return Number.POSITIVE_INFINITY;
+    return nextSweep(state, admission) ? 0 : constants.admissionRetryMs;
+  },
+  command(state, { admission }) {
+    // `wait` has left an admissible part in front.
+    const part = batchesOf(state).sweeping.values().next().value as BatchPart;
+    const footprint = footprintOfSweep(state, part, admission);
+    admission?.admit(parseNamedKey(part.key).tenant, footprint);
+    const limit = footprint.tasks || constants.stepTasks;
+    return { kind: "sweepBatch", key: part.key, actionId: part.row.actionId, limit };
+  },
+};
