@@ -1,0 +1,82 @@
+/** `client.batches`, against the test kit. */
+import { deepEqual, equal, rejects } from "node:assert/strict";
+import { type TestContext, test } from "node:test";
+import { z } from "zod";
+import { createClient, defineTask, FailTask } from "../../../src/client/index.ts";
+import { createTestServer, type TestServerOptions } from "../../../src/testing/index.ts";
+
+async function start(t: TestContext, options: TestServerOptions = {}) {
+  const seen = { reports: [] as unknown[], isBroken: false };
+  const double = defineTask({
+    name: "double",
+    payload: z.number(),
+    handler(n) {
+      if (seen.isBroken && n > 1) throw new FailTask("broken");
+      return 2 * n;
+    },
+  });
+  const report = defineTask({
+    name: "report",
+    handler: (payload, { task }) => void seen.reports.push([payload, task.followsBatch]),
+  });
+  const server = await createTestServer({ tasks: [double, report], ...options });
+  t.after(server.close);
+  return { ...server, double, report, seen };
+}
+
+test("a batch is filled from arrays and iterables, and `drain` runs its follow-up", async (t) => {
+  const { client, drain, double, report, seen } = await start(t);
+  const batch = await client.batches.create({ id: "b", onSuccess: report.with("done") });
+  await batch.add([double.with(1), { queue: "double", payload: 2 }]);
+  await batch.add(new Set([double.with(3)]));
+  const source = (async function* () {
+    yield double.with(4);
+  })();
+  for await (const outcome of batch.add(source)) equal(outcome.kind, "created");
+  await batch.close();
+  await drain();
+  deepEqual(seen.reports, [["done", "b"]]);
+  const results: unknown[] = [];
+  for await (const { result } of batch.results({ limit: 3 })) results.push(result);
+  deepEqual(results.sort(), [2, 4, 6, 8]);
+  await rejects(batch.add([double.with(5)]), { code: "batch_closed" });
+  equal((await client.batches.create({ id: "b" })).duplicate, true);
+  await batch.delete();
+  deepEqual((await client.batches.list()).items, []);
+});
+
+test("`wait` drains the server, and says why a batch cannot finish", async (t) => {
+  const { client, double } = await start(t, { idleSeconds: 0.01 });
+  const batch = await client.batches.create();
+  await batch.add([double.with(1)]);
+  await rejects(batch.wait(), { code: "timeout", message: /is open: call close\(\) first/u });
+  await batch.add([double.with(2)]);
+  await batch.close();
+  equal((await batch.wait()).state, "completed");
+});
+
+test("a redrive of more tasks than the quota allows proceeds as they finish", async (t) => {
+  const { client, drain, advance, double, report, seen } = await start(t, {
+    settings: { tenants: { tasks: 2 } },
+  });
+  seen.isBroken = true;
+  const batch = await client.batches.create({ onSuccess: report.with(1) });
+  for (let n = 2; n < 7; n++) {
+    await batch.add([double.with(n)]);
+    await drain();
+  }
+  await batch.close();
+  seen.isBroken = false;
+  const { counts } = await batch.redrive();
+  deepEqual([counts.ready, counts.failed], [2, 3]);
+  await advance("10s");
+  deepEqual([(await batch.get()).state, seen.reports.length], ["completed", 1]);
+});
+
+test("a client for several clusters does not guess the cluster of a batch", async () => {
+  const clusters = ["east", "west"].map((name) => ({ name, url: "http://127.0.0.1:9" }));
+  const client = createClient({ clusters });
+  const expected = { code: "invalid_argument", message: /client\.clusters/u };
+  await rejects(client.tasks.enqueue("q", 1, { batchId: "b" }), expected);
+  await client.close();
+});
