@@ -15,7 +15,7 @@ export const batchesFeature: Feature<BatchService> = {
   name: "batches",
   modules: [batchModule, batchSweepModule],
   queries: [batchRecordsQuery, batchPartsQuery, batchPageQuery, batchResultsQuery],
-  createService: ({ shards, router }) => new BatchService(shards, router.watches),
+  createService: ({ shards, router }) => new BatchService(shards, router),
   routes: batchRoutes,
   startJobs: (context) => [startBatchCoordinator(context)],
   registerMetrics: registerBatchMetrics,

@@ -11,7 +11,8 @@ import {
   pageArgs,
   type ShardClient,
 } from "../../router/shard-client.ts";
-import type { TopicWatches, WaitOptions } from "../../router/watches.ts";
+import type { ShardRouter } from "../../router/shard-router.ts";
+import type { WaitOptions } from "../../router/watches.ts";
 import type { BatchAction, BatchChangeResult, CreateBatchCommand } from "./commands.ts";
 import {
   type BatchRecordView,
@@ -54,11 +55,11 @@ const hasEffect = ({ isChanged }: BatchChangeResult) => isChanged;
 
 export class BatchService {
   private readonly shards: ShardClient;
-  private readonly watches: TopicWatches;
+  private readonly router: Pick<ShardRouter, "watches" | "admission">;
 
-  constructor(shards: ShardClient, watches: TopicWatches) {
+  constructor(shards: ShardClient, router: BatchService["router"]) {
     this.shards = shards;
-    this.watches = watches;
+    this.router = router;
   }
 
   /** Resolves once every shard accepts the batch's tasks. An existing batch is left unchanged. */
@@ -109,7 +110,10 @@ export class BatchService {
     await this.shards.submit(this.shards.shardOf(tenant, id), command, { errors, hasEffect });
     const read = async () => complete(await this.reconcile(caller, id));
     const isDone = (snapshot: BatchSnapshot) =>
-      action === "close" || partsOf(snapshot).every(({ sweep }) => sweep === "none");
+      action === "close" ||
+      // The rest of a redrive waits for tasks to finish, which may take hours.
+      (action === "redrive" && this.router.admission.freeTasks(tenant) <= 0) ||
+      partsOf(snapshot).every(({ sweep }) => sweep === "none");
     const after = await this.until(caller, id, wait, read, isDone);
     return action === "delete" ? null : visible(after);
   }
@@ -156,7 +160,7 @@ export class BatchService {
   ): Promise<T> {
     let value = await read();
     if (isDone(value) || wait.waitMs === 0) return value;
-    await this.watches.watch({
+    await this.router.watches.watch({
       ...wait,
       tenant,
       topics: [batchPrefixes.resident + namedKey(tenant, id)],

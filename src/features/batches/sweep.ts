@@ -138,6 +138,7 @@ export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
     sweeping.delete(part);
     sweeping.add(part);
     state.pendingFollowUps.add(topic);
+    state.events.changed(topic);
     return doneResult;
   },
 };

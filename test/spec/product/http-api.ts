@@ -56,7 +56,7 @@ function parseBody({ reader }: HttpContext, route: HttpRoute, body: object = {})
   const shape = {
     fields: allFields,
     rawField,
-    objectFields: new Set(["exception", "task"]),
+    objectFields: new Set(["onSuccess", "onFinish", "exception", "task"]),
     keepUnknown: true,
   };
   const parsed = reader.parse(Buffer.from(JSON.stringify(body)), shape);

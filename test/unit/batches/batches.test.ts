@@ -37,7 +37,10 @@ test("a batch finishes only once it is closed, and creates each follow-up task o
   deepEqual([state, followUp?.id, followUp?.["followsBatch"]], ["completed", onSuccessTaskId, "b"]);
   equal((await node.call("POST /batches/:id/cancel")).code, "already_settled");
 
-  await node.ok("POST /queues/:queue/replay", { params: { queue: "q" }, body: { from: "2020-01-01T00:00:00Z", states: ["completed"] } });
+  await node.ok("POST /queues/:queue/replay", {
+    params: { queue: "q" },
+    body: { from: "2020-01-01T00:00:00Z", to: "2030-01-01T00:00:00Z", states: ["completed"] },
+  });
   equal((await node.get()).state, "closed");
   await node.work();
   deepEqual([(await node.get()).state, await node.followUpCounts()], ["completed", [1, 1]]);
@@ -78,7 +81,10 @@ test("an empty batch completes, and one that is never closed is canceled", async
   ok(node.loop.now < 3_000, `${node.loop.now}`);
   deepEqual(await node.followUpCounts(), [1, 2]);
   const { batches } = await node.ok("GET /batches", { query: { state: "canceled" } });
-  deepEqual(batches.map(({ id }) => id), ["b"]);
+  deepEqual(
+    batches.map(({ id }) => id),
+    ["b"],
+  );
 });
 
 test("cancel, redrive, results and delete cover more tasks than one command", async () => {
@@ -97,7 +103,10 @@ test("cancel, redrive, results and delete cover more tasks than one command", as
   await node.ok("POST /batches/:id/cancel");
   await node.ok("DELETE /batches/:id");
   deepEqual([(await node.listTasks()).length, node.residentCount], [1, 0]);
-  deepEqual((await node.check()).filter((key) => /^[tv]/u.test(key)), ["tm"]);
+  deepEqual(
+    (await node.check()).filter((key) => /^[tv]/u.test(key)),
+    ["tm"],
+  );
 });
 
 test("results are listed by state over all shards", async () => {
@@ -109,7 +118,10 @@ test("results are listed by state over all shards", async () => {
   const values = completed.map(({ result }) => (result as { of: number }).of);
   deepEqual(values.sort(), [0, 2, 4, 6, 8]);
   const failed = await allResults(node, { state: "failed", limit: "1" });
-  deepEqual(failed.map(({ error }) => error), Array(5).fill("broken"));
+  deepEqual(
+    failed.map(({ error }) => error),
+    Array(5).fill("broken"),
+  );
 });
 
 test("tasks are retained as long as their batch, whose id can then be used again", async () => {
@@ -138,7 +150,10 @@ test("a purged task fails its batch, unless it had completed", async () => {
     await node.open();
     await node.spread(4);
     if (state === "completed") await node.work();
-    await node.ok("POST /queues/:queue/purge", { params: { queue: "q" }, body: { states: [state] } });
+    await node.ok("POST /queues/:queue/purge", {
+      params: { queue: "q" },
+      body: { states: [state] },
+    });
     const batch = await node.ok("POST /batches/:id/close");
     deepEqual([batch.state, nonZero(batch)], expected);
     await node.check();
@@ -155,7 +170,10 @@ test("copies and dead letters are not part of the batch", async () => {
   await node.ok("POST /tasks/:id/nack", { params: { id }, body: { leaseToken } });
   deepEqual(nonZero(await node.ok("POST /batches/:id/close")), { dead: 1 });
   const copies = [...(await node.claim("copies")), ...(await node.claim("letters"))];
-  deepEqual(copies.map(({ batchId }) => batchId), [undefined, undefined]);
+  deepEqual(
+    copies.map(({ batchId }) => batchId),
+    [undefined, undefined],
+  );
 });
 
 test("deleting a batch does not unblock an ordered key", async () => {

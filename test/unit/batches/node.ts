@@ -68,7 +68,13 @@ export class BatchNode extends Product {
 
   /** Adds tasks whose payloads are their numbers. Returns the outcome of each. */
   async add(count: number, fields: (i: number) => object = () => ({}), who?: Identity) {
-    const task = (i: number) => ({ queue: "q", payload: i, batchId: "b", maxAttempts: 1, ...fields(i) });
+    const task = (i: number) => ({
+      queue: "q",
+      payload: i,
+      batchId: "b",
+      maxAttempts: 1,
+      ...fields(i),
+    });
     const tasks = Array.from({ length: count }, (_, i) => task(i));
     return (await this.ok("POST /tasks/batch", { body: { tasks } }, who)).results;
   }
@@ -85,7 +91,11 @@ export class BatchNode extends Product {
 
   settleRequest({ id, leaseToken, payload }: Reply, state = "completed"): ApiRequest {
     const outcome = state === "completed" ? { result: { of: payload } } : { error: "broken" };
-    return { route: "POST /tasks/:id/result", params: { id }, body: { leaseToken, state, ...outcome } };
+    return {
+      route: "POST /tasks/:id/result",
+      params: { id },
+      body: { leaseToken, state, ...outcome },
+    };
   }
 
   /** Settles all ready tasks, and returns their number. */

@@ -24,7 +24,8 @@ async function crashAtEveryPoint(
     const node = await BatchNode.start(2, 1);
     const sent = (await prepare(node)).map((request) => node.send(request));
     await node.pass(ms);
-    isQuiet = sent.every(({ response }) => response !== null) && node.loop.nextAt > node.loop.now + 1;
+    isQuiet =
+      sent.every(({ response }) => response !== null) && node.loop.nextAt > node.loop.now + 1;
     await node.restart();
     await node.pass(1_000);
     await verify(node);
@@ -48,7 +49,9 @@ describe("after a crash at any point", () => {
         await node.open();
         await node.spread(4);
         await node.ok("POST /batches/:id/close");
-        return [...(await node.claim()), ...(await node.claim())].map((one) => node.settleRequest(one));
+        return [...(await node.claim()), ...(await node.claim())].map((one) =>
+          node.settleRequest(one),
+        );
       },
       async (node) => {
         const created = await node.followUpCounts();
@@ -159,10 +162,13 @@ describe("a late command", () => {
     await node.open();
     await node.add(1);
     await node.ok("POST /batches/:id/cancel");
-    const { version } = batchesOf(node.shards[shard]?.state as never).records.byKey.get(key)?.row ?? { version: 0 };
+    const { version } = batchesOf(node.shards[shard]?.state as never).records.byKey.get(key)
+      ?.row ?? { version: 0 };
     await node.ok("POST /batches/:id/redrive");
     const observed = { version, observed: "completed", reruns: 0 } as const;
-    await node.loop.finish(node.client.submit(shard, { kind: "observeBatch", tenant, id: "b", ...observed }));
+    await node.loop.finish(
+      node.client.submit(shard, { kind: "observeBatch", tenant, id: "b", ...observed }),
+    );
     deepEqual([(await node.get()).state, await node.followUpCounts()], ["closed", [0, 1]]);
   });
 

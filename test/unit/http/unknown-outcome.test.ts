@@ -228,6 +228,16 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
     ],
     [/^DELETE \/schedules/u, async (node) => void (await node.prepare("PUT /schedules/:name"))],
     [
+      /batches\/:id/u,
+      async (node, route) => {
+        const { id } = await node.prepare("POST /batches");
+        const params = { id: String(id) };
+        if (!/close|cancel/u.test(route))
+          await node.prepare("POST /batches/:id/cancel", { params });
+        return { params };
+      },
+    ],
+    [
       /workflows\/:id/u,
       async (node, route) => {
         await node.prepare("POST /workflows");
