@@ -31,7 +31,6 @@ import { RecordCursor } from "../../queue/state/task-record.ts";
 import { BatchRebuilder, checkBatches, recoverResidentRow } from "./rebuild.ts";
 import {
   type BatchDirective,
-  type BatchRecord,
   batchesOf,
   batchObjectBytes,
   batchPool,
@@ -39,6 +38,7 @@ import {
   batchQueuesCodec,
   directiveCodec,
   ShardBatches,
+  type StoredBatch,
 } from "./state.ts";
 import { sweepBatch, sweepJob } from "./sweep.ts";
 
@@ -129,7 +129,7 @@ const result = {
 };
 const level = featureLevels.steps;
 
-function recordIn(state: State, { tenant, id }: BatchName): BatchRecord | undefined {
+function recordIn(state: State, { tenant, id }: BatchName): StoredBatch | undefined {
   return batchesOf(state).records.find(tenant, id);
 }
 
@@ -195,7 +195,7 @@ const createBatch: CommandType<CreateBatchCommand, BatchChangeResult> = {
   },
 };
 
-function change(state: State, record: BatchRecord, action: BatchAction): BatchChangeResult {
+function change(state: State, record: StoredBatch, action: BatchAction): BatchChangeResult {
   const batches = batchesOf(state);
   const { row } = record;
   const isFinished = row.finishedMs > 0;
@@ -218,7 +218,7 @@ function change(state: State, record: BatchRecord, action: BatchAction): BatchCh
   return changed;
 }
 
-function setUnfinished({ counters }: State, { row }: BatchRecord, to: "closed" | "canceled"): void {
+function setUnfinished({ counters }: State, { row }: StoredBatch, to: "closed" | "canceled"): void {
   const closedMs = row.closedMs || counters.timeMs;
   Object.assign(row, { state: to, closedMs, finishedMs: 0, expiresMs: 0 });
 }
@@ -262,7 +262,7 @@ const syncBatch: CommandType<SyncBatchCommand, BatchChangeResult> = {
 };
 
 /** Returns the record that an observation may change. */
-function observedRecord(state: State, command: ObserveBatchCommand): BatchRecord | null {
+function observedRecord(state: State, command: ObserveBatchCommand): StoredBatch | null {
   const record = recordIn(state, command);
   return record?.row.version === command.version ? record : null;
 }
@@ -307,7 +307,7 @@ const observeBatch: CommandType<ObserveBatchCommand, BatchChangeResult> = {
 
 function finish(
   state: State,
-  record: BatchRecord,
+  record: StoredBatch,
   { observed, reruns }: ObserveBatchCommand,
   at: LogPosition,
 ): BatchChangeResult {
@@ -331,7 +331,7 @@ function finish(
 /** Creates the follow-up tasks that are due. Returns the code with which one is rejected, or 0. */
 function createFollowUps(
   state: State,
-  record: BatchRecord,
+  record: StoredBatch,
   isSuccess: boolean,
   at: LogPosition,
 ): number {

@@ -23,11 +23,11 @@ import { taskIdOf } from "../../shard/queries/retained.ts";
 import { findBlock, fixedOutcome, maskOf } from "../../shard/queries/task-reads.ts";
 import {
   type BatchPartRow,
-  type BatchRecord,
   type BatchRecordRow,
   type BatchRecordState,
   batchBlocksPrefix,
   batchesOf,
+  type StoredBatch,
 } from "./state.ts";
 
 /** Times are in ms since the epoch, or 0 if absent. */
@@ -40,7 +40,7 @@ export interface BatchRecordView
   readonly onFinishTaskId: string;
 }
 
-function viewOf(shard: ShardData, { name, row }: BatchRecord): BatchRecordView {
+function viewOf(shard: ShardData, { name, row }: StoredBatch): BatchRecordView {
   const { state, version, action, actionId, reruns } = row;
   const wallOf = (ms: number) => ms && shard.state.wall.of(ms);
   const idOf = (key: string) => key && formatTaskId(taskIdOf(shard, key, 0));
@@ -90,7 +90,7 @@ export const batchPageQuery: Query<
   number: subtypedQueryNumber,
   subtype: "batchPage",
   *run(shard, args) {
-    const nameOf = ({ tenant, name, row: { state } }: BatchRecord) =>
+    const nameOf = ({ tenant, name, row: { state } }: StoredBatch) =>
       tenant === args.tenant && state !== "deleted" && state === (args.state ?? state) ? name : "";
     const page = yield* firstByName(batchesOf(shard.state).records.byKey.values(), nameOf, args);
     return yield* mapInSteps(page, (record) => viewOf(shard, record));

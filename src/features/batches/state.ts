@@ -104,7 +104,7 @@ export const batchRecordCodec = recordOf<BatchRecordRow>({
   onFinishKey: field.latin1,
 });
 
-export interface BatchRecord extends NamedObject, DueItem {
+export interface StoredBatch extends NamedObject, DueItem {
   readonly row: BatchRecordRow;
 }
 
@@ -248,10 +248,10 @@ export function batchBlocksPrefix(key: string): string {
 const noValue = Buffer.alloc(0);
 
 export class ShardBatches implements BatchMembers {
-  readonly records = new NamedSet<BatchRecord>();
+  readonly records = new NamedSet<StoredBatch>();
   readonly parts = new Map<string, BatchPart>();
   /** The records by `expiresMs`. */
-  readonly expiring = new DueHeap<BatchRecord>();
+  readonly expiring = new DueHeap<StoredBatch>();
   /** The parts with a sweep, in round-robin order. The order is not replicated. */
   readonly sweeping = new Set<BatchPart>();
   /** Rises with every change of a record, so it orders the states of this shard's records. */
@@ -399,7 +399,7 @@ export class ShardBatches implements BatchMembers {
     this.state.overlay.replace(batchPrefixes.clocks, encodeRow(batchClocksCodec, this));
   }
 
-  addRecord(key: string, row: BatchRecordRow): BatchRecord {
+  addRecord(key: string, row: BatchRecordRow): StoredBatch {
     const { tenant, name } = parseNamedKey(key);
     const record = this.records.add({ key, tenant, name, row, dueMs: 0, heapAt: -1 });
     this.charge(key, 1);
@@ -408,7 +408,7 @@ export class ShardBatches implements BatchMembers {
   }
 
   /** Writes a changed record. The part in this shard follows at once. */
-  saveRecord(record: BatchRecord): void {
+  saveRecord(record: StoredBatch): void {
     const { key, row } = record;
     this.raiseClock(Math.max(this.clock, row.version) + 1);
     row.version = this.clock;
@@ -418,7 +418,7 @@ export class ShardBatches implements BatchMembers {
     this.state.events.changed(batchPrefixes.resident + key);
   }
 
-  dropRecord(record: BatchRecord): void {
+  dropRecord(record: StoredBatch): void {
     const { key } = record;
     this.records.drop(record);
     this.charge(key, -1);
@@ -427,7 +427,7 @@ export class ShardBatches implements BatchMembers {
     this.state.events.changed(batchPrefixes.resident + key);
   }
 
-  private schedule(record: BatchRecord): void {
+  private schedule(record: StoredBatch): void {
     if (record.row.expiresMs > 0) this.expiring.set(record, record.row.expiresMs);
     else this.expiring.remove(record);
   }

@@ -67,8 +67,12 @@ test("a redrive of more tasks than the quota allows proceeds as they finish", as
   }
   await batch.close();
   seen.isBroken = false;
-  const { counts } = await batch.redrive();
+  await client.queues.pause("double");
+  await batch.redrive();
+  await drain();
+  const { counts } = await batch.get();
   deepEqual([counts.ready, counts.failed], [2, 3]);
+  await client.queues.resume("double");
   await advance("10s");
   deepEqual([(await batch.get()).state, seen.reports.length], ["completed", 1]);
 });
