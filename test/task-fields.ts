@@ -14,13 +14,16 @@ export const exampleFields: TaskFields = Object.fromEntries(
   taskFieldList.map((field) => [field.name, exampleOf(field)]),
 );
 
+/** The fields that a task has, but that no request can set. */
+export const serverFields: readonly string[] = ["parentId", "followsBatch"];
+
 /** @param variant - different variants give different values */
 export function exampleOf(field: TaskField, variant = 1): TaskFieldValue {
   // Use values near the maximum, so that a test's task never times out or runs out of attempts.
   if (field.form === "number") return field.maximum - variant / (field.isInteger ? 1 : 4);
   if (field.form === "text" && field.choices) return field.choices[variant] ?? "";
   const text = ["https://example.org/", `${field.name}-`].map((start) => start + variant);
-  text.push(`2026-12-19T18:00:0${variant}Z`);
+  text.push(`2026-12-19T18:00:0${variant}Z`, `01890a5d-ac96-774b-bcce-b3020990000${variant}`);
   const allowed = text.find((one) => new RegExp(field.pattern, "u").test(one)) ?? "";
   return field.form === "text" ? allowed : [allowed, `${allowed}b`];
 }

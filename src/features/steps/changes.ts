@@ -2,6 +2,7 @@
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../../base/errors.ts";
 import { internalItems, rulesIn, withItem } from "../../base/task/metadata.ts";
+import { stepKinds } from "../../base/task/steps.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { createBlock } from "../../queue/commands/create.ts";
 import type { FieldCodec } from "../../queue/field-codec.ts";
@@ -12,15 +13,7 @@ import { RecordCursor } from "../../queue/state/task-record.ts";
 import { stepFlags } from "../../queue/state/task-steps.ts";
 import { enqueueTasks, operations } from "../../queue/transition.ts";
 import type { EntryTest } from "./directory.ts";
-import {
-  entryKind,
-  entryState,
-  hasSubject,
-  kindAt,
-  newEntry,
-  type StepEntry,
-  stepKinds,
-} from "./entry.ts";
+import { entryKind, entryState, hasSubject, kindAt, newEntry, type StepEntry } from "./entry.ts";
 import { idOfTask, setStepsColumn, type TaskAddress, type TaskSteps } from "./state.ts";
 
 /** Append-only: they are logged. */

@@ -1,8 +1,9 @@
 /** Serializes steps and signals by hand, so that their values are copied verbatim. */
 import { formatTime } from "../../base/rfc3339.ts";
 import { taskStates } from "../../base/task/state.ts";
+import { stepKinds, stepStates } from "../../base/task/steps.ts";
 import type { HttpCall } from "../../edge/http/route.ts";
-import { entryKind, entryState, type StepEntry, stepKinds, stepStates } from "./entry.ts";
+import { entryKind, entryState, type StepEntry } from "./entry.ts";
 
 const omitted = ',"omitted":true';
 

@@ -11,8 +11,8 @@ import {
 } from "../../api/schemas/common.ts";
 import { exampleTask, newTaskFields, taskOptionFields } from "../../api/schemas/tasks.ts";
 import { constants } from "../../base/constants/index.ts";
+import { stepKinds, stepStates } from "../../base/task/steps.ts";
 import { finalStates } from "../../base/webhooks.ts";
-import { stepKinds, stepStates } from "./entry.ts";
 
 const { boolean, count, json, list, oneOf, string, time } = apiField;
 

@@ -21,7 +21,7 @@ import {
 } from "../../../src/base/task/metadata.ts";
 import { encodeTaskRecord } from "../../../src/queue/state/task-record.ts";
 import { requestHash } from "../../../src/router/request-hash.ts";
-import { anyFields, exampleFields, exampleOf } from "../../task-fields.ts";
+import { anyFields, exampleFields, exampleOf, serverFields } from "../../task-fields.ts";
 
 const protoTypes = { text: "string", texts: "repeated string", number: "double" };
 
@@ -54,7 +54,7 @@ describe("each row", () => {
       const broken = field.form === "number" ? field.maximum + 1 : "\n";
       const value = field.form === "texts" ? [broken] : broken;
       assert.equal(findInvalidField({ [field.name]: value })?.name, field.name);
-      assert.ok(field.name in createTaskBody.properties);
+      assert.equal(field.name in createTaskBody.properties, !serverFields.includes(field.name));
     });
   }
 });

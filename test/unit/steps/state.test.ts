@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { ByteWriter } from "../../../src/base/bytes.ts";
+import { stepStates } from "../../../src/base/task/steps.ts";
 import { stepBacklogOf } from "../../../src/features/steps/backlog.ts";
 import { changeOps, type StepChange } from "../../../src/features/steps/changes.ts";
 import { anyEntry } from "../../../src/features/steps/directory.ts";
-import { stepStates } from "../../../src/features/steps/entry.ts";
 import { addressOfId, TaskSteps } from "../../../src/features/steps/state.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import type { TaskBlock } from "../../../src/queue/state/block.ts";
