@@ -34,7 +34,7 @@ function load(): void {
   );
 }
 
-/** @param name - the queue, task, schedule or workflow to show; omitted for the list */
+/** @param name - the queue, task, schedule, workflow or batch to show; omitted for the list */
 export function LazyPage({ page, name }: { readonly page: string; readonly name?: string }) {
   const all = pages.value;
   if (all === null) return isMissing.value ? <LoadFailure /> : <Loading error={null} />;

@@ -1,5 +1,6 @@
 /** The pages, in the order of the menu. */
 import {
+  Boxes,
   Bug,
   CalendarClock,
   Crown,
@@ -36,6 +37,7 @@ export const menu: readonly MenuEntry[] = [
   { path: "workers", title: "Workers", icon: Users, key: "w", roles: ["admin"] },
   { path: "schedules", title: "Schedules", icon: CalendarClock, key: "s", roles: taskRoles },
   { path: "workflows", title: "Workflows", icon: Workflow, key: "f", roles: taskRoles },
+  { path: "batches", title: "Batches", icon: Boxes, key: "b", roles: taskRoles },
   { path: "limits", title: "Limits", icon: Gauge, key: "l", roles: ["admin"] },
   { path: "webhooks", title: "Webhooks", icon: Webhook, key: "h", roles: ["admin"] },
   { path: "elections", title: "Elections", icon: Crown, key: "e", roles: taskRoles },

@@ -22,6 +22,11 @@ export type Draft = Partial<
 
 const delayField: FormField = { name: "delaySeconds", label: "Delay", kind: "duration" };
 
+/** Returns a random key, with which a retried request takes effect once. */
+export function newRequestKey(): string {
+  return `dashboard-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
+}
+
 /** Opens the dialog for a new task, optionally prefilled from an existing one. */
 export function createTask(draft: Draft = {}): void {
   const { queue, priority, payload } = newTaskFormFields;
@@ -40,12 +45,10 @@ export function createTask(draft: Draft = {}): void {
     ),
     run: async (form) => {
       const values = valuesOf([queue, priority, delayField, payload], formTexts(form));
-      // A retried request must not create a second task.
-      const idempotencyKey = `dashboard-${crypto.getRandomValues(new Uint32Array(4)).join("-")}`;
       const body = {
         ...draft,
         ...values,
-        idempotencyKey,
+        idempotencyKey: newRequestKey(),
         payload: parseExact(`${values["payload"]}`),
       };
       const task = await send<TaskJson>("tasks", body);

@@ -1,5 +1,6 @@
 /** All pages except the overview, as one lazily loaded bundle (dashboard/lazy-pages.tsx). */
 import type { ComponentChildren } from "preact";
+import { BatchDetailPage, BatchesPage } from "./batches.tsx";
 import { ClusterPage } from "./cluster.tsx";
 import { ElectionsPage } from "./elections.tsx";
 import { ErrorsPage } from "./errors.tsx";
@@ -21,6 +22,7 @@ export const listPages: Readonly<Record<string, () => ComponentChildren>> = {
   workers: WorkersPage,
   schedules: SchedulesPage,
   workflows: WorkflowsPage,
+  batches: BatchesPage,
   limits: LimitsPage,
   webhooks: WebhooksPage,
   elections: ElectionsPage,
@@ -35,4 +37,5 @@ export const namedPages: Readonly<
   tasks: TaskDetailPage,
   schedules: ScheduleDetailPage,
   workflows: WorkflowDetailPage,
+  batches: BatchDetailPage,
 };

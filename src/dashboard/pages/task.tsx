@@ -1,4 +1,4 @@
-/** The page of one task: timeline, payload and result. */
+/** The page of one task: timeline, steps, payload and result. */
 
 import { useState } from "preact/hooks";
 import { shortTaskId } from "../../base/task/id.ts";
@@ -8,6 +8,7 @@ import { changeOrder } from "../order-actions.tsx";
 import {
   Button,
   Facts,
+  Loading,
   LoadingPage,
   Meter,
   Name,
@@ -16,16 +17,25 @@ import {
   QueueLink,
   RelativeTime,
   StateBadge,
+  TaskIdLink,
 } from "../parts/basic.tsx";
 import { openDialog } from "../parts/dialog.tsx";
 import { Exception } from "../parts/exception.tsx";
+import { StepTimeline } from "../parts/step-timeline.tsx";
 import { Timeline } from "../parts/timeline.tsx";
 import { copyText, Tree } from "../parts/tree.tsx";
-import { usePolling } from "../polling.ts";
+import { type Polled, usePolling } from "../polling.ts";
 import { routeHref } from "../pure/route.ts";
 import { shownException } from "../pure/stack.ts";
+import { acceptsSignals, awaitedSignals, delayReason } from "../pure/steps.ts";
 import { isFinishedState } from "../pure/timeline.ts";
-import type { TaskJson as TaskData, TaskWithResultJson } from "../pure/types.ts";
+import type {
+  StepJson,
+  TaskJson as TaskData,
+  TaskStepsJson,
+  TaskWithResultJson,
+} from "../pure/types.ts";
+import { sendSignal } from "../step-actions.tsx";
 import { actOnTasks, createTask } from "../task-actions.tsx";
 import { TaskLogPanel } from "./task-log.tsx";
 
@@ -34,8 +44,11 @@ type TaskUpdate = Pick<TaskData, "state" | "attempts" | "progress" | "progressTe
 
 /** Polling interval. Events report every change, but a node of an old release sends no events. */
 const everyMs = 5_000;
+/** Polling interval of the steps, whose changes are not events. */
+const stepsMs = 2_000;
 
-export function TaskDetailPage({ name: id }: { readonly name: string }) {
+/** Polls a task with its result, and applies its live events. */
+function useTask(id: string): Polled<TaskWithResultJson> {
   const [update, setUpdate] = useState<TaskUpdate | null>(null);
   const { data, error, reload } = usePolling<TaskWithResultJson>(
     async (signal) => {
@@ -56,12 +69,28 @@ export function TaskDetailPage({ name: id }: { readonly name: string }) {
     const isOther = now.state !== data?.task.state || now.attempts !== data?.task.attempts;
     if (name === "gone" || isOther) reload();
   });
+  if (data === null || update?.state !== data.task.state) return { data, error, reload };
+  return { data: { ...data, task: { ...data.task, ...update } }, error, reload };
+}
+
+export function TaskDetailPage({ name: id }: { readonly name: string }) {
+  const { data, error, reload: reloadTask } = useTask(id);
+  const { data: record, ...stepsPoll } = usePolling(
+    (signal) => call<TaskStepsJson>(`tasks/${pathOf(id)}/steps`, { signal }),
+    data?.task.hasSteps && link.value === null ? id : null,
+    stepsMs,
+    data?.task.updatedAt,
+  );
+  const reload = (): void => {
+    reloadTask();
+    stepsPoll.reload();
+  };
   const up = ["Tasks", routeHref(["tasks"])] as const;
   if (data === null) {
     return <LoadingPage title="Task" up={up} error={error} />;
   }
-  const { result } = data;
-  const task = update?.state === data.task.state ? { ...data.task, ...update } : data.task;
+  const { task, result } = data;
+  const steps = record?.steps ?? [];
   const { queue, state } = task;
   const exception = state === "completed" ? null : shownException(task);
   return (
@@ -71,9 +100,9 @@ export function TaskDetailPage({ name: id }: { readonly name: string }) {
         up={
           link.value === null ? [`Tasks of ${queue}`, routeHref(["tasks"], { queue })] : undefined
         }
-        about={<Summary task={task} />}
+        about={<Summary task={task} steps={steps} />}
       >
-        {link.value === null && <Actions task={task} reload={reload} />}
+        {link.value === null && <Actions task={task} steps={steps} reload={reload} />}
       </PageHead>
       {exception && (
         <section
@@ -86,7 +115,12 @@ export function TaskDetailPage({ name: id }: { readonly name: string }) {
       )}
       {task.progress !== undefined && !isFinishedState(state) && <Progress task={task} />}
       <Panel title="Timeline">
-        <Timeline task={task} />
+        {record ? (
+          <StepTimeline task={task} record={record} reload={reload} />
+        ) : (
+          <Timeline task={task} />
+        )}
+        {record === null && stepsPoll.error && <Loading error={stepsPoll.error} />}
       </Panel>
       <div class="columns">
         <Panel title="Payload">
@@ -106,7 +140,12 @@ export function TaskDetailPage({ name: id }: { readonly name: string }) {
   );
 }
 
-function Summary({ task }: { readonly task: TaskData }) {
+interface TaskProps {
+  readonly task: TaskData;
+  readonly steps: readonly StepJson[];
+}
+
+function Summary({ task, steps }: TaskProps) {
   return (
     <span class="with-marks">
       <StateBadge of={task.state} />
@@ -115,12 +154,13 @@ function Summary({ task }: { readonly task: TaskData }) {
       </span>
       <span>{`${task.attempts} of ${task.maxAttempts} attempts`}</span>
       {task.waitsFor && (
-        <span class="mark">
-          waits for{" "}
+        <span class="mark reason">
           {task.state === "delayed" ? (
-            "an earlier task of its fairness key"
+            delayReason(task.waitsFor, steps)
           ) : (
-            <a href={routeHref(["limits"])}>{task.waitsFor}</a>
+            <>
+              waits for <a href={routeHref(["limits"])}>{task.waitsFor}</a>
+            </>
           )}
         </span>
       )}
@@ -128,7 +168,8 @@ function Summary({ task }: { readonly task: TaskData }) {
   );
 }
 
-function Actions({ task, reload }: { readonly task: TaskData; readonly reload: () => void }) {
+function Actions({ task, steps, reload }: TaskProps & { readonly reload: () => void }) {
+  const signals = awaitedSignals(steps);
   const isFinished = isFinishedState(task.state);
   const canRedrive = hasRole("admin") && isFinished && task.state !== "completed";
   const { queue, payload, priority, maxAttempts, tags, fairnessKey } = task;
@@ -147,6 +188,14 @@ function Actions({ task, reload }: { readonly task: TaskData; readonly reload: (
       )}
       {hasRole("admin") && !isFinished && (
         <Button onClick={() => changeOrder([task], reload)}>Priority and time</Button>
+      )}
+      {hasRole("producer") && task.hasSteps && acceptsSignals(task) && (
+        <Button
+          variant={signals.length > 0 && !isFinished ? "main" : undefined}
+          onClick={() => sendSignal(task.id, signals, reload)}
+        >
+          Send signal
+        </Button>
       )}
       {canRedrive && (
         <Button variant="main" onClick={() => actOnTasks("redrive", [task], reload)}>
@@ -207,7 +256,8 @@ function Value({ value, base64 }: { readonly value: unknown; readonly base64?: s
 }
 
 function Details({ task }: { readonly task: TaskData }) {
-  const { workflowId, schedule, traceParent } = task;
+  const { workflowId, schedule, traceParent, parentId, batchId, followsBatch } = task;
+  const batchLink = (id?: string) => id && <Name of={id} href={routeHref(["batches", id])} />;
   return (
     <Facts
       of={[
@@ -225,6 +275,9 @@ function Details({ task }: { readonly task: TaskData }) {
           workflowId && <Name of={workflowId} href={routeHref(["workflows", workflowId])} />,
         ],
         ["Name in the workflow", task.workflowTask],
+        ["Parent task", parentId && <TaskIdLink id={parentId} />],
+        ["Batch", batchLink(batchId)],
+        ["Follows the batch", batchLink(followsBatch)],
         ["Schedule", schedule && <Name of={schedule} href={routeHref(["schedules", schedule])} />],
         ["Webhook", task.webhook && <WebhookCalls task={task} />],
         ["Trace", traceParent && <code>{traceParent}</code>],

@@ -17,7 +17,7 @@ import {
   stateWord,
 } from "../parts/basic.tsx";
 import { Choice } from "../parts/choice.tsx";
-import { now } from "../parts/clock.ts";
+import { Completion, durationMs, ElapsedTime, lifetimeColumns } from "../parts/completion.tsx";
 import { openDialog } from "../parts/dialog.tsx";
 import { readAll } from "../parts/pagination.ts";
 import { SearchField } from "../parts/search-field.tsx";
@@ -37,32 +37,6 @@ const everyMs = 3_000;
 const drawnTasks = 300;
 const box = { width: 152, height: 48, gapX: 46, gapY: 18 };
 
-function Completion({ counts }: { readonly counts: WorkflowSummaryJson["counts"] }) {
-  const { tasks, completed, failed } = counts;
-  const label = `${completed} of ${tasks} completed${failed > 0 ? `, ${failed} not` : ""}`;
-  return (
-    <span class="use">
-      <span class="state-bar" role="img" aria-label={label}>
-        {completed > 0 && <span data-state="completed" style={{ flexGrow: completed }} />}
-        {failed > 0 && <span data-state="dead" style={{ flexGrow: failed }} />}
-        {tasks > completed + failed && (
-          <span data-state="rest" style={{ flexGrow: tasks - completed - failed }} />
-        )}
-      </span>
-      {`${completed} of ${tasks}`}
-    </span>
-  );
-}
-
-function durationMs(from: string, to: string | undefined): number {
-  return (to === undefined ? now.value : Date.parse(to)) - Date.parse(from);
-}
-
-/** @param to - omitted while it lasts */
-function Duration({ from, to }: { readonly from: string; readonly to?: string }) {
-  return <span class={to === undefined ? "soft" : undefined}>{span(durationMs(from, to))}</span>;
-}
-
 const columns: readonly Column<WorkflowSummaryJson>[] = [
   {
     id: "id",
@@ -80,7 +54,7 @@ const columns: readonly Column<WorkflowSummaryJson>[] = [
     id: "tasks",
     title: "Tasks",
     isExtra: true,
-    cell: ({ counts }) => <Completion counts={counts} />,
+    cell: ({ counts }) => <Completion {...counts} />,
   },
   {
     id: "error",
@@ -89,21 +63,7 @@ const columns: readonly Column<WorkflowSummaryJson>[] = [
     isExtra: true,
     cell: ({ error }) => error && <span class="preview error">{error}</span>,
   },
-  {
-    id: "created",
-    title: "Created",
-    isNumber: true,
-    isExtra: true,
-    sort: ({ createdAt }) => Date.parse(createdAt),
-    cell: ({ createdAt }) => <RelativeTime at={createdAt} />,
-  },
-  {
-    id: "took",
-    title: "Duration",
-    isNumber: true,
-    sort: ({ createdAt, finishedAt }) => durationMs(createdAt, finishedAt),
-    cell: ({ createdAt, finishedAt }) => <Duration from={createdAt} to={finishedAt} />,
-  },
+  ...lifetimeColumns,
 ];
 
 const stateOptions = ["", "active", "completed", "failed", "canceled", "expired"].map(
@@ -163,7 +123,7 @@ export function WorkflowDetailPage({ name }: { readonly name: string }) {
   const about = (
     <span class="with-marks">
       <StateBadge of={data.state} />
-      <Completion counts={data.counts} />
+      <Completion {...data.counts} />
       <span>
         created <RelativeTime at={data.createdAt} />
         {data.finishedAt &&
@@ -313,7 +273,7 @@ const taskColumns: readonly Column<WorkflowTaskJson>[] = [
     isExtra: true,
     cell: ({ state, startedAt, finishedAt }) =>
       startedAt && (finishedAt || state === "leased") ? (
-        <Duration from={startedAt} to={finishedAt} />
+        <ElapsedTime from={startedAt} to={finishedAt} />
       ) : (
         "–"
       ),

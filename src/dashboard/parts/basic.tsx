@@ -25,6 +25,9 @@ const stateWords: Readonly<Record<string, string>> = {
   blocked: "Blocked",
   paused: "Paused",
   finished: "Finished",
+  open: "Open",
+  closed: "Closed",
+  purged: "Deleted",
 };
 
 export function stateWord(state: string): string {
@@ -179,8 +182,8 @@ export function Loading({ error }: { readonly error: ApiError | null }) {
     return (
       <EmptyState icon={SearchX} title="Not found">
         <p>
-          The address may be mistyped. Finished tasks and workflows are removed when their retention
-          is over.
+          The address may be mistyped. Finished tasks, workflows and batches are removed when their
+          retention is over.
         </p>
       </EmptyState>
     );

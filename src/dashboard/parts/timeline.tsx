@@ -29,7 +29,6 @@ function stateOf({ finishedAt, outcome }: AttemptJson): string {
 export function Timeline({ task }: { readonly task: TaskJson }) {
   const phases = phasesOf(task, now.value);
   const [first, last] = [phases[0], phases.at(-1)];
-  const attempts = attemptsOf(task);
   const wholeMs = Math.max(1, (last?.toMs ?? 0) - (first?.fromMs ?? 0));
   return (
     <div class="life">
@@ -53,57 +52,76 @@ export function Timeline({ task }: { readonly task: TaskJson }) {
           })}
         </div>
       )}
-      <ol class="life-steps">
-        <Step state="ready" at={task.createdAt}>
-          <b>Created</b>
-        </Step>
-        {attempts.map((attempt) => (
-          <AttemptStep key={attempt.number} attempt={attempt} />
+      <TimelineList task={task}>
+        {attemptsOf(task).map((attempt) => (
+          <AttemptRow key={attempt.number} attempt={attempt} />
         ))}
-        {isFinishedState(task.state) ? (
-          <End task={task} hasAttempts={attempts.length > 0} />
-        ) : (
-          task.state !== "leased" && (
-            <Step state={task.state}>
-              <b>{stateWord(task.state)}</b>
-              {task.runAt && (
-                <>
-                  {" until "}
-                  <PlannedTime at={task.runAt} />
-                </>
-              )}
-            </Step>
-          )
-        )}
-      </ol>
+      </TimelineList>
     </div>
   );
 }
 
-function Step(props: {
-  readonly state: string;
-  readonly at?: string | undefined;
+/** Lists the given rows between the task's creation and its current state. */
+export function TimelineList(props: {
+  readonly task: TaskJson;
   readonly children: ComponentChildren;
 }) {
-  const { state, at, children } = props;
+  const { task, children } = props;
+  return (
+    <ol class="life-steps">
+      <TimelineRow state="ready" at={task.createdAt}>
+        <b>Created</b>
+      </TimelineRow>
+      {children}
+      {isFinishedState(task.state) ? (
+        <End task={task} hasAttempts={attemptsOf(task).length > 0} />
+      ) : (
+        task.state !== "leased" && (
+          <TimelineRow state={task.state}>
+            <b>{stateWord(task.state)}</b>
+            {task.runAt && (
+              <>
+                {task.waitsFor === "signal" || task.waitsFor === "child"
+                  ? " at most until "
+                  : " until "}
+                <PlannedTime at={task.runAt} />
+              </>
+            )}
+          </TimelineRow>
+        )
+      )}
+    </ol>
+  );
+}
+
+export function TimelineRow(props: {
+  readonly state: string;
+  readonly at?: string | undefined;
+  readonly side?: ComponentChildren;
+  readonly children: ComponentChildren;
+}) {
+  const { state, at, side, children } = props;
   return (
     <li data-state={state}>
       {at === undefined ? <span class="exact">now</span> : <ExactTime at={at} />}
       <div>{children}</div>
+      {side}
     </li>
   );
 }
 
-function AttemptStep({ attempt }: { readonly attempt: AttemptJson }) {
+/** @param isAtEnd - shows when the attempt ended, instead of its start and duration */
+export function AttemptRow(props: { readonly attempt: AttemptJson; readonly isAtEnd?: boolean }) {
+  const { attempt, isAtEnd } = props;
   const { number, workerId, startedAt, finishedAt, outcome } = attempt;
   const exception = shownException(attempt);
   const hasDetails = Boolean(exception?.stack ?? exception?.causes);
-  const startedMs = startedAt === undefined ? null : Date.parse(startedAt);
+  const startedMs = startedAt === undefined || isAtEnd ? null : Date.parse(startedAt);
   const tookMs =
     startedMs === null ? 0 : (finishedAt ? Date.parse(finishedAt) : now.value) - startedMs;
   const verb = outcome === undefined ? "is running" : (outcomes[outcome] ?? outcome);
   return (
-    <Step state={stateOf(attempt)} at={startedAt}>
+    <TimelineRow state={stateOf(attempt)} at={isAtEnd ? finishedAt : startedAt}>
       <b>{`Attempt ${number}`}</b>
       {startedMs === null
         ? ` ${verb}`
@@ -116,18 +134,18 @@ function AttemptStep({ attempt }: { readonly attempt: AttemptJson }) {
           <Exception of={exception} />
         </details>
       )}
-    </Step>
+    </TimelineRow>
   );
 }
 
-/** A single successful attempt has no history, so the last step names the worker. */
+/** A single successful attempt has no history, so the last row names the worker. */
 function End({ task, hasAttempts }: { readonly task: TaskJson; readonly hasAttempts: boolean }) {
   const { state, createdAt, updatedAt, workerId } = task;
   return (
-    <Step state={state} at={updatedAt}>
+    <TimelineRow state={state} at={updatedAt}>
       <b>{stateWord(state)}</b>
       {` ${span(Date.parse(updatedAt) - Date.parse(createdAt))} after it was created`}
       {!hasAttempts && workerId && <span class="soft">{` on ${workerId}`}</span>}
-    </Step>
+    </TimelineRow>
   );
 }

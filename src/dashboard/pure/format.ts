@@ -1,7 +1,7 @@
 /** Formats numbers and times for display. */
 
 /** 1,234,567. `Intl.NumberFormat` is avoided because its first use takes 0.2 s. */
-function whole(value: number): string {
+export function wholeNumber(value: number): string {
   return String(Math.round(value)).replace(/\B(?=(?:\d{3})+$)/gu, ",");
 }
 
@@ -61,7 +61,7 @@ export function nameParts(text: string): readonly string[] {
 
 /** 1,234; from 100,000 abbreviated as 123k or 1.23M. */
 export function count(value: number): string {
-  if (value < 100_000) return whole(value);
+  if (value < 100_000) return wholeNumber(value);
   const [size, letter] = value < 999_500 ? [1e3, "k"] : value < 999.5e6 ? [1e6, "M"] : [1e9, "G"];
   return `${Number((value / Number(size)).toPrecision(3))}${letter}`;
 }

@@ -348,7 +348,7 @@ describe("dashboard", () => {
     await api("POST", "elections/campaign", JSON.stringify({ elections }));
     const few = ["", "queues/axe", `tasks/${dead}`];
     const others = ["queues", "tasks", "workers", "schedules", "schedules/axe", "workflows"];
-    others.push("workflows/axe", "errors", "limits", "elections", "cluster");
+    others.push("workflows/axe", "batches", "errors", "limits", "elections", "cluster");
     // a page takes a second or two
     const pages = isNightly ? [...few, ...others] : few;
     const layouts = [
