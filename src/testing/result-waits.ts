@@ -70,8 +70,10 @@ export class ResultWaits {
 
   /** Returns why the task cannot finish, or null if it may. */
   private async checkTask({ id }: ResultWait): Promise<string | null> {
-    const { state, queue } = await this.deps.getTask(id);
+    const { state, queue, waitsFor } = await this.deps.getTask(id);
     if (state === "leased" || (state === "ready" && this.deps.hasConnections())) return null;
+    if (state === "delayed" && waitsFor === "signal")
+      return "waits for a signal: send it first, or call advance() for its timeout";
     return `is ${state}, and ${state === "ready" ? noWorker(queue) : pausedClock}`;
   }
 

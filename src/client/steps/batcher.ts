@@ -105,9 +105,13 @@ export class StepBatcher {
     this.inFlight++;
     const results = bodies.length === 0 ? [] : await this.post(bodies);
     this.inFlight--;
+    // A response has a bounded size. The loads that did not fit need no backoff.
+    const hasLoads = results.some((result) => "steps" in result);
     let at = 0;
     for (const part of parts) {
-      this.receive(part, results, at);
+      const failures = this.receive(part, results, at);
+      const isCrowdedOut = hasLoads && part.queue.items[0]?.json.endsWith('"op":"load"}');
+      this.resume(part.queue, isCrowdedOut ? 0 : failures);
       at += part.items.length;
     }
     this.scheduleFlush();
@@ -136,27 +140,30 @@ export class StepBatcher {
     }
   }
 
-  /** @param at - the index of the part's first result */
-  private receive({ queue, items }: Part, results: readonly ItemResult[], at: number): void {
-    let failures = 0;
+  /**
+   * @param at - the index of the part's first result
+   * @returns how often the item that must be repeated has failed, or 0
+   */
+  private receive({ queue, items }: Part, results: readonly ItemResult[], at: number): number {
     for (const [i, item] of items.entries()) {
       const result = results[at + i] as ItemResult;
       // After a retryable error, the later items are repeated too, since a cursor keeps the last.
       if (queue.items[0] !== item) break;
       const isError = "code" in result;
-      if (isError && this.mayRetry(item, result)) {
-        failures = ++item.failures;
-        break;
-      }
+      if (isError && this.mayRetry(item, result)) return ++item.failures;
       queue.items.shift();
       if (isError) queue.rejected(item, result);
       else item.resolve(result);
     }
+    return 0;
+  }
+
+  /** Sends a queue's remaining items. The first retry is immediate. */
+  private resume(queue: ItemQueue, failures: number): void {
     const resume = () => {
       queue.isScheduled = false;
       this.schedule(queue);
     };
-    // The first retry is immediate, as a load needs that did not fit into the response.
     if (failures <= 1) resume();
     else this.after(backoffMs(failures - 2, this.http.effects.random), resume);
   }

@@ -15,7 +15,7 @@ import type { ClientEffects } from "../system.ts";
 import type { LeasedTask, NewLease } from "./leased-task.ts";
 import type { WorkSpans } from "./spans.ts";
 import type { Claim, WorkerTransport } from "./transport.ts";
-import { failureOfResult, plainFailureOf, settlementOfError } from "./worker-task.ts";
+import { failureOfResult, isSuspended, plainFailureOf, settlementOfError } from "./worker-task.ts";
 
 /** The final result of a settlement. */
 export interface SettlementResult {
@@ -188,7 +188,7 @@ export class Settler {
     held.span?.settled(error.code);
     held.isSent = false;
     if (isAmbiguous(error.code)) held.inDoubt ??= held.settlement;
-    if (error.code === "permission_denied") {
+    if (error.code === "permission_denied" && !isSuspended(held.settlement)) {
       this.deny(held, error);
       return;
     }
@@ -302,7 +302,8 @@ export class Settler {
       bytes += size;
     }
     if (results.length > 0) this.stream.results(results);
-    this.spans?.settling(unsent);
+    // The abandon after a suspension is meant to be rejected.
+    this.spans?.settling(unsent.filter(({ settlement }) => !isSuspended(settlement)));
   }
 
   private sendOther({ claim, settlement }: LeasedTask): void {

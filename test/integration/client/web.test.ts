@@ -51,11 +51,21 @@ const program = (url: string, other: string) => `(async () => {
   const both = sdk.createClient({ clusters: [{ name: "a", url: "${url}" }, { name: "b", url: "${other}" }] });
   const homes = [];
   for (const key of "12345678") homes.push((await both.tasks.enqueue("k", 1, { idempotencyKey: key })).cluster);
+  const job = sdk.defineTask({ name: "steps", async handler(_, { step }) {
+    const wait = step.waitFor("go");
+    for (let i = 0; i < 50; i++) await null;
+    return [await step.run("a", () => "first"), await wait];
+  } });
+  const worker = client.createWorker({ tasks: [job] });
+  const suspended = new Promise((resolve) => worker.once("suspended", resolve));
+  const [waiting] = await Promise.all([client.tasks.enqueue(job, {}), worker.start(), suspended]);
+  await waiting.signal("go", "second");
+  const steps = await waiting.result();
   await Promise.all([client.close(), both.close()]);
-  return JSON.stringify({ invalid, states, result, homes });
+  return JSON.stringify({ invalid, states, result, homes, steps });
 })()`;
 
-test("it enqueues, follows and lists tasks with fetch alone", async (t) => {
+test("it enqueues, follows and lists tasks, and runs steps, with fetch alone", async (t) => {
   const directory = makeDirectory();
   const server = await startServer(join(directory.path, "data"));
   t.after(async () => {
@@ -73,5 +83,11 @@ test("it enqueues, follows and lists tasks with fetch alone", async (t) => {
   const homes = (await Promise.all(handles)).map(({ cluster }) => cluster);
   await both.close();
   const states = ["completed", "delayed"];
-  assert.deepEqual(output, { invalid: "payload.to", states, result: "ü", homes });
+  assert.deepEqual(output, {
+    invalid: "payload.to",
+    states,
+    result: "ü",
+    homes,
+    steps: ["first", "second"],
+  });
 });

@@ -21,6 +21,28 @@ for (const op of ["load", "save", "sleep", "suspend"]) {
   });
 }
 
+test("loads that do not fit into a response are repeated without a backoff", async (t) => {
+  const intercept: Setup["intercept"] = async (items, forward) => {
+    const response = await forward();
+    let loads = 0;
+    const results = JSON.parse(response.text).results.map((result: object, i: number) =>
+      items[i]?.op === "load" && loads++ > 0 ? { code: "overloaded" } : result,
+    );
+    return { ...response, text: JSON.stringify({ results }) };
+  };
+  const { open, opened } = gate();
+  let started = 0;
+  const handler = async ({ step }: HandlerContext) => {
+    if (++started === 4) open();
+    await opened;
+    await step.run("a", () => 1);
+  };
+  const { client, job, drain, events } = await startTask(t, handler, { intercept });
+  await client.tasks.enqueueMany([job.with({}), job.with({}), job.with({})]);
+  await drain();
+  assert.deepEqual(events, Array(4).fill("completed"));
+});
+
 test("a suspension that is rejected fails the attempt", async (t) => {
   const intercept: Setup["intercept"] = async (items, forward) =>
     items[0]?.op === "suspend" ? itemError(items, "permission_denied") : forward();

@@ -1,5 +1,6 @@
 /** What handlers see of their steps. */
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, test } from "node:test";
 import { z } from "zod";
 import {
@@ -86,6 +87,17 @@ describe("step.run", () => {
     await advance("1m");
     await client.tasks.retry(handle.id, { fromStep: "page" });
     assert.deepEqual([await handle.result(), pages], [{ payload: 3 }, [0, 1, 2, 0, 1, 2]]);
+  });
+
+  test("a step's function keeps the asynchronous context of its caller", async (t) => {
+    const storage = new AsyncLocalStorage<string>();
+    t.after(() => storage.disable());
+    const { handle } = await startTask(t, ({ step }) =>
+      Promise.all(
+        ["a", "b"].map((name) => storage.run(name, () => step.run(name, () => storage.getStore()))),
+      ),
+    );
+    assert.deepEqual(await handle.result(), ["a", "b"]);
   });
 
   test("a handler without steps sends no request for them", async (t) => {

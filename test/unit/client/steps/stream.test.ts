@@ -24,8 +24,9 @@ async function start(t: TestContext, handler: UntypedWorkerOptions["handler"]) {
     server.close();
     closeServers();
   });
-  await client.createWorker({ queues: ["mail"], handler }).start();
-  return { server, sent };
+  const worker = client.createWorker({ queues: ["mail"], handler });
+  await worker.start();
+  return { server, sent, worker };
 }
 
 test("a handler with steps starts again under a new lease, and loads them again", async (t) => {
@@ -52,4 +53,13 @@ test("a suspension follows the log lines, and then ends the lease on the stream"
   await server.until(() => server.settlesOf("abandon").length > 0);
   assert.deepEqual(sent, ["load 5000", "sleep 5000", "suspend 5000"]);
   assert.equal(server.settles[0]?.kind, "heartbeat");
+});
+
+test("a token that may not abandon tasks can suspend them, and keeps claiming", async (t) => {
+  const { server, worker } = await start(t, (_, { step }) => step.sleep("a", 60));
+  server.rejectSettles.set("abandon", "permission_denied");
+  for (const payload of ["1", "2"]) {
+    server.addTask("mail", payload);
+    await new Promise((resolve) => worker.once("suspended", resolve));
+  }
 });
