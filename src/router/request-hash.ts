@@ -83,7 +83,7 @@ export function requestHash(
   scratch.reset();
   putHead(scratch, queue, priority);
   if (asJson || !putPlainRecords(scratch, records)) {
-    for (const cursor = new RecordCursor(records); cursor.at < cursor.end; ) {
+    for (const cursor = new ComparedCursor(records); cursor.at < cursor.end; ) {
       cursor.next();
       putCompared(
         scratch,
@@ -107,13 +107,13 @@ export function* hashRequest(
   const out = new ByteWriter(KiB);
   putHead(out, queue, priority);
   let unyielded = 0;
-  for (const cursor = new RecordCursor(records); cursor.at < cursor.end; ) {
+  for (const cursor = new ComparedCursor(records); cursor.at < cursor.end; ) {
     cursor.next();
     const payload = records.subarray(cursor.payloadFrom, cursor.payloadTo);
     const json = asJson ? yield* hashJsonInSteps(payload, stepBytes) : null;
     const isCopied = json !== null || payload.length < uncopiedBytesMin;
     if (isCopied) putCompared(out, cursor, json);
-    else encodeRecordHeader(out, comparedHeader(cursor), payload.length);
+    else encodeRecordHeader(out, cursor.header(), payload.length);
     if (isCopied && out.length < uncopiedBytesMin) continue;
     for (const part of isCopied ? [out.finish()] : [out.finish(), payload]) {
       for (let from = 0; from < part.length; from += stepBytes) {
@@ -176,8 +176,8 @@ const jsonPayload = Buffer.alloc(9);
  * Appends the current record without the parts that the hash excludes.
  * @param json - replaces the payload, unless it is null
  */
-function putCompared(out: ByteWriter, cursor: RecordCursor, json: JsonHash | null): void {
-  const task = comparedHeader(cursor);
+function putCompared(out: ByteWriter, cursor: ComparedCursor, json: JsonHash | null): void {
+  const task = cursor.header();
   if (json === null) {
     encodeTaskRecord(out, task, cursor.records, cursor.payloadFrom, cursor.payloadTo);
     return;
@@ -187,12 +187,16 @@ function putCompared(out: ByteWriter, cursor: RecordCursor, json: JsonHash | nul
   encodeTaskRecord(out, task, jsonPayload, 0, jsonPayload.length);
 }
 
-function comparedHeader(cursor: RecordCursor): RecordHeader {
-  const metadata = cursor.metadata();
-  return {
-    maxAttempts: cursor.maxAttempts & ~inheritsAttempts,
-    delayMs: 0,
-    runAtMs: 0,
-    metadata: metadata && comparedMetadata(metadata),
-  };
+class ComparedCursor extends RecordCursor {
+  private seen: Buffer | null = null;
+  private compared: Buffer | null = null;
+
+  /** Returns the current record's header without the parts that the hash excludes. */
+  header(): RecordHeader {
+    const metadata = this.metadata();
+    if (metadata !== this.seen) this.compared = metadata && comparedMetadata(metadata);
+    this.seen = metadata;
+    const maxAttempts = this.maxAttempts & ~inheritsAttempts;
+    return { maxAttempts, delayMs: 0, runAtMs: 0, metadata: this.compared };
+  }
 }

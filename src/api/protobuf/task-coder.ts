@@ -77,6 +77,7 @@ export function encodeTask(grant: Grant, terms = noTerms): Buffer {
   const lengthBytes = varintBytes(shared.length + ownBytes + size);
   const from = openItem(writer, lengthBytes);
   putTask(writer, grant, 0, shared);
+  if (grant.metadata?.[0]) putMetadata(writer, grant.metadata[0]);
   closeItem(writer, from, lengthBytes);
   if (terms.needsReceipt) putNumberField(writer, 66, 1);
   return finishFrame(writer, taskArms.task);
@@ -95,14 +96,17 @@ export function encodeTaskBatch(
   for (const grant of grants) bytes += expectedBytes(grant);
   const writer = frameWriter(bytes);
   const fields = new SharedFields();
+  const metadata = new MetadataFields();
   let index = 0;
   for (const grant of grants) {
     const shared = fields.of(grant, terms.fullMs[index++] ?? 0);
     for (let i = 0; i < grant.count; i++) {
       const size = (grant.payloadTo[i] as number) - (grant.payloadFrom[i] as number);
-      const lengthBytes = varintBytes(shared.length + ownBytes - 4 + size);
+      const own = metadata.of(grant, i);
+      const lengthBytes = varintBytes(shared.length + ownBytes - 4 + size + (own?.length ?? 0));
       const from = openItem(writer, lengthBytes);
       putTask(writer, grant, i, shared);
+      if (own) writer.bytes(own);
       closeItem(writer, from, lengthBytes);
     }
   }
@@ -200,8 +204,29 @@ function putTask(writer: ByteWriter, grant: Grant, i: number, shared: Buffer): v
   at = putVarint(out, at, grant.attempts[i] as number);
   out.set(shared, at);
   writer.length = at + shared.length;
-  const metadata = grant.metadata?.[i];
-  if (!metadata) return;
+}
+
+/** Encodes the metadata of tasks, once for consecutive ones that share it. */
+class MetadataFields {
+  private writer: ByteWriter | null = null;
+  private metadata: Buffer | null = null;
+  private encoded: Buffer | null = null;
+
+  /** The result is valid until the next call. */
+  of(grant: Grant, i: number): Buffer | null {
+    const metadata = grant.metadata?.[i];
+    if (!metadata) return null;
+    if (metadata === this.metadata) return this.encoded;
+    this.writer ??= new ByteWriter(256);
+    this.writer.reset();
+    putMetadata(this.writer, metadata);
+    this.metadata = metadata;
+    this.encoded = this.writer.buffer.subarray(0, this.writer.length);
+    return this.encoded;
+  }
+}
+
+function putMetadata(writer: ByteWriter, metadata: Buffer): void {
   putTaskFields(writer, "task", decodeMetadata(metadata));
   const results = itemIn(metadata, internalItems.results);
   if (results) putResults(writer, results);

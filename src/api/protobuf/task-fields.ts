@@ -46,7 +46,10 @@ export function readTaskField(
   field: TaskField,
   into: TaskFields | null,
 ): TaskFields | null {
-  const value = field.form === "number" ? reader.double() : reader.text();
+  let value: number | string;
+  if (field.form === "number") value = reader.double();
+  // Thousands of consecutive tasks have the same batch.
+  else value = field.name === "batchId" ? reader.name() : reader.text();
   if (value === "" || value === 0) return into;
   const fields = (into ?? {}) as Record<string, unknown>;
   const before = fields[field.name];

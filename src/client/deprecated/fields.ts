@@ -65,6 +65,7 @@ export function withCurrentTaskNames<T extends object>(options: T): T {
 /** Adds the old names of its fields to a task. */
 export function withOldTaskFields<T extends TaskFields>(task: T): T & DeprecatedTaskFields {
   const { fairnessKey: key, workflowId: workflow, workflowTask: step } = task;
+  if (!key && !workflow && !step) return task;
   return Object.assign(task, key && { key }, workflow && { workflow }, step && { step });
 }
 

@@ -182,11 +182,13 @@ function addTasks<Task extends BoundTask | UntypedTask>(
   tasks: Iterable<Task> | AsyncIterable<Task>,
   options: CallOptions | undefined,
 ) {
+  const member = { batchId };
   const join = (task: Task): Task => {
     // `enqueueMany` reports what is not a task.
     if (typeof task !== "object" || task === null) return task;
-    if (!("definition" in task)) return { ...task, batchId };
-    return { ...task, options: { ...task.options, batchId } };
+    if (!("definition" in task)) return Object.assign({}, task, member);
+    const { definition, payload, options: own } = task;
+    return { definition, payload, options: own ? Object.assign({}, own, member) : member } as Task;
   };
   const outcomes = enqueueMany(mapSource(tasks, join), options);
   const collect = async () => {

@@ -265,7 +265,9 @@ function itemOf(
   prepared: PreparedTask | Promise<PreparedTask>,
 ): EnqueueItem | Promise<EnqueueItem> {
   if (isThenable(prepared)) return prepared.then(itemOf.bind(null, queue));
-  return { ...prepared.options, queue, payload: prepared.payload } as EnqueueItem;
+  const own = { queue, payload: prepared.payload };
+  // A spread that is followed by further properties takes ten times as long.
+  return (prepared.options ? Object.assign({}, prepared.options, own) : own) as EnqueueItem;
 }
 
 async function* iterateOver<Item>(items: Promise<readonly Item[]>): AsyncGenerator<Item> {

@@ -10,6 +10,7 @@ import {
   findInvalidField,
   protoNameOf,
   type TaskField,
+  type TaskFields,
   taskFieldList,
 } from "../../base/task/fields.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
@@ -51,7 +52,10 @@ export function isSmall(frame: { readonly count: number; readonly buffer: Buffer
 }
 
 /** A mutable TaskToCreate that is reused for every task of a stream. */
-export type TaskDraft = { -readonly [Field in keyof TaskToCreate]: TaskToCreate[Field] };
+export type TaskDraft = { -readonly [Field in keyof TaskToCreate]: TaskToCreate[Field] } & {
+  /** The last valid task fields with their encoding, which the next task often shares. */
+  known: { readonly fields: TaskFields; readonly metadata: Buffer | null } | null;
+};
 
 export interface CreateRules {
   /** Maximum payload size. */
@@ -72,6 +76,7 @@ export function createDraft(): TaskDraft {
     metadata: null,
     idempotencyKey: null,
     unique: null,
+    known: null,
   };
 }
 
@@ -145,6 +150,10 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules):
     return fieldErrors.key;
   }
   if (fields === null) return null;
+  if (draft.known && areEqual(fields, draft.known.fields)) {
+    draft.metadata = draft.known.metadata;
+    return null;
+  }
   if (fields.parentId !== undefined) return fieldErrors.parent;
   if (fields.followsBatch !== undefined) return fieldErrors.followsBatch;
   const invalid = findInvalidField(fields);
@@ -155,7 +164,16 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules):
   const fault = fields.webhook === undefined ? null : rules.checkWebhookUrl(fields.webhook);
   if (fault !== null) return webhookErrors.get(fault) ?? fieldError("webhook", fault);
   draft.metadata = encodeMetadata(fields);
+  draft.known = { fields, metadata: draft.metadata };
   return null;
+}
+
+/** Compares the values by identity, so fields with lists always differ. */
+function areEqual(a: TaskFields, b: TaskFields): boolean {
+  let name: keyof TaskFields;
+  for (name in a) if (a[name] !== b[name]) return false;
+  for (name in b) if (a[name] === undefined) return false;
+  return true;
 }
 
 /** Preallocated validation errors by task field. */

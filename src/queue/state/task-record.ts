@@ -74,6 +74,7 @@ export class RecordCursor {
   metadataTo = 0;
   /** The bytes of the whole record. */
   size = 0;
+  private lastMetadata: Buffer | null = null;
 
   constructor(records: Buffer, at = 0, end = records.length) {
     this.records = records;
@@ -114,10 +115,20 @@ export class RecordCursor {
     this.size = this.at - from;
   }
 
-  /** Returns the current record's metadata as a view of `records`, or null. */
+  /**
+   * Returns the current record's metadata as a view of `records`, or null. Consecutive records with
+   * equal metadata return the same view, so that callers can reuse what they derive from it.
+   */
   metadata(): Buffer | null {
-    if (this.metadataTo === 0) return null;
-    return this.records.subarray(this.metadataFrom, this.metadataTo);
+    const { records, metadataFrom: from, metadataTo: to, lastMetadata: last } = this;
+    if (to === 0) return null;
+    if (last?.length === to - from) {
+      let i = 0;
+      while (i < last.length && last[i] === records[from + i]) i++;
+      if (i === last.length) return last;
+    }
+    this.lastMetadata = records.subarray(from, to);
+    return this.lastMetadata;
   }
 
   /** Sets the current record's max attempts in a copy of `records`. */
