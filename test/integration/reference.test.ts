@@ -147,6 +147,18 @@ describe("the examples in src/docs", () => {
     assert.equal(log.lines.length, 2);
   });
 
+  test("a batch runs its tasks, and lists their results", async (t) => {
+    const node = await startServer(join(directory.path, "batches"));
+    t.after(() => node.signal("SIGTERM"));
+    const script = blocks
+      .take("js", "importRow.with({ row })")
+      .replace("createClient()", `createClient("${node.url}")`);
+    const args = ["--input-type=module", "--eval", script];
+    const { stdout } = await run(process.execPath, args, { cwd: root, timeout: 60_000 });
+    assert.match(stdout, /completed \S*3/u);
+    assert.equal(stdout.match(/row:/gu)?.length, 3);
+  });
+
   test("a queue gets a limit, and a task names its key", async () => {
     const node = await startServer(join(directory.path, "limits"));
     const script = blocks.take("sh", "limit set stripe").replace(/^quorumq/gm, "npx quorumq");

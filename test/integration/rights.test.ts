@@ -479,6 +479,7 @@ describe("each field that names something", () => {
     await jsonOf(send("PUT", "/v1/limits/hidden", "owner", { concurrency: 9 }));
     const tasks = [{ name: "hidden", ...hidden }];
     await jsonOf(send("POST", "/v1/workflows", "owner", { id: "hidden", tasks }));
+    await jsonOf(send("POST", "/v1/batches", "owner", { id: "hidden", onFinish: hidden }));
     const mixed = { id: "mixed", tasks: [...tasks, { name: "own", queue: "open", payload: 1 }] };
     const flow = await jsonOf<{ tasks: { taskId: string }[] }>(
       send("POST", "/v1/workflows", "owner", mixed),
@@ -490,7 +491,7 @@ describe("each field that names something", () => {
     );
     const paths = [`tasks/${id}`, "schedules/hidden", "limits/hidden", "queues/hidden"];
     snapshot = async () => {
-      const all = [...paths, "workflows/hidden", "workflows/mixed"];
+      const all = [...paths, "workflows/hidden", "workflows/mixed", "batches/hidden"];
       return JSON.stringify(
         await Promise.all(all.map((one) => send("GET", `/v1/${one}`, "owner"))),
       );
@@ -534,6 +535,8 @@ describe("each field that names something", () => {
       for (const { route, location, field } of namedFields) {
         // A new workflow has no tasks but those of the request.
         if (route.id === "createWorkflow" && field.reference === "workflowTask") continue;
+        // codeQ's routes ignore the field.
+        if (prefix === "/v1/codeq" && field.reference === "batchMember") continue;
         const probe = probeOf(field);
         const { status, text } = await sendProbe(prefix, route, [location, field], probe);
         if (probe.expected.test(text) && !text.includes(secret)) continue;

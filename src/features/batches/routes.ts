@@ -54,7 +54,11 @@ export const batchRoutes = [
     role: "producer",
     queues: "allowed",
     body: createBatchBody,
-    example: { id: "import-7", onSuccess: { queue: "report", payload: { file: 7 } } },
+    example: {
+      id: "import-7",
+      onSuccess: { queue: "report", payload: { file: 7 } },
+      onFinish: { queue: "cleanup", payload: { file: 7 } },
+    },
     bodyBytes: "payload",
     response: [201, batchSchema, "The new batch"],
     alternative: [200, "The existing batch with this ID"],

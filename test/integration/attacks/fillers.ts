@@ -33,6 +33,7 @@ export const fillers: Readonly<Record<string, Filler>> = {
         ][n % 3],
       }),
   },
+  batches: { step: (tenant, n) => tenant.send("POST /batches", { id: longName(n) }) },
   notifications: {
     step: (tenant, n) =>
       tenant.send(`POST /elections/noticed-${n % 64}/notifications`, {

@@ -294,6 +294,29 @@ const steps: Load = {
   },
 };
 
+const batches: Load = {
+  actions: {
+    async sweeps({ tenant, scaled }, n) {
+      const id = `large-${n}`;
+      await tenant.send("POST /batches", {
+        id,
+        onFinish: { queue: "after", payload: largePayload },
+      });
+      await tenant.create(scaled(batchItems), (i) => {
+        return { queue: `member-${i % 20}`, batchId: id, idempotencyKey: `${id}-${i}` };
+      });
+      for (const action of ["cancel", "redrive", "cancel"])
+        await tenant.send(`POST /batches/${id}/${action}`);
+      await tenant.send(`GET /batches/${id}/results?limit=1000`);
+    },
+    async churn({ tenant }, n) {
+      await tenant.send("POST /batches", { id: longName(n), retentionSeconds: 1 });
+      await tenant.send(`POST /batches/${longName(n)}/close`);
+      await tenant.send("GET /batches?limit=1000");
+    },
+  },
+};
+
 const replacing = { queue: "unique", uniqueFor: "waiting", onDuplicate: "replace" };
 
 const unique: Load = {
@@ -388,6 +411,7 @@ export const featureLoads: Readonly<Record<string, Load>> = {
   ownership,
   ordering,
   workflows,
+  batches,
   unique,
   steps,
   webhooks,

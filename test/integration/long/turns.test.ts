@@ -147,6 +147,25 @@ async function workflows(): Promise<void> {
   await measureAtOnce("list of workflows", "GET /workflows?limit=1000");
 }
 
+async function batches(): Promise<void> {
+  for (const batchId of ["b0", "b1"]) {
+    await send("POST /batches", { id: batchId });
+    for (let n = 0; n < 20; n++) {
+      const key = (i: number) => (n < 2 ? `${batchId}-${n}-${i}` : undefined);
+      const tasks = times(1000, (i) => ({
+        queue: "members",
+        payload: 1,
+        batchId,
+        idempotencyKey: key(i),
+      }));
+      await send("POST /tasks/batch", { tasks });
+    }
+  }
+  await measure("batches, cancel", (i) => send(`POST /batches/b${i}/cancel`, {}));
+  await measureAtOnce("batches, results", "GET /batches/b0/results?limit=1000");
+  await measure("batches, redrive", (i) => send(`POST /batches/b${i}/redrive`, {}));
+}
+
 async function steps(): Promise<void> {
   const claim = async (queue: string) => {
     await send("POST /tasks", { queue, payload: 1 });
@@ -275,7 +294,16 @@ describe("an event-loop iteration takes at most 20 ms, or 60 ms with the largest
     slow = [];
   });
   afterEach(() => assert.deepEqual(slow, []));
-  for (const run of [workflows, steps, ownership, elections, limits, schedules, tasksAndQueues]) {
+  for (const run of [
+    workflows,
+    batches,
+    steps,
+    ownership,
+    elections,
+    limits,
+    schedules,
+    tasksAndQueues,
+  ]) {
     test(run.name, { timeout: 240_000 }, run);
   }
 });
