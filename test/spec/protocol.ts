@@ -10,8 +10,8 @@ export const timeText = (ms: number): string => new Date(epochMs + ms).toISOStri
 export const timeOf = (text: string): number => Date.parse(text) - epochMs;
 
 /**
- * A request to the HTTP API. Tasks are referred to by name, in the parameter `id` and in the fields
- * `ids` and `taskId`, so that a request keeps its meaning when others are removed from a sequence.
+ * A request to the HTTP API. Tasks are referred to by name, in `/tasks/:id` and in the fields `ids`
+ * and `taskId`, so that a request keeps its meaning when others are removed from a sequence.
  */
 export interface ApiRequest {
   /** The method and path as in the reference, such as `POST /tasks/:id/nack`. */

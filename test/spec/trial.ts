@@ -106,19 +106,24 @@ export class Trial {
 
   /** Replaces names by ids and tokens. Returns null if the sequence has no such task or lease. */
   private resolve({ route, params = {}, body = {} }: ApiRequest): ApiRequest | null {
+    const name = route.includes(" /tasks/:id") ? params["id"] : undefined;
+    const resolved = this.resolveFields(body, name);
+    if (!resolved) return null;
+    const id = name && { id: this.model.task(name).id };
+    return { route, params: { ...params, ...id }, body: resolved };
+  }
+
+  /** @param pathTask - the name of the task in the request's path */
+  private resolveFields(fields: References, pathTask?: string): object | null {
     const { named } = this.model;
-    const { ids, taskId, leaseToken } = body as References;
-    const name = params["id"] ?? taskId;
+    const { ids, taskId, leaseToken } = fields;
+    const name = pathTask ?? taskId;
     const task = named.get(name ?? "");
     const lease = task && leaseToken && leaseOf(task, { leaseToken });
     const known = ids?.flatMap((one) => named.get(one)?.id ?? []);
     if ((name && !task) || (leaseToken && !lease) || known?.length === 0) return null;
     const holder = lease && { leaseToken: lease.token };
-    return {
-      route,
-      params: { ...params, id: task?.id ?? "" },
-      body: { ...body, ...holder, ids: known, taskId: taskId && task?.id },
-    };
+    return { ...fields, ...holder, ids: known, taskId: taskId && task?.id };
   }
 
   private async observe(): Promise<void> {
@@ -162,7 +167,7 @@ export class Trial {
 function isAtomic({ route, body }: ApiRequest, shards: number): boolean {
   // A scheduled run that was held may cancel the new task just after a worker has received it.
   if (/^POST \/schedules\/.*(run|backfill)$/.test(route)) return false;
-  if (/(change|purge|redrive|replay)$/.test(route) && route.includes("/admin/")) {
+  if (/(change|purge|redrive|replay)$/.test(route) && !route.includes("/workflows/")) {
     return (body as References).ids?.length === 1 || (shards === 1 && !route.endsWith("change"));
   }
   return true;
