@@ -5,6 +5,7 @@
 import { clockBugs } from "./clock-bugs.ts";
 import { electionBugs } from "./election-bugs.ts";
 import { limitBugs } from "./limit-bugs.ts";
+import { longRunningBugs } from "./long-running-bugs.ts";
 import type { Planted } from "./planted.ts";
 import { queueBugs } from "./queue-bugs.ts";
 import { recoveryBugs } from "./recovery-bugs.ts";
@@ -375,4 +376,5 @@ export const planted: readonly Planted[] = [
   ...wakeupBugs,
   ...recoveryBugs,
   ...specBugs,
+  ...longRunningBugs,
 ];

@@ -16,6 +16,8 @@ type Draw = (generator: Generator) => Step | null;
 export interface Topic {
   /** The probability that a sequence uses the feature. */
   readonly share: number;
+  /** Names the random stream that decides this, so that the other seeds keep their sequences. */
+  readonly stream?: string;
   /** Steps, each with its relative frequency. */
   readonly steps?: readonly (readonly [weight: number, draw: Draw])[];
   /** The steps with which a sequence begins. */
@@ -43,7 +45,9 @@ export class Generator {
     this.model = model;
     this.random = random;
     this.queues = ["a", "b", "c"].slice(0, random.pick([1, 2, 2, 3]));
-    this.topics = Object.values(topics).filter(({ share }) => random.chance(share));
+    this.topics = Object.values(topics).filter(({ share, stream }) => {
+      return (stream ? new Stream(seed, stream) : random).chance(share);
+    });
     this.steps = this.topics
       .flatMap(({ steps = [] }) => steps)
       .map(([weight, draw]) => [weight * random.pick([0.3, 1, 1, 2]), draw]);

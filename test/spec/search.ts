@@ -58,7 +58,8 @@ export async function replay(
 }
 
 /** The fields without which a request is malformed, or means something else. */
-const requiredFields = /^(queue|payload|name|leaseToken|taskId|state|error|action)$/;
+const requiredFields =
+  /^(queue|payload|name|leaseToken|taskId|state|error|action|op|id|names|task|fromStep|durationSeconds|until)$/;
 
 /** Returns the values that lack one field or list item of `value`, at any depth. */
 function simplerValues(value: unknown): unknown[] {

@@ -2,7 +2,8 @@
 import type { Generator, Topic } from "./generator.ts";
 import { isRedrivable } from "./model/admin.ts";
 import { isFinished, isQueued, isUnfinished, type Task } from "./model/task.ts";
-import { timeText } from "./protocol.ts";
+import { stepsOf } from "./model/task-steps.ts";
+import { type ApiRequest, timeText } from "./protocol.ts";
 import { claimRoute, type Step } from "./steps.ts";
 
 function request(route: string, params: Record<string, string> = {}, body: object = {}): Step {
@@ -352,6 +353,142 @@ const schedules: Topic = {
   ],
 };
 
+const stepNames = {
+  save: ["p", "q"],
+  cursor: ["c"],
+  sleep: ["s", "z"],
+  wait: ["v", "w"],
+  invoke: ["i", "j"],
+};
+
+/** Draws an operation on one step. Now and then its name belongs to another kind of step. */
+function stepItem(g: Generator, op: keyof typeof stepNames) {
+  const name = g.maybe(0.03, "p", "s") ?? g.pick(...stepNames[op]);
+  const fields = {
+    save: () => g.pick<object>({ result: g.name("r") }, { result: "same" }, { error: g.name("e") }),
+    cursor: () => ({ result: g.name("r") }),
+    sleep: () =>
+      g.maybe(0.3, { until: timeText(g.model.now + g.pick(-5, 300, 2000)) }) ?? {
+        durationSeconds: g.pick(0, 0.1, 0.5, 2, 60),
+      },
+    wait: () => ({ signal: g.maybe(0.4, "v"), timeoutSeconds: g.maybe(0.5, 0.1, 0.5, 3) }),
+    invoke: () => ({ task: g.taskFields() }),
+  };
+  return { op, name, ...fields[op]() };
+}
+
+/** A worker's request with operations on the steps of a task whose lease now and then has ended. */
+function onSteps(g: Generator, draw: (task: Task) => object[]): Step | null {
+  const isLate = g.random.chance(0.07);
+  const task = g.task(isLate ? ({ leases }) => leases.length > 0 : isLeased);
+  const leaseToken = isLate && task && isLeased(task) ? "previous" : "latest";
+  if (!task || task.leases.length < (leaseToken === "latest" ? 1 : 2)) return null;
+  const items = draw(task).map((item) => ({ taskId: task.name, leaseToken, ...item }));
+  return request("POST /tasks/steps", {}, { items });
+}
+
+/** Begins waits, and usually suspends the task until the first of them ends. */
+function waits(g: Generator): object[] {
+  const ops = g.several(1, 2, () => g.pick("sleep", "wait", g.hasRoom ? "invoke" : "wait"));
+  const items = ops.map((op) => stepItem(g, op as keyof typeof stepNames));
+  const names = [...new Set(items.map(({ name }) => name))];
+  return g.random.chance(0.75) ? [...items, { op: "suspend", names }] : items;
+}
+
+const signalFields = (g: Generator) => ({
+  name: g.pick("v", "v", "w"),
+  payload: g.maybe(0.8, g.name("m")),
+  signalId: g.maybe(0.4, "m1", "m2"),
+});
+
+const hasSteps = (task: Task) => stepsOf(task).steps.length > 0;
+
+function onTask(g: Generator, route: string, fits: (task: Task) => boolean, body = {}) {
+  const task = g.task(fits);
+  return task ? request(route, { id: task.name }, body) : null;
+}
+
+const steps: Topic = {
+  share: 0.35,
+  stream: "long-running",
+  steps: [
+    [
+      8,
+      (g) => onSteps(g, () => g.several(1, 3, () => stepItem(g, g.pick("save", "save", "cursor")))),
+    ],
+    [25, (g) => onSteps(g, () => waits(g))],
+    [4, (g) => onSteps(g, () => [{ op: "load" }])],
+    [3, (g) => onTask(g, "POST /tasks/:id/signals", hasSteps, signalFields(g))],
+    [1, (g) => onTask(g, "POST /tasks/:id/signals", () => true, signalFields(g))],
+    [
+      1,
+      (g) => {
+        const { idempotencyKey } = g.task(({ fields }) => "idempotencyKey" in fields)?.fields ?? {};
+        const body = { idempotencyKey, ...signalFields(g) };
+        return idempotencyKey ? request("POST /signals", {}, body) : null;
+      },
+    ],
+    [
+      3,
+      (g) => {
+        const task = g.task(hasSteps);
+        const fromStep = (task && g.pick(...stepsOf(task).steps)?.name) ?? "p";
+        return task ? request("POST /tasks/:id/retry", { id: task.name }, { fromStep }) : null;
+      },
+    ],
+    [
+      0.5,
+      (g) => {
+        const [id, name] = [g.task(hasSteps)?.name, g.pick("p", "v", "i")];
+        return id ? request("GET /tasks/:id/steps/:name", { id, name }) : null;
+      },
+    ],
+    [6, (g) => onTask(g, "GET /tasks/:id/steps", hasSteps)],
+  ],
+};
+
+const batchId = (g: Generator) => g.pick("k", "k", "l");
+
+function createBatch(g: Generator): Step {
+  const followUp = () => g.maybe(0.7, g.taskFields());
+  const times = { retentionSeconds: g.maybe(0.5, 1, 2), closeWithinSeconds: g.maybe(0.2, 1, 3) };
+  const body = { id: batchId(g), onSuccess: followUp(), onFinish: followUp(), ...times };
+  return request("POST /batches", {}, body);
+}
+
+const onBatch = (g: Generator, route: string) => request(route, { id: batchId(g) });
+
+function addToBatch(g: Generator, id: string): Step | null {
+  const tasks = g.several(1, 3, () => {
+    return { ...g.taskFields(), batchId: id, idempotencyKey: g.maybe(0.3, g.name("i")) };
+  });
+  return g.hasRoom ? request("POST /tasks/batch", {}, { tasks }) : null;
+}
+
+/** Creates a batch, and fills it at once. */
+function fillBatch(g: Generator): Step {
+  const step = createBatch(g);
+  const { id } = (step as ApiRequest).body as { id: string };
+  g.plan(() => addToBatch(g, id));
+  return step;
+}
+
+const batches: Topic = {
+  share: 0.25,
+  stream: "batches",
+  setup: [fillBatch],
+  steps: [
+    [2, fillBatch],
+    [0.5, createBatch],
+    [3, (g) => addToBatch(g, batchId(g))],
+    [3, (g) => onBatch(g, "POST /batches/:id/close")],
+    [1, (g) => onBatch(g, "POST /batches/:id/cancel")],
+    [2, (g) => onBatch(g, "POST /batches/:id/redrive")],
+    [1.5, (g) => onBatch(g, "DELETE /batches/:id")],
+    [1.5, (g) => onBatch(g, "GET /batches/:id/results")],
+  ],
+};
+
 export const topics: Readonly<Record<string, Topic>> = {
   basics,
   admin,
@@ -364,6 +501,8 @@ export const topics: Readonly<Record<string, Topic>> = {
   workflows,
   schedules,
   ordering,
+  steps,
+  batches,
   priorities: { share: 0.4, taskFields: (g) => ({ priority: g.maybe(0.5, 5, 9) }) },
   delays: { share: 0.4, taskFields: (g) => ({ delaySeconds: g.maybe(0.35, 0.01, 0.3, 1.2) }) },
   taskSettings: {

@@ -14,6 +14,7 @@ import { claimRoute, describeStep, type Setup, type Step } from "./steps.ts";
 interface References extends Partial<Holder> {
   readonly ids?: readonly string[];
   readonly taskId?: string;
+  readonly items?: readonly References[];
 }
 
 interface OpenClaim {
@@ -70,6 +71,7 @@ export class Trial {
     this.claims = [];
     product.loop.now += downMs;
     await product.start();
+    await product.loop.runInstant();
     await this.observe();
     for (const rules of model.rules) rules.restarted?.();
     this.compare();
@@ -99,6 +101,8 @@ export class Trial {
       const handler = model.rules.find(({ routes }) => routes?.[route])?.routes?.[route];
       const call = { params, body, response: response.body } as Call<never, never>;
       checkResponse(route, response, handler?.(call) as Expected);
+      // The request may have created the first object that a feature watches.
+      if (model.watched.size === 0) await this.watch();
     }
     this.compare();
     for (const { fields } of interrupted) await this.request({ route: claimRoute, body: fields });
@@ -117,17 +121,32 @@ export class Trial {
   private resolveFields(fields: References, pathTask?: string): object | null {
     const { named } = this.model;
     const { ids, taskId, leaseToken } = fields;
+    const items = fields.items?.map((item) => this.resolveFields(item));
+    if (items?.includes(null)) return null;
     const name = pathTask ?? taskId;
     const task = named.get(name ?? "");
     const lease = task && leaseToken && leaseOf(task, { leaseToken });
     const known = ids?.flatMap((one) => named.get(one)?.id ?? []);
     if ((name && !task) || (leaseToken && !lease) || known?.length === 0) return null;
     const holder = lease && { leaseToken: lease.token };
-    return { ...fields, ...holder, ids: known, taskId: taskId && task?.id };
+    return { ...fields, ...holder, items, ids: known, taskId: taskId && task?.id };
   }
 
   private async observe(): Promise<void> {
-    this.model.observe(this.product.loop.now, await this.product.listTasks());
+    const { model, product } = this;
+    model.observe(product.loop.now, await product.listTasks());
+    await this.watch();
+  }
+
+  private async watch(): Promise<void> {
+    this.model.watched.clear();
+    const { model, product } = this;
+    for (const route of model.rules.flatMap((rules) => rules.watches?.() ?? [])) {
+      const exchange = product.send({ route });
+      await product.loop.runInstant();
+      if (!exchange.response) throw new Difference("response", `${route} does not respond`);
+      model.watched.set(route, exchange.response.body);
+    }
   }
 
   /** Lets the model catch up with the product, and compares the two. @throws Difference */
@@ -151,6 +170,7 @@ export class Trial {
     }
     if (granted.length > 0) model.update();
     compareTasks(model);
+    for (const rules of model.rules) rules.check?.();
     for (const { claim, tasks } of granted) if (tasks.length === 0) claim.checkEmpty();
     for (const { claim } of this.claims) claim.checkWaiting();
   }
@@ -167,6 +187,7 @@ export class Trial {
 function isAtomic({ route, body }: ApiRequest, shards: number): boolean {
   // A scheduled run that was held may cancel the new task just after a worker has received it.
   if (/^POST \/schedules\/.*(run|backfill)$/.test(route)) return false;
+  if (/^POST \/batches\/.*(cancel|redrive)$/.test(route)) return false;
   if (/(change|purge|redrive|replay)$/.test(route) && !route.includes("/workflows/")) {
     return (body as References).ids?.length === 1 || (shards === 1 && !route.endsWith("change"));
   }

@@ -234,6 +234,17 @@ function fieldsOf({ properties = {} }: SchemaNode = {}): [string, SchemaNode][] 
   ]);
 }
 
+/** Returns how the JSON reader treats the fields of a route's body. */
+export function bodyShapeOf(route: RouteSpec, schema: SchemaNode, dialect: Dialect): BodyShape {
+  const declared = [...fieldsOf(schema), ...fieldsOf(route.item)];
+  const fields = new Set([...declared.map(([name]) => name), ...oldFieldsOf(route)]);
+  const objectFields = new Set(
+    declared.filter(([, node]) => node.properties).map(([name]) => name),
+  );
+  const rawField = ["result", "payload"].find((name) => fields.has(name)) ?? null;
+  return { fields, rawField, objectFields, keepUnknown: dialect === "v1" };
+}
+
 /** Returns the hook that replaces the bytes of a body by the parsed object. */
 function bodyParser(
   context: HttpContext,
@@ -245,13 +256,7 @@ function bodyParser(
   const { required = [], properties } = schema;
   const requiresBody = route.requiresBody ?? required.length > 0;
   const isBatch = route.item || required.some((name) => properties?.[name]?.items?.properties);
-  const declared = [...fieldsOf(schema), ...fieldsOf(route.item)];
-  const fields = new Set([...declared.map(([name]) => name), ...oldFieldsOf(route)]);
-  const objectFields = new Set(
-    declared.filter(([, node]) => node.properties).map(([name]) => name),
-  );
-  const rawField = ["result", "payload"].find((name) => fields.has(name)) ?? null;
-  const shape: BodyShape = { fields, rawField, objectFields, keepUnknown: dialect === "v1" };
+  const shape = bodyShapeOf(route, schema, dialect);
   const isSized = route.item !== undefined && typeof route.bodyBytes === "string";
   const accept = (request: FastifyRequest, body: Record<string, unknown>): void => {
     if (isSized) checkBatchSize(body, (request.body as Buffer).length, context.options);

@@ -21,6 +21,8 @@ import { Producer, Reader, Worker } from "./clients.ts";
 import { ClockChecker } from "./clock-checker.ts";
 import { ElectionWorkload } from "./election-workload.ts";
 import { runFanOutScript } from "./fan-out-workload.ts";
+import { runBatchScript } from "./http/batch-workload.ts";
+import { runStepsScript } from "./http/steps-workload.ts";
 import { LevelChecker } from "./level-checker.ts";
 import { LimitWorkload } from "./limit-workload.ts";
 import { MemberOperator } from "./member-operator.ts";
@@ -90,6 +92,8 @@ export class ClusterSim {
   readonly activeClients = new Set<object>();
   /** Requests that have no response yet. */
   readonly pendingRequests = new Set<Request>();
+  /** What scripts wait for, and must happen before the drain phase ends. */
+  readonly expectations = new Set<string>();
   draining = false;
   over = false;
   private readonly spares: SimNode[] = [];
@@ -249,6 +253,8 @@ export class ClusterSim {
       copies: runFanOutScript,
       replays: runReplayScript,
       ledgers: runOrderedScript,
+      steps: runStepsScript,
+      batches: runBatchScript,
     };
     for (const [tenant, runScript] of Object.entries(scripts)) {
       runScript(new ScriptClient(this, tenant)).catch((error: unknown) => this.fail(error));
@@ -308,6 +314,7 @@ export class ClusterSim {
     const { created, settled } = this.checks;
     if (
       this.operator.isBusy ||
+      this.expectations.size > 0 ||
       !this.schedules.isDone ||
       !this.limits.isDone ||
       !this.wakeups.isDone ||
@@ -443,7 +450,7 @@ export class ClusterSim {
     });
     const { created, settled } = this.checks;
     const { isBusy } = this.operator;
-    const counts = `${created.size} created, ${settled.size} settled`;
+    const counts = `${created.size} created, ${settled.size} settled, expecting [${[...this.expectations]}]`;
     return `${counts}, changing ${isBusy}, pending ${this.hasPendingRequests()}; ${groups.join("; ")}`;
   }
 }

@@ -46,9 +46,9 @@ export interface ClusterScenario {
   /** Durations of partitions; each partition picks one at random. */
   readonly holdsMs: readonly number[];
   /**
-   * Whether the unique-task, fan-out, replay and ordered workloads run; true for every fourth seed.
-   * Extra clients change every event of a run, so each environment uses a remainder that none of its
-   * earlier regression seeds has.
+   * Whether the unique-task, fan-out, replay, ordered, steps and batch workloads run; true for every
+   * fourth seed. Extra clients change every event of a run, so each environment uses a remainder that
+   * none of its earlier regression seeds has.
    */
   readonly hasScripts: boolean;
   /** Whether the workload of waiting claims runs; true for another fourth of the seeds. */

@@ -14,6 +14,7 @@ import { memberLevels } from "../../../src/cluster/feature-levels.ts";
 import { startLeaderBalance } from "../../../src/cluster/leader-balance.ts";
 import { MemberService } from "../../../src/cluster/member-service.ts";
 import { startRejoin } from "../../../src/cluster/rejoin.ts";
+import { startBatchCoordinator } from "../../../src/features/batches/jobs.ts";
 import { startBreakerCoordinator } from "../../../src/features/breakers/jobs.ts";
 import { startDemandJob } from "../../../src/features/limits/demand-job.ts";
 import { startAllocator } from "../../../src/features/limits/jobs.ts";
@@ -88,7 +89,7 @@ export class SimNode {
   /** Whether the store is corrupt, which the next startup must detect. */
   private isCorrupt = false;
   private running: Running | null = null;
-  private proc: ProcessTime;
+  proc: ProcessTime;
   private transport: SimTransport | null = null;
   private readonly sim: ClusterSim;
   private readonly random: Stream;
@@ -258,6 +259,7 @@ export class SimNode {
     startAllocator({ ...jobDeps, demandOf: router.demand.of });
     startDemandJob({ ...jobDeps, router });
     startBreakerCoordinator(jobDeps);
+    startBatchCoordinator({ ...jobDeps, router });
     startLeaderBalance({ cluster, shards, clock: proc, timers: proc, logger: quiet });
   }
 
@@ -272,6 +274,7 @@ export class SimNode {
       openTicket: router.openTicket,
       inSteps: router.inSteps.bind(router),
       ready: router.ready.bind(router),
+      changed: router.changed.bind(router),
       finished: router.finished.bind(router),
       leaseCanceled: router.leaseCanceled.bind(router),
       leadership: (shard: Shard) => {

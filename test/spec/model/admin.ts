@@ -44,7 +44,7 @@ export function startOver(model: Model, task: Task, due: number | null): void {
 }
 
 /** Reruns finished tasks, which the rules judge together. Returns how many they allow. */
-function rerun(model: Model, tasks: readonly Task[]): number {
+export function rerun(model: Model, tasks: readonly Task[]): number {
   const selected = tasks.filter((task) => !model.rules.some((one) => one.excludes?.(task)));
   const verdicts = selected.map((task) => model.rules.map((one) => one.reruns?.(task, selected)));
   return selected.filter((task, i) => {
@@ -56,8 +56,9 @@ function rerun(model: Model, tasks: readonly Task[]): number {
 
 export const isRedrivable = (task: Task): boolean => isFinished(task) && task.state !== "completed";
 
-function reschedule(model: Model, task: Task, due: number): boolean {
+function reschedule(model: Model, task: Task, due: number, isNow: boolean): boolean {
   if (!isQueued(task)) return false;
+  if (model.rules.some((rules) => rules.reschedules?.(task, isNow) === false)) return false;
   if (task.state === "ready" ? due <= model.now : isWaiting(task)) return false;
   model.enqueue(task, "reschedule", due);
   return true;
@@ -92,7 +93,8 @@ export const admin: Feature = (model) => {
     if (action === "redrive") return { changed: rerun(model, tasks.filter(isRedrivable)) };
     if (action === "delete") return { changed: purge(model, tasks) };
     if (action === "priority") return count((task) => setPriority(model, task, priority));
-    if (action !== "cancel") return count((task) => reschedule(model, task, due));
+    if (action !== "cancel")
+      return count((task) => reschedule(model, task, due, action === "run-now"));
     for (const task of tasks) cancelForClient(task);
     return count(({ state }) => state === "canceled");
   }

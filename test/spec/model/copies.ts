@@ -16,7 +16,7 @@ export function fieldsOfCopy(model: Model, original: TaskFields, queue: string):
 
 export const copies: Feature = (model) => ({
   moved(task, _from, cause) {
-    if (cause !== "create" || (task.origin !== "client" && task.origin !== "schedule")) return;
+    if (cause !== "create" || !["client", "schedule", "batch"].includes(task.origin)) return;
     for (const target of model.settings(task.queue).copyTo ?? []) {
       const [queue = "", tag] = target.split("=");
       if (tag !== undefined && !task.fields.tags?.includes(tag)) continue;

@@ -1,5 +1,6 @@
 /** The features of the model. What is due at the same instant happens in this order. */
 import { admin } from "./admin.ts";
+import { batches } from "./batches.ts";
 import { breakers } from "./breakers.ts";
 import { copies } from "./copies.ts";
 import { deadLetters } from "./dead-letters.ts";
@@ -16,6 +17,7 @@ import { retention } from "./retention.ts";
 import { gracePeriods } from "./running.ts";
 import { schedules } from "./schedules.ts";
 import { startDeadlines } from "./start-deadlines.ts";
+import { steps } from "./steps.ts";
 import { tasks } from "./tasks.ts";
 import { uniqueTasks } from "./unique-tasks.ts";
 import { workflows } from "./workflows.ts";
@@ -26,6 +28,7 @@ export const features: readonly Feature[] = [
   startDeadlines,
   tasks,
   leases,
+  steps,
   poisonTasks,
   retention,
   admin,
@@ -40,4 +43,5 @@ export const features: readonly Feature[] = [
   uniqueTasks,
   schedules,
   ordering,
+  batches,
 ];

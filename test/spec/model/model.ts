@@ -75,6 +75,8 @@ interface Rules {
   excludes?(task: Task): boolean;
   /** Returns how a redrive or replay treats a task, unless it simply makes the task ready. */
   reruns?(task: Task, selected: readonly Task[]): "never" | "afterOtherTasks" | undefined;
+  /** Returns whether `run-now` or `run-at` changes a queued task, if the feature decides that. */
+  reschedules?(task: Task, isNow: boolean): boolean | undefined;
   /** Called when a worker tries to settle a lease that has ended. */
   settledLate?(lease: Lease): void;
   /** Called when a worker reports the actual cost of its attempt. */
@@ -95,6 +97,10 @@ interface Rules {
   startDelay?(task: Task, isWaiting: boolean): number;
   /** Checks that a task may be delivered as it was, before its state changes. @throws Difference */
   checkDelivery?(task: Task, delivery: Delivery, choice: Choice): void;
+  /** Returns a GET route whose response the feature needs in `Model.watched`, in every step. */
+  watches?(): string | undefined;
+  /** Compares the feature's state with the product's, at the end of a step. @throws Difference */
+  check?(): void;
 }
 
 export type Feature = (model: Model) => Rules;
@@ -142,6 +148,8 @@ export class Model {
   readonly queues = new Map<string, QueueSettings>();
   /** The product's tasks at the end of this step. */
   listed: readonly ListedTask[] = [];
+  /** By route: the product's response at the end of this step; see `Rules.watches`. */
+  readonly watched = new Map<string, object>();
   private moves = 0;
 
   constructor(shards: number, features: readonly Feature[]) {

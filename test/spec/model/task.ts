@@ -26,7 +26,10 @@ export type Cause =
   | "predecessorsFinished"
   /** The task would be ready, but is not the first of its key in an ordered queue. */
   | "hold"
-  | "earlierTasksFinished";
+  | "earlierTasksFinished"
+  /** A running task begins to wait for its steps. */
+  | "suspend"
+  | "resume";
 
 /** The settings that a task can override (queues.md). */
 export interface TaskOptions {
@@ -66,6 +69,7 @@ export interface TaskFields extends TaskOptions {
   readonly idempotencyKey?: string;
   /** The key of the task's workflow. */
   readonly workflowId?: string;
+  readonly batchId?: string;
 }
 
 /** One delivery of a task to a worker. */
@@ -79,7 +83,15 @@ export interface Lease {
 }
 
 /** How a task came to exist. */
-export type Origin = "client" | "unique" | "workflow" | "schedule" | "copy" | "deadLetter";
+export type Origin =
+  | "client"
+  | "unique"
+  | "workflow"
+  | "schedule"
+  | "copy"
+  | "deadLetter"
+  | "child"
+  | "batch";
 
 export interface Task {
   /** The name by which requests refer to the task. */
@@ -118,7 +130,7 @@ export const isQueued = ({ state }: Task): boolean => state === "delayed" || sta
 
 /** Returns whether the task waits for other tasks of its workflow. */
 export const isWaiting = ({ state, due, cause }: Task): boolean =>
-  state === "delayed" && due === null && cause !== "hold";
+  state === "delayed" && due === null && cause !== "hold" && cause !== "suspend";
 
 export const isUnfinished = (task: Task): boolean => isQueued(task) || task.state === "leased";
 

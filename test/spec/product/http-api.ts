@@ -11,7 +11,7 @@ import { noRate } from "../../../src/base/client-rate-limiter.ts";
 import { type HttpContext, sendError } from "../../../src/edge/http/context.ts";
 import type { HttpCall, HttpRoute } from "../../../src/edge/http/route.ts";
 import { coreRoutes } from "../../../src/edge/http/routes/index.ts";
-import { handleCall, respondIfAuthorized } from "../../../src/edge/http/routing.ts";
+import { bodyShapeOf, handleCall, respondIfAuthorized } from "../../../src/edge/http/routing.ts";
 import { createValidators } from "../../../src/edge/http/schema-compiler.ts";
 import { TaskSerializer } from "../../../src/edge/http/task-json.ts";
 import { type SchemaViolation, toValidationError } from "../../../src/edge/http/validation.ts";
@@ -46,19 +46,10 @@ function validatorOf(schema: object) {
   return validate;
 }
 
-/** Every field is parsed, because the schema rejects unknown ones anyway. */
-const allFields = { has: () => true } as unknown as ReadonlySet<string>;
-
 /** @throws QueueError invalid_argument */
 function parseBody({ reader }: HttpContext, route: HttpRoute, body: object = {}): unknown {
   if (!route.body) return undefined;
-  const rawField = /\/(result|steps$|batch\/results)/u.test(route.endpoint) ? "result" : "payload";
-  const shape = {
-    fields: allFields,
-    rawField,
-    objectFields: new Set(["onSuccess", "onFinish", "exception", "task"]),
-    keepUnknown: true,
-  };
+  const shape = bodyShapeOf(route, route.body, "v1");
   const parsed = reader.parse(Buffer.from(JSON.stringify(body)), shape);
   const validate = validatorOf(route.body);
   if (validate(parsed)) return parsed;
@@ -69,6 +60,8 @@ function parseBody({ reader }: HttpContext, route: HttpRoute, body: object = {})
 export class Exchange {
   /** null until the handler has responded. */
   response: ApiResponse | null = null;
+  /** Called when `response` is set. */
+  onResponse: ((response: ApiResponse) => void) | undefined;
   statusCode = 200;
   private readonly onClose: (() => void)[] = [];
   readonly raw = {
@@ -92,6 +85,7 @@ export class Exchange {
 
   send(text: string | Buffer = "{}"): void {
     this.response = { status: this.statusCode, body: JSON.parse(text.toString()) };
+    this.onResponse?.(this.response);
   }
 
   /** Closes the connection, as a client that stops waiting does. */

@@ -5,25 +5,18 @@
  */
 import { present } from "../../../src/base/assert.ts";
 import { toShardId } from "../../../src/base/brand.ts";
-import type { Effects, Metrics } from "../../../src/base/effects.ts";
+import type { Effects } from "../../../src/base/effects.ts";
 import { localLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { standaloneLevels } from "../../../src/cluster/feature-levels.ts";
-import {
-  createHttpContext,
-  type HttpContext,
-  type HttpDeps,
-} from "../../../src/edge/http/context.ts";
+import type { HttpContext } from "../../../src/edge/http/context.ts";
 import {
   featureQueries,
   features,
   moduleRegistry,
   shardHooks,
 } from "../../../src/node/features.ts";
-import { createPorts } from "../../../src/node/ports.ts";
 import { defaultSettings } from "../../../src/queue/state/state.ts";
 import type { Admin } from "../../../src/router/admin/admin.ts";
-import { TaskHistoryRouter } from "../../../src/router/admin/task-history.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
 import { ShardRouter } from "../../../src/router/shard-router.ts";
 import { LiveShard } from "../../../src/shard/shard.ts";
 import { createFenceFile } from "../../../src/storage/fence-file.ts";
@@ -35,48 +28,11 @@ import { createMemoryFiles } from "../../sim/memory-files.ts";
 import { createMemoryKv } from "../../sim/memory-kv.ts";
 import { createSeededRandom } from "../../sim/seeded-random.ts";
 import { VirtualDisk } from "../../sim/virtual-disk.ts";
-import { filesOf, parse } from "../../unit/config/sources.ts";
 import type { ApiRequest, ListedTask } from "../protocol.ts";
+import { calendar, createContexts, metrics, self } from "./contexts.ts";
 import { EventLoop } from "./event-loop.ts";
 import { type Exchange, sendRequest, specIdentity } from "./http-api.ts";
 import { TaskLister } from "./task-lister.ts";
-
-const { config } = parse({
-  env: { QUORUMQ_WEBHOOKS_SECRET: "a secret that is long enough to sign with" },
-});
-const [calendar] = features.flatMap((one) => one.createCalendar?.(config, filesOf({})) ?? []);
-const levels = localLevels(newestFeatureLevel);
-const self = {
-  id: "n1",
-  version: "0",
-  levels,
-  timeZones: "",
-  raftEnabled: false,
-  raftAddr: "",
-  httpUrl: "",
-  grpcAddr: "",
-};
-const httpOptions = {
-  ...config.http,
-  ...config.limits,
-  nodeId: self.id,
-  version: self.version,
-  cursorSecret: "secret",
-  checkWebhookUrl: () => null,
-  maxAttemptsDefault: config.defaults.maxAttempts,
-  leaseSecondsDefault: config.defaults.leaseSeconds,
-};
-
-const ignore = () => undefined;
-const instrument = () => ({ add: ignore, set: ignore, observe: ignore });
-const metrics: Metrics = {
-  counter: instrument,
-  gauge: instrument,
-  histogram: instrument,
-  gaugeFrom: ignore,
-  counterFrom: ignore,
-  histogramFrom: ignore,
-};
 
 function onFatal(error: unknown): never {
   throw error;
@@ -115,23 +71,11 @@ export class Product {
     const shards = await loop.finish(this.openShards(level));
     const deps = { clock: loop, timers: loop, registry: moduleRegistry, queries: featureQueries };
     const router = new ShardRouter({ ...deps, shards, nodeId: self.id });
-    const base = {
-      ...effects,
-      calendar: present(calendar, "a calendar"),
-      self,
-      config,
-      budget: router.nodeBudget,
-    };
-    const ports = createPorts(router, { ...base, network: null, otherGroups: () => [] });
+    const { http, jobs } = createContexts(router, effects);
     for (const shard of shards) shard.start(router);
     await loop.runUntil(() => shards.every((shard) => shard.leads));
-    const context = { ...base, router, admin: ports.admin, shards: new ShardClient(router) };
-    for (const feature of features) feature.startJobs?.(context);
-    const taskHistory = new TaskHistoryRouter(router.routes);
-    const authenticator = { authenticate: () => specIdentity };
-    const ofWorkers = { holders: { record: ignore }, workers: { claimStarted: () => ignore } };
-    const http = { ...effects, ...ports, authenticator, taskHistory, ...ofWorkers };
-    this.context = createHttpContext(http as unknown as HttpDeps, httpOptions, "");
+    for (const feature of features) feature.startJobs?.(jobs);
+    this.context = http;
     this.shards = shards;
     this.router = router;
     this.lists = [];

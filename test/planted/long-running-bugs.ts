@@ -1,0 +1,64 @@
+/** Bugs in steps and batches: lost or repeated work, and tasks or batches that wait forever. */
+import type { Planted } from "./planted.ts";
+
+export const longRunningBugs: readonly Planted[] = [
+  {
+    id: "ST1",
+    what: "an old lease can store a step",
+    file: "src/features/steps/commands.ts",
+    find: "isLeased && block.get(col.TOKEN, offset) === token",
+    put: "isLeased && block.get(col.TOKEN, offset) >= token",
+  },
+  {
+    id: "ST2",
+    what: "a task is suspended although its wait has just ended",
+    file: "src/features/steps/changes.ts",
+    find: "hasEnded ||= step.state !== entryState.waiting;",
+    put: "hasEnded &&= step.state !== entryState.waiting;",
+  },
+  {
+    id: "ST3",
+    what: "a repeated signal counts twice",
+    file: "src/features/steps/commands.ts",
+    find: "steps.select(isRepeat).length > 0",
+    put: "steps.select(isRepeat).length > 1",
+  },
+  {
+    world: "spec",
+    id: "ST4",
+    what: "a redrive keeps the failed steps",
+    file: "src/features/steps/directory.ts",
+    find: "this.update(isFailedAt, () => false);",
+    put: "this.update(isFailedAt, () => true);",
+  },
+  {
+    world: "spec",
+    id: "ST5",
+    what: "a purged parent leaves its children running",
+    file: "src/features/steps/backlog.ts",
+    find: "isEnd && (to === taskState.canceled || to === taskState.removed)",
+    put: "isEnd && to === taskState.canceled",
+  },
+  {
+    id: "BA1",
+    what: "a batch finishes when the tasks in its home shard have",
+    file: "src/features/batches/reconcile.ts",
+    find: "if (error || parts.some(({ isIdle }) => !isIdle)) return null;",
+    put: "if (error || parts.every(({ isIdle }) => !isIdle)) return null;",
+  },
+  {
+    id: "BA2",
+    what: "onFinish is created again after a redrive",
+    file: "src/features/batches/commands.ts",
+    find: 'if (task === null || row[name] !== "") continue;',
+    put: "if (task === null) continue;",
+  },
+  {
+    world: "spec",
+    id: "BA3",
+    what: "purging a completed task makes its batch fail",
+    file: "src/features/batches/state.ts",
+    find: "if (from === taskState.completed) row.removedCompleted += count;",
+    put: "",
+  },
+];

@@ -1,0 +1,204 @@
+/** batches.md: a set of tasks of any size, with counts and follow-up tasks. */
+import { matches } from "../protocol.ts";
+import { cancel, isRedrivable, rerun } from "./admin.ts";
+import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
+import { finalStates, isUnfinished, type State, type Task, type TaskFields, toMs } from "./task.ts";
+
+interface Definition {
+  readonly id: string;
+  readonly onSuccess?: TaskFields;
+  readonly onFinish?: TaskFields;
+  readonly retentionSeconds?: number;
+  readonly closeWithinSeconds?: number;
+}
+
+interface Shown {
+  readonly id: string;
+  readonly finishedAt?: string;
+}
+
+/** How long the product may take to notice that a batch has finished, in ms. */
+const noticeMs = 100;
+
+const listRoute = "GET /batches";
+
+class Batch {
+  /** The state in which each task counts. A task that is purged after it completed still has. */
+  readonly members = new Map<Task, State>();
+  state: "open" | "closed" | "completed" | "failed" | "canceled" | "deleted" = "open";
+  finishedAt: number | null = null;
+  private readonly model: Model;
+  private readonly definition: Definition;
+  private readonly createdAt: number;
+  /** Since when the batch is no longer open, and has no unfinished task. */
+  private idleSince: number | null = null;
+  private readonly followUps: { onSuccess?: Task; onFinish?: Task } = {};
+
+  constructor(model: Model, definition: Definition) {
+    this.model = model;
+    this.definition = definition;
+    this.createdAt = model.now;
+  }
+
+  /** The tasks that still exist. */
+  get tasks(): Task[] {
+    return [...this.members.keys()].filter(({ state }) => state !== "deleted");
+  }
+
+  /** How the product shows the batch at the end of this step. */
+  get shown(): Shown | undefined {
+    const { batches = [] } = (this.model.watched.get(listRoute) ?? {}) as { batches?: Shown[] };
+    return batches.find(({ id }) => id === this.definition.id);
+  }
+
+  become(state: "closed" | "canceled"): void {
+    this.state = state;
+    this.finishedAt = null;
+    if (state === "canceled") for (const task of this.tasks) cancel(this.model, task);
+  }
+
+  /** A task that blocks its ordered key outlives the batch. */
+  delete(): void {
+    const { model } = this;
+    this.state = "deleted";
+    for (const task of this.tasks) {
+      if (!model.rules.some((one) => one.keeps?.(task)))
+        model.move(task, "retentionEnd", "deleted");
+    }
+  }
+
+  update(): void {
+    const { model, state, finishedAt } = this;
+    const { closeWithinSeconds = 7 * 86_400, retentionSeconds = 86_400 } = this.definition;
+    if (state === "deleted") return;
+    if (finishedAt !== null && model.isDue(finishedAt + toMs(retentionSeconds))) this.delete();
+    if (state === "open" && model.isDue(this.createdAt + toMs(closeWithinSeconds))) {
+      this.become("canceled");
+    }
+    const isIdle = this.state !== "open" && finishedAt === null && !this.tasks.some(isUnfinished);
+    this.idleSince = isIdle ? (this.idleSince ?? model.now) : null;
+    if (this.idleSince === null) return;
+    if (this.shown?.finishedAt || model.isDue(this.idleSince + noticeMs)) this.finish();
+  }
+
+  private finish(): void {
+    const isComplete = [...this.members.values()].every((state) => state === "completed");
+    this.finishedAt = this.model.now;
+    this.idleSince = null;
+    if (this.state === "closed") this.state = isComplete ? "completed" : "failed";
+    if (this.state === "completed") this.followUp("onSuccess");
+    this.followUp("onFinish");
+  }
+
+  private followUp(when: "onSuccess" | "onFinish"): void {
+    const { model } = this;
+    const fields = this.definition[when];
+    if (!fields) return;
+    const due = model.now + toMs(fields.delaySeconds);
+    this.followUps[when] ??= model.create({ name: fields.payload, origin: "batch", fields, due });
+  }
+
+  /** @throws Difference */
+  check(): void {
+    const { members, followUps, shown, state } = this;
+    const count = (one: string) => [...members.values()].filter((other) => other === one).length;
+    const counts = ["delayed", "ready", "leased", ...finalStates].map((one) => [one, count(one)]);
+    const expected = {
+      state,
+      total: members.size,
+      counts: { ...Object.fromEntries(counts), purged: count("deleted") },
+      onSuccessTaskId: followUps.onSuccess?.id,
+      onFinishTaskId: followUps.onFinish?.id,
+    };
+    if (state === "deleted" ? !shown : matches(shown, expected)) return;
+    const detail = `expected ${JSON.stringify(expected)}, got ${JSON.stringify(shown)}`;
+    throw new Difference("batch", detail);
+  }
+}
+
+type Route = (batch: Batch, model: Model) => Expected | undefined;
+
+const routesOfBatch: Readonly<Record<string, Route>> = {
+  "POST /batches/:id/close"(batch) {
+    if (batch.state === "open") batch.become("closed");
+    return undefined;
+  },
+  "POST /batches/:id/cancel"(batch) {
+    if (batch.state === "completed") return { code: "already_settled" };
+    if (batch.state !== "canceled" || batch.finishedAt === null) batch.become("canceled");
+    return { state: "canceled" };
+  },
+  "POST /batches/:id/redrive"(batch, model) {
+    if (batch.state !== "completed" && batch.state !== "open") batch.become("closed");
+    rerun(model, batch.tasks.filter(isRedrivable));
+    return undefined;
+  },
+  "DELETE /batches/:id"(batch) {
+    if (batch.finishedAt === null) return { code: "precondition_failed" };
+    batch.delete();
+    return { deleted: true };
+  },
+  "GET /batches/:id/results"({ tasks }) {
+    tasks.sort((a, b) => a.shard - b.shard || (a.id < b.id ? -1 : 1));
+    return { results: tasks.map(({ id, state, result }) => ({ taskId: id, state, result })) };
+  },
+};
+
+export const batches: Feature = (model) => {
+  const all = new Map<string, Batch>();
+
+  function find(id: string | undefined): Batch | undefined {
+    const batch = all.get(id ?? "");
+    return batch?.state === "deleted" ? undefined : batch;
+  }
+
+  const routes = Object.entries(routesOfBatch).map(([route, act]) => [
+    route,
+    ({ params: { id } }: Call) => {
+      const batch = find(id);
+      return batch ? (act(batch, model) ?? { id }) : { code: "not_found" };
+    },
+  ]);
+
+  return {
+    routes: {
+      ...Object.fromEntries(routes),
+      "POST /batches"({ body }: Call<Definition>) {
+        const { id, onSuccess, onFinish } = body;
+        const followUps = [onSuccess ?? [], onFinish ?? []].flat();
+        if (followUps.some((one) => model.needsHomeShard(one))) return { code: "invalid_argument" };
+        if (find(id)) return { id, duplicate: true };
+        if (all.get(id)?.tasks.length) return { code: "overloaded" };
+        const code = followUps.map((fields) => model.rejection(fields)).find(Boolean);
+        if (code) return { code };
+        all.set(id, new Batch(model, body));
+        return { id, state: "open", total: 0 };
+      },
+    },
+
+    watches: () => (all.size > 0 ? listRoute : undefined),
+
+    rejects({ batchId }) {
+      if (batchId === undefined) return undefined;
+      const state = find(batchId)?.state;
+      if (state === undefined) return "not_found";
+      return state === "open" ? undefined : "batch_closed";
+    },
+
+    moved(task, from, cause) {
+      const batch = task.origin === "client" ? find(task.fields.batchId) : undefined;
+      if (from !== "completed" || task.state !== "deleted") batch?.members.set(task, task.state);
+      if (cause === "redrive" && batch && batch.finishedAt !== null) batch.become("closed");
+    },
+
+    keeps: (task) => find(task.fields.batchId)?.members.has(task) ?? false,
+
+    update() {
+      for (const batch of all.values()) batch.update();
+    },
+
+    check() {
+      for (const batch of all.values()) batch.check();
+    },
+  };
+};

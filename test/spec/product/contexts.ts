@@ -1,0 +1,71 @@
+/** What the HTTP handlers and the features' jobs need around a router, without a real process. */
+import { present } from "../../../src/base/assert.ts";
+import type { Effects, Metrics } from "../../../src/base/effects.ts";
+import { localLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
+import {
+  createHttpContext,
+  type HttpContext,
+  type HttpDeps,
+} from "../../../src/edge/http/context.ts";
+import type { FeatureContext } from "../../../src/features/feature.ts";
+import { features } from "../../../src/node/features.ts";
+import { createPorts } from "../../../src/node/ports.ts";
+import { TaskHistoryRouter } from "../../../src/router/admin/task-history.ts";
+import { ShardClient } from "../../../src/router/shard-client.ts";
+import type { ShardRouter } from "../../../src/router/shard-router.ts";
+import { filesOf, parse } from "../../unit/config/sources.ts";
+import { specIdentity } from "./http-api.ts";
+
+const { config } = parse({
+  env: { QUORUMQ_WEBHOOKS_SECRET: "a secret that is long enough to sign with" },
+});
+const [someCalendar] = features.flatMap((one) => one.createCalendar?.(config, filesOf({})) ?? []);
+export const calendar = present(someCalendar, "a calendar");
+const levels = localLevels(newestFeatureLevel);
+export const self = {
+  id: "n1",
+  version: "0",
+  levels,
+  timeZones: "",
+  raftEnabled: false,
+  raftAddr: "",
+  httpUrl: "",
+  grpcAddr: "",
+};
+const httpOptions = {
+  ...config.http,
+  ...config.limits,
+  nodeId: self.id,
+  version: self.version,
+  cursorSecret: "secret",
+  checkWebhookUrl: () => null,
+  maxAttemptsDefault: config.defaults.maxAttempts,
+  leaseSecondsDefault: config.defaults.leaseSeconds,
+};
+
+const ignore = () => undefined;
+const instrument = () => ({ add: ignore, set: ignore, observe: ignore });
+export const metrics: Metrics = {
+  counter: instrument,
+  gauge: instrument,
+  histogram: instrument,
+  gaugeFrom: ignore,
+  counterFrom: ignore,
+  histogramFrom: ignore,
+};
+
+export function createContexts(
+  router: ShardRouter,
+  effects: Effects,
+): { readonly http: HttpContext; readonly jobs: FeatureContext } {
+  const base = { ...effects, calendar, self, config, budget: router.nodeBudget };
+  const ports = createPorts(router, { ...base, network: null, otherGroups: () => [] });
+  const taskHistory = new TaskHistoryRouter(router.routes);
+  const authenticator = { authenticate: () => specIdentity };
+  const ofWorkers = { holders: { record: ignore }, workers: { claimStarted: () => ignore } };
+  const deps = { ...effects, ...ports, authenticator, taskHistory, ...ofWorkers };
+  return {
+    http: createHttpContext(deps as unknown as HttpDeps, httpOptions, ""),
+    jobs: { ...base, router, admin: ports.admin, shards: new ShardClient(router) },
+  };
+}
