@@ -78,18 +78,7 @@ export const stepRoutes = [
     summary: "Get a task's steps and signals",
     role: "any",
     response: [200, taskStepsSchema, "The steps and signals, without large values"],
-    async handle(call) {
-      const entries = await readEntries(call);
-      const waits = entries.filter(({ kind }) => kind === entryKind.wait);
-      const consumers = new Map(waits.map(({ link, name }) => [link, name]));
-      const steps: string[] = [];
-      const signals: string[] = [];
-      for (const entry of entries) {
-        if (entry.kind !== entryKind.received) steps.push(stepJson(call, entry));
-        else signals.push(signalJson(entry, consumers.get(entry.sequence)));
-      }
-      return new JsonText(`{"steps":[${steps.join()}],"signals":[${signals.join()}]}`);
-    },
+    handle: async (call) => inSteps(call, entriesJson(call, await readEntries(call))),
   }),
   route({
     id: "getTaskStep",
@@ -198,4 +187,17 @@ function* resultsJson(call: HttpCall, outcomes: readonly StepItemOutcome[]): Ste
     yield;
   }
   return new JsonText(`{"results":[${parts.join()}]}`);
+}
+
+function* entriesJson(call: HttpCall, entries: readonly StepEntry[]): Steps<JsonText> {
+  const waits = entries.filter(({ kind }) => kind === entryKind.wait);
+  const consumers = new Map(waits.map(({ link, name }) => [link, name]));
+  const steps: string[] = [];
+  const signals: string[] = [];
+  for (const entry of entries) {
+    if (entry.kind !== entryKind.received) steps.push(stepJson(call, entry));
+    else signals.push(signalJson(entry, consumers.get(entry.sequence)));
+    yield;
+  }
+  return new JsonText(`{"steps":[${steps.join()}],"signals":[${signals.join()}]}`);
 }
