@@ -24,6 +24,7 @@ const blocks = new DocumentBlocks(page);
 const directory = makeDirectory();
 const environment = join(directory.path, "venv");
 const timeoutMs = 300_000;
+const stepExamples = ["approval.py", "fan_out.py", "squares.py"];
 let server: Server;
 
 /** Django needs Python 3.12. .ci/install-tools puts one into the cache if the system's is older. */
@@ -137,6 +138,9 @@ describe("the Python client", requires(program("python3")), () => {
       "test_worker.AbortTest",
       "test_worker.AsyncTest",
       "test_worker.OutcomeTest",
+      "test_steps.StepTest",
+      "test_steps.AsyncStepTest",
+      "test_batches",
       "test_faults",
       "test_client",
     ]) {
@@ -170,6 +174,13 @@ describe("the Python client", requires(program("python3")), () => {
       assert.equal(await run("python pages.py", cwd), "2 pages\n");
     });
 
+    test("the examples of steps and batches run", async () => {
+      const cwd = writeExamples("steps", ...stepExamples);
+      assert.equal(await run("python approval.py", cwd), "paid 700\n");
+      assert.match(await run("python fan_out.py", cwd), /^publishing .*:publish\n3 words\n$/u);
+      assert.equal(await run("python squares.py", cwd), "completed 2470\n");
+    });
+
     test("the Django recipe", needsRecentPython, async () => {
       const cwd = writeExamples("django", "shop/tasks.py", "shop/accounts.py");
       await run("django-admin startproject config .", cwd);
@@ -195,7 +206,8 @@ describe("the Python client", requires(program("python3")), () => {
   test("ruff and mypy --strict accept the package and the examples", async () => {
     await run("ruff check --no-cache", source);
     await run("ruff format --no-cache --check", source);
-    const examples = writeExamples("typed", "produce.py", "tasks.py", "invoices.py", "pages.py");
+    const names = ["produce.py", "tasks.py", "invoices.py", "pages.py", ...stepExamples];
+    const examples = writeExamples("typed", ...names);
     const paths = `quorumq ${join(here, "typed_usage.py")} ${examples}`;
     await run(`mypy --python-version 3.10 --cache-dir /dev/null ${paths}`, source);
   });

@@ -94,6 +94,24 @@ class FaultTest(Case):
             handle = self.client.tasks.enqueue(self.queue, 2)
             self.assertEqual((handle.result(DEADLINE), handle.get().attempts), (2, 1))
 
+    def test_lost_responses_repeat_no_step_child_or_signal(self):
+        calls = []
+
+        def handler(payload, context):
+            if payload == "child":
+                return calls.append("child")
+            context.step.run("a", lambda: calls.append("a"))
+            context.step.invoke(self.queue, "child")
+            return context.step.wait_for("go").payload
+
+        proxy = Proxy(["drop", (503, "no_leader", {}), None] * 6, "/tasks/steps")
+        handle = self.client.tasks.enqueue(self.queue, "parent")
+        sender = self.through(Proxy(["drop"], "/signals"))
+        self.assertFalse(sender.tasks.signal(handle.id, "go", 7).duplicate)
+        with self.through(proxy).create_worker(queues=[self.queue], handler=handler):
+            self.assertEqual((handle.result(DEADLINE), calls), (7, ["a", "child"]))
+        self.assertEqual(len(self.client.tasks.steps(handle.id).signals), 1)
+
     def test_errors_are_retried_as_the_table_says(self):
         internal = (500, "internal", {})
         for faults, code in [

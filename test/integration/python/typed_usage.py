@@ -4,7 +4,16 @@ from typing import Any
 
 from typing_extensions import assert_type
 
-from quorumq import AsyncClient, Client, Context, TaskDefinition, define_task, task
+from quorumq import (
+    AsyncClient,
+    AsyncContext,
+    Client,
+    Context,
+    Signal,
+    TaskDefinition,
+    define_task,
+    task,
+)
 
 
 @task("length")
@@ -29,3 +38,20 @@ def blocking(client: Client) -> None:
 
 async def with_asyncio(client: AsyncClient) -> None:
     assert_type(await (await client.tasks.enqueue(words, "a")).result(), list[str])
+
+
+@task("steps")
+def steps(text: str, context: Context) -> None:
+    step = context.step
+    assert_type(step.run("a", lambda: 1), Any)
+    assert_type(step.run("b", lambda call: call.idempotency_key, result=str), str)
+    assert_type(step.wait_for("c", payload=int), Signal[int] | None)
+    assert_type(step.invoke(words, text), list[str])
+    assert_type(step.cursor("d", 0).value, int)
+    step.invoke(length, 7)  # type: ignore[misc]
+
+
+@task("async-steps")
+async def async_steps(text: str, context: AsyncContext) -> None:
+    assert_type(await context.step.invoke(length, text), int)
+    await (await context.step.cursor("a", 0)).save(1)

@@ -1,7 +1,8 @@
 """The Python client of QuorumQ. It is documented in src/docs/reference/python.md."""
 
-from ._client import AsyncClient, AsyncTaskHandle, AsyncTasks, Client, TaskHandle, Tasks
-from ._context import Context
+from ._batches import AsyncBatches, AsyncBatchHandle, Batches, BatchHandle
+from ._client import AsyncClient, AsyncTasks, Client, Tasks
+from ._context import AsyncContext, Context
 from ._definition import NewTask, TaskDefinition, define_task, task
 from ._errors import (
     BatchError,
@@ -12,21 +13,48 @@ from ._errors import (
     RetryTask,
     TaskAborted,
     TaskFailedError,
+    TaskSuspended,
 )
+from ._handles import AsyncTaskHandle, TaskHandle
 from ._io import Tls
 from ._options import Duration, EnqueueOptions, WorkerOptions
-from ._records import Attempt, ExceptionInfo, Outcome, Task, TaskState
+from ._records import (
+    Attempt,
+    Batch,
+    BatchResult,
+    BatchState,
+    ExceptionInfo,
+    Outcome,
+    SentSignal,
+    Step,
+    StoredSignal,
+    Task,
+    TaskState,
+    TaskSteps,
+)
+from ._steps import AsyncCursor, AsyncSteps, Cursor, Signal, StepContext, Steps
 from ._worker import AsyncWorker, Worker
 
 __all__ = [
+    "AsyncBatchHandle",
+    "AsyncBatches",
     "AsyncClient",
+    "AsyncContext",
+    "AsyncCursor",
+    "AsyncSteps",
     "AsyncTaskHandle",
     "AsyncTasks",
     "AsyncWorker",
     "Attempt",
+    "Batch",
     "BatchError",
+    "BatchHandle",
+    "BatchResult",
+    "BatchState",
+    "Batches",
     "Client",
     "Context",
+    "Cursor",
     "Duration",
     "EnqueueOptions",
     "ExceptionInfo",
@@ -37,12 +65,20 @@ __all__ = [
     "QuorumQError",
     "RemoteError",
     "RetryTask",
+    "SentSignal",
+    "Signal",
+    "Step",
+    "StepContext",
+    "Steps",
+    "StoredSignal",
     "Task",
     "TaskAborted",
     "TaskDefinition",
     "TaskFailedError",
     "TaskHandle",
     "TaskState",
+    "TaskSteps",
+    "TaskSuspended",
     "Tasks",
     "Tls",
     "Worker",

@@ -3,16 +3,28 @@
 import math
 import time
 import uuid
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeAlias
 from urllib.parse import quote, urlencode
 
 from ._definition import NewTask, Schema, TaskDefinition
 from ._errors import QuorumQError, TaskFailedError
 from ._options import Duration, encode_json, to_seconds
-from ._records import Json, Task, parse_task, value_of
+from ._records import (
+    Json,
+    SentSignal,
+    Step,
+    Task,
+    TaskSteps,
+    parse_step,
+    parse_steps,
+    parse_task,
+    value_of,
+)
 from ._transport import Request, Retries, Transport, error_of_body
+
+TaskInput: TypeAlias = NewTask[Any] | Mapping[str, Any]
 
 _BATCH_TASKS = 1000
 _BATCH_BYTES = 1024 * 1024
@@ -40,15 +52,24 @@ def task_path(task_id: str, action: str = "") -> str:
     return f"/tasks/{uuid.UUID(str(task_id))}{action}"
 
 
+def step_path(task_id: str, name: str) -> str:
+    return task_path(task_id, f"/steps/{quote(name, safe='')}")
+
+
+def new_task_of(task: TaskInput) -> NewTask[Any]:
+    if isinstance(task, Mapping) and {"queue", "payload"} <= task.keys():
+        options = dict(task)
+        task = definition_of(options.pop("queue")).with_(**options)
+    if not isinstance(task, NewTask):
+        raise TypeError("a task must come from with_(), or be a dict with queue and payload")
+    return task
+
+
 class _Create:
     """One task to create. A generated idempotency key makes it safe to send again."""
 
-    def __init__(self, task: NewTask[Any] | Mapping[str, Any]) -> None:
-        if isinstance(task, Mapping) and {"queue", "payload"} <= task.keys():
-            options = dict(task)
-            task = definition_of(options.pop("queue")).with_(**options)
-        if not isinstance(task, NewTask):
-            raise TypeError("a task must come from with_(), or be a dict with queue and payload")
+    def __init__(self, given: TaskInput) -> None:
+        task = new_task_of(given)
         fields = dict(task.fields)
         # A unique key excludes an idempotency key, and its task may release it before a retry.
         self.is_repeatable = "uniqueKey" not in fields
@@ -70,7 +91,7 @@ async def enqueue(transport: Transport, task: NewTask[Any]) -> Created:
 
 
 async def enqueue_many(
-    transport: Transport, tasks: Sequence[NewTask[Any] | Mapping[str, Any]]
+    transport: Transport, tasks: Sequence[TaskInput]
 ) -> list[Created | QuorumQError]:
     """Validates all tasks, and then sends one batch after the other."""
     creates = [_Create(one) for one in tasks]
@@ -169,32 +190,84 @@ async def cancel(transport: Transport, task_id: str) -> Task:
     return task
 
 
-async def result(transport: Transport, task: Created, timeout_seconds: Duration | None) -> Any:
+async def signal(
+    transport: Transport,
+    task_id: str | None,
+    idempotency_key: str | None,
+    name: str,
+    payload: object,
+    signal_id: str | None,
+) -> SentSignal:
+    """A generated id makes the request safe to repeat."""
+    if (task_id is None) == (idempotency_key is None):
+        raise TypeError("specify either a task id or idempotency_key")
+    fields: dict[str, Any] = {"name": name}
+    fields["signalId"] = str(uuid.uuid4()) if signal_id is None else signal_id
+    if payload is not None:
+        fields["payload"] = Schema("payload", _type_of(payload)).encode(payload)
+    if task_id is None:
+        fields["idempotencyKey"] = idempotency_key
+    path = "/signals" if task_id is None else task_path(task_id, "/signals")
+    response = await transport.request(Request("POST", path, encode_json(fields)))
+    return SentSignal(response["taskId"], signal_id is not None and response["duplicate"])
+
+
+def _type_of(payload: object) -> Any:
+    """A signal has no definition, so a dataclass or a model is its own schema."""
+    return Any if isinstance(payload, dict | list | tuple | str | int | float) else type(payload)
+
+
+async def steps(transport: Transport, task_id: str) -> TaskSteps:
+    return parse_steps(await transport.request(Request("GET", task_path(task_id, "/steps"))))
+
+
+async def step(transport: Transport, task_id: str, name: str) -> Step:
+    return parse_step(await transport.request(Request("GET", step_path(task_id, name))))
+
+
+async def retry(transport: Transport, task_id: str, from_step: str) -> Task:
+    body = encode_json({"fromStep": from_step})
+    request = Request("POST", task_path(task_id, "/retry"), body, is_repeatable=False)
+    return parse_task(await transport.request(request))
+
+
+async def long_poll(
+    transport: Transport,
+    path: str,
+    timeout_seconds: Duration | None,
+    pending: Callable[[Json], str | None],
+) -> Json:
+    """Returns the first response for which `pending` has no text for a TimeoutError."""
     limit = math.inf if timeout_seconds is None else to_seconds("timeout_seconds", timeout_seconds)
     deadline = time.monotonic() + limit
     while True:
         wait = int(min(max(deadline - time.monotonic(), 0), _RESULT_WAIT_SECONDS))
-        request = Request(
-            "GET", task_path(task.id, f"/result?waitSeconds={wait}"), wait_seconds=wait
-        )
+        request = Request("GET", f"{path}?waitSeconds={wait}", wait_seconds=wait)
         # However little time is left, a request gets enough to survive a failover.
         left = max(deadline - time.monotonic() - wait, _RESULT_WAIT_SECONDS)
         timeout = min(transport.cluster.timeout_seconds, left)
-        response = await transport.request(request, timeout)
-        if response["result"] is not None:
-            break
+        response: Json = await transport.request(request, timeout)
+        if (text := pending(response)) is None:
+            return response
         if time.monotonic() >= deadline:
-            state = response["task"]["state"]
-            raise TimeoutError(f"task {task.id} is still {state} after {limit} seconds")
+            raise TimeoutError(f"{text} after {limit} seconds")
         if wait == 0:
             await transport.io.sleep(_RESULT_POLL_SECONDS)
+
+
+async def result(transport: Transport, task: Created, timeout_seconds: Duration | None) -> Any:
+    def pending(response: Json) -> str | None:
+        state = response["task"]["state"]
+        return f"task {task.id} is still {state}" if response["result"] is None else None
+
+    response = await long_poll(transport, task_path(task.id, "/result"), timeout_seconds, pending)
     value = value_of(response["result"], "result")
     if response["task"]["state"] == "completed":
         return task.result_schema.decode(value)
-    raise TaskFailedError(await _with_history(transport, parse_task(response["task"])), value)
+    raise TaskFailedError(await with_history(transport, parse_task(response["task"])), value)
 
 
-async def _with_history(transport: Transport, task: Task) -> Task:
+async def with_history(transport: Transport, task: Task) -> Task:
     """Adds the attempts and their exceptions, unless the task was deleted or redriven meanwhile."""
     try:
         current = await get(transport, task.id)

@@ -3,79 +3,22 @@
 import ssl
 import weakref
 from collections.abc import AsyncIterable, Callable, Iterable, Mapping, Sequence
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, overload
 
 from typing_extensions import Self, Unpack
 
 from . import _calls
+from ._batches import AsyncBatches, Batches
 from ._calls import Created, definition_of
 from ._cluster import Cluster, Token
 from ._definition import NewTask, P, R, TaskDefinition
 from ._engine import Engine
-from ._errors import BatchError, QuorumQError
+from ._handles import AsyncTaskHandle, TaskHandle, handles_of
 from ._io import AsyncIO, BlockingIO, Tls, run_blocking
 from ._options import Duration, EnqueueOptions, WorkerOptions
-from ._records import Task
+from ._records import SentSignal, Step, Task, TaskSteps
 from ._transport import Transport
 from ._worker import AsyncWorker, Worker, handlers_of
-
-H = TypeVar("H", bound="_Handle")
-
-
-class _Handle:
-    def __init__(self, transport: Transport, created: Created) -> None:
-        self._transport = transport
-        self._created = created
-        self.id = created.id
-        self.duplicate = created.duplicate
-        """Whether the idempotency key or the unique key matched an existing task."""
-        self.outcome = created.outcome
-        """For a unique task: created, kept, replaced or postponed."""
-
-    def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self.id}>"
-
-
-class TaskHandle(_Handle, Generic[R]):
-    """Refers to a task whose result has the type R."""
-
-    def result(self, timeout_seconds: Duration | None = None) -> R:
-        """Waits until the task has finished, by default without a time limit.
-
-        Raises TaskFailedError unless it completed, and TimeoutError if the time is up first.
-        """
-        value: R = run_blocking(_calls.result(self._transport, self._created, timeout_seconds))
-        return value
-
-    def get(self) -> Task:
-        return run_blocking(_calls.get(self._transport, self.id))
-
-    def cancel(self) -> Task:
-        return run_blocking(_calls.cancel(self._transport, self.id))
-
-
-class AsyncTaskHandle(_Handle, Generic[R]):
-    """Like TaskHandle, for asyncio."""
-
-    async def result(self, timeout_seconds: Duration | None = None) -> R:
-        value: R = await _calls.result(self._transport, self._created, timeout_seconds)
-        return value
-
-    async def get(self) -> Task:
-        return await _calls.get(self._transport, self.id)
-
-    async def cancel(self) -> Task:
-        return await _calls.cancel(self._transport, self.id)
-
-
-def _handles(
-    kind: type[H], transport: Transport, results: Sequence[Created | QuorumQError]
-) -> list[H]:
-    handles = [kind(transport, one) if isinstance(one, Created) else one for one in results]
-    created = [one for one in handles if not isinstance(one, QuorumQError)]
-    if len(created) < len(handles):
-        raise BatchError(handles)
-    return created
 
 
 class Tasks:
@@ -105,7 +48,7 @@ class Tasks:
         Returns their handles in order. Raises BatchError if some were not created.
         """
         results = run_blocking(_calls.enqueue_many(self._transport, list(tasks)))
-        return _handles(TaskHandle, self._transport, results)
+        return handles_of(TaskHandle, self._transport, results)
 
     def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> TaskHandle[R]:
         """Returns the handle of a known task, without a request."""
@@ -118,6 +61,35 @@ class Tasks:
     def cancel(self, task_id: str) -> Task:
         """Cancels a task. Fails with `already_settled` if it has finished."""
         return run_blocking(_calls.cancel(self._transport, task_id))
+
+    def signal(
+        self,
+        task_id: str | None,
+        name: str,
+        payload: object = None,
+        *,
+        idempotency_key: str | None = None,
+        signal_id: str | None = None,
+    ) -> SentSignal:
+        """Sends a signal to a task, named by its id or, if that is None, by its idempotency key.
+
+        It is kept until the task waits for it, and counts once per `signal_id`. Fails with
+        `already_settled` if the task has completed, has expired or was canceled.
+        """
+        call = _calls.signal(self._transport, task_id, idempotency_key, name, payload, signal_id)
+        return run_blocking(call)
+
+    def steps(self, task_id: str) -> TaskSteps:
+        """Reads the steps and signals of a task. Large values are `omitted`."""
+        return run_blocking(_calls.steps(self._transport, task_id))
+
+    def get_step(self, task_id: str, name: str) -> Step:
+        """Reads one step with its whole value."""
+        return run_blocking(_calls.step(self._transport, task_id, name))
+
+    def retry(self, task_id: str, *, from_step: str) -> Task:
+        """Drops this step and all later ones, and runs the task again. It must not be running."""
+        return run_blocking(_calls.retry(self._transport, task_id, from_step))
 
 
 class AsyncTasks:
@@ -147,7 +119,7 @@ class AsyncTasks:
     ) -> list[AsyncTaskHandle[R]]:
         items = [one async for one in tasks] if isinstance(tasks, AsyncIterable) else list(tasks)
         results = await _calls.enqueue_many(self._transport, items)
-        return _handles(AsyncTaskHandle, self._transport, results)
+        return handles_of(AsyncTaskHandle, self._transport, results)
 
     def handle(self, task: str | TaskDefinition[Any, R], task_id: str) -> AsyncTaskHandle[R]:
         return AsyncTaskHandle(self._transport, Created(task_id, definition_of(task).schemas[1]))
@@ -157,6 +129,27 @@ class AsyncTasks:
 
     async def cancel(self, task_id: str) -> Task:
         return await _calls.cancel(self._transport, task_id)
+
+    async def signal(
+        self,
+        task_id: str | None,
+        name: str,
+        payload: object = None,
+        *,
+        idempotency_key: str | None = None,
+        signal_id: str | None = None,
+    ) -> SentSignal:
+        call = _calls.signal(self._transport, task_id, idempotency_key, name, payload, signal_id)
+        return await call
+
+    async def steps(self, task_id: str) -> TaskSteps:
+        return await _calls.steps(self._transport, task_id)
+
+    async def get_step(self, task_id: str, name: str) -> Step:
+        return await _calls.step(self._transport, task_id, name)
+
+    async def retry(self, task_id: str, *, from_step: str) -> Task:
+        return await _calls.retry(self._transport, task_id, from_step)
 
 
 class Client:
@@ -182,6 +175,7 @@ class Client:
         # A running engine is kept alive by its thread.
         self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
         self.tasks = Tasks(self._transport)
+        self.batches = Batches(self._transport)
 
     def create_worker(
         self,
@@ -235,6 +229,7 @@ class AsyncClient:
         self._transport = Transport(cluster, AsyncIO(cluster.tls))
         self._engines: weakref.WeakSet[Engine] = weakref.WeakSet()
         self.tasks = AsyncTasks(self._transport)
+        self.batches = AsyncBatches(self._transport)
 
     def create_worker(
         self,

@@ -3,12 +3,15 @@
 import logging
 import threading
 from collections import deque
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
 
-from ._errors import AbortReason, TaskAborted
+from ._errors import AbortReason, error_of_abort
 from ._options import Duration, to_seconds
 from ._records import Outcome, Task, parse_outcome
+
+if TYPE_CHECKING:
+    from ._steps import AsyncSteps, Steps
 
 # The server's limits for one heartbeat.
 _LOG_LINES = 1000
@@ -29,6 +32,7 @@ class AttemptState:
         self.aborted = threading.Event()
         self.abort_reason: AbortReason | None = None
         self.cost: int | None = None
+        self.steps: Callable[[], Any] | None = None
         self.progress: deque[tuple[float, str]] = deque(maxlen=1)
         self.lines: deque[str] = deque(maxlen=_LOG_LINES)
 
@@ -43,7 +47,7 @@ class AttemptState:
 
 
 class Context:
-    """One attempt of a task. Except for `sleep`, its methods return at once, on any thread."""
+    """One attempt of a task. Its methods work on any thread. Only `sleep` and steps block."""
 
     def __init__(self, task: Task, state: AttemptState | None = None) -> None:
         self._state = state or AttemptState()
@@ -61,14 +65,22 @@ class Context:
         """The logger `quorumq.task`, with `task_id`, `queue` and `attempt` in each record."""
 
     @property
+    def step(self) -> "Steps":
+        """Durable steps, sleeps, signals and child tasks. See AsyncContext for async handlers."""
+        if self._state.steps is None:
+            raise RuntimeError("steps are available only in a handler that a worker runs")
+        steps: Steps = self._state.steps()
+        return steps
+
+    @property
     def abort_reason(self) -> AbortReason | None:
         """Why the handler should stop, or None while it may continue."""
         return self._state.abort_reason
 
     def raise_if_aborted(self) -> None:
-        """Raises TaskAborted if the handler should stop."""
+        """Raises TaskAborted, or TaskSuspended, if the handler should stop."""
         if self.abort_reason is not None:
-            raise TaskAborted(self.abort_reason)
+            raise error_of_abort(self.abort_reason)
 
     def sleep(self, seconds: Duration) -> None:
         """Blocks like `time.sleep`, but raises TaskAborted as soon as the handler should stop."""
@@ -90,3 +102,12 @@ class Context:
         if type(cost) is not int or not 1 <= cost <= _COST_MAX:
             raise ValueError(f"cost: must be an integer from 1 to {_COST_MAX}, not {cost!r}")
         self._state.cost = cost
+
+
+class AsyncContext(Context):
+    """The context of an async handler, whose steps are coroutines."""
+
+    if TYPE_CHECKING:
+
+        @property
+        def step(self) -> "AsyncSteps": ...  # type: ignore[override]

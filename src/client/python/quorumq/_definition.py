@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, get_type_hints, overlo
 
 from typing_extensions import TypeVar, Unpack
 
-from ._context import Context
+from ._context import AsyncContext, Context
 from ._options import EnqueueOptions, encode_json, encode_options
 
 if TYPE_CHECKING:
@@ -149,7 +149,7 @@ def _annotated_types(handler: Callable[..., Any]) -> tuple[Any, Any]:
 class _Decorator(Protocol):
     @overload
     def __call__(
-        self, handler: Callable[[P, Context], Awaitable[R]], /
+        self, handler: Callable[[P, AsyncContext], Awaitable[R]], /
     ) -> TaskDefinition[P, R]: ...
     @overload
     def __call__(self, handler: Callable[[P], Awaitable[R]], /) -> TaskDefinition[P, R]: ...

@@ -26,6 +26,7 @@ from ._lease import ABORT_SECONDS, Lease, logger, release
 from ._options import Duration, WorkerOptions, encode_json, to_seconds
 from ._records import Json, parse_task
 from ._runner import Execution, Handler, ThreadPool
+from ._step_batcher import StepBatcher
 from ._transport import VERSION, Request, Transport
 
 # A claim is never dropped while its node responds, because its tasks could be on their way. Its
@@ -53,6 +54,7 @@ class Engine:
         self._worker_id: str | None = given.get("worker_id")
         self._handlers = handlers
         self._transport = Transport(cluster, AsyncIO(cluster.tls))
+        self._batcher = StepBatcher(self._transport)
         self._threads = ThreadPool()
         self._leases: set[Lease] = set()
         self._jobs: set[asyncio.Task[None]] = set()
@@ -198,8 +200,8 @@ class Engine:
                 continue
             task = parse_task(record)
             execution = Execution(task, self._handlers[task.queue], self._application_loop)
+            lease = Lease(self._batcher, execution, self._time_limit)
             execution.start(self._threads, self._variables.copy())
-            lease = Lease(self._transport, execution, self._time_limit)
             self._leases.add(lease)
             self._spawn(self._supervise(lease, execution))
 

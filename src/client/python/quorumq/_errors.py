@@ -7,7 +7,7 @@ from typing import Any, Literal, TypeAlias
 from ._options import Duration, to_seconds
 from ._records import ExceptionInfo, Task
 
-AbortReason: TypeAlias = Literal["canceled", "lease_lost", "timeout", "closed"]
+AbortReason: TypeAlias = Literal["canceled", "lease_lost", "timeout", "closed", "suspended"]
 
 # The server's limit.
 _DELAY_SECONDS_MAX = 10 * 365 * 86_400
@@ -112,6 +112,17 @@ class TaskAborted(BaseException):
         self.reason = reason
 
 
+class TaskSuspended(BaseException):
+    """Ends a handler whose task waits for a sleep, a signal or a child. Do not catch it.
+
+    The handler runs again from its start when the wait has ended.
+    """
+
+
+def error_of_abort(reason: AbortReason) -> BaseException:
+    return TaskSuspended() if reason == "suspended" else TaskAborted(reason)
+
+
 def _clamp_delay(delay: Duration) -> float:
     """An error about a computed delay would hide the failure that the handler reports."""
     if not (isinstance(delay, float) and math.isinf(delay)):
@@ -129,5 +140,6 @@ for _class in (
     RetryTask,
     PostponeTask,
     TaskAborted,
+    TaskSuspended,
 ):
     _class.__module__ = "quorumq"

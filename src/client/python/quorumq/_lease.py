@@ -1,4 +1,4 @@
-"""Supervises one claimed task: its heartbeats, its time limit and its settlement."""
+"""Supervises one claimed task: its heartbeats, its time limit, its steps and its settlement."""
 
 import asyncio
 import logging
@@ -9,16 +9,19 @@ from contextlib import suppress
 from typing import Any
 
 from ._calls import task_path
-from ._errors import AbortReason, FailTask, QuorumQError
+from ._errors import AbortReason, FailTask, QuorumQError, error_of_abort
 from ._options import encode_json
 from ._records import Json, parse_time
 from ._runner import Execution
 from ._settlement import ABANDON, Settlement, failure, plain_failure
+from ._step_batcher import StepBatcher
+from ._step_log import StepLog
+from ._steps import AsyncSteps, StepCalls, Steps
 from ._transport import Request, Transport
 
 logger = logging.getLogger("quorumq.worker")
 
-# How long a handler may take to end after its time limit, or after the grace period.
+# How long a handler may take to end after its time limit, the grace period or its suspension.
 ABORT_SECONDS = 2
 # Only a heartbeat reveals a cancellation, after which the server keeps the permits for 10 s.
 _HEARTBEAT_SECONDS_MAX = 5
@@ -44,9 +47,9 @@ def _request_of(record: Json, route: str, fields: Json) -> Request:
 
 class Lease:
     def __init__(
-        self, transport: Transport, execution: Execution, time_limit: float | None
+        self, batcher: StepBatcher, execution: Execution, time_limit: float | None
     ) -> None:
-        self._transport = transport
+        self._transport = batcher.transport
         self._execution = execution
         self._task = task = execution.context.task
         self._extra = execution.context.logger.extra
@@ -60,13 +63,40 @@ class Lease:
         # Resolved when the handler has ended, or is no longer waited for.
         self._over = asyncio.Event()
         self._timers: list[asyncio.TimerHandle] = []
+        self._log = StepLog(task, batcher, self)
+        self._awaited: list[str] = []
         self.is_stopping = False
+        execution.state.steps = self._steps
+
+    def _steps(self) -> Steps | AsyncSteps:
+        execution = self._execution
+        calls = StepCalls(execution.context, self._log, is_async=execution.is_async)
+        return AsyncSteps(calls) if execution.is_async else Steps(calls)
+
+    def seconds_left(self) -> float:
+        """The work is worth retrying for as long as the lease lasts."""
+        return max(self._renewed_at + self._seconds - time.monotonic(), _REQUEST_SECONDS_MIN)
+
+    async def lost(self) -> None:
+        self._lose(await self._reason_of_loss())
+
+    def suspend(self, names: list[str]) -> None:
+        """The lease lasts until the handler has ended, so that its `finally` blocks run alone."""
+        self._awaited = names
+        self.abort("suspended")
+
+    async def yield_to_handler(self) -> None:
+        await self._execution.yield_to_handler()
 
     def abort(self, reason: AbortReason) -> None:
         """Signals the handler, and gives it ABORT_SECONDS to end."""
         if not self._execution.done.done():
-            self._execution.abort(reason)
+            self._signal(reason)
             self._timers.append(self._loop.call_later(ABORT_SECONDS, self._over.set))
+
+    def _signal(self, reason: AbortReason) -> None:
+        self._execution.abort(reason)
+        self._log.close(lambda: error_of_abort(reason))
 
     async def run(self) -> None:
         """Returns when the lease is settled, even if the handler still runs."""
@@ -76,6 +106,7 @@ class Lease:
         renewal = asyncio.create_task(self._renew())
         try:
             await self._over.wait()
+            self._log.close(lambda: error_of_abort("closed"))
             settlement = self._settlement()
             await renewal
         finally:
@@ -84,7 +115,10 @@ class Lease:
                 timer.cancel()
         if not self._is_lost and (report := self._execution.state.take_report()):
             await self._heartbeat(report)
-        await self._settle(settlement)
+        if settlement is None:
+            await self._suspend()
+        else:
+            await self._settle(settlement)
 
     def _on_done(self, _: object) -> None:
         with suppress(RuntimeError):  # The worker has stopped.
@@ -107,7 +141,7 @@ class Lease:
             await self._send("heartbeat", report, self._renewed_at + self._seconds - sent_at)
         except QuorumQError as error:
             if error.code in ("lease_lost", "not_found"):
-                self._lose(await self._reason_of_loss())
+                await self.lost()
             elif time.monotonic() - self._renewed_at >= self._seconds:
                 self._lose("lease_lost")
             else:
@@ -125,18 +159,26 @@ class Lease:
 
     def _lose(self, reason: AbortReason) -> None:
         """Unlike `abort`, waits for the handler: settling confirms that it has ended."""
+        if self._is_lost:
+            return
         self._is_lost = True
         level = logging.INFO if reason == "canceled" else logging.WARNING
         logger.log(level, "%s is aborted: %s", self._name, reason, extra=self._extra)
         if not self._execution.done.done():
-            self._execution.abort(reason)
+            self._signal(reason)
 
-    def _settlement(self) -> Settlement:
-        """The outcome of an aborted handler is ignored, because it may have returned early."""
+    def _settlement(self) -> Settlement | None:
+        """Returns None to suspend. An aborted handler may have returned early, and is ignored."""
         done, reason = self._execution.done, self._execution.state.abort_reason
         if not done.done():
             text = "the handler of %s still runs after it was aborted: %s"
             logger.warning(text, self._name, reason, extra=self._extra)
+        if self._log.violation is not None and not self._is_lost:
+            return failure(self._log.violation)
+        if reason == "suspended":
+            if not done.done():
+                self._execution.cancel()
+            return None
         if reason == "timeout":
             error = TimeoutError(f"exceeded its time limit of {self._time_limit} s")
             # The cause shows where the handler was.
@@ -145,6 +187,14 @@ class Lease:
         if reason is not None or (self.is_stopping and _is_shutdown(done.result().error)):
             return ABANDON
         return done.result()
+
+    async def _suspend(self) -> None:
+        try:
+            await self._log.send("suspend", {"names": self._awaited})
+        except QuorumQError as error:
+            # A repeated request finds that the first has ended the lease.
+            if error.code not in ("lease_lost", "not_found"):
+                logger.warning("could not suspend %s: %s", self._name, error, extra=self._extra)
 
     async def _settle(self, settlement: Settlement) -> None:
         if (error := settlement.error) is not None:
@@ -161,9 +211,7 @@ class Lease:
         if settlement.route == "result" and self._execution.state.cost is not None:
             fields["cost"] = self._execution.state.cost
         try:
-            # The work is worth retrying for as long as the lease lasts.
-            left = self._renewed_at + self._seconds - time.monotonic()
-            await self._send(settlement.route, fields, max(left, _REQUEST_SECONDS_MIN))
+            await self._send(settlement.route, fields, self.seconds_left())
         except QuorumQError as rejection:
             is_content = rejection.code in ("payload_too_large", "invalid_argument")
             if is_content and "result" in fields:

@@ -42,6 +42,7 @@ class EnqueueOptions(TypedDict, total=False):
     unique_seconds: Duration | None
     on_duplicate: Literal["keep", "replace", "postpone", "reject"] | None
     max_delay_seconds: Duration | None
+    batch_id: str | None
 
 
 class WorkerOptions(TypedDict, total=False):
@@ -106,14 +107,18 @@ def _encode_option(name: str, value: object) -> object:
     if name.endswith("_seconds"):
         return to_seconds(name, value)
     if name == "run_at":
-        if not isinstance(value, datetime) or value.utcoffset() is None:
-            raise ValueError(f"run_at: must be a datetime with a time zone, not {value!r}")
-        return value.astimezone(timezone.utc).isoformat()
+        return encode_time(name, value)
     if name == "tags":
         if isinstance(value, str) or not isinstance(value, Iterable):
             raise TypeError(f"tags: must be a list of strings, not {value!r}")
         return list(value)
     return value
+
+
+def encode_time(name: str, value: object) -> str:
+    if not isinstance(value, datetime) or value.utcoffset() is None:
+        raise ValueError(f"{name}: must be a datetime with a time zone, not {value!r}")
+    return value.astimezone(timezone.utc).isoformat()
 
 
 def encode_json(value: object) -> bytes:

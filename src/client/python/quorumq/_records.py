@@ -11,6 +11,7 @@ Json: TypeAlias = Mapping[str, Any]
 TaskState: TypeAlias = Literal[
     "delayed", "ready", "leased", "completed", "failed", "dead", "canceled", "expired"
 ]
+BatchState: TypeAlias = Literal["open", "closed", "completed", "failed", "canceled"]
 
 
 @dataclass(frozen=True)
@@ -70,6 +71,13 @@ class Task:
     tags: tuple[str, ...]
     workflow_id: str | None
     workflow_task: str | None
+    parent_id: str | None
+    """The task that invoked this one."""
+    batch_id: str | None
+    follows_batch: str | None
+    """The batch whose `on_success` or `on_finish` task this is."""
+    waits_for: str | None
+    """Why a delayed task waits, such as sleep, signal or child."""
     progress: float | None
     progress_text: str | None
     error: str | None
@@ -79,9 +87,86 @@ class Task:
     """All fields, as the HTTP API returned them."""
 
 
+@dataclass(frozen=True)
+class Step:
+    """A stored step of a task."""
+
+    name: str
+    kind: Literal["run", "cursor", "sleep", "signal", "child"]
+    state: Literal["waiting", "completed", "failed", "timed_out"]
+    attempt: int
+    started_at: datetime
+    finished_at: datetime | None
+    until: datetime | None
+    """The end of a sleep, or the timeout of a wait for a signal."""
+    signal: str | None
+    child_id: str | None
+    result: Any
+    error: str | None
+    omitted: bool
+    """Whether the value was too large to include. `tasks.get_step` returns it."""
+
+
+@dataclass(frozen=True)
+class StoredSignal:
+    """A signal that was sent to a task."""
+
+    name: str
+    signal_id: str | None
+    payload: Any
+    omitted: bool
+    received_at: datetime
+    consumed_by: str | None
+    """The name of the step that received it."""
+
+
+@dataclass(frozen=True)
+class SentSignal:
+    """The response to a signal."""
+
+    task_id: str
+    duplicate: bool
+    """Whether the task had received this `signal_id` before."""
+
+
+@dataclass(frozen=True)
+class TaskSteps:
+    """The steps and signals of a task, in order of creation."""
+
+    steps: tuple[Step, ...]
+    signals: tuple[StoredSignal, ...]
+
+
+@dataclass(frozen=True)
+class Batch:
+    """A batch at the time when it was read."""
+
+    id: str
+    state: BatchState
+    total: int
+    counts: Mapping[str, int]
+    """The number of tasks in each state, and `purged`."""
+    created_at: datetime
+    closed_at: datetime | None
+    finished_at: datetime | None
+    on_success_task_id: str | None
+    on_finish_task_id: str | None
+
+
+@dataclass(frozen=True)
+class BatchResult(Outcome):
+    """The state and outcome of a task in a batch."""
+
+    queue: str
+
+
 def parse_time(text: str) -> datetime:
     # Python 3.10 does not parse the suffix Z.
     return datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+
+def _time_of(record: Json, name: str) -> datetime | None:
+    return parse_time(record[name]) if name in record else None
 
 
 def value_of(record: Json, name: str) -> Any:
@@ -136,12 +221,16 @@ def parse_task(record: Json) -> Task:
         max_attempts=record["maxAttempts"],
         created_at=parse_time(record["createdAt"]),
         updated_at=parse_time(record["updatedAt"]),
-        run_at=parse_time(record["runAt"]) if "runAt" in record else None,
+        run_at=_time_of(record, "runAt"),
         worker_id=record.get("workerId"),
         fairness_key=record.get("fairnessKey"),
         tags=tuple(record.get("tags", ())),
         workflow_id=record.get("workflowId"),
         workflow_task=record.get("workflowTask"),
+        parent_id=record.get("parentId"),
+        batch_id=record.get("batchId"),
+        follows_batch=record.get("followsBatch"),
+        waits_for=record.get("waitsFor"),
         progress=record.get("progress"),
         progress_text=record.get("progressText"),
         error=record.get("error"),
@@ -149,3 +238,55 @@ def parse_task(record: Json) -> Task:
         attempt_history=tuple(map(_parse_attempt, record.get("attemptHistory", ()))),
         raw=record,
     )
+
+
+def parse_step(record: Json) -> Step:
+    return Step(
+        name=record["name"],
+        kind=record["kind"],
+        state=record["state"],
+        attempt=record["attempt"],
+        started_at=parse_time(record["startedAt"]),
+        finished_at=_time_of(record, "finishedAt"),
+        until=_time_of(record, "until"),
+        signal=record.get("signal"),
+        child_id=record.get("childId"),
+        result=value_of(record, "result"),
+        error=record.get("error"),
+        omitted=record.get("omitted", False),
+    )
+
+
+def _parse_signal(record: Json) -> StoredSignal:
+    return StoredSignal(
+        name=record["name"],
+        signal_id=record.get("signalId"),
+        payload=record.get("payload"),
+        omitted=record.get("omitted", False),
+        received_at=parse_time(record["receivedAt"]),
+        consumed_by=record.get("consumedBy"),
+    )
+
+
+def parse_steps(record: Json) -> TaskSteps:
+    return TaskSteps(
+        tuple(map(parse_step, record["steps"])), tuple(map(_parse_signal, record["signals"]))
+    )
+
+
+def parse_batch(record: Json) -> Batch:
+    return Batch(
+        id=record["id"],
+        state=record["state"],
+        total=record["total"],
+        counts=record["counts"],
+        created_at=parse_time(record["createdAt"]),
+        closed_at=_time_of(record, "closedAt"),
+        finished_at=_time_of(record, "finishedAt"),
+        on_success_task_id=record.get("onSuccessTaskId"),
+        on_finish_task_id=record.get("onFinishTaskId"),
+    )
+
+
+def parse_batch_result(record: Json) -> BatchResult:
+    return BatchResult(**vars(parse_outcome(record)), queue=record["queue"])

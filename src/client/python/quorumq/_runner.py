@@ -11,11 +11,14 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
 
-from ._context import AttemptState, Context
+from ._context import AsyncContext, AttemptState, Context
 from ._definition import Schema, takes_context
 from ._errors import AbortReason, FailTask
 from ._records import Task
 from ._settlement import Settlement, completion, failure
+
+# Iterations of an event loop in which a result passes through nested tasks, `gather` and `wait`.
+_TURNS = 16
 
 
 class Handler:
@@ -50,7 +53,9 @@ class Execution:
         self, task: Task, handler: Handler, loop: asyncio.AbstractEventLoop | None
     ) -> None:
         self.state = AttemptState()
-        self.context = Context(task, self.state)
+        self.context = (AsyncContext if handler.is_async else Context)(task, self.state)
+        self.is_async = False
+        """Whether the handler has turned out to be a coroutine."""
         self.done: Future[Settlement] = Future()
         self._handler = handler
         self._loop = loop
@@ -67,10 +72,24 @@ class Execution:
             return
         self.state.abort_reason = reason
         self.state.aborted.set()
+        # A suspended handler gets TaskSuspended from its step calls instead.
+        if reason != "suspended":
+            self.cancel()
+
+    def cancel(self) -> None:
         # A coroutine that has not started yet will find the reason.
         if self._task is not None:
             with suppress(RuntimeError):  # The loop is closed.
+                reason = self.state.abort_reason
                 self._task.get_loop().call_soon_threadsafe(self._task.cancel, reason)
+
+    async def yield_to_handler(self) -> None:
+        """Lets a step's outcome reach a coroutine, and that coroutine reach its next step call."""
+        if self._task is not None:
+            await _pass_turns()
+            passed = asyncio.run_coroutine_threadsafe(_pass_turns(), self._task.get_loop())
+            await asyncio.wrap_future(passed)
+            await _pass_turns()
 
     def _run(self) -> None:
         try:
@@ -88,6 +107,7 @@ class Execution:
             raise TypeError(
                 "a handler that returns an awaitable needs the worker of an AsyncClient"
             )
+        self.is_async = True
         asyncio.run_coroutine_threadsafe(self._run_async(call), self._loop)
 
     async def _run_async(self, call: Callable[[], Awaitable[Any]]) -> None:
@@ -99,6 +119,11 @@ class Execution:
             self.done.set_result(failure(error))
             if isinstance(error, KeyboardInterrupt) and _is_interruptible():
                 raise
+
+
+async def _pass_turns() -> None:
+    for _ in range(_TURNS):
+        await asyncio.sleep(0)
 
 
 def _is_interruptible() -> bool:

@@ -32,7 +32,13 @@ _LATER = frozenset({"rate_limited", "no_leader", "overloaded", "issuer_unavailab
 _ELSEWHERE = frozenset({"draining", "not_leader", "unavailable"})
 # An earlier attempt would have failed in the same way, or its success would have prevented these.
 _CONCLUSIVE = frozenset(
-    {"invalid_argument", "payload_too_large", "idempotency_conflict", "queue_closed"}
+    {
+        "invalid_argument",
+        "payload_too_large",
+        "idempotency_conflict",
+        "queue_closed",
+        "batch_closed",
+    }
 )
 
 # For responses of a proxy, which have no code.

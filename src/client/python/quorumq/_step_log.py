@@ -1,0 +1,224 @@
+"""The stored steps of one execution. Everything here runs on the worker's event loop.
+
+Outcomes are delivered to the handler one at a time, in the order in which their steps finished, so
+that a race between steps has the same winner in every execution.
+"""
+
+import asyncio
+import math
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Any, NoReturn, Protocol
+
+from ._calls import step_path, with_history
+from ._errors import FailTask, QuorumQError
+from ._records import Json, Task
+from ._step_batcher import StepBatcher
+from ._transport import Request
+
+# How long a handler must do nothing but wait for steps before its task is suspended. Another
+# thread or asyncio task may be between two steps.
+_QUIET_SECONDS = 0.05
+# How often waits are read again while other steps keep the task running.
+_RELOAD_SECONDS = 1
+
+
+class StepLease(Protocol):
+    """What steps need from the lease of their task."""
+
+    def seconds_left(self) -> float: ...
+
+    async def lost(self) -> None:
+        """Aborts the handler, because the server has rejected the lease."""
+
+    def suspend(self, names: list[str]) -> None: ...
+
+    async def yield_to_handler(self) -> None:
+        """Returns when an async handler has had the opportunity to react to an outcome."""
+
+
+class StepLog:
+    def __init__(self, task: Task, batcher: StepBatcher, lease: StepLease) -> None:
+        self.active: set[str] = set()
+        """The names of the step calls in progress. Only the handler changes it."""
+        self.violation: FailTask | None = None
+        """Fails the task, whatever the handler does."""
+        self._task = task
+        self._batcher = batcher
+        self._lease = lease
+        self.loop = asyncio.get_running_loop()
+        self._names: set[str] = set()
+        self._stored: dict[str, Json] = {}
+        self._loading: asyncio.Task[None] | None = None
+        self._waiting: dict[str, asyncio.Future[Json]] = {}
+        self._ranks: dict[str, int] = {}
+        self._finished: dict[str, tuple[Json, asyncio.Future[Json]]] = {}
+        self._active_at = 0.0
+        self._jobs: set[asyncio.Task[Any]] = set()
+        self._is_delivering = False
+        self._is_watching = False
+        self._closed_with: Callable[[], BaseException] | None = None
+
+    def close(self, error: Callable[[], BaseException]) -> None:
+        """Makes the calls in progress, and all later ones, raise `error()`."""
+        self._closed_with = self._closed_with or error
+        for job in self._jobs:
+            job.cancel()
+
+    async def call(self, operation: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
+        """Runs an operation for the handler, unless the log is closed before it ends."""
+        if self._closed_with is None:
+            self._active_at = time.monotonic()
+            job = self._spawn(operation())
+            # A request continues if the handler stops waiting for it.
+            await asyncio.wait([job])
+            self._active_at = time.monotonic()
+            if self._closed_with is None:
+                return job.result()
+        raise self._closed_with()
+
+    def violate(self, text: str) -> NoReturn:
+        error = self.violation = self.violation or FailTask(text)
+        self.close(lambda: FailTask(str(error)))
+        raise error
+
+    async def begin(self, name: str, kind: str) -> Json | None:
+        """Reserves the name for this execution, and returns the stored step."""
+        if name in self._names:
+            self.violate(
+                f"the step name {name!r} is used twice in one execution; "
+                "give each step its own name, for example with the index of a loop"
+            )
+        self._names.add(name)
+        if self._loading is None or (self._loading.done() and self._loading.exception()):
+            self._loading = self._spawn(self._load())
+        await asyncio.shield(self._loading)
+        step = self._stored.get(name)
+        if step is not None and step["kind"] != kind:
+            self.violate(f"the step {name!r} is stored with the kind {step['kind']}, not {kind}")
+        return step
+
+    async def replay(self, name: str, kind: str) -> Json | None:
+        """Returns the outcome of a `run` or `cursor` step, or None if none is stored."""
+        step = await self.begin(name, kind)
+        return step and await self._in_order(step)
+
+    async def save(self, name: str, outcome: Json) -> Json | None:
+        """Stores an outcome. Returns the step if another outcome was stored first."""
+        step = (await self.send("save", {"name": name, **outcome})).get("step")
+        if self._has_waits():
+            # A wait that ended before this step must be delivered before it.
+            with suppress(QuorumQError):
+                await self._load()
+            if name in self._stored:
+                await self._in_order({**self._stored[name], "omitted": False})
+        return step and await self._whole(step)
+
+    async def wait(self, name: str, kind: str, operation: str, fields: Json) -> Json:
+        """Begins a wait unless it exists, and returns its step when it has ended."""
+        step = await self.begin(name, kind)
+        step = step or (await self.send(operation, {"name": name, **fields}))["step"]
+        if step["state"] != "waiting":
+            return await self._in_order(step)
+        ended: asyncio.Future[Json] = self.loop.create_future()
+        self._waiting[name] = ended
+        self._active_at = time.monotonic()
+        if not self._is_watching:
+            self._is_watching = True
+            self._spawn(self._watch())
+        return await ended
+
+    async def child(self, summary: Task) -> Task:
+        """Returns the record of a child, or `summary` if it cannot be read."""
+        return await with_history(self._batcher.transport, summary)
+
+    async def send(self, operation: str, fields: Json) -> Json:
+        holder = {"taskId": self._task.id, "leaseToken": self._task.raw["leaseToken"]}
+        try:
+            item = {"op": operation, **holder, **fields}
+            return await self._batcher.send(item, self._lease.seconds_left)
+        except QuorumQError as error:
+            if error.code in ("lease_lost", "not_found") and operation != "suspend":
+                await self._lease.lost()
+            elif error.code in ("invalid_argument", "payload_too_large") and "name" in fields:
+                # Another attempt would repeat the work and fail in the same way.
+                self.violate(f"the step {fields['name']!r} cannot be stored: {error}")
+            raise
+
+    def _spawn(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        def finish(job: asyncio.Task[Any]) -> None:
+            self._jobs.discard(job)
+            if not job.cancelled():
+                job.exception()  # Nobody may be waiting for it.
+
+        job = asyncio.create_task(coroutine)
+        self._jobs.add(job)
+        job.add_done_callback(finish)
+        return job
+
+    async def _load(self) -> None:
+        steps = (await self.send("load", {}))["steps"]
+        self._stored = {one["name"]: one for one in steps}
+        # The server lists steps in the order in which they finished.
+        self._ranks = {name: rank for rank, name in enumerate(self._stored)}
+        for step in steps:
+            if step["state"] != "waiting" and step["name"] in self._waiting:
+                self._enqueue(step, self._waiting.pop(step["name"]))
+
+    async def _whole(self, step: Json) -> Json:
+        if not step.get("omitted"):
+            return step
+        request = Request("GET", step_path(self._task.id, step["name"]))
+        whole: Json = await self._batcher.transport.request(request, self._lease.seconds_left())
+        return whole
+
+    def _in_order(self, step: Json) -> asyncio.Future[Json]:
+        future = self.loop.create_future()
+        self._enqueue(step, future)
+        return future
+
+    def _enqueue(self, step: Json, future: asyncio.Future[Json]) -> None:
+        self._finished[step["name"]] = step, future
+        if not self._is_delivering:
+            self._is_delivering = True
+            self._spawn(self._deliver())
+
+    async def _deliver(self) -> None:
+        await self._lease.yield_to_handler()
+        while self._finished:
+            first = min(self._finished, key=lambda name: self._ranks.get(name, math.inf))
+            step, future = self._finished.pop(first)
+            try:
+                future.set_result(await self._whole(step))
+            except QuorumQError as error:
+                future.set_exception(error)
+            await self._lease.yield_to_handler()
+        self._is_delivering = False
+
+    def _has_waits(self) -> bool:
+        """A wait that the handler has canceled, like the loser of a race, does not count."""
+        return not self.active.copy().isdisjoint(self._waiting)
+
+    def _only_waits(self) -> list[str]:
+        """Returns the pending waits, if the handler has been doing nothing else."""
+        active = self.active.copy()
+        is_quiet = time.monotonic() - self._active_at >= _QUIET_SECONDS
+        return sorted(active) if is_quiet and active <= self._waiting.keys() else []
+
+    async def _watch(self) -> None:
+        """Suspends the task when the handler only waits, and until then notices waits that end."""
+        loaded_at = time.monotonic()
+        while True:
+            await asyncio.sleep(_QUIET_SECONDS / 2)
+            if self._only_waits():
+                await self._lease.yield_to_handler()
+                if names := self._only_waits():
+                    return self._lease.suspend(names)
+            elif not self._has_waits():
+                self._is_watching = False
+                return
+            elif time.monotonic() - loaded_at >= _RELOAD_SECONDS:
+                with suppress(QuorumQError):
+                    await self._load()
+                loaded_at = time.monotonic()
