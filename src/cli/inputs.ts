@@ -102,16 +102,20 @@ function tooLarge(what: string, bytesMax: number): CliError {
 /**
  * Validates a JSON value and returns its original bytes, so that numbers keep their digits. A byte
  * order mark and surrounding whitespace are removed.
+ * @param hasRawFlag - whether the command has `--raw`, which an error then suggests
  * @throws CliError data if the input is not UTF-8 or not JSON
  */
-export function jsonBytes(given: Buffer, what: string): Buffer {
-  if (!isUtf8(given)) throw dataError(`${what}: is not UTF-8; --raw keeps the bytes as they are`);
+export function jsonBytes(given: Buffer, what: string, hasRawFlag = true): Buffer {
+  const raw = (hint: string) => (hasRawFlag ? hint : "");
+  if (!isUtf8(given)) {
+    throw dataError(`${what}: is not UTF-8${raw("; --raw keeps the bytes as they are")}`);
+  }
   const text = given.toString("utf8").trim();
   if (text === "") throw dataError(`${what}: empty; use null for an empty JSON value`);
   try {
     JSON.parse(text);
   } catch {
-    throw dataError(`${what}: not JSON; quote a string as '"text"', or use --raw`);
+    throw dataError(`${what}: not JSON; quote a string as '"text"'${raw(", or use --raw")}`);
   }
   return Buffer.from(text);
 }

@@ -54,8 +54,12 @@ export class Output {
     columns: readonly string[],
     rowOf: (item: T) => readonly Cell[],
   ): Promise<number> {
-    const rows: (readonly Cell[])[] = [];
+    let rows: (readonly Cell[])[] = [];
     for await (const item of items) {
+      if (rows.length === tableRowsMax) {
+        this.terminal.out(this.table(columns, rows));
+        rows = [];
+      }
       if (this.isJson) this.listItem(name, item);
       else rows.push(rowOf(item));
     }
@@ -104,6 +108,16 @@ export class Output {
 }
 
 export type Cell = string | number;
+
+/** A longer list is printed as several tables, so that it need not fit into memory. */
+const tableRowsMax = 1000;
+const valueCharsMax = 80;
+
+/** Shortens the text of a payload or result for a table. */
+export function valueCell(text: string | undefined, isOmitted = false): string {
+  if (text === undefined) return isOmitted ? "(omitted)" : "";
+  return text.length > valueCharsMax ? `${text.slice(0, valueCharsMax - 1)}…` : text;
+}
 
 const borderParts =
   "top top-mid top-left top-right bottom bottom-mid bottom-left bottom-right left left-mid mid mid-mid right right-mid middle";

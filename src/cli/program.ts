@@ -4,6 +4,7 @@ import { Command, CommanderError, Option, type OptionValues } from "commander";
 import { acceptDeprecated } from "./deprecated.ts";
 import { CliError, cliExitCodes, usageError } from "./exit-codes.ts";
 import { Output } from "./output.ts";
+import { registerBatches } from "./register/batches.ts";
 import { registerCluster } from "./register/cluster.ts";
 import { registerElections, registerGroups } from "./register/elections.ts";
 import { registerLimits } from "./register/limits.ts";
@@ -58,6 +59,7 @@ export async function runProgram(
   registerQueues(registry);
   registerSchedules(registry);
   registerWorkflows(registry);
+  registerBatches(registry);
   registerLimits(registry);
   registerWebhooks(registry);
   registerElections(registry);

@@ -1,6 +1,6 @@
 /** Resolves the short ids that the dashboard shows, wherever a command takes a task id. */
 import type { Client } from "../../client/client.ts";
-import { CliError, cliExitCodes, dataError } from "../exit-codes.ts";
+import { CliError, cliExitCodes, dataError, usageError } from "../exit-codes.ts";
 
 const shortIdPattern = /^[0-9a-f]{8,12}$/iu;
 /** Maximum candidates that the error for an ambiguous id lists. */
@@ -33,4 +33,20 @@ export async function resolveTaskId(
     .map((one) => `${one.id} (${one.queue}, ${one.state})`);
   const more = found.length > candidatesMax ? ", and more" : "";
   throw dataError(`the short id ${text} is ambiguous; use one of ${listed.join(", ")}${more}`);
+}
+
+/**
+ * Returns the id of the task that a command names by an id or by `--idempotency-key`.
+ * @throws CliError usage unless exactly one is given
+ */
+export async function findTaskId(
+  client: Pick<Client, "tasks">,
+  id: string | undefined,
+  idempotencyKey: string | undefined,
+): Promise<string> {
+  if (id !== undefined && idempotencyKey === undefined) return resolveTaskId(client, id);
+  if (id !== undefined || idempotencyKey === undefined) {
+    throw usageError("specify either a task id or --idempotency-key");
+  }
+  return (await client.tasks.getByIdempotencyKey(idempotencyKey)).id;
 }

@@ -14,7 +14,8 @@ import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
 import { exceptionLines } from "./exception-view.ts";
 import { redriveCommand } from "./redrive-hint.ts";
-import { resolveTaskId } from "./task-id.ts";
+import { findTaskId, resolveTaskId } from "./task-id.ts";
+import { stepLines } from "./task-steps.ts";
 import { waitForResult } from "./wait.ts";
 
 export interface TaskFlags {
@@ -45,22 +46,17 @@ export async function runTask(
 ): Promise<number> {
   const client = await session.client();
   if (verb === "cancel") return cancelAll(session, client, ids);
-  const { idempotencyKey } = flags;
-  if ((idempotencyKey === undefined) === (ids[0] === undefined)) {
-    throw usageError("specify either a task id or --idempotency-key");
-  }
-  const id =
-    idempotencyKey === undefined
-      ? await resolveTaskId(client, ids[0] ?? "")
-      : (await client.tasks.getByIdempotencyKey(idempotencyKey)).id;
+  const id = await findTaskId(client, ids[0], flags.idempotencyKey);
   switch (verb) {
     case "get": {
       const task = await client.tasks.get(id);
       // Worker details are omitted if the token is not an admin's, or the node is too old.
       const worker =
         task.state === "leased" ? await client.tasks.getWorker(task.id).catch(() => null) : null;
-      session.output.print(worker ? { ...task, worker } : task, () => [
+      const steps = task.hasSteps ? await client.tasks.steps(task.id) : undefined;
+      session.output.print({ ...task, worker: worker ?? undefined, ...steps }, () => [
         ...session.output.fields(taskFields(task, worker)),
+        ...(steps === undefined ? [] : stepLines(session.output, steps)),
         ...attemptLines(session, task),
         ...exceptionLines(task),
       ]);
@@ -203,6 +199,7 @@ function taskFields(
     ["worker's address", worker ? `${worker.address}, at node ${worker.node}` : undefined],
     ["worker's client", worker?.client ? printable(worker.client) : undefined],
     ["lease until", task.leaseUntil],
+    ["waits for", task.waitsFor],
     ["run at", task.runAt],
     ["progress", progressOf(task)],
     ["error", task.error],

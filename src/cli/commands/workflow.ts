@@ -36,7 +36,7 @@ export async function runWorkflowCreate(
   { id, deadline, retention }: CreateFlags,
   convert = (task: FileTask) => task,
 ): Promise<number> {
-  const bytes = jsonBytes(await readInput(session.terminal, file), file);
+  const bytes = jsonBytes(await readInput(session.terminal, file), file, false);
   const items: unknown = JSON.parse(bytes.toString());
   if (!Array.isArray(items)) throw dataError(`${file}: must be a JSON array of tasks`);
   const tasks = new Map<string, unknown>();

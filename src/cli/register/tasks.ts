@@ -11,6 +11,7 @@ import {
   runTaskList,
   type TaskFlags,
 } from "../commands/task.ts";
+import { runTaskRetry, runTaskSignal, runTaskSteps, type StepFlags } from "../commands/task-steps.ts";
 import type { WorkFlags } from "../commands/work.ts";
 import { runWorkerList } from "../commands/workers.ts";
 import type { Registry } from "../registry.ts";
@@ -120,14 +121,15 @@ Examples:
   quorumq work mail --exec './send-mail.sh || { echo 30; exit 75; }'
   quorumq work --exec 'jq .image | xargs convert' --time-limit 1m resize`;
 
-function registerTask({ program, act }: Registry): void {
+function registerTask(registry: Registry): void {
+  const { program, act } = registry;
   const task = program
     .command("task")
-    .description("inspect and cancel tasks")
+    .description("inspect, signal, retry and cancel tasks")
     .addHelpText("after", taskExamples);
   task
     .command("get [id]")
-    .description("print a task, and the error, stack and causes of each attempt")
+    .description("print a task, its steps, and the error, stack and causes of each attempt")
     .option("--idempotency-key <text>", "find the task by its idempotency key")
     .action(act<TaskFlags>((session, args, flags) => runTask(session, "get", args, flags)));
   task
@@ -173,6 +175,32 @@ function registerTask({ program, act }: Registry): void {
     .option("-n, --limit <n>", "maximum number of tasks (default: 1000)")
     .option("-y, --yes", "confirm the permanent removal")
     .action(act<TaskFlags>((session, _args, flags) => runTaskCleanup(session, flags)));
+  registerSteps(task, registry);
+}
+
+function registerSteps(task: Registry["program"], { act }: Registry): void {
+  task
+    .command("steps [id]")
+    .description("print a task's steps and signals")
+    .option("--idempotency-key <text>", "find the task by its idempotency key")
+    .option("--step <name>", "print this step with its whole value")
+    .action(act<StepFlags>(runTaskSteps));
+  task
+    .command("signal")
+    .description("send a signal, which is kept until the task waits for it")
+    .argument("[id]", "task id; omit it with --idempotency-key")
+    .argument("[name]", "name of the signal (required)")
+    .argument("[payload]", "JSON (default: none)")
+    .option("--idempotency-key <text>", "find the task by its idempotency key")
+    .option("-f, --file <path>", "read the payload from a file, - for standard input")
+    .option("--signal-id <text>", "a repeated signal with this id counts once")
+    .action(act<StepFlags>(runTaskSignal));
+  task
+    .command("retry [id]")
+    .description("drop a step and all later ones, and run the task again (admin)")
+    .option("--idempotency-key <text>", "find the task by its idempotency key")
+    .requiredOption("--from-step <name>", "the first step that runs again")
+    .action(act<StepFlags>(runTaskRetry));
 }
 
 const taskExamples = `
@@ -181,7 +209,9 @@ A task id can be abbreviated to the short id that the dashboard shows: its last 
 Examples:
   quorumq task list --queue mail --state dead
   quorumq task errors --queue mail
-  quorumq task get 7b2e5c1f09ab`;
+  quorumq task get 7b2e5c1f09ab
+  quorumq task signal --idempotency-key order-7 approved '{"by": "ada"}'
+  quorumq task retry 7b2e5c1f09ab --from-step quote`;
 
 function registerBench({ program, act }: Registry): void {
   program
