@@ -171,6 +171,22 @@ class StepTest(StepCase):
             self.assertEqual(error.state, "failed")
             self.assertIn(text, error.task.error)
 
+    @mock.patch.object(_lease, "ABORT_SECONDS", 0.1)
+    def test_a_loop_that_repeats_a_name_forever_is_ended(self):
+        ended = threading.Event()
+
+        def handler(payload, context):
+            try:
+                while True:
+                    with suppress(Exception):
+                        context.step.run("a", lambda: 1 / 0)
+            finally:
+                ended.set()
+
+        self.work(handler)
+        self.assertIn("used twice", self.failure_of(self.enqueue()).task.error)
+        self.assertTrue(ended.wait(DEADLINE))
+
     def test_a_cursor_survives_a_retry(self):
         pages = []
 
@@ -191,17 +207,17 @@ class StepTest(StepCase):
 
         def handler(payload, context):
             if payload == "child":
-                raise FailTask("declined", result=402)
+                raise FailTask("declined")
             try:
                 context.step.invoke(self.queue, "child")
             except TaskFailedError as error:
-                context.step.invoke(unworked, [error.state, error.task.error, error.result])
+                context.step.invoke(unworked, [error.state, error.task.error])
 
         self.work(handler)
         handle = self.enqueue()
         until(lambda: unworked in self.names(handle))
         child = self.client.tasks.get(self.client.tasks.get_step(handle.id, unworked).child_id)
-        self.assertEqual((child.payload, child.parent_id), (["failed", "declined", 402], handle.id))
+        self.assertEqual((child.payload, child.parent_id), (["failed", "declined"], handle.id))
         handle.cancel()
         until(lambda: self.client.tasks.get(child.id).state == "canceled")
 
@@ -331,6 +347,24 @@ class AsyncStepTest(StepCase):
                 self.suspended(handle)
                 handle.signal(name, name)
             self.assertEqual(handle.result(DEADLINE), ["a", "b"])
+
+        self.run_with(handler, script)
+
+    @mock.patch.object(_lease, "ABORT_SECONDS", 0.1)
+    def test_a_loop_that_catches_everything_does_not_block_other_tasks(self):
+        over = threading.Event()
+
+        async def handler(payload, context):
+            while payload == "loop" and not over.is_set():
+                with suppress(BaseException):
+                    await context.step.wait_for("go")
+
+        def script():
+            try:
+                self.suspended(self.enqueue("loop"))
+                self.enqueue().result(DEADLINE)
+            finally:
+                over.set()
 
         self.run_with(handler, script)
 

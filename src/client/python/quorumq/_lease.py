@@ -92,7 +92,10 @@ class Lease:
         """Signals the handler, and gives it ABORT_SECONDS to end."""
         if not self._execution.done.done():
             self._signal(reason)
-            self._timers.append(self._loop.call_later(ABORT_SECONDS, self._over.set))
+            self.limit_handler()
+
+    def limit_handler(self) -> None:
+        self._timers.append(self._loop.call_later(ABORT_SECONDS, self._over.set))
 
     def _signal(self, reason: AbortReason) -> None:
         self._execution.abort(reason)
@@ -170,11 +173,13 @@ class Lease:
     def _settlement(self) -> Settlement | None:
         """Returns None to suspend. An aborted handler may have returned early, and is ignored."""
         done, reason = self._execution.done, self._execution.state.abort_reason
+        if self._log.violation is not None and not self._is_lost:
+            if not done.done():
+                self._execution.abort("lease_lost")
+            return failure(self._log.violation)
         if not done.done():
             text = "the handler of %s still runs after it was aborted: %s"
             logger.warning(text, self._name, reason, extra=self._extra)
-        if self._log.violation is not None and not self._is_lost:
-            return failure(self._log.violation)
         if reason == "suspended":
             if not done.done():
                 self._execution.cancel()

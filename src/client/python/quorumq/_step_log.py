@@ -32,6 +32,9 @@ class StepLease(Protocol):
     async def lost(self) -> None:
         """Aborts the handler, because the server has rejected the lease."""
 
+    def limit_handler(self) -> None:
+        """Gives the handler little time to end, because its outcome no longer matters."""
+
     def suspend(self, names: list[str]) -> None: ...
 
     async def yield_to_handler(self) -> None:
@@ -81,6 +84,7 @@ class StepLog:
     def violate(self, text: str) -> NoReturn:
         error = self.violation = self.violation or FailTask(text)
         self.close(lambda: FailTask(str(error)))
+        self._lease.limit_handler()
         raise error
 
     async def begin(self, name: str, kind: str) -> Json | None:

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 T = TypeVar("T", default=Any)
 
 _NAME = re.compile(r"(?!\.\.?$)[\x20-\x7e]{1,128}")
+_ABORTED_PAUSE_SECONDS = 0.01
 
 # The `run` step whose function is executing, with the log of its task.
 _running: ContextVar[tuple[StepLog, str] | None] = ContextVar("quorumq_step", default=None)
@@ -132,7 +133,7 @@ class StepCalls:
         } | dict.fromkeys(("priority", "attempts", "maxAttempts"), 0)
         with self._active(name):
             child = await self._call(lambda: self._log.child(parse_task(summary)))
-        raise TaskFailedError(child, value_of(step, "result"))
+        raise TaskFailedError(child)
 
     async def load_cursor(self, name: str, initial: Any) -> Any:
         await self._check(name)
@@ -175,7 +176,13 @@ class StepCalls:
             self._log.active.discard(name)
 
     async def _call(self, operation: Callable[[], Coroutine[Any, Any, Any]]) -> Any:
-        self._context.raise_if_aborted()
+        if self._context.abort_reason is not None:
+            # A loop that catches everything must not block the other handlers.
+            if self._is_async:
+                await asyncio.sleep(_ABORTED_PAUSE_SECONDS)
+            else:
+                time.sleep(_ABORTED_PAUSE_SECONDS)  # noqa: ASYNC251
+            self._context.raise_if_aborted()
         future = asyncio.run_coroutine_threadsafe(self._log.call(operation), self._log.loop)
         return await asyncio.wrap_future(future) if self._is_async else future.result()
 
