@@ -38,10 +38,15 @@ function append(text: string, before: readonly string[] = []): readonly string[]
   return [...before, ...text.split(",")];
 }
 
+/** The fields that a producer can set. Only the server sets the others. */
+export const producerFields = taskFieldList.filter(
+  ({ name }) => name !== "parentId" && name !== "followsBatch",
+);
+
 /** Adds an option for each field. */
 export function addTaskOptions(
   command: Registry["program"],
-  fields: readonly TaskField[] = taskFieldList,
+  fields: readonly TaskField[] = producerFields,
 ): Registry["program"] {
   for (const field of fields) command.addOption(optionOf(field));
   return command;

@@ -106,7 +106,16 @@ export async function runBatchDelete(
   return cliExitCodes.ok;
 }
 
-const columns = ["BATCH", "STATE", "TASKS", "UNFINISHED", "COMPLETED", "FAILED", "CREATED", "FINISHED"];
+const columns = [
+  "BATCH",
+  "STATE",
+  "TASKS",
+  "UNFINISHED",
+  "COMPLETED",
+  "FAILED",
+  "CREATED",
+  "FINISHED",
+];
 const resultColumns = ["ID", "QUEUE", "STATE", "RESULT", "ERROR"];
 
 function row({ id, state, total, counts, createdAt, finishedAt }: BatchRecord): readonly Cell[] {

@@ -1,7 +1,7 @@
 /** `quorumq task steps`, `task signal` and `task retry`. */
 
 import { compactJson } from "../../client/http/json-source.ts";
-import type { SignalRecord, StepRecord, TaskSteps } from "../../client/http/types/steps.ts";
+import type { SignalRecord, StepList, StepRecord } from "../../client/http/types/steps.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { jsonBytes, readInput } from "../inputs.ts";
 import { type Cell, type Output, valueCell } from "../output.ts";
@@ -73,7 +73,7 @@ export async function runTaskRetry(
 }
 
 /** Returns the tables of steps and signals that have rows, each after an empty line. */
-export function stepLines(output: Output, { steps, signals }: TaskSteps): readonly string[] {
+export function stepLines(output: Output, { steps, signals }: StepList): readonly string[] {
   return [
     ...(steps.length > 0 ? ["", output.table(stepColumns, steps.map(stepRow))] : []),
     ...(signals.length > 0 ? ["", output.table(signalColumns, signals.map(signalRow))] : []),

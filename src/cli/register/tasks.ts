@@ -11,7 +11,12 @@ import {
   runTaskList,
   type TaskFlags,
 } from "../commands/task.ts";
-import { runTaskRetry, runTaskSignal, runTaskSteps, type StepFlags } from "../commands/task-steps.ts";
+import {
+  runTaskRetry,
+  runTaskSignal,
+  runTaskSteps,
+  type StepFlags,
+} from "../commands/task-steps.ts";
 import type { WorkFlags } from "../commands/work.ts";
 import { runWorkerList } from "../commands/workers.ts";
 import type { Registry } from "../registry.ts";

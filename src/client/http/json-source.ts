@@ -57,8 +57,11 @@ class SourceScanner {
   }
 
   private object(parsed: Envelope): void {
-    // Only in a result record or a step is `result` the worker's value. Elsewhere it holds a record.
-    const isRecord = typeof parsed["finishedAt"] === "string" || "sequence" in parsed;
+    // `result` is the worker's value in a task's outcome and in a step. Elsewhere it holds a record.
+    const isRecord =
+      typeof parsed["finishedAt"] === "string" ||
+      ("taskId" in parsed && "state" in parsed) ||
+      "sequence" in parsed;
     this.at++;
     this.space();
     while (this.text[this.at] === '"') {

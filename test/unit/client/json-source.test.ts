@@ -38,6 +38,15 @@ test("the source of any payload equals what was sent", () => {
   );
 });
 
+test("a result that looks like a record is not changed", () => {
+  const result = '{"payload":1.0,"finishedAt":"x","result":2}';
+  // An outcome in a batch or a workflow, a step, and a result record.
+  for (const field of ['"taskId":"a","state":"completed"', '"sequence":1', '"finishedAt":"b"']) {
+    const parsed = parseResponse(`{${field},"result":${result}}`) as Record<string, unknown>;
+    assert.deepEqual([parsed["result"], parsed["resultText"]], [JSON.parse(result), result]);
+  }
+});
+
 test("invalid JSON is null", () => {
   assert.equal(parseResponse("<html>"), null);
   assert.equal(parseResponse(""), null);

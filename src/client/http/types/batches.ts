@@ -31,6 +31,8 @@ export interface BatchResultRecord {
   readonly state: TaskState;
   /** The result as the worker sent it; undefined if there is none, or it is omitted. */
   readonly result: unknown;
+  /** The result's JSON exactly as it was sent. See `TaskRecord.payloadText`. */
+  readonly resultText: string | undefined;
   /** The most recent error. */
   readonly error: string | undefined;
   /** True if the result exceeds 256 KiB or is not JSON. `tasks.getResult` returns it. */

@@ -23,6 +23,8 @@ export interface StepRecord {
   readonly childState: TaskState | undefined;
   /** The function's or the child's result, the signal's payload, or the cursor's value. */
   readonly result: unknown;
+  /** The result's JSON exactly as it was sent. See `TaskRecord.payloadText`. */
+  readonly resultText: string | undefined;
   /** The child's result, if it is not JSON. */
   readonly resultBase64: string | undefined;
   readonly error: string | undefined;
@@ -35,6 +37,8 @@ export interface SignalRecord {
   readonly name: string;
   readonly signalId: string | undefined;
   readonly payload: unknown;
+  /** The payload's JSON exactly as it was sent. See `TaskRecord.payloadText`. */
+  readonly payloadText: string | undefined;
   /** True if the payload is too large for a list. */
   readonly omitted: boolean;
   readonly receivedAt: string;
