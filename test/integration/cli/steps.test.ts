@@ -81,7 +81,8 @@ test("a batch is filled, fails, is redriven and is deleted", async () => {
   await run("batch delete import-7 --yes", 5);
 
   let broken: unknown = 2;
-  const handler = ({ payload: row }: { readonly payload: unknown }) => {
+  const handler = (task: { json(): unknown }) => {
+    const row = task.json();
     if (row === broken) throw new FailTask("bad row");
     return { row };
   };
