@@ -36,6 +36,7 @@ const leading: Readonly<Record<string, readonly unknown[]>> = {
   "queues.update": ["mail", () => ({})],
   "schedules.set": ["a", { queue: "a", payload: 1 }],
   "workflows.create": [{ tasks: {} }],
+  "batches.create": [{}],
   "limits.set": ["a", {}],
   "limits.setKey": ["a", "b", {}],
   "workers.settleMany": [[]],
@@ -47,13 +48,13 @@ const leading: Readonly<Record<string, readonly unknown[]>> = {
 
 test("every call of every namespace rejects an unknown option", async () => {
   const namespaces = Object.entries(client).filter(([, value]) => typeof value === "object");
-  assert.equal(namespaces.length, 10);
+  assert.equal(namespaces.length, 11);
   for (const [namespace, calls] of namespaces) {
     for (const [name, call] of Object.entries<(...args: unknown[]) => unknown>(calls)) {
       if (name === "handle") continue;
       const args = leading[`${namespace}.${name}`] ?? Array(call.length - 1).fill("a");
       const message = "timeoutMS: unknown option";
-      const own = name.startsWith("create") && name !== "createLink" && namespace !== "workflows";
+      const own = name.startsWith("create") && !["create", "createLink"].includes(name);
       await assertRejected(
         () => call(...args, { timeoutMS: 1 }),
         own ? message : `${message}; did you mean timeoutMs?`,
