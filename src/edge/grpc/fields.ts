@@ -52,10 +52,7 @@ export function isSmall(frame: { readonly count: number; readonly buffer: Buffer
 }
 
 /** A mutable TaskToCreate that is reused for every task of a stream. */
-export type TaskDraft = { -readonly [Field in keyof TaskToCreate]: TaskToCreate[Field] } & {
-  /** The last valid task fields with their encoding, which the next task often shares. */
-  known: { readonly fields: TaskFields; readonly metadata: Buffer | null } | null;
-};
+export type TaskDraft = { -readonly [Field in keyof TaskToCreate]: TaskToCreate[Field] };
 
 export interface CreateRules {
   /** Maximum payload size. */
@@ -76,7 +73,6 @@ export function createDraft(): TaskDraft {
     metadata: null,
     idempotencyKey: null,
     unique: null,
-    known: null,
   };
 }
 
@@ -142,6 +138,9 @@ function fillTimes(draft: TaskDraft, frame: CreateFrame, nowMs: number): QueueEr
   return null;
 }
 
+/** The last valid task fields with their encoding, which the next task often shares. */
+let lastValid: { rules: CreateRules; fields: TaskFields; metadata: Buffer | null } | null = null;
+
 function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules): QueueError | null {
   const { idempotencyKey, fields } = frame;
   draft.idempotencyKey = idempotencyKey === "" ? null : idempotencyKey;
@@ -150,8 +149,8 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules):
     return fieldErrors.key;
   }
   if (fields === null) return null;
-  if (draft.known && areEqual(fields, draft.known.fields)) {
-    draft.metadata = draft.known.metadata;
+  if (lastValid?.rules === rules && areEqual(fields, lastValid.fields)) {
+    draft.metadata = lastValid.metadata;
     return null;
   }
   if (fields.parentId !== undefined) return fieldErrors.parent;
@@ -164,7 +163,7 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules):
   const fault = fields.webhook === undefined ? null : rules.checkWebhookUrl(fields.webhook);
   if (fault !== null) return webhookErrors.get(fault) ?? fieldError("webhook", fault);
   draft.metadata = encodeMetadata(fields);
-  draft.known = { fields, metadata: draft.metadata };
+  lastValid = { rules, fields, metadata: draft.metadata };
   return null;
 }
 
