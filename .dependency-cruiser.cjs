@@ -123,6 +123,7 @@ const impureFeatureFiles = [
   "features/[^/]+\\.ts",
   "features/[^/]+/(index|queries|service|jobs|metrics|schema|[^/]*routes)\\.ts",
   "features/limits/(demand-job|allocation/(key-allocator|planner))\\.ts",
+  "features/batches/reconcile\\.ts",
   "features/steps/(items|json)\\.ts",
   "features/(schedules/calendar/|webhooks/delivery/)",
 ];

@@ -23,6 +23,7 @@ import type { TaskHistoryView } from "../../../src/router/admin/task-history.ts"
 import { ConnectionTable } from "../../../src/router/connection-table.ts";
 import { parse } from "../config/sources.ts";
 import { FakeAdmin } from "./fakes/admin.ts";
+import { fakeBatches } from "./fakes/batches.ts";
 import { FakeBulkActions } from "./fakes/bulk-actions.ts";
 import { fakeElections } from "./fakes/elections.ts";
 import { FakeLimits } from "./fakes/limits.ts";
@@ -91,6 +92,7 @@ export class Harness {
     const services = {
       schedules: this.schedules,
       workflows: this.workflows,
+      batches: fakeBatches,
       steps: fakeSteps,
       ordering: {
         blockedKeys: () => Promise.resolve({ items: [], next: null }),
