@@ -36,6 +36,17 @@ async function sendTwice(handle: TaskHandle, number: number): Promise<unknown> {
     .then(({ duplicate }) => duplicate, String);
 }
 
+/** Signals all tasks, a few at a time. A thousand concurrent requests would starve a small machine. */
+async function signalAll(handles: readonly TaskHandle[], number: number): Promise<unknown[]> {
+  const outcomes: unknown[] = [];
+  const remaining = handles.values();
+  const sendNext = async () => {
+    for (const handle of remaining) outcomes.push(await sendTwice(handle, number));
+  };
+  await Promise.all(Array.from({ length: 16 }, sendNext));
+  return outcomes;
+}
+
 test("every task finishes, no stored step runs again, and no signal is lost", {
   timeout: 900_000,
 }, async (t) => {
@@ -56,7 +67,7 @@ test("every task finishes, no stored step runs again, and no signal is lost", {
   const handles = await Promise.all(
     Array.from({ length: tasks }, () => client.tasks.enqueue("job", { steps }, options)),
   );
-  const firstSignals = Promise.all(handles.map((handle) => sendTwice(handle, 1)));
+  const firstSignals = signalAll(handles, 1);
   let secondSignals: Promise<unknown[]> = Promise.resolve([]);
 
   for (let round = 1; round <= rounds; round++) {
@@ -67,7 +78,7 @@ test("every task finishes, no stored step runs again, and no signal is lost", {
     const leader = await cluster.leader(round % 2);
     if (round === rounds) {
       await firstSignals;
-      secondSignals = Promise.all(handles.map((handle) => sendTwice(handle, 2)));
+      secondSignals = signalAll(handles, 2);
     }
     await leader.kill();
     await leader.start();
