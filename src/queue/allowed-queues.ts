@@ -15,15 +15,9 @@ export interface WithAllowedQueues {
 
 const allowedCodec = listOf(field.latin1);
 
-/**
- * Returns the command type with the optional list of allowed queues at the end of its body.
- * @param queuesOf - the queues of the object that the command would change; none if it is absent
- * @param notFound - the result if one of them is not allowed
- */
-export function confinedToQueues<C extends Kinded, R extends Kinded>(
+/** Returns the command type with the optional list of allowed queues at the end of its body. */
+export function withAllowedCodec<C extends Kinded, R extends Kinded>(
   type: CommandType<C, R>,
-  queuesOf: (state: State, command: NoInfer<C>) => readonly string[],
-  notFound: NoInfer<R>,
 ): CommandType<C & WithAllowedQueues, R> {
   return {
     ...(type as CommandType<C & WithAllowedQueues, R>),
@@ -35,6 +29,21 @@ export function confinedToQueues<C extends Kinded, R extends Kinded>(
       const command = type.decode(input);
       return input.left > 0 ? { ...command, allowed: allowedCodec.read(input) } : command;
     },
+  };
+}
+
+/**
+ * Like `withAllowedCodec`, and applies the command only if all queues of its object are allowed.
+ * @param queuesOf - the queues of the object that the command would change; none if it is absent
+ * @param notFound - the result if one of them is not allowed
+ */
+export function confinedToQueues<C extends Kinded, R extends Kinded>(
+  type: CommandType<C, R>,
+  queuesOf: (state: State, command: NoInfer<C>) => readonly string[],
+  notFound: NoInfer<R>,
+): CommandType<C & WithAllowedQueues, R> {
+  return {
+    ...withAllowedCodec(type),
     apply(state, command, at) {
       const allowed = command.allowed && new Set(command.allowed);
       const isHidden = allowed && !queuesOf(state, command).every((queue) => allowed.has(queue));

@@ -5,7 +5,13 @@ import { jsonOfValue } from "../client/http/encode.ts";
 import type { StepCalls } from "../client/steps/api.ts";
 import { StepExecution } from "../client/steps/execution.ts";
 import { HandlerSteps } from "../client/steps/handler-steps.ts";
-import type { StepKind, StepLink, StoredOutcome, StoredStep } from "../client/steps/link.ts";
+import type {
+  StepKind,
+  StepLink,
+  StepOp,
+  StoredOutcome,
+  StoredStep,
+} from "../client/steps/link.ts";
 import { createClientEffects } from "../client/system.ts";
 
 export interface StepOptions {
@@ -39,6 +45,7 @@ export interface RecordedStep {
 interface Item {
   readonly op: "load" | "save" | "cursor" | "sleep" | "wait" | "invoke";
   readonly name: string;
+  readonly skip?: number;
   readonly result?: unknown;
   readonly error?: string;
   readonly durationSeconds?: number;
@@ -79,7 +86,8 @@ export class MemorySteps implements StepLink {
     const abort = () => execution.abort(signal.reason);
     if (signal.aborted) abort();
     signal.addEventListener("abort", abort);
-    const outcome = (async () => handler(new HandlerSteps({ execution: () => execution })))();
+    const source = { execution: () => execution, currentExecution: () => execution };
+    const outcome = (async () => handler(new HandlerSteps(source)))();
     const [{ status }] = await Promise.allSettled([outcome]);
     signal.removeEventListener("abort", abort);
     const violation = await execution.close(status === "rejected");
@@ -87,12 +95,12 @@ export class MemorySteps implements StepLink {
     return outcome;
   }
 
-  async send(fields: string) {
-    const item = JSON.parse(`{${fields}}`) as Item;
+  async send(op: StepOp, fields: string) {
+    const item = JSON.parse(`{"op":"${op}"${fields}}`) as Item;
     const { name, result, error } = item;
     switch (item.op) {
       case "load":
-        return { steps: [...this.finished] };
+        return { steps: this.finished.slice(item.skip) };
       case "save":
       case "cursor": {
         const outcome: StoredOutcome =

@@ -193,7 +193,7 @@ export const clientConstants = {
   clientStepRequests: 4,
   clientStepItems: 1000,
   clientStepChars: 1 * MiB,
-  /** Interval at which a handler's waits are checked while one of its steps is running. */
+  /** Interval at which a handler's waits are checked while its task is not suspended. */
   clientStepPollMs: 1_000,
   /** How long the steps of a handler that has ended may take to finish and be stored. */
   clientStepDrainMs: 5_000,

@@ -11,9 +11,10 @@ import { QuorumQError } from "../errors.ts";
 import { requiredArray } from "../http/decode.ts";
 import { errorOfBody, type HttpRequester } from "../http/request.ts";
 import { backoffMs, decideRetry } from "../retry.ts";
-import type { StepResponse } from "./link.ts";
+import type { StepOp, StepResponse } from "./link.ts";
 
 export interface StepItem {
+  readonly op: StepOp;
   readonly json: string;
   /** The number of retryable errors so far. */
   failures: number;
@@ -110,8 +111,8 @@ export class StepBatcher {
     let at = 0;
     for (const part of parts) {
       const failures = this.receive(part, results, at);
-      const isCrowdedOut = hasLoads && part.queue.items[0]?.json.endsWith('"op":"load"}');
-      this.resume(part.queue, isCrowdedOut ? 0 : failures);
+      const isLoadDeferred = hasLoads && part.queue.items[0]?.op === "load";
+      this.resume(part.queue, isLoadDeferred ? 0 : failures);
       at += part.items.length;
     }
     this.scheduleFlush();
@@ -168,10 +169,10 @@ export class StepBatcher {
     else this.after(backoffMs(failures - 2, this.http.effects.random), resume);
   }
 
-  private mayRetry({ failures, json }: StepItem, { code }: QuorumQError): boolean {
+  private mayRetry({ failures, op }: StepItem, { code }: QuorumQError): boolean {
     if (this.closing.signal.aborted) return false;
     // A quota may be full of tasks that wait for this task's slot. A test's clock is paused.
-    if (code === "rate_limited" && json.includes('"op":"invoke"')) {
+    if (code === "rate_limited" && op === "invoke") {
       return !this.http.effects.testServer && failures < constants.clientInvokeRetries;
     }
     return decideRetry({ code, attempts: failures + 1, isRepeatable: true }) !== "give up";

@@ -5,7 +5,9 @@
  * A race between steps must have the same winner in every execution. Finished steps are therefore
  * delivered in the order in which the server saw them finish, and one per turn of the event loop, so
  * that the handler has reacted to each before the next. While a wait is pending, that order is only
- * known after loading the steps again.
+ * known after loading the steps that have finished since the last load.
+ *
+ * The task is suspended on the waits that the handler still awaits (step-promise.ts).
  *
  * | state   | meaning                                        | step calls                     |
  * | running |                                                | work                           |
@@ -18,10 +20,19 @@ import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
 import { FailTask, invalidArgument, QuorumQError } from "../errors.ts";
 import { hasImmediates } from "../host.ts";
+import { warnOnce } from "../logger.ts";
 import { createClientEffects } from "../system.ts";
 import { isThenable } from "../tasks/validate.ts";
-import type { StepKind, StepLink, StepResponse, StoredOutcome, StoredStep } from "./link.ts";
+import type {
+  StepKind,
+  StepLink,
+  StepOp,
+  StepResponse,
+  StoredOutcome,
+  StoredStep,
+} from "./link.ts";
 import { callAsStep, isInsideStep } from "./nesting.ts";
+import { StepPromise } from "./step-promise.ts";
 
 /** How to store a step that does not exist yet. */
 export interface NewStep {
@@ -34,11 +45,15 @@ export interface NewStep {
 /** A step call that the handler is waiting for. */
 interface OpenCall {
   step: StoredStep;
+  /** What the handler has received for a wait. */
+  readonly promise: StepPromise | undefined;
+  /** Whether another step was delivered while this one was waiting. */
+  isOvertaken: boolean;
   resolve(step: StoredStep): void;
   reject(error: unknown): void;
 }
 
-const operations = {
+const operations: Readonly<Record<StepKind, StepOp>> = {
   run: "save",
   cursor: "cursor",
   sleep: "sleep",
@@ -48,6 +63,8 @@ const operations = {
 const stepName = /^(?!\.\.?$)[ -~]{1,128}$/u;
 /** The clock of a test server is paused while a handler runs. */
 const realTimers = createClientEffects().timers;
+
+const isAwaited = ({ promise }: OpenCall) => !promise || StepPromise.isAwaited(promise);
 
 /** Returns a promise that never settles. A shared one would retain everything that awaits it. */
 export function neverSettles(): Promise<never> {
@@ -63,6 +80,8 @@ export class StepExecution {
   private readonly used = new Set<string>();
   /** The steps as last loaded, with their ranks in the order of finishing. Null before that. */
   private stored: Map<string, { step: StoredStep; rank: number }> | null = null;
+  /** How many of `stored` have finished. They keep their ranks, and are not loaded again. */
+  private finishedCount = 0;
   private loading: Promise<void> | null = null;
   private waits: OpenCall[] = [];
   /** The steps that have finished but were not delivered yet. */
@@ -72,6 +91,10 @@ export class StepExecution {
   /** The operations that prevent a suspension, and how many of them are functions of steps. */
   private busy = 0;
   private working = 0;
+  /** The calls of the SDK, other than steps, that prevent a suspension. */
+  private deferrals = 0;
+  /** The waits on which the task was suspended, if all may have lost a race. */
+  private possibleLosers: readonly string[] | null = null;
   private isAdvancing = false;
   private pollTimer: TimerHandle | null = null;
   private onProgress: (() => void) | null = null;
@@ -83,12 +106,15 @@ export class StepExecution {
   /**
    * Returns a step once it has finished.
    * @param create - called if the step does not exist, in the caller's asynchronous context
+   * @param promise - for a wait, the promise that the handler receives
    */
   async perform(
     name: string,
     kind: StepKind,
     create: () => NewStep | Promise<NewStep>,
+    promise?: StepPromise,
   ): Promise<StoredStep> {
+    this.warnIfSuspended();
     if (this.state === "running") this.reserve(name);
     if (this.state !== "running") return this.rejectCall();
     let step: StoredStep | undefined;
@@ -116,7 +142,7 @@ export class StepExecution {
       this.release();
       return this.hasEnded ? neverSettles() : Promise.reject(error);
     }
-    const delivery = this.deliver(step, isNew);
+    const delivery = this.deliver(step, isNew, promise);
     this.release();
     return delivery;
   }
@@ -124,7 +150,6 @@ export class StepExecution {
   /** Calls the function of a step. */
   async call<Context>(work: (context: Context) => unknown, context: Context): Promise<unknown> {
     this.working++;
-    this.watchWaits();
     this.onProgress?.();
     try {
       return await callAsStep(work, context);
@@ -149,6 +174,19 @@ export class StepExecution {
     });
   }
 
+  /** Keeps the task from being suspended until a promise has settled. */
+  deferSuspension(promise: PromiseLike<unknown>): void {
+    const end = () => {
+      this.deferrals--;
+      this.scheduleAdvance();
+    };
+    this.deferrals++;
+    promise.then(end, end);
+  }
+
+  /** Called when the handler subscribes to a step, which may be a wait that it had left. */
+  readonly onSubscribe = (): void => this.scheduleAdvance();
+
   /** Makes the task fail permanently when its handler ends. @returns the error to throw */
   fail(reason: string): FailTask {
     this.violation ??= new FailTask(reason);
@@ -171,6 +209,7 @@ export class StepExecution {
    * @returns the error that replaces the handler's outcome, or null
    */
   async close(isRetried: boolean): Promise<FailTask | null> {
+    this.warnIfSuspended();
     if (this.state === "ended") return neverSettles();
     const awaitsWork = isRetried && this.state === "running";
     this.state = "closing";
@@ -190,6 +229,7 @@ export class StepExecution {
   /** Continues after a suspension, for a link that can end a wait at once. */
   resume(): void {
     this.state = "running";
+    this.possibleLosers = null;
     this.isOrderUnknown = true;
   }
 
@@ -205,6 +245,14 @@ export class StepExecution {
     this.state = "ended";
     this.pollTimer?.cancel();
     this.pollTimer = null;
+  }
+
+  /** A handler that continues after its suspension did not depend on these waits. */
+  private warnIfSuspended(): void {
+    if (this.possibleLosers === null) return;
+    const subject = `the task ${this.link.taskId} is suspended on "${this.possibleLosers[0]}"`;
+    const advice = "pass steps to Promise.race directly, or move the later work into step.run";
+    warnOnce("race", `step: ${subject}, although its handler has moved on; ${advice}`);
   }
 
   private reserve(name: string): void {
@@ -230,8 +278,8 @@ export class StepExecution {
   private send(kind: StepKind, name: string, fields: string): Promise<StepResponse> {
     if (this.state === "ended") return neverSettles();
     if (this.violation !== null) return Promise.reject(this.violation);
-    const item = `"op":"${operations[kind]}","name":${JSON.stringify(name)}${fields}`;
-    return this.link.send(item).catch((error: unknown) => {
+    const members = `,"name":${JSON.stringify(name)}${fields}`;
+    return this.link.send(operations[kind], members).catch((error: unknown) => {
       const code = error instanceof QuorumQError ? error.code : undefined;
       if (code !== "invalid_argument" && code !== "payload_too_large") throw error;
       // Another attempt would repeat the work, and be rejected in the same way.
@@ -240,10 +288,15 @@ export class StepExecution {
   }
 
   private load(): Promise<void> {
-    this.loading ??= this.link.send('"op":"load"').then(
+    const skip = this.finishedCount;
+    this.loading ??= this.link.send("load", skip > 0 ? `,"skip":${skip}` : "").then(
       ({ steps = [] }) => {
         this.loading = null;
-        this.stored = new Map(steps.map((step, rank) => [step.name, { step, rank }]));
+        this.stored ??= new Map();
+        for (const [i, step] of steps.entries()) {
+          this.stored.set(step.name, { step, rank: skip + i });
+          if (step.state !== "waiting") this.finishedCount++;
+        }
         if (this.waits.length > 0) this.noticeEndedWaits();
       },
       (error: unknown) => {
@@ -261,7 +314,7 @@ export class StepExecution {
   }
 
   /** @param isNew - whether it was stored in this execution */
-  private deliver(step: StoredStep, isNew: boolean): StoredStep | Promise<StoredStep> {
+  private deliver(step: StoredStep, isNew: boolean, promise: StepPromise | undefined) {
     if (this.state !== "running") {
       // The work is done, so a handler that is at its last step may still return its result.
       const isUsable = this.state === "aborted" && this.violation === null && step.kind === "run";
@@ -271,8 +324,14 @@ export class StepExecution {
     const isAlone = this.busy === 1 && this.waits.length === 0 && !this.isAdvancing;
     if (isNew && isAlone && !isWaiting && !step.omitted && this.finished.length === 0) return step;
     if (isNew && !isWaiting && this.waits.length > 0) this.isOrderUnknown = true;
-    return new Promise((resolve, reject) => {
-      (isWaiting ? this.waits : this.finished).push({ step, resolve, reject });
+    return new Promise<StoredStep>((resolve, reject) => {
+      (isWaiting ? this.waits : this.finished).push({
+        step,
+        promise,
+        isOvertaken: false,
+        resolve,
+        reject,
+      });
       this.watchWaits();
     });
   }
@@ -289,9 +348,13 @@ export class StepExecution {
     else timers.after(0, callback);
   }
 
+  private get maySuspend(): boolean {
+    return this.busy === 0 && this.deferrals === 0 && this.waits.some(isAwaited);
+  }
+
   private scheduleAdvance(): void {
-    const hasWork = this.finished.length > 0 || (this.waits.length > 0 && this.busy === 0);
-    if (this.isAdvancing || !hasWork || this.state !== "running") return;
+    if (this.isAdvancing || this.state !== "running") return;
+    if (this.finished.length === 0 && !this.maySuspend) return;
     this.isAdvancing = true;
     this.afterTurn(async () => {
       // Without the order or a value, the handler cannot continue correctly.
@@ -316,16 +379,20 @@ export class StepExecution {
       first.step = { ...(await this.link.read(first.step.name)), omitted: false };
     } else if (first !== undefined) {
       this.finished.splice(this.finished.indexOf(first), 1);
+      for (const wait of this.waits) wait.isOvertaken = true;
       first.resolve(first.step);
-    } else if (this.busy === 0 && this.waits.length > 0) {
+    } else if (this.maySuspend) {
+      const awaited = this.waits.filter(isAwaited);
+      const names = awaited.map(({ step }) => step.name);
+      if (awaited.every(({ isOvertaken }) => isOvertaken)) this.possibleLosers = names;
       this.end();
-      this.link.suspend(this.waits.map(({ step }) => step.name));
+      this.link.suspend(names);
     }
   }
 
-  /** Polls for the end of the waits while a step's function keeps the task from being suspended. */
+  /** Polls for the end of the waits for as long as the task is not suspended. */
   private watchWaits(): void {
-    if (this.waits.length === 0 || this.working === 0 || this.state !== "running") return;
+    if (this.waits.length === 0 || this.state !== "running") return;
     this.pollTimer ??= this.link.effects.timers.after(constants.clientStepPollMs, () => {
       this.pollTimer = null;
       if (this.waits.length === 0 || this.state !== "running") return;

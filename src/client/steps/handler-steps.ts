@@ -15,11 +15,14 @@ import { parseOrFail } from "../worker/definition-handler.ts";
 import { failureTextOf } from "../worker/worker-task.ts";
 import type { InvokeOptions, StepCalls, StepContext, WaitForOptions } from "./api.ts";
 import type { StepExecution } from "./execution.ts";
-import type { StepLink, StoredStep } from "./link.ts";
+import { deferKey, type StepLink, type StoredStep } from "./link.ts";
+import { StepPromise } from "./step-promise.ts";
 
 /** Creates the execution when a handler first needs it. */
 export interface ExecutionSource {
   execution(): StepExecution;
+  /** Returns the execution if it has been created. */
+  currentExecution(): StepExecution | null;
 }
 
 const waitNames = namesOf<WaitForOptions>()(["timeout", "schema", "signal"]);
@@ -37,38 +40,56 @@ export class HandlerSteps implements StepCalls {
   }
 
   run(name: string, work: (context: StepContext) => unknown): Promise<never> {
-    return handled(run(this.#source.execution(), name, work));
+    return this.#start(({ execution }) => run(execution, name, work));
   }
 
   sleep(name: string, duration: Duration): Promise<void> {
     const end = () => ({ durationSeconds: secondsOf("duration", duration) });
-    return handled(sleep(this.#source.execution(), name, end));
+    return this.#start((call) => sleep(call, name, end));
   }
 
   sleepUntil(name: string, time: TimeInput): Promise<void> {
     const end = () => ({ until: formatTimeInput("time", time) });
-    return handled(sleep(this.#source.execution(), name, end));
+    return this.#start((call) => sleep(call, name, end));
   }
 
   waitFor(name: string, options?: WaitForOptions): Promise<never> {
-    return handled(waitFor(this.#source.execution(), name, options));
+    return this.#start((call) => waitFor(call, name, options));
   }
 
   invoke(task: TaskDefinition | string, payload: unknown, options?: InvokeOptions): Promise<never> {
-    return handled(invoke(this.#source.execution(), task, payload, options));
+    return this.#start((call) => invoke(call, task, payload, options));
   }
 
   cursor(name: string, initial: unknown): Promise<never> {
-    return handled(cursor(this.#source.execution(), name, initial));
+    return this.#start(({ execution }) => cursor(execution, name, initial));
   }
+
+  [deferKey](promise: PromiseLike<unknown>): void {
+    this.#source.currentExecution()?.deferSuspension(promise);
+  }
+
+  /**
+   * A handler that starts two steps and awaits them in turn never sees the second one's error. That
+   * must not crash the process, so the promise counts as handled.
+   */
+  #start(perform: (call: StepCall) => Promise<unknown>): Promise<never> {
+    const execution = this.#source.execution();
+    const promise = new StepPromise(execution.onSubscribe);
+    StepPromise.follow(promise, perform({ execution, promise }), true);
+    return promise as Promise<unknown> as Promise<never>;
+  }
+}
+
+interface StepCall {
+  readonly execution: StepExecution;
+  /** What the handler receives. */
+  readonly promise: StepPromise;
 }
 
 const ignore = () => undefined;
 
-/**
- * A handler that starts two steps and awaits them in turn never sees the second one's error. That
- * must not crash the process.
- */
+/** An error that the handler does not await must not crash the process. */
 function handled(promise: Promise<unknown>): Promise<never> {
   promise.catch(ignore);
   return promise as Promise<never>;
@@ -132,22 +153,31 @@ function secondsOf(name: string, duration: Duration): number {
   throw invalidArgument(`${name}: must be a finite number of seconds, or a string such as "5m"`);
 }
 
-async function sleep(execution: StepExecution, name: string, end: () => object): Promise<void> {
+async function sleep(
+  { execution, promise }: StepCall,
+  name: string,
+  end: () => object,
+): Promise<void> {
   const fields = fieldsOf(end());
-  await execution.perform(name, "sleep", () => ({ fields }));
+  await execution.perform(name, "sleep", () => ({ fields }), promise);
 }
 
-async function waitFor(execution: StepExecution, name: string, given: WaitForOptions | undefined) {
+async function waitFor(
+  { execution, promise }: StepCall,
+  name: string,
+  given: WaitForOptions | undefined,
+) {
   const { timeout, schema, signal } = checkOptions(given, waitNames);
   const timeoutSeconds = timeout === undefined ? undefined : secondsOf("timeout", timeout);
   const fields = fieldsOf({ signal, timeoutSeconds });
-  const { state, result = null } = await execution.perform(name, "signal", () => ({ fields }));
+  const create = () => ({ fields });
+  const { state, result = null } = await execution.perform(name, "signal", create, promise);
   if (state === "timed_out") return undefined;
   return execution.during(parseOrFail(schema, `signals.${signal ?? name}`, result));
 }
 
 async function invoke(
-  execution: StepExecution,
+  { execution, promise }: StepCall,
   task: TaskDefinition | string,
   payload: unknown,
   given: InvokeOptions | undefined,
@@ -157,13 +187,14 @@ async function invoke(
   checkQueueName(queue, "task");
   if (definition) checkIndependent(definition);
   const { name = queue, ...options } = checkOptions(given, invokeNames);
-  const step = await execution.perform(name, "child", async () => {
+  const create = async () => {
     const child = definition ? definition.with(payload, options) : { ...options, queue, payload };
     const prepared = await prepareMember(child, childNames, "options");
     const trace = prepared.fields["traceParent"] === undefined ? execution.link.trace() : {};
     const json = withValue({ ...prepared.fields, ...trace }, "payload", prepared.payload);
     return { fields: `,"task":${json}` };
-  });
+  };
+  const step = await execution.perform(name, "child", create, promise);
   if (step.state !== "completed") throw childErrorOf(step, queue);
   const { resultBase64: base64 } = step;
   const result = base64 === undefined ? step.result : new Uint8Array(base64Bytes(base64));

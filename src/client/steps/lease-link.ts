@@ -5,7 +5,7 @@ import { encodePath } from "../http/encode.ts";
 import type { Claim } from "../worker/transport.ts";
 import type { ItemQueue, StepBatcher, StepItem } from "./batcher.ts";
 import { neverSettles, StepExecution } from "./execution.ts";
-import type { StepLink, StepResponse, StoredStep } from "./link.ts";
+import type { StepLink, StepOp, StepResponse, StoredStep } from "./link.ts";
 
 /** What the link needs of a task that a worker holds. */
 export interface SteppingTask extends Pick<StepLink, "signal" | "trace"> {
@@ -34,7 +34,7 @@ export class LeaseLink implements StepLink, ItemQueue {
   /** The start of every item. The steps that were loaded are valid only under this lease. */
   private readonly prefix: string;
   /** Null if the handler runs in a sandbox. */
-  private local: StepExecution | null = null;
+  local: StepExecution | null = null;
   private abortReason: QuorumQError | null = null;
   /** Why no further item can be sent, or null. */
   private endReason: QuorumQError | null = null;
@@ -63,14 +63,15 @@ export class LeaseLink implements StepLink, ItemQueue {
     return this.held.trace();
   }
 
-  send(fields: string): Promise<StepResponse> {
+  send(op: StepOp, fields: string): Promise<StepResponse> {
     return new Promise((resolve, reject) => {
       if (this.endReason !== null) {
         // A loop that ignores errors must not block the event loop.
         this.effects.timers.after(0, () => reject(this.endReason));
         return;
       }
-      this.items.push({ json: `${this.prefix}${fields}}`, failures: 0, resolve, reject });
+      const json = `${this.prefix}"op":"${op}"${fields}}`;
+      this.items.push({ op, json, failures: 0, resolve, reject });
       this.batcher.schedule(this);
     });
   }
@@ -90,7 +91,7 @@ export class LeaseLink implements StepLink, ItemQueue {
   suspend(names: readonly string[]): void {
     const { held } = this;
     this.isSuspended = true;
-    const request = () => this.send(`"op":"suspend","names":${JSON.stringify(names)}`);
+    const request = () => this.send("suspend", `,"names":${JSON.stringify(names)}`);
     const leave = () => held.suspend(request);
     // Reports travel on the worker's stream, and would be rejected after the suspension.
     if (held.hasUnconfirmedReports) held.heartbeat(undefined).then(leave, leave);
@@ -112,6 +113,7 @@ export class LeaseLink implements StepLink, ItemQueue {
 
   /** See `StepExecution.close`. */
   async close(isRetried: boolean): Promise<FailTask | null> {
-    return this.isSuspended ? neverSettles() : ((await this.local?.close(isRetried)) ?? null);
+    if (this.local !== null) return this.local.close(isRetried);
+    return this.isSuspended ? neverSettles() : null;
   }
 }

@@ -7,6 +7,8 @@ import type { TaskContext } from "../worker/worker-task.ts";
 
 export type StepKind = "run" | "cursor" | "sleep" | "signal" | "child";
 
+export type StepOp = "load" | "save" | "cursor" | "sleep" | "wait" | "invoke" | "suspend";
+
 export interface StoredOutcome {
   readonly state: "waiting" | "completed" | "failed" | "timed_out";
   readonly result?: unknown;
@@ -38,13 +40,26 @@ export interface StepLink {
   trace(): TaskContext["trace"];
   /**
    * Sends an item. The items of one task take effect in order.
-   * @param fields - its members as JSON, without the task id and the lease token
+   * @param fields - its further members as JSON, with a leading comma
    */
-  send(fields: string): Promise<StepResponse>;
+  send(op: StepOp, fields: string): Promise<StepResponse>;
   /** Returns a step with its whole value. */
   read(name: string): Promise<StoredStep>;
   /** Gives up the task until one of these waits ends. The handler's outcome is then ignored. */
   suspend(names: readonly string[]): void;
+}
+
+/** The key of the method of `context.step` that implements `deferSuspension`. */
+export const deferKey = Symbol("deferSuspension");
+
+/** Returns a promise of the SDK, and keeps the task from being suspended until it has settled. */
+export function deferSuspension<Value extends PromiseLike<unknown>>(
+  context: object,
+  promise: Value,
+): Value {
+  const { step } = context as { step?: { [deferKey]?(promise: PromiseLike<unknown>): void } };
+  step?.[deferKey]?.(promise);
+  return promise;
 }
 
 /** Creates the reason with which the signal of a suspended handler is aborted. */

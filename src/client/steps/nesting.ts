@@ -1,7 +1,7 @@
 /**
- * Distinguishes a step that is called inside another from one that runs beside it, by searching the
- * stack, which in V8 includes the functions that await the caller. AsyncLocalStorage would slow down
- * every promise in the process, and edge runtimes may lack it.
+ * Distinguishes a step that is called inside another from one that runs concurrently with it, by
+ * searching the stack, which in V8 includes the functions that await the caller. AsyncLocalStorage would
+ * slow down every promise in the process, and edge runtimes may lack it.
  */
 
 const marker = "quorumqStepFunction";

@@ -1,6 +1,7 @@
 /** Runs the handler of a task definition, and validates what goes in and what comes out. */
 import type { StandardSchemaV1 } from "@standard-schema/spec";
 import { FailTask, QuorumQError } from "../errors.ts";
+import { deferSuspension } from "../steps/link.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
 import { isThenable, parseWith } from "../tasks/validate.ts";
 import { storedResultOf } from "./worker-task.ts";
@@ -30,14 +31,19 @@ export function runDefinition(
 function callHandler({ handler, result }: TaskDefinition, payload: unknown, context: object) {
   const returned = handler?.(payload as never, context as never);
   if (result === undefined) return returned;
-  if (!isThenable(returned)) return checkResult(result, returned);
-  return returned.then(checkResult.bind(null, result));
+  if (!isThenable(returned)) return checkResult(result, context, returned);
+  return returned.then(checkResult.bind(null, result, context));
 }
 
 /** The schema gets what readers will get. A Date, for example, has become a string. */
-function checkResult(schema: StandardSchemaV1, value: unknown): unknown {
+function checkResult(schema: StandardSchemaV1, context: object, value: unknown): unknown {
   const parsed = parseOrFail(schema, "result", storedResultOf(value));
-  return isThenable(parsed) ? parsed.then(() => value) : value;
+  return isThenable(parsed)
+    ? deferSuspension(
+        context,
+        parsed.then(() => value),
+      )
+    : value;
 }
 
 export function hasDependencies({ after }: TaskDefinition): boolean {

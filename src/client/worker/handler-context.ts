@@ -2,6 +2,7 @@ import type { Client, HandlerContext } from "../client.ts";
 import { FailTask, invalidArgument, TaskWaits } from "../errors.ts";
 import type { CallOptions } from "../http/types/common.ts";
 import type { WorkflowTasks } from "../namespaces/workflows.ts";
+import { deferSuspension } from "../steps/link.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
 import { isBoundTask } from "../tasks/prepare.ts";
 import { parseOrFail } from "./definition-handler.ts";
@@ -24,7 +25,8 @@ export function extendContext(base: TaskContext, task: CurrentTask, client: Clie
   context.log = task.log;
   context.results = noResults;
   context.client = client;
-  context.waitForTasks = (tasks, options) => waitForTasks(context, tasks, options) as never;
+  context.waitForTasks = (tasks, options) =>
+    deferSuspension(context, waitForTasks(context, tasks, options)) as never;
   return context;
 }
 

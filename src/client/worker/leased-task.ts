@@ -195,6 +195,10 @@ export class LeasedTask implements ProgressReporter {
     return this.stepLink().execution();
   }
 
+  currentExecution(): StepExecution | null {
+    return this.steps?.local ?? null;
+  }
+
   suspend(request: () => Promise<unknown>): void {
     this.stepHost?.suspend(this, request);
   }

@@ -9,6 +9,7 @@ import type { Duration } from "../../base/task/duration.ts";
 import type { ClientLogger } from "../logger.ts";
 import { type ExecutionSource, HandlerSteps } from "../steps/handler-steps.ts";
 import type { LeaseLink } from "../steps/lease-link.ts";
+import { deferSuspension } from "../steps/link.ts";
 import type { TaskContext } from "./worker-task.ts";
 
 /** The timer of a handler's time limit. */
@@ -75,7 +76,8 @@ export function createTaskContext(held: ContextTask, parent: ClientLogger): Task
     waitForTasks: undefined,
     step: new HandlerSteps(held),
     setCost: (cost: number) => held.setCost(cost),
-    heartbeat: (extendSeconds?: Duration) => held.heartbeat(extendSeconds),
+    heartbeat: (extendSeconds?: Duration) =>
+      deferSuspension(context, held.heartbeat(extendSeconds)),
     [partsKey]: getParts,
   };
   Object.defineProperty(context, "signal", signal);

@@ -5,7 +5,11 @@
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
-import { confinedToQueues, type WithAllowedQueues } from "../../queue/allowed-queues.ts";
+import {
+  confinedToQueues,
+  type WithAllowedQueues,
+  withAllowedCodec,
+} from "../../queue/allowed-queues.ts";
 import { prefetchBlock } from "../../queue/commands/task-refs.ts";
 import {
   type FieldCodec,
@@ -85,7 +89,7 @@ interface ChangeOutcome {
 
 export interface StepsChangedResult {
   readonly kind: "stepsChanged";
-  /** The number of changes that were within the command's budget; at least 1. Submit the rest again. */
+  /** The number of changes that were within the command's budget; at least 1, if any. Submit the rest again. */
   readonly count: number;
   readonly outcomes: readonly ChangeOutcome[];
 }
@@ -135,53 +139,49 @@ const changesCodec = structCodec<Omit<ChangeStepsCommand, "allowed">>("changeSte
   changes: listOf(changeCodec),
 });
 
-/** Wrapped only for the encoding of `allowed`: `applyChanges` checks each task's queue itself. */
-const changeSteps = confinedToQueues<ChangeStepsCommand, StepsChangedResult>(
-  {
-    ...changesCodec,
-    number: 220,
-    level,
-    admission(state, { tenant, changes }) {
-      const growing = changes.filter(needsAdmission);
-      if (growing.length === 0) return noFootprint;
-      return {
-        ...footprintOfChanges(growing),
-        // A repeated change adds nothing. Only single changes are checked: the service splits others.
-        refine(store) {
-          const [change] = growing as [StepChange];
-          if (growing.length > 1) return footprintOfChanges(growing);
-          const block = store.block(change.blockKey);
-          if (!block || checkHolder(block, change, tenant, undefined)) return noFootprint;
-          const existing = new TaskSteps(state, block, change.offset).step(change.name);
-          return existing && change.op !== changeOps.cursor
-            ? noFootprint
-            : footprintOfChanges(growing);
-        },
-      };
-    },
-    prefetch(state, { changes }) {
-      let missing: Prefetch[] | null = null;
-      for (const { blockKey } of changes) missing = prefetchBlock(state, blockKey, missing);
-      return missing;
-    },
-    apply: applyChanges,
-    result: {
-      ...structCodec<StepsChangedResult>("stepsChanged", {
-        count: field.varint,
-        outcomes: listOf(
-          recordOf<ChangeOutcome>({
-            index: field.varint,
-            error: nullable(stepErrorCodec),
-            step: nullable(entryCodec),
-          }),
-        ),
-      }),
-      number: 220,
-    },
+/** `applyChanges` checks the queue of each task, so that the others are not affected. */
+const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
+  ...changesCodec,
+  number: 220,
+  level,
+  admission(state, { tenant, changes }) {
+    const growing = changes.filter(needsAdmission);
+    if (growing.length === 0) return noFootprint;
+    return {
+      ...footprintOfChanges(growing),
+      // A repeated change adds nothing. Only single changes are checked: the service splits others.
+      refine(store) {
+        const [change] = growing as [StepChange];
+        if (growing.length > 1) return footprintOfChanges(growing);
+        const block = store.block(change.blockKey);
+        if (!block || checkHolder(block, change, tenant, undefined)) return noFootprint;
+        const existing = new TaskSteps(state, block, change.offset).step(change.name);
+        return existing && change.op !== changeOps.cursor
+          ? noFootprint
+          : footprintOfChanges(growing);
+      },
+    };
   },
-  () => [],
-  { kind: "stepsChanged", count: 0, outcomes: [] },
-);
+  prefetch(state, { changes }) {
+    let missing: Prefetch[] | null = null;
+    for (const { blockKey } of changes) missing = prefetchBlock(state, blockKey, missing);
+    return missing;
+  },
+  apply: applyChanges,
+  result: {
+    ...structCodec<StepsChangedResult>("stepsChanged", {
+      count: field.varint,
+      outcomes: listOf(
+        recordOf<ChangeOutcome>({
+          index: field.varint,
+          error: nullable(stepErrorCodec),
+          step: nullable(entryCodec),
+        }),
+      ),
+    }),
+    number: 220,
+  },
+});
 
 function applyChanges(
   state: State,

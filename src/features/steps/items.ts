@@ -34,7 +34,7 @@ type Change = { -readonly [Key in keyof ShardItems["changes"][0]]: ShardItems["c
 const common = ["taskId", "leaseToken", "op"];
 
 const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
-  load: new Set(common),
+  load: new Set([...common, "skip"]),
   save: new Set([...common, "name", "result", "error", "durationMs"]),
   cursor: new Set([...common, "name", "result"]),
   sleep: new Set([...common, "name", "durationSeconds", "until"]),
@@ -43,8 +43,8 @@ const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
   suspend: new Set([...common, "names"]),
 };
 
-/** The items that one step validates, in about 200 µs. */
-const itemsPerStep = 50;
+/** The items that are validated without yielding, in about 200 µs. */
+const itemsPerSlice = 50;
 const noValue = Buffer.alloc(0);
 const id = Buffer.alloc(taskIdBytes);
 
@@ -56,7 +56,7 @@ export function* parseStepItems(
   const byShard = new Map<number, ShardItems>();
   const { items } = call.body;
   for (let index = 0; index < items.length; index++) {
-    if (index % itemsPerStep === itemsPerStep - 1) yield;
+    if (index % itemsPerSlice === itemsPerSlice - 1) yield;
     try {
       addItem(call, items[index], index, byShard);
     } catch (error) {
@@ -85,7 +85,7 @@ function addItem(call: HttpCall, value: unknown, index: number, byShard: Map<num
     own = { changes: [], loads: [] };
     byShard.set(shard, own);
   }
-  if (item.op === "load") own.loads.push({ index, blockKey, offset, token });
+  if (item.op === "load") own.loads.push({ index, blockKey, offset, token, skip: item.skip ?? 0 });
   else {
     const name = item.op === "suspend" ? "" : checkName(item.name, path, "name");
     const change = {

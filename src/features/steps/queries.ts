@@ -11,15 +11,17 @@ import { entryCodec, entryKind, type StepEntry } from "./entry.ts";
 import { hasTask, type TaskAddress, TaskSteps, viewOfEntry } from "./state.ts";
 
 /** The property names of the arguments are wire names. */
-export interface StepLease extends TaskAddress {
+export interface StepLoad extends TaskAddress {
   readonly token: number;
+  /** The number of finished steps to leave out, from the first. */
+  readonly skip: number;
 }
 
 interface LoadArgs {
   readonly tenant: string;
   /** The caller's queues; absent for all. */
   readonly allowed?: readonly string[];
-  readonly tasks: readonly StepLease[];
+  readonly tasks: readonly StepLoad[];
   /** The approximate size of the response after which no further task is read. */
   readonly bytesMax: number;
 }
@@ -51,8 +53,7 @@ export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
       const block = findBlock(shard, task.blockKey);
       const error = checkHolder(block, task, tenant, allowed);
       const own = block && !error ? new TaskSteps(shard.state, block, task.offset) : null;
-      const steps = own ? viewsOf(shard.state, own, bytesMax - bytes).filter(isStep) : [];
-      steps.sort((a, b) => orderOf(a) - orderOf(b));
+      const steps = own ? viewsOf(shard.state, own, task.skip, bytesMax - bytes) : [];
       for (const { name, value } of steps) {
         bytes += stepJsonBytes + name.length + (value?.length ?? 0);
       }
@@ -68,12 +69,21 @@ const isStep = ({ kind }: StepEntry) => kind !== entryKind.received;
 /** Waiting steps come last. */
 const orderOf = ({ finishOrder }: StepEntry) => finishOrder || Number.MAX_SAFE_INTEGER;
 
-/** @param spareBytes - how much to include of the steps' values that have rows of their own */
-function viewsOf(state: State, steps: TaskSteps, spareBytes = 0): StepEntry[] {
+/** Returns the steps in the order in which they finished, without the first `skip` finished ones. */
+function finishedAfter(entries: readonly StepEntry[], skip: number): StepEntry[] {
+  const sorted = entries.filter(isStep).sort((a, b) => orderOf(a) - orderOf(b));
+  return sorted.filter(({ finishOrder }, i) => i >= skip || finishOrder === 0);
+}
+
+/**
+ * @param skip - that of a load; null for all steps and signals, in order of creation
+ * @param spareBytes - how much to include of the steps' values that have rows of their own
+ */
+function viewsOf(state: State, steps: TaskSteps, skip: number | null, spareBytes = 0): StepEntry[] {
   const entries = steps.select(anyEntry);
   let bySequence: Map<number, StepEntry> | undefined;
   let left = spareBytes;
-  return entries.map((entry) => {
+  return (skip === null ? entries : finishedAfter(entries, skip)).map((entry) => {
     let source = entry;
     if (entry.kind === entryKind.wait) {
       bySequence ??= new Map(entries.map((one) => [one.sequence, one]));
@@ -106,7 +116,7 @@ export const taskStepsQuery: Query<TaskStepsArgs, readonly StepEntry[] | null> =
     if (!hasTask(block, offset) || block.queue.tenant.name !== tenant) return null;
     if (allowed?.includes(block.queue.name) === false) return null;
     const steps = new TaskSteps(state, block, offset);
-    if (name === undefined) return viewsOf(state, steps);
+    if (name === undefined) return viewsOf(state, steps, null);
     const step = steps.step(name);
     if (!step) return [];
     const source = steps.sourceOf(step);

@@ -66,7 +66,7 @@ export const stepRoutes = [
     async handle(call) {
       const outcomes = new Array<StepItemOutcome>(call.body.items.length).fill(undefined);
       const byShard = await inSteps(call, parseStepItems(call, outcomes));
-      await call.service.run(call.identity, byShard, outcomes);
+      await call.service.run(call.identity, byShard, outcomes, call.deps.clock.wallMs());
       const error = sharedError(outcomes);
       if (error) throw error;
       return inSteps(call, resultsJson(call, outcomes));

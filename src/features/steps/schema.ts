@@ -34,7 +34,18 @@ export const stepItemBody = strictObject(
     name: Optional(stepNameField("Name of the step; required except for load and suspend")),
     result: Optional(apiField.raw("For save and cursor: the step's result")),
     error: Optional(
-      plain(Type.String({ minLength: 1, description: "For save: why the step failed for good" })),
+      plain(
+        Type.String({ minLength: 1, description: "For save: why the step failed permanently" }),
+      ),
+    ),
+    skip: Optional(
+      plain(
+        Type.Integer({
+          minimum: 0,
+          maximum: constants.stepsPerTask,
+          description: "For load: how many finished steps to leave out, from the first; default: 0",
+        }),
+      ),
     ),
     durationMs: Optional(
       apiField.number("For save: how long the step ran, in milliseconds", {

@@ -6,8 +6,8 @@ import type { CommandWith, ShardClient } from "../../router/shard-client.ts";
 import { locateTask } from "../../router/task-reads.ts";
 import type { StepChange } from "./changes.ts";
 import { needsAdmission, noSuchTask, type StepActionResult } from "./commands.ts";
-import type { StepEntry } from "./entry.ts";
-import { loadStepsQuery, type StepLease, taskStepsQuery } from "./queries.ts";
+import { entryState, type StepEntry } from "./entry.ts";
+import { type LoadedSteps, loadStepsQuery, type StepLoad, taskStepsQuery } from "./queries.ts";
 
 /** A tenant, and the queues to which its token is restricted. */
 export interface StepCaller {
@@ -18,7 +18,7 @@ export interface StepCaller {
 /** The items of a request that concern one shard. `index` is an item's position in the request. */
 export interface ShardItems {
   readonly changes: IndexedChange[];
-  readonly loads: (StepLease & { readonly index: number })[];
+  readonly loads: (StepLoad & { readonly index: number })[];
 }
 
 type IndexedChange = StepChange & { readonly index: number };
@@ -56,12 +56,14 @@ export class StepService {
   /**
    * Applies each shard's changes in order, and then reads its loads.
    * @param outcomes - receives the outcome of each item, at its index
+   * @param wallMs - the time at which the request arrived
    * @throws QueueError upgrading
    */
   async run(
     caller: StepCaller,
     byShard: ReadonlyMap<number, ShardItems>,
     outcomes: StepItemOutcome[],
+    wallMs: number,
   ): Promise<void> {
     if (!this.isSupported) throw notUpgraded;
     const loading = [...byShard.values()].filter(({ loads }) => loads.length > 0).length;
@@ -71,7 +73,13 @@ export class StepService {
       const bytesMax = constants.listBytes / loading;
       try {
         const args = { ...argsOf(caller), tasks: loads, bytesMax };
-        const loaded = await this.shards.query(shard, loadStepsQuery, args);
+        let loaded = await this.shards.query(shard, loadStepsQuery, args);
+        if (hasOverdueWait(loaded, wallMs)) {
+          // Waits end by replicated time, which only log entries advance.
+          const command = { kind: "changeSteps", tenant: caller.tenant, changes: [] } as const;
+          await this.shards.submit(shard, command, { bytes: 0 });
+          loaded = await this.shards.query(shard, loadStepsQuery, args);
+        }
         for (const [i, { index }] of loads.entries()) {
           outcomes[index] = loaded[i]?.error ?? loaded[i]?.steps ?? responseFull;
         }
@@ -116,6 +124,12 @@ export class StepService {
   }
 }
 
+function hasOverdueWait(loaded: readonly LoadedSteps[], wallMs: number): boolean {
+  const isOverdue = ({ state, dueMs }: StepEntry) =>
+    state === entryState.waiting && dueMs > 0 && dueMs <= wallMs;
+  return loaded.some(({ steps }) => steps.some(isOverdue));
+}
+
 function argsOf({ tenant, queues }: StepCaller) {
   return { tenant, ...(queues && { allowed: [...queues] }) };
 }
@@ -146,7 +160,7 @@ class ChangeSubmitter {
           outcomes[(changes[index] as IndexedChange).index] = error ?? step ?? undefined;
         }
         from += result.count;
-        // What exceeds a command's budget is logged in vain.
+        // Changes beyond a command's budget are logged but not applied, so the next one has fewer.
         countMax = 2 * result.count;
       } catch (error) {
         if (!(error instanceof QueueError)) throw error;

@@ -64,6 +64,32 @@ describe("a stored step", () => {
     assert.equal(steps.map(({ name }) => name).join(), "b,run,short,long,a,never");
   });
 
+  test("is not loaded again if it is skipped, unlike a waiting one", async () => {
+    const node = await StepNode.start();
+    const lease = await node.lease();
+    for (const name of ["never", "late"]) await node.op(lease, "wait", name);
+    for (const name of ["a", "b"]) await node.op(lease, "save", name);
+    await node.signal(lease, "late", { payload: 7 });
+    const load = async (skip: number) => (await node.op(lease, "load", undefined, { skip })).steps;
+    assert.equal((await load(1)).map(({ name }) => name).join(), "b,late,never");
+    assertHas((await load(2))[0], { name: "late", result: 7 });
+    assert.equal((await load(9)).map(({ name }) => name).join(), "never");
+  });
+
+  for (const [op, fields, state] of [
+    ["sleep", { durationSeconds: 2 }, "completed"],
+    ["sleep", { until: timeText(2_000) }, "completed"],
+    ["wait", { timeoutSeconds: 2 }, "timed_out"],
+  ] as const) {
+    test(`ends by its ${Object.keys(fields)} on a shard without other writes`, async () => {
+      const node = await StepNode.start();
+      const lease = await node.lease();
+      await node.op(lease, op, "a", fields);
+      await node.wait(2_500);
+      assertHas((await node.op(lease, "load")).steps[0], { state });
+    });
+  }
+
   test("is bounded in number and size, also if the changes need several commands", async () => {
     const node = await StepNode.start();
     const lease = await node.lease();

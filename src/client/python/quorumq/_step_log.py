@@ -162,13 +162,17 @@ class StepLog:
         return job
 
     async def _load(self) -> None:
-        steps = (await self.send("load", {}))["steps"]
-        self._stored = {one["name"]: one for one in steps}
+        """Loads the waiting steps, and those that have finished since the last load."""
+        skip = len(self._ranks)
+        steps = (await self.send("load", {"skip": skip} if skip else {}))["steps"]
         # The server lists steps in the order in which they finished.
-        self._ranks = {name: rank for rank, name in enumerate(self._stored)}
-        for step in steps:
-            if step["state"] != "waiting" and step["name"] in self._waiting:
-                self._enqueue(step, self._waiting.pop(step["name"]))
+        for rank, step in enumerate(steps, skip):
+            if step["name"] not in self._ranks:
+                self._stored[step["name"]] = step
+                if step["state"] != "waiting":
+                    self._ranks[step["name"]] = rank
+        for name in self._waiting.keys() & self._ranks.keys():
+            self._enqueue(self._stored[name], self._waiting.pop(name))
 
     async def _whole(self, step: Json) -> Json:
         if not step.get("omitted"):

@@ -3,6 +3,7 @@ import type { Duration } from "../../../base/task/duration.ts";
 import type { ExceptionCause, TaskException } from "../../../base/task/exception.ts";
 import type { ClientErrorCode } from "../../errors.ts";
 import { FailTask, PostponeTask, RetryTask } from "../../errors.ts";
+import type { StepOp } from "../../steps/link.ts";
 import { exceptionOf } from "../exception.ts";
 import { encodeResultValue, type TaskContext, type TaskOf } from "../worker-task.ts";
 
@@ -39,7 +40,7 @@ export type LoggerMethod = "debug" | "info" | "warn" | "error";
 /** What a running handler asks its worker to do. Each gets a `response`. */
 export type WorkerRequest =
   | { readonly kind: "heartbeat"; readonly extension: Duration | undefined }
-  | { readonly kind: "sendStep"; readonly fields: string }
+  | { readonly kind: "sendStep"; readonly op: StepOp; readonly fields: string }
   | { readonly kind: "readStep"; readonly name: string };
 
 /** What a running handler reports. */

@@ -159,7 +159,7 @@ export class Sandbox {
         this.respond(report.call, context.heartbeat(report.extension));
         break;
       case "sendStep":
-        this.respond(report.call, taskOfContext(context).stepLink().send(report.fields));
+        this.respond(report.call, taskOfContext(context).stepLink().send(report.op, report.fields));
         break;
       case "readStep":
         this.respond(report.call, taskOfContext(context).stepLink().read(report.name));

@@ -106,7 +106,7 @@ class SandboxedRun {
       effects: this.effects,
       signal: () => signal,
       trace: () => trace,
-      send: (fields) => this.request({ kind: "sendStep", fields }),
+      send: (op, fields) => this.request({ kind: "sendStep", op, fields }),
       read: (name) => this.request({ kind: "readStep", name }),
       suspend: (names) => {
         this.abort.abort(suspensionReason());
@@ -140,8 +140,15 @@ class SandboxedRun {
       signal: this.abort.signal,
       logger: this.loggerWith({}),
       setCost: (cost: number) => this.send({ kind: "cost", cost: Number(cost) }),
-      heartbeat: (extension?: Duration) => this.request({ kind: "heartbeat", extension }),
-      step: new HandlerSteps({ execution: () => this.executionOf(message) }),
+      heartbeat: (extension?: Duration) => {
+        const renewed = this.request({ kind: "heartbeat", extension });
+        this.steps?.deferSuspension(renewed);
+        return renewed;
+      },
+      step: new HandlerSteps({
+        execution: () => this.executionOf(message),
+        currentExecution: () => this.steps,
+      }),
       client: new Proxy({}, { get: (_, name) => unavailable(`client.${String(name)}`) }),
       waitForTasks: async () => unavailable("waitForTasks"),
     };

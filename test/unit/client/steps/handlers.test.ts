@@ -50,7 +50,7 @@ describe("step.run", () => {
     assert.equal(await handle.result(), "declined 1");
   });
 
-  test("a step beside one that throws is stored before the attempt fails", async (t) => {
+  test("a step concurrent with one that throws is stored before the attempt fails", async (t) => {
     let calls = 0;
     const { handle, advance } = await startTask(t, async ({ step, task }) => {
       const slow = step.run("slow", () => realWork().then(() => ++calls));
@@ -138,11 +138,11 @@ for (const [name, [message, violate]] of Object.entries(violations)) {
 test("a step that starts while another is running is not taken for a nested one", async (t) => {
   const { open, opened } = gate();
   const { handle } = await startTask(t, async ({ step }) => {
-    const beside = async () => {
+    const concurrent = async () => {
       await step.run("b", realWork);
       await step.run("c", open);
     };
-    await Promise.all([step.run("a", () => opened), beside()]);
+    await Promise.all([step.run("a", () => opened), concurrent()]);
   });
   await handle.result();
 });
