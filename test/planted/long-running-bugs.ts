@@ -10,6 +10,7 @@ export const longRunningBugs: readonly Planted[] = [
     put: "isLeased && block.get(col.TOKEN, offset) >= token",
   },
   {
+    world: "spec",
     id: "ST2",
     what: "a task is suspended although its wait has just ended",
     file: "src/features/steps/changes.ts",
@@ -40,6 +41,7 @@ export const longRunningBugs: readonly Planted[] = [
     put: "isEnd && to === taskState.canceled",
   },
   {
+    world: "spec",
     id: "BA1",
     what: "a batch finishes when the tasks in its home shard have",
     file: "src/features/batches/reconcile.ts",
