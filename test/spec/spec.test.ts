@@ -6,10 +6,11 @@ import { type Feature, mustWait } from "./model/model.ts";
 import { describeFailure, replay, runSeed, shrink } from "./search.ts";
 import { claimRoute, type Step } from "./steps.ts";
 
-const seeds = 12;
+/** The first twelve, and three more with steps. */
+const seeds = [...Array.from({ length: 12 }, (_, i) => i + 1), 17, 44, 113];
 
 test("the product does what the reference says, with one shard and with four", async () => {
-  for (let seed = 1; seed <= seeds; seed++) {
+  for (const seed of seeds) {
     const failure = await runSeed(seed);
     ok(!failure, failure ? await describeFailure(await shrink(failure)) : "");
   }
