@@ -4,6 +4,7 @@ import type { Effects, Metrics } from "../../../src/base/effects.ts";
 import { localLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import {
   createHttpContext,
+  forwardingContext,
   type HttpContext,
   type HttpDeps,
 } from "../../../src/edge/http/context.ts";
@@ -54,18 +55,24 @@ export const metrics: Metrics = {
   histogramFrom: ignore,
 };
 
-export function createContexts(
-  router: ShardRouter,
-  effects: Effects,
-): { readonly http: HttpContext; readonly jobs: FeatureContext } {
+export interface Contexts {
+  readonly http: HttpContext;
+  /** For requests that are forwarded to the leader instead of redirected. */
+  readonly forwarding: HttpContext;
+  readonly jobs: FeatureContext;
+}
+
+export function createContexts(router: ShardRouter, effects: Effects): Contexts {
   const base = { ...effects, calendar, self, config, budget: router.nodeBudget };
   const ports = createPorts(router, { ...base, network: null, otherGroups: () => [] });
   const taskHistory = new TaskHistoryRouter(router.routes);
   const authenticator = { authenticate: () => specIdentity };
   const ofWorkers = { holders: { record: ignore }, workers: { claimStarted: () => ignore } };
   const deps = { ...effects, ...ports, authenticator, taskHistory, ...ofWorkers };
+  const http = createHttpContext(deps as unknown as HttpDeps, httpOptions, "");
   return {
-    http: createHttpContext(deps as unknown as HttpDeps, httpOptions, ""),
+    http,
+    forwarding: forwardingContext(http),
     jobs: { ...base, router, admin: ports.admin, shards: new ShardClient(router) },
   };
 }

@@ -2,10 +2,9 @@
 import { present } from "../../../../src/base/assert.ts";
 import { type ErrorCode, QueueError } from "../../../../src/base/errors.ts";
 import { featureLevels } from "../../../../src/base/feature-level.ts";
-import { forwardingContext, type HttpContext } from "../../../../src/edge/http/context.ts";
 import type { ShardRouter } from "../../../../src/router/shard-router.ts";
 import { queueCountsQuery } from "../../../../src/shard/queries/core-queries.ts";
-import { createContexts, metrics } from "../../../spec/product/contexts.ts";
+import { type Contexts, createContexts, metrics } from "../../../spec/product/contexts.ts";
 import { sendRequest, specIdentity } from "../../../spec/product/http-api.ts";
 import type { ApiRequest, ApiResponse } from "../../../spec/protocol.ts";
 import { createSeededRandom } from "../../seeded-random.ts";
@@ -32,7 +31,7 @@ export interface ShownTask {
 /** The errors that a script handles. After any other, the request is sent again. */
 const finalCodes: readonly ErrorCode[] = ["lease_lost", "already_settled", "batch_closed"];
 
-const contexts = new WeakMap<ShardRouter, HttpContext>();
+const contexts = new WeakMap<ShardRouter, Contexts>();
 
 export class ApiClient {
   readonly script: ScriptClient;
@@ -50,7 +49,7 @@ export class ApiClient {
     await this.script.repeat(runRound);
   }
 
-  private contextOf(router: ShardRouter): HttpContext {
+  private contextOf(router: ShardRouter): Contexts["http"] {
     const { sim, random } = this.script;
     let context = contexts.get(router);
     if (!context) {
@@ -63,10 +62,10 @@ export class ApiClient {
         error: (...line: unknown[]) => sim.fail(new Error(JSON.stringify(line))),
       };
       const effects = { clock: proc, timers: proc, random: createSeededRandom(1), logger, metrics };
-      context = createContexts(router, effects).http;
+      context = createContexts(router, effects);
       contexts.set(router, context);
     }
-    return random.chance(0.7) ? forwardingContext(context) : context;
+    return random.chance(0.7) ? context.forwarding : context.http;
   }
 
   /** Repeats a request until neither it nor one of its items fails because of a fault. */
