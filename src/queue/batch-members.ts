@@ -3,9 +3,12 @@
  * without the rule `batchId` reaches none of them.
  */
 import type { TaskBlock } from "./state/block.ts";
+import type { QueueNames } from "./state/queue-names.ts";
 
 /** The members of all batches in one shard. */
 export interface BatchMembers {
+  /** By tenant, the queues of future follow-up tasks. They count against `tenants.queues`. */
+  readonly heldQueues: ReadonlyMap<string, QueueNames>;
   /** Returns 0 if new tasks may join the batch, and otherwise the number of an error code. */
   checkOpen(tenant: string, id: string): number;
   /** Records that a block was created (1), or has lost its last task (-1). */
@@ -20,6 +23,7 @@ export interface BatchMembers {
 
 /** Stands in if no module provides batches. */
 export const noBatchMembers: BatchMembers = {
+  heldQueues: new Map(),
   checkOpen: () => 0,
   countBlock: () => undefined,
   countMoves: () => undefined,

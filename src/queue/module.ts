@@ -137,6 +137,8 @@ export interface LeaderJob<C extends Kinded = Kinded> {
    *   `LeaderTime.admission`, and leave the rejected parts for later.
    */
   readonly admission: "create" | "settle";
+  /** Whether it also runs on a full disk (`LeaderTime.isDiskFull`), because it removes tasks. */
+  readonly freesSpace?: boolean;
   /**
    * Returns the ms until something is due: 0 or less for now, Infinity for never. Called after
    * every batch of applied entries, so it must be cheap.
@@ -175,6 +177,8 @@ export interface LeaderTime {
   readonly admission?: JobAdmission | undefined;
   /** The shard's part of the memory pools on the leader's node. */
   readonly poolBytes?: number | undefined;
+  /** Whether the disk is so full that only commands that lead to free space should be logged. */
+  readonly isDiskFull?: boolean;
 }
 
 /** A command without prefetch, and the shard to apply it in. */

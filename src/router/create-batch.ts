@@ -34,6 +34,7 @@ import { encodeTaskRecord, RecordCursor } from "../queue/state/task-record.ts";
 import { type CommandCallback, canShareBlock, openBlockName } from "../shard/proposer.ts";
 import type { Admission } from "./admission.ts";
 import { BatchAccess, batchNotFoundMessage } from "./batch-access.ts";
+import type { DeferredSends } from "./deferred-sends.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
 import { placeholderCreate, type ShardTarget } from "./remote/remote-shard.ts";
@@ -55,6 +56,7 @@ export interface CreateDeps {
   readonly shardCount: number;
   readonly routes: ShardRoutes;
   readonly idempotentIds: IdempotentIds;
+  readonly deferredSends: DeferredSends;
   queueSettings(tenant: string, queue: string): QueueSettings | null;
   readonly admission: Admission;
   soon(callback: () => void): void;
@@ -298,16 +300,15 @@ export class CreateBatchBuilder implements CreateBatch {
     const invalid = runId && this.validateRunId(runId);
     const shouldForward = !invalid && this.shouldForward(runId);
     const step = this.createSender({ runId, invalid, shouldForward }, results, wait);
-    const { idempotentIds, routes } = this.deps;
-    const rights = this.access?.lookUp(routes);
-    if (!rights && (!this.hasKeys || invalid)) return step;
+    const { idempotentIds, deferredSends, routes } = this.deps;
+    const { tenant, queues } = this;
+    const rights = this.access?.lookUp(routes) ?? null;
+    const hasKeys = this.hasKeys && !invalid;
+    if (!rights && !hasKeys) return step;
     const keyed = [...(this.idempotent?.values() ?? [])].filter(({ key }) => key !== "");
     // A batch that is not forwarded is either redirected, or this node leads all shards.
-    const lookup = shouldForward ? idempotentIds.lookUp(this.tenant, keyed) : null;
-    const lookups = rights ? Promise.all([rights, lookup]) : lookup;
-    const isDeferred = idempotentIds.sendInOrder(this.tenant, lookups, () => {
-      while (!step());
-    });
+    const ids = shouldForward ? idempotentIds.lookUp(tenant, keyed) : null;
+    const isDeferred = deferredSends.defer({ tenant, queues, hasKeys, rights, ids, step });
     return isDeferred ? () => true : step;
   }
 

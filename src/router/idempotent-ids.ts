@@ -34,8 +34,6 @@ function useExisting(create: IdempotentCreate, id: Buffer): void {
 export class IdempotentIds {
   private readonly routes: ShardRoutes;
   private readonly timers: Timers;
-  /** By tenant, the last batch that waits for a lookup or for the batch before it. */
-  private readonly waiting = new Map<string, Promise<void>>();
 
   constructor(routes: ShardRoutes, timers: Timers) {
     this.routes = routes;
@@ -118,21 +116,5 @@ export class IdempotentIds {
         create.error = new QueueError("no_leader", text, { retryAfterSeconds: 1 });
       }
     }
-  }
-
-  /**
-   * Runs `send` after a lookup, and after the tenant's earlier batches that wait for theirs, so
-   * that batches with keys do not overtake each other.
-   * @returns false if there is nothing to wait for; `send` is then not called
-   */
-  sendInOrder(tenant: string, lookup: Promise<unknown> | null, send: () => void): boolean {
-    const before = this.waiting.get(tenant);
-    if (!lookup && !before) return false;
-    const sent: Promise<void> = Promise.all([before, lookup]).then(() => {
-      if (this.waiting.get(tenant) === sent) this.waiting.delete(tenant);
-      send();
-    });
-    this.waiting.set(tenant, sent);
-    return true;
   }
 }

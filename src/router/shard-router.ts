@@ -30,6 +30,7 @@ import { Waiters } from "./claims/waiters.ts";
 import { type OwnerConnections, WorkExchange } from "./claims/work-exchange.ts";
 import { anyQueue, type WorkSource } from "./claims/work-source.ts";
 import { CreateBatchBuilder } from "./create-batch.ts";
+import { DeferredSends } from "./deferred-sends.ts";
 import { IdempotentIds } from "./idempotent-ids.ts";
 import {
   QueryServer,
@@ -96,6 +97,7 @@ export class ShardRouter implements Router, ShardListener {
   readonly routes: ShardRoutes;
   readonly admission: Admission;
   readonly idempotentIds: IdempotentIds;
+  readonly deferredSends: DeferredSends;
   readonly scheduler: FairScheduler;
   readonly budget: RequestBudget;
   readonly nodeBudget: NodeBudget;
@@ -146,6 +148,7 @@ export class ShardRouter implements Router, ShardListener {
       cluster: deps.cluster ?? null,
     });
     this.idempotentIds = new IdempotentIds(this.routes, timers);
+    this.deferredSends = new DeferredSends(this.scheduler);
     this.watches = new TopicWatches(clock, timers, buffers.watchedElections, this.isLowOnMemory);
     this.queryServer = new QueryServer(deps.queries ?? [], inSteps);
     this.reads = new TaskReads({

@@ -89,6 +89,7 @@ export class TenantUsage {
     const names = new Set(this.reported.keys());
     for (const shard of this.shards) {
       for (const name of shard?.state.tenants.keys() ?? []) names.add(name);
+      for (const name of shard?.state.batches.heldQueues.keys() ?? []) names.add(name);
       for (const name of shard?.state.tenants.get(systemTenant)?.queues.keys() ?? []) {
         names.add(name);
       }
@@ -101,6 +102,7 @@ export class TenantUsage {
   hasQueue(tenant: string, name: string): boolean {
     for (const shard of this.shards) {
       if (shard?.state.tenants.get(tenant)?.names.has(name)) return true;
+      if (shard?.state.batches.heldQueues.get(tenant)?.has(name)) return true;
     }
     for (const { queues } of this.reported.get(tenant)?.values() ?? []) {
       if (queues.has(name)) return true;
@@ -122,7 +124,12 @@ export class TenantUsage {
   }
 
   private localParts(tenant: string): ShardNames[] {
-    return this.shards.flatMap((shard) => shard?.state.tenants.get(tenant)?.names ?? []);
+    return this.shards
+      .flatMap((shard) => [
+        shard?.state.tenants.get(tenant)?.names,
+        shard?.state.batches.heldQueues.get(tenant),
+      ])
+      .filter((names) => names !== undefined);
   }
 
   /** Counts the names once, and then follows their changes until one of the parts is replaced. */
@@ -140,6 +147,8 @@ export class TenantUsage {
       if (change > 0) this.reserved.get(tenant)?.queues.delete(name);
     };
     for (const [i, part] of parts.entries()) {
+      // An earlier count that began with this part loses its observers.
+      this.nameCounts.delete(part);
       const earlier = parts.slice(0, i);
       part.forEach((name) => void count(name, 1, earlier));
       const others = parts.filter((other) => other !== part);

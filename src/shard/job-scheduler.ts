@@ -23,7 +23,7 @@ const retryMs = 100;
 
 /** The admission of one command of a job. */
 export interface JobTicket extends JobAdmission {
-  /** Returns whether the disk is so full that no job but `expire` may write. */
+  /** Returns whether the disk is so full that only the jobs that free space may write. */
   isDiskFull(): boolean;
   /** Releases what was admitted, once the command has been applied or has failed. */
   release(): void;
@@ -65,19 +65,18 @@ export class LeaderJobScheduler {
   poll(): void {
     const { state, clock, wall, calendar, poolBytes } = this.deps;
     if (!this.deps.isServing()) return;
-    const now = { queueMs: clock.now(), wallMs: wall.wallMs(), calendar, poolBytes };
     this.ticket ??= this.deps.openTicket?.();
-    // Expiry continues on a full disk, because nothing else can free space there.
     const isDiskFull = this.ticket?.isDiskFull() === true;
+    const now = { queueMs: clock.now(), wallMs: wall.wallMs(), calendar, poolBytes, isDiskFull };
     let wait = isDiskFull ? constants.admissionRetryMs : Number.POSITIVE_INFINITY;
     this.nextJobMs = now.queueMs + wait;
-    for (const job of isDiskFull ? [expireJob] : this.jobs) {
-      if (this.busy.has(job)) continue;
+    for (const job of this.jobs) {
+      if (this.busy.has(job) || (isDiskFull && !job.freesSpace)) continue;
       const isCreating = job.admission === "create";
       if (isCreating) this.ticket ??= this.deps.openTicket?.();
       const admission = isCreating ? this.ticket : undefined;
       const time = admission
-        ? { queueMs: now.queueMs, wallMs: now.wallMs, calendar, poolBytes, admission }
+        ? { queueMs: now.queueMs, wallMs: now.wallMs, calendar, poolBytes, isDiskFull, admission }
         : now;
       const dueInMs = job.wait(state, time);
       if (dueInMs <= 0) this.submit(job, job.command(state, time) as Command);
@@ -126,6 +125,7 @@ export class LeaderJobScheduler {
 
 const expireJob: LeaderJob = {
   admission: "settle",
+  freesSpace: true,
   wait: (state, { queueMs }) => nextExpiryMs(state) - queueMs,
   command: () => ({ kind: "expire", limit: constants.stepTasks }) as const,
 };

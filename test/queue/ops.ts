@@ -170,7 +170,7 @@ export type Op =
   | RetryFromStepCommand
   | ContinueStepsCommand
   | CreateUniqueCommand
-  | Extract<Command, { readonly kind: `${string}Batch` | "raiseBatchClock" }>
+  | Extract<Command, { readonly kind: `${string}Batch` | "raiseBatchRevision" | "acceptBatchLoss" }>
   | LimitOp
   | ElectionOp
   | OwnershipOp

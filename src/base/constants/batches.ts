@@ -18,6 +18,8 @@ export const batchConstants = {
   batchesPerRound: 100,
   /** The pause before the coordinator retries a batch that it could not reconcile. */
   batchRetryMs: 250,
+  /** The longest pause between two checks of a deleted batch that still has tasks. */
+  batchRetryMsMax: 30_000,
   /** The interval at which unreplicated shards are compared, because one may be restored alone. */
   batchAuditMs: 60_000,
 } as const;

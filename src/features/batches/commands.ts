@@ -42,19 +42,19 @@ import {
 } from "./state.ts";
 import { sweepBatch, sweepJob } from "./sweep.ts";
 
-export interface BatchFollowUp {
+export interface FollowUpTask {
   readonly queue: string;
   readonly priority: number;
   readonly record: Buffer;
 }
 
 interface FollowUps {
-  readonly onSuccess: BatchFollowUp | null;
-  readonly onFinish: BatchFollowUp | null;
+  readonly onSuccess: FollowUpTask | null;
+  readonly onFinish: FollowUpTask | null;
 }
 
 const followUpCodec = nullable(
-  recordOf<BatchFollowUp>({ queue: field.latin1, priority: field.u8, record: field.sized }),
+  recordOf<FollowUpTask>({ queue: field.latin1, priority: field.u8, record: field.sized }),
 );
 const followUpFields = { onSuccess: followUpCodec, onFinish: followUpCodec };
 const followUpsCodec = recordOf<FollowUps>(followUpFields);
@@ -84,8 +84,8 @@ export interface ChangeBatchCommand extends BatchName {
 export interface SyncBatchCommand extends BatchName {
   readonly kind: "syncBatch";
   readonly directive: BatchDirective;
-  /** The home's clock when the directive was read. */
-  readonly stamp: number;
+  /** The home's revision when the directive was read. */
+  readonly revision: number;
 }
 
 /** `running`: a task runs again. `dropped`: no part of the deleted batch is left. */
@@ -101,10 +101,15 @@ export interface ObserveBatchCommand extends BatchName {
 }
 
 /** Lets the directives of a home that has lost part of its history pass the fences of the parts. */
-export interface RaiseBatchClockCommand {
-  readonly kind: "raiseBatchClock";
+export interface RaiseBatchRevisionCommand {
+  readonly kind: "raiseBatchRevision";
   readonly tenant: string;
   readonly to: number;
+}
+
+/** Lets a part count as complete although it may lack tasks. It precedes a redrive. */
+interface AcceptBatchLossCommand extends BatchName {
+  readonly kind: "acceptBatchLoss";
 }
 
 interface ExpireBatchCommand {
@@ -133,7 +138,7 @@ function recordIn(state: State, { tenant, id }: BatchName): StoredBatch | undefi
   return batchesOf(state).records.find(tenant, id);
 }
 
-function followUpList({ onSuccess, onFinish }: FollowUps): BatchFollowUp[] {
+function followUpList({ onSuccess, onFinish }: FollowUps): FollowUpTask[] {
   return [onSuccess, onFinish].filter((task) => task !== null);
 }
 
@@ -181,7 +186,7 @@ const createBatch: CommandType<CreateBatchCommand, BatchChangeResult> = {
       expiresMs: timeMs + closeWithinMs,
       retentionMs,
       reruns: 0,
-      hasFollowUps: tasks.length > 0,
+      followUpQueues: tasks.map(({ queue }) => queue),
       onSuccessKey: "",
       onFinishKey: "",
     });
@@ -202,7 +207,7 @@ function change(state: State, record: StoredBatch, action: BatchAction): BatchCh
   if (action === "delete") {
     if (!isFinished) return rejected("precondition_failed");
     Object.assign(row, { state: "deleted", expiresMs: 0 });
-    if (row.hasFollowUps) state.overlay.remove(batchPrefixes.followUps + record.key);
+    batches.setFollowUpQueues(record, []);
   } else if (action === "close") {
     if (row.state !== "open") return unchanged;
     setUnfinished(state, record, "closed");
@@ -212,7 +217,7 @@ function change(state: State, record: StoredBatch, action: BatchAction): BatchCh
     if (action === "cancel" && row.state === "canceled" && isFinished) return unchanged;
     if (action === "cancel") setUnfinished(state, record, "canceled");
     else if (row.state !== "open") setUnfinished(state, record, "closed");
-    Object.assign(row, { action, actionId: Math.max(batches.clock, row.version) + 1 });
+    Object.assign(row, { action, actionId: Math.max(batches.revision, row.version) + 1 });
   }
   batches.saveRecord(record);
   return changed;
@@ -232,7 +237,7 @@ const changeBatch = confinedToQueues<ChangeBatchCommand, BatchChangeResult>(
     number: 231,
     level,
     result,
-    // The sweep of a redrive is admitted step by step.
+    // The sweep of a redrive is admitted in chunks.
     admission: (_, { action }) => (action === "redrive" ? footprintOfBytes(1) : noFootprint),
     apply(state, command) {
       const record = recordIn(state, command);
@@ -248,15 +253,15 @@ const syncBatch: CommandType<SyncBatchCommand, BatchChangeResult> = {
   ...structCodec<SyncBatchCommand>("syncBatch", {
     ...nameFields,
     directive: directiveCodec,
-    stamp: field.varint,
+    revision: field.varint,
   }),
   number: 232,
   level,
   result,
   // The create has been admitted with all parts.
   admission: "settle",
-  apply(state, { tenant, id, directive, stamp }) {
-    batchesOf(state).adopt(namedKey(tenant, id), directive, stamp);
+  apply(state, { tenant, id, directive, revision }) {
+    batchesOf(state).adopt(namedKey(tenant, id), directive, revision);
     return changed;
   },
 };
@@ -269,7 +274,7 @@ function observedRecord(state: State, command: ObserveBatchCommand): StoredBatch
 
 function createsFollowUps(state: State, command: ObserveBatchCommand): boolean {
   const isFinish = command.observed === "completed" || command.observed === "failed";
-  return isFinish && observedRecord(state, command)?.row.hasFollowUps === true;
+  return isFinish && (observedRecord(state, command)?.row.followUpQueues.length ?? 0) > 0;
 }
 
 const observeBatch: CommandType<ObserveBatchCommand, BatchChangeResult> = {
@@ -299,7 +304,7 @@ const observeBatch: CommandType<ObserveBatchCommand, BatchChangeResult> = {
       return changed;
     }
     if (command.observed !== "running") return finish(state, record, command, at);
-    setUnfinished(state, record, "closed");
+    setUnfinished(state, record, record.row.state === "canceled" ? "canceled" : "closed");
     batches.saveRecord(record);
     return changed;
   },
@@ -315,7 +320,7 @@ function finish(
   const { key, row } = record;
   if (!batches.parts.get(key)?.isIdle) return unchanged;
   const outcome = row.state === "canceled" ? "canceled" : observed;
-  const code = row.hasFollowUps ? createFollowUps(state, record, outcome === "completed", at) : 0;
+  const code = createFollowUps(state, record, outcome === "completed", at);
   if (code !== 0) return { ...unchanged, code };
   const { doneRetentionMs, deadRetentionMs } = state.settings;
   // The dead tasks of a batch must not disappear sooner than others would.
@@ -336,6 +341,7 @@ function createFollowUps(
   at: LogPosition,
 ): number {
   const { key, tenant, row } = record;
+  if (row.followUpQueues.length === 0) return 0;
   const stored = state.loadedRow(batchPrefixes.followUps + key);
   // `recover` may have lost the row.
   if (!stored) return 0;
@@ -361,13 +367,13 @@ function createFollowUps(
     row[name] = blockKey;
     blockCount++;
   }
-  row.hasFollowUps = onSuccess !== null && row.onSuccessKey === "";
-  if (!row.hasFollowUps) state.overlay.remove(batchPrefixes.followUps + key);
+  const remaining = onSuccess !== null && row.onSuccessKey === "" ? [onSuccess.queue] : [];
+  batchesOf(state).setFollowUpQueues(record, remaining);
   return 0;
 }
 
-const raiseBatchClock: CommandType<RaiseBatchClockCommand, BatchChangeResult> = {
-  ...structCodec<RaiseBatchClockCommand>("raiseBatchClock", {
+const raiseBatchRevision: CommandType<RaiseBatchRevisionCommand, BatchChangeResult> = {
+  ...structCodec<RaiseBatchRevisionCommand>("raiseBatchRevision", {
     tenant: field.latin1,
     to: field.varint,
   }),
@@ -376,8 +382,23 @@ const raiseBatchClock: CommandType<RaiseBatchClockCommand, BatchChangeResult> = 
   result,
   admission: "settle",
   apply(state, { to }) {
-    batchesOf(state).raiseClock(to);
+    batchesOf(state).raiseRevision(to);
     return unchanged;
+  },
+};
+
+const acceptBatchLoss: CommandType<AcceptBatchLossCommand, BatchChangeResult> = {
+  ...structCodec<AcceptBatchLossCommand>("acceptBatchLoss", nameFields),
+  number: 237,
+  level,
+  result,
+  admission: "settle",
+  apply(state, { tenant, id }) {
+    const part = batchesOf(state).parts.get(namedKey(tenant, id));
+    if (!part?.row.mayLackTasks) return unchanged;
+    part.row.mayLackTasks = false;
+    batchesOf(state).savePart(part);
+    return changed;
   },
 };
 
@@ -399,6 +420,7 @@ const expireBatch: CommandType<ExpireBatchCommand, DoneResult> = {
 
 const expiryJob: LeaderJob<ExpireBatchCommand> = {
   admission: "settle",
+  freesSpace: true,
   wait: (state, { queueMs }) =>
     (batchesOf(state).expiring.first?.dueMs ?? Number.POSITIVE_INFINITY) - queueMs,
   command: (state) => ({ kind: "expireBatch", key: batchesOf(state).expiring.first?.key ?? "" }),
@@ -408,7 +430,15 @@ const recoverFollowUps = recoverIfValid((_, row) => followUpsCodec.read(new Byte
 const recoverQueues = recoverIfValid((_, row) => batchQueuesCodec.read(new ByteReader(row)));
 
 export const batchModule = {
-  commands: [createBatch, changeBatch, syncBatch, observeBatch, raiseBatchClock, expireBatch],
+  commands: [
+    createBatch,
+    changeBatch,
+    syncBatch,
+    observeBatch,
+    raiseBatchRevision,
+    acceptBatchLoss,
+    expireBatch,
+  ],
   rows: [
     {
       prefix: batchPrefixes.resident,
@@ -435,6 +465,7 @@ export const batchModule = {
   },
   createBatchMembers: (state) => new ShardBatches(state),
   createRebuilder: (put) => new BatchRebuilder(put),
+  historyLost: (state) => batchesOf(state).historyLost(),
   check: checkBatches,
 } as const satisfies QueueModule;
 

@@ -8,10 +8,10 @@ import { type Job, type JobDeps, startPeriodicJob } from "../../router/periodic-
 import type { ShardRouter } from "../../router/shard-router.ts";
 import type { Shard } from "../../shard/shard-port.ts";
 import { reconcileBatches } from "./reconcile.ts";
-import { batchesOf, batchPrefixes } from "./state.ts";
+import { batchesOf, batchTopicPrefix } from "./state.ts";
 
 export interface BatchCoordinatorDeps extends JobDeps {
-  readonly router: Pick<ShardRouter, "onChanged" | "onLeadership">;
+  readonly router: Pick<ShardRouter, "onChanged" | "onLeadership" | "admission">;
 }
 
 export function startBatchCoordinator(deps: BatchCoordinatorDeps): Job {
@@ -23,6 +23,8 @@ class BatchCoordinator implements Job {
   /** The keys of the batches to reconcile now, and after the next pause. The pool bounds both. */
   private readonly changed = new Set<string>();
   private readonly postponed = new Set<string>();
+  /** By key, the next check of a deleted batch that still has parts. */
+  private readonly deletions = new Map<string, TimerHandle>();
   private readonly led = new Set<number>();
   private readonly stops: (() => unknown)[];
   private retryTimer: TimerHandle | null = null;
@@ -35,8 +37,9 @@ class BatchCoordinator implements Job {
     this.stops = [
       router.onLeadership(() => this.checkLeadership()),
       router.onChanged((shard, topics) => {
-        for (const topic of shard.leads ? topics : []) {
-          if (topic.startsWith(batchPrefixes.resident)) this.add(topic.slice(1));
+        // A node with a full disk rejects forwarded commands, so it deletes its parts itself.
+        for (const topic of shard.leads || router.admission.isDiskFull ? topics : []) {
+          if (topic.startsWith(batchTopicPrefix)) this.add(topic.slice(batchTopicPrefix.length));
         }
       }),
     ];
@@ -81,11 +84,34 @@ class BatchCoordinator implements Job {
         if (keys.push(key) === constants.batchesPerRound) break;
       }
       for (const { key, record, error } of await reconcileBatches(shards, { tenant: "", keys })) {
-        // A node that has dropped its part and then crashed no longer knows the batch.
-        if (error || record?.state === "deleted") this.postpone(key);
+        if (record?.state === "deleted") this.watchDeletion(key);
+        else if (error) this.postpone(key);
+        else {
+          this.deletions.get(key)?.cancel();
+          this.deletions.delete(key);
+        }
       }
     }
     this.isRunning = false;
+  }
+
+  /**
+   * Polls, because a node that has dropped its part and then crashed no longer knows the batch. It
+   * backs off, because a task that blocks its ordered key can keep a part indefinitely.
+   */
+  private watchDeletion(key: string): void {
+    const checkAfter = (pauseMs: number): void => {
+      if (this.isStopped || this.led.size === 0) {
+        this.deletions.delete(key);
+        return;
+      }
+      const timer = this.deps.timers.after(pauseMs, () => {
+        checkAfter(Math.min(2 * pauseMs, constants.batchRetryMsMax));
+        this.add(key);
+      });
+      this.deletions.set(key, timer);
+    };
+    if (!this.deletions.has(key)) checkAfter(constants.batchRetryMs);
   }
 
   private postpone(key: string): void {
@@ -101,6 +127,7 @@ class BatchCoordinator implements Job {
   stop(): void {
     this.isStopped = true;
     this.retryTimer?.cancel();
+    for (const timer of this.deletions.values()) timer.cancel();
     for (const stop of this.stops) stop();
   }
 }

@@ -67,18 +67,18 @@ export interface BatchKeysArgs {
   readonly allowed?: readonly string[] | undefined;
 }
 
-/** Reads each record, or its absence, together with the home's clock. */
+/** Reads each record, or its absence, together with the home's revision. */
 export const batchRecordsQuery: Query<
   BatchKeysArgs,
-  { readonly stamp: number; readonly record: BatchRecordView | null }[]
+  { readonly revision: number; readonly record: BatchRecordView | null }[]
 > = {
   number: subtypedQueryNumber,
   subtype: "batchRecords",
   run: (shard, { keys }) =>
     mapInSteps(keys, (key) => {
-      const { records, clock } = batchesOf(shard.state);
+      const { records, revision } = batchesOf(shard.state);
       const record = records.byKey.get(key);
-      return { stamp: clock, record: record ? viewOf(shard, record) : null };
+      return { revision: revision, record: record ? viewOf(shard, record) : null };
     }),
 };
 
@@ -98,7 +98,7 @@ export const batchPageQuery: Query<
 };
 
 export interface BatchPartView
-  extends Pick<BatchPartRow, "phase" | "actionId" | "sweep" | "total" | "reruns"> {
+  extends Pick<BatchPartRow, "phase" | "actionId" | "sweep" | "total" | "reruns" | "mayLackTasks"> {
   /** In the order of `taskStates`. A task that was purged after it completed still counts. */
   readonly counts: readonly number[];
   readonly isIdle: boolean;
@@ -106,13 +106,13 @@ export interface BatchPartView
   readonly isHidden: boolean;
 }
 
-export interface BatchPartSlot {
-  /** The lowest stamp with which a directive takes effect. */
+export interface BatchShardView {
+  /** The lowest revision with which a directive takes effect. */
   readonly fence: number;
   readonly part: BatchPartView | null;
 }
 
-export const batchPartsQuery: Query<BatchKeysArgs, BatchPartSlot[]> = {
+export const batchPartsQuery: Query<BatchKeysArgs, BatchShardView[]> = {
   number: subtypedQueryNumber,
   subtype: "batchParts",
   run: ({ state }, { keys, allowed }) =>
@@ -120,7 +120,7 @@ export const batchPartsQuery: Query<BatchKeysArgs, BatchPartSlot[]> = {
       const batches = batchesOf(state);
       const [found, fence] = [batches.parts.get(key), batches.fenceOf(key)];
       if (!found) return { fence, part: null };
-      const { phase, actionId, sweep, total, reruns, removedCompleted } = found.row;
+      const { phase, actionId, sweep, total, reruns, removedCompleted, mayLackTasks } = found.row;
       const counts = taskStates.map(
         (name, i) =>
           (found.counts.tasks[i + 1] ?? 0) + (name === "completed" ? removedCompleted : 0),
@@ -128,7 +128,8 @@ export const batchPartsQuery: Query<BatchKeysArgs, BatchPartSlot[]> = {
       const { tenant, name } = parseNamedKey(key);
       const isHidden = allowed !== undefined && batches.isHidden(tenant, name, allowed);
       const { isIdle } = found;
-      return { fence, part: { phase, actionId, sweep, total, reruns, counts, isIdle, isHidden } };
+      const stored = { phase, actionId, sweep, total, reruns, mayLackTasks };
+      return { fence, part: { ...stored, counts, isIdle, isHidden } };
     }),
 };
 

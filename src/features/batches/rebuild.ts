@@ -10,7 +10,6 @@ import type { State } from "../../queue/state/state.ts";
 import {
   type BatchCounts,
   batchBlocksPrefix,
-  batchClocksCodec,
   batchCountsCodec,
   batchesOf,
   batchKeyOf,
@@ -18,6 +17,7 @@ import {
   batchPrefixes,
   batchQueuesCodec,
   batchRecordCodec,
+  batchRevisionsCodec,
   emptyBatchCounts,
   withBatchQueue,
 } from "./state.ts";
@@ -55,7 +55,7 @@ export class BatchRebuilder implements BlockRebuilder {
 }
 
 const keptRows = new Map<string, FieldCodec<unknown>>([
-  [batchPrefixes.clocks, batchClocksCodec],
+  [batchPrefixes.revisions, batchRevisionsCodec],
   [batchPrefixes.part, batchPartCodec],
   [batchPrefixes.record, batchRecordCodec],
 ]);

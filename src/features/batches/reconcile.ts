@@ -2,24 +2,29 @@
  * Brings the parts of a batch into agreement with its record, and the record with its parts. It keeps
  * no state, and every command is fenced, so any node may run it at any time, also several at once.
  *
- * - A directive carries the home's clock at which it was read. A part ignores older ones, also after
- *   it was dropped (`floors`), so a late command cannot reopen a batch or a reused id.
+ * - A directive carries the home's revision at which it was read. A part ignores older ones, also after
+ *   it was dropped (`droppedRevisions`), so a late command cannot reopen a batch or a reused id.
  * - An observation carries the record's version, and the record is always read before the parts.
  * - A batch finishes only if all parts are closed, so no create can join it afterwards.
  * - The parts are not read at one instant. One that was idle may rerun a task before the last one is
  *   read. So a finish needs two reads with the same `reruns`: between them, all parts were idle.
- * - A home that has lost history is behind the fences of the parts. Raising its clock is always safe.
+ * - A home that has lost history is behind the fences of the parts. Raising its revision is always safe.
+ * - A part that has lost history may lack tasks. It keeps the batch from completing until a redrive.
  */
 import { QueueError } from "../../base/errors.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { parseNamedKey } from "../../queue/named-objects.ts";
 import type { ShardClient } from "../../router/shard-client.ts";
-import type { ObserveBatchCommand, RaiseBatchClockCommand, SyncBatchCommand } from "./commands.ts";
+import type {
+  ObserveBatchCommand,
+  RaiseBatchRevisionCommand,
+  SyncBatchCommand,
+} from "./commands.ts";
 import {
   type BatchKeysArgs,
-  type BatchPartSlot,
   type BatchPartView,
   type BatchRecordView,
+  type BatchShardView,
   batchPartsQuery,
   batchRecordsQuery,
 } from "./queries.ts";
@@ -28,11 +33,11 @@ import { directiveOf } from "./state.ts";
 /** A record, and its parts as they were read afterwards. */
 export interface BatchSnapshot {
   readonly key: string;
-  stamp: number;
+  revision: number;
   /** Null if there is none; undefined if its shard did not respond. */
   record: BatchRecordView | null | undefined;
   /** By shard, of those that responded. */
-  readonly slots: Map<number, BatchPartSlot>;
+  readonly byShard: Map<number, BatchShardView>;
   /** Why the snapshot is incomplete, or the batch could not be reconciled. */
   error: QueueError | null;
 }
@@ -57,7 +62,7 @@ export async function readBatches(
   args: BatchKeysArgs,
 ): Promise<BatchSnapshot[]> {
   const snapshots = args.keys.map((key): BatchSnapshot => {
-    return { key, stamp: 0, record: undefined, slots: new Map(), error: null };
+    return { key, revision: 0, record: undefined, byShard: new Map(), error: null };
   });
   const homes = args.keys.map((key) => homeOf(shards, key));
   const readRecords = (shard: number) => {
@@ -72,14 +77,14 @@ export async function readBatches(
   const readParts = (shard: number) =>
     attempt(snapshots, async () => {
       const found = await shards.query(shard, batchPartsQuery, args);
-      for (const [i, slot] of found.entries()) snapshots[i]?.slots.set(shard, slot);
+      for (const [i, view] of found.entries()) snapshots[i]?.byShard.set(shard, view);
     });
   await Promise.all(shards.ids.map(readParts));
   return snapshots;
 }
 
-export function partsOf({ slots }: BatchSnapshot): BatchPartView[] {
-  return [...slots.values()].flatMap(({ part }) => part ?? []);
+export function partsOf({ byShard }: BatchSnapshot): BatchPartView[] {
+  return [...byShard.values()].flatMap(({ part }) => part ?? []);
 }
 
 export function sumOfParts(snapshot: BatchSnapshot, read: (part: BatchPartView) => number): number {
@@ -87,12 +92,12 @@ export function sumOfParts(snapshot: BatchSnapshot, read: (part: BatchPartView) 
 }
 
 /** Returns the shards whose parts do not follow the record's directive. */
-export function laggingShards({ record, slots }: BatchSnapshot): number[] {
+export function laggingShards({ record, byShard }: BatchSnapshot): number[] {
   if (record === undefined) return [];
   const { phase, actionId } = directiveOf(record);
   const follows = (part: BatchPartView | null) =>
     part ? part.phase === phase && part.actionId === actionId : phase === "deleted";
-  return [...slots].flatMap(([shard, { part }]) => (follows(part) ? [] : shard));
+  return [...byShard].flatMap(([shard, { part }]) => (follows(part) ? [] : shard));
 }
 
 /** Returns whether a task has run again since the batch finished. */
@@ -112,24 +117,26 @@ function observe(snapshot: BatchSnapshot): ObserveBatchCommand["observed"] | nul
   if (record.finishedMs > 0) return isRerun(snapshot) ? "running" : null;
   if (error || parts.some(({ isIdle }) => !isIdle)) return null;
   const completed = taskStates.indexOf("completed");
-  return parts.every(({ total, counts }) => counts[completed] === total) ? "completed" : "failed";
+  const isComplete = (part: BatchPartView) =>
+    part.counts[completed] === part.total && !part.mayLackTasks;
+  return parts.every(isComplete) ? "completed" : "failed";
 }
 
 type Step = readonly [
   shard: number,
-  command: SyncBatchCommand | RaiseBatchClockCommand | ObserveBatchCommand,
+  command: SyncBatchCommand | RaiseBatchRevisionCommand | ObserveBatchCommand,
 ];
 
 function nextSteps(snapshot: BatchSnapshot, home: number): Step[] {
-  const { key, stamp, record, slots } = snapshot;
+  const { key, revision, record, byShard } = snapshot;
   if (record === undefined) return [];
   const { tenant, name: id } = parseNamedKey(key);
   const lagging = laggingShards(snapshot);
   if (lagging.length > 0) {
-    const to = Math.max(...lagging.map((shard) => slots.get(shard)?.fence ?? 0));
-    if (to > stamp) return [[home, { kind: "raiseBatchClock", tenant, to }]];
+    const to = Math.max(...lagging.map((shard) => byShard.get(shard)?.fence ?? 0));
+    if (to > revision) return [[home, { kind: "raiseBatchRevision", tenant, to }]];
     const directive = directiveOf(record);
-    return lagging.map((shard) => [shard, { kind: "syncBatch", tenant, id, directive, stamp }]);
+    return lagging.map((shard) => [shard, { kind: "syncBatch", tenant, id, directive, revision }]);
   }
   const observed = observe(snapshot);
   if (!record || !observed) return [];

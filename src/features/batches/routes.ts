@@ -24,7 +24,7 @@ import {
 import { inSteps, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, type ResponseOf, routeFactory } from "../../edge/http/route.ts";
 import { encodeTaskRecord } from "../../queue/state/task-record.ts";
-import type { BatchAction, BatchFollowUp } from "./commands.ts";
+import type { BatchAction, FollowUpTask } from "./commands.ts";
 import type { BatchTaskResult } from "./queries.ts";
 import {
   type batchFollowUpBody,
@@ -177,7 +177,7 @@ function followUpOf(
   followsBatch: string,
   task: Type.Static<typeof batchFollowUpBody> | undefined,
   path: string,
-): BatchFollowUp | null {
+): FollowUpTask | null {
   if (task === undefined) return null;
   validateNewTask(call, task, path);
   rejectOrderedKey(call, task, "the follow-up tasks of a batch", path);

@@ -17,7 +17,7 @@ export const batchStates = ["open", "closed", "completed", "failed", "canceled"]
 
 export const batchFollowUpBody = strictObject(
   { ...newTaskFields, ...taskOptionFields },
-  "BatchFollowUp",
+  "FollowUpTask",
 );
 
 export const createBatchBody = strictObject({

@@ -29,7 +29,7 @@ import {
   reconcileBatches,
   sumOfParts,
 } from "./reconcile.ts";
-import { type BatchRecordState, batchPrefixes } from "./state.ts";
+import { type BatchRecordState, batchTopicPrefix } from "./state.ts";
 
 /** A tenant, and the queues of its token if that is restricted. */
 export interface BatchCaller {
@@ -101,11 +101,11 @@ export class BatchService {
     wait: WaitOptions,
   ): Promise<BatchView | null> {
     const { tenant } = caller;
-    // The record must reflect a task that has just finished, or has just been redriven.
-    if (action !== "close") {
-      const before = await this.reconcile(caller, id);
-      if (action !== "cancel") complete(before);
-    }
+    // The record must reflect a task that has just finished, or has just been redriven. And all
+    // parts must exist before a close, because one that is missing afterwards counts as lost.
+    const before = await this.reconcile(caller, id);
+    if (action !== "cancel") visible(complete(before));
+    if (action === "redrive") await this.acceptLosses(tenant, id, before);
     const command = { kind: "changeBatch", tenant, id, action } as const;
     await this.shards.submit(this.shards.shardOf(tenant, id), command, { errors, hasEffect });
     const read = async () => complete(await this.reconcile(caller, id));
@@ -145,6 +145,14 @@ export class BatchService {
     return { results, next: null };
   }
 
+  /** Not a directive, which a restored part could not distinguish from one before the restore. */
+  private async acceptLosses(tenant: string, id: string, { byShard }: BatchSnapshot) {
+    const command = { kind: "acceptBatchLoss", tenant, id } as const;
+    for (const [shard, { part }] of byShard) {
+      if (part?.mayLackTasks) await this.shards.submit(shard, command, { hasEffect: () => false });
+    }
+  }
+
   private async reconcile(caller: BatchCaller, id: string): Promise<BatchSnapshot> {
     const args = { ...caller, keys: [namedKey(caller.tenant, id)] };
     return (await reconcileBatches(this.shards, args))[0] as BatchSnapshot;
@@ -163,7 +171,7 @@ export class BatchService {
     await this.router.watches.watch({
       ...wait,
       tenant,
-      topics: [batchPrefixes.resident + namedKey(tenant, id)],
+      topics: [batchTopicPrefix + namedKey(tenant, id)],
       isRemote: this.shards.routes.replicas().length < this.shards.ids.length,
       async readChanges() {
         value = await read();
@@ -199,5 +207,6 @@ function viewOf(snapshot: BatchSnapshot): BatchView | null {
   const counts = { ...named, purged } as BatchView["counts"];
   const view = { ...record, state: record.state, total, counts };
   // The record learns of a redrive a moment later.
-  return isRerun(snapshot) ? { ...view, state: "closed", finishedMs: 0 } : view;
+  if (!isRerun(snapshot)) return view;
+  return { ...view, state: view.state === "canceled" ? "canceled" : "closed", finishedMs: 0 };
 }

@@ -8,6 +8,8 @@
  *     │               │  └──────── a task runs again ──────┤                           │
  *     └──── cancel ───┴──────────► canceled ───────────────┴───────────────────────────┘
  *
+ * A canceled batch becomes `closed` only by its own redrive, because it may never have got all tasks.
+ *
  * Records and parts are in memory. Everything that grows with the tasks stays on disk.
  */
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
@@ -20,6 +22,7 @@ import { type NamedObject, NamedSet, namedKey, parseNamedKey } from "../../queue
 import { type Pool, stringBytes } from "../../queue/pools.ts";
 import { isFinished, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
+import { QueueNames } from "../../queue/state/queue-names.ts";
 import type { State } from "../../queue/state/state.ts";
 
 export const batchPool: Pool = {
@@ -29,9 +32,9 @@ export const batchPool: Pool = {
 
 /** The key of a batch (tenant, 0, id) follows each prefix. Rows under `t` are always in memory. */
 export const batchPrefixes = {
-  /** Also the prefix of follow-ups and topics. */
+  /** Also the prefix of follow-ups. */
   resident: "t",
-  clocks: "tm",
+  revisions: "tm",
   counts: "tc",
   part: "tp",
   record: "tr",
@@ -42,10 +45,13 @@ export const batchPrefixes = {
   queues: "vq",
 } as const;
 
+/** The key of a batch follows it. Other topics start with a tenant, whose name cannot start so. */
+export const batchTopicPrefix = "#";
+
 /** The following lists are append-only, because their indexes are stored. */
 const recordStates = ["open", "closed", "completed", "failed", "canceled", "deleted"] as const;
 const phases = ["open", "closed", "deleted"] as const;
-const sweeps = ["none", "cancel", "redrive", "delete"] as const;
+const sweeps = ["none", "cancel", "redrive", "delete", "detach"] as const;
 
 export type BatchRecordState = (typeof recordStates)[number];
 /** An action that a part applies to all its tasks, in bounded commands (sweep.ts). */
@@ -53,9 +59,9 @@ export type BatchSweep = (typeof sweeps)[number];
 
 export interface BatchDirective {
   readonly phase: (typeof phases)[number];
-  /** The last cancel or redrive, which replaces an earlier one that is still in progress. */
+  /** The last action, which replaces an earlier one that is still in progress. */
   readonly action: BatchSweep;
-  /** The home's clock when the action was requested. */
+  /** The home's revision when the action was requested. */
   readonly actionId: number;
 }
 
@@ -68,7 +74,7 @@ export const directiveCodec = recordOf<BatchDirective>({
 /** Times are queue times in ms; 0 = none. */
 export interface BatchRecordRow {
   state: BatchRecordState;
-  /** The home's clock at the last change. */
+  /** The home's revision at the last change. */
   version: number;
   action: BatchSweep;
   actionId: number;
@@ -81,8 +87,8 @@ export interface BatchRecordRow {
   retentionMs: number;
   /** The sum of the parts' `reruns` when the batch finished. */
   reruns: number;
-  /** Whether a follow-up task has yet to be created. */
-  hasFollowUps: boolean;
+  /** The queues of the follow-up tasks that have yet to be created. */
+  followUpQueues: readonly string[];
   /** The block keys of the follow-up tasks; "" until they are created. */
   onSuccessKey: string;
   onFinishKey: string;
@@ -99,7 +105,7 @@ export const batchRecordCodec = recordOf<BatchRecordRow>({
   expiresMs: field.varint,
   retentionMs: field.varint,
   reruns: field.varint,
-  hasFollowUps: field.bool,
+  followUpQueues: listOf(field.latin1),
   onSuccessKey: field.latin1,
   onFinishKey: field.latin1,
 });
@@ -108,20 +114,23 @@ export interface StoredBatch extends NamedObject, DueItem {
   readonly row: BatchRecordRow;
 }
 
-/** Returns what the parts of a batch must do. Without a record, they are deleted. */
+/**
+ * Returns what the parts of a batch must do. A deleted batch keeps its record until no part is left.
+ * So a part without a record means that the home has lost history, and its tasks are only detached.
+ */
 export function directiveOf(
   record: Pick<BatchRecordRow, "state" | "action" | "actionId"> | null,
 ): BatchDirective {
   if (!record || record.state === "deleted") {
-    return { phase: "deleted", action: "none", actionId: 0 };
+    return { phase: "deleted", action: record ? "delete" : "detach", actionId: 0 };
   }
   const { state, action, actionId } = record;
   return { phase: state === "open" ? "open" : "closed", action, actionId };
 }
 
 export interface BatchPartRow {
-  /** The home's clock at which the adopted directive was read. */
-  stamp: number;
+  /** The home's revision at which the adopted directive was read. */
+  revision: number;
   phase: BatchDirective["phase"];
   actionId: number;
   sweep: BatchSweep;
@@ -133,10 +142,12 @@ export interface BatchPartRow {
   removedCompleted: number;
   /** Rises whenever a finished task runs again. */
   reruns: number;
+  /** Whether `total` may omit tasks that were lost with the shard's history. */
+  mayLackTasks: boolean;
 }
 
 export const batchPartCodec = recordOf<BatchPartRow>({
-  stamp: field.varint,
+  revision: field.varint,
   phase: enumOf(phases),
   actionId: field.varint,
   sweep: enumOf(sweeps),
@@ -145,6 +156,7 @@ export const batchPartCodec = recordOf<BatchPartRow>({
   total: field.varint,
   removedCompleted: field.varint,
   reruns: field.varint,
+  mayLackTasks: field.bool,
 });
 
 /** What `recover` can derive from the blocks. */
@@ -165,9 +177,12 @@ export function emptyBatchCounts(): BatchCounts {
   return { blocks: 0, tasks: Object.values(taskState).map(() => 0) };
 }
 
-export const batchClocksCodec = recordOf<{ clock: number; floors: readonly number[] }>({
-  clock: field.varint,
-  floors: numbersCodec,
+export const batchRevisionsCodec = recordOf<{
+  revision: number;
+  droppedRevisions: readonly number[];
+}>({
+  revision: field.varint,
+  droppedRevisions: numbersCodec,
 });
 
 export const batchQueuesCodec = listOf(field.latin1);
@@ -181,10 +196,11 @@ export function withBatchQueue(queues: readonly string[], queue: string): readon
 
 export class BatchPart {
   readonly key: string;
-  /** The topic of its events, and the key of its follow-up. */
-  readonly topic: string;
+  /** The key of the follow-up that writes its rows. */
+  readonly followUpKey: string;
+  /** The initial values are those of a part whose row `recover` has lost. */
   row: BatchPartRow = {
-    stamp: 0,
+    revision: 0,
     phase: "closed",
     actionId: 0,
     sweep: "none",
@@ -193,6 +209,7 @@ export class BatchPart {
     total: 0,
     removedCompleted: 0,
     reruns: 0,
+    mayLackTasks: true,
   };
   counts = emptyBatchCounts();
   /** Whether it was idle at the last event. Not replicated. */
@@ -202,7 +219,11 @@ export class BatchPart {
 
   constructor(key: string) {
     this.key = key;
-    this.topic = batchPrefixes.resident + key;
+    this.followUpKey = batchPrefixes.resident + key;
+  }
+
+  get topic(): string {
+    return batchTopicPrefix + this.key;
   }
 
   /** Returns the number of tasks whose state is in a bit mask. */
@@ -229,6 +250,7 @@ export const sweptStates: Readonly<Record<BatchSweep, number>> = {
   cancel: bits(taskState.delayed, taskState.ready, taskState.leased),
   redrive: unsuccessful,
   delete: unsuccessful | bits(taskState.completed),
+  detach: unsuccessful | bits(taskState.completed),
 };
 
 /** Returns the memory of a record or a part. */
@@ -255,9 +277,10 @@ export class ShardBatches implements BatchMembers {
   /** The parts with a sweep, in round-robin order. The order is not replicated. */
   readonly sweeping = new Set<BatchPart>();
   /** Rises with every change of a record, so it orders the states of this shard's records. */
-  clock = 0;
-  /** By home shard, the stamp of the last dropped part. No older directive may create a part. */
-  floors: number[] = [];
+  revision = 0;
+  /** By home shard, the revision of the last dropped part. No older directive may create a part. */
+  droppedRevisions: number[] = [];
+  readonly heldQueues = new Map<string, QueueNames>();
   private readonly state: State;
 
   constructor(state: State) {
@@ -320,7 +343,7 @@ export class ShardBatches implements BatchMembers {
   /** Returns the block's part, whose rows a follow-up writes once for the whole command. */
   private changedPart(block: TaskBlock): BatchPart {
     const part = this.part(batchKeyOf(block));
-    this.state.pendingFollowUps.add(part.topic);
+    this.state.pendingFollowUps.add(part.followUpKey);
     return part;
   }
 
@@ -339,24 +362,35 @@ export class ShardBatches implements BatchMembers {
     return fnvModOfString(key, this.state.home.shards);
   }
 
-  /** Returns the lowest stamp with which a directive for the batch takes effect here. */
+  /** Returns the lowest revision with which a directive for the batch takes effect here. */
   fenceOf(key: string): number {
     const part = this.parts.get(key);
-    return part ? part.row.stamp + 1 : (this.floors[this.homeOf(key)] ?? 0);
+    return part ? part.row.revision + 1 : (this.droppedRevisions[this.homeOf(key)] ?? 0);
   }
 
   /** Makes the part follow a directive, unless it has seen a later state of the home. */
-  adopt(key: string, { phase, action, actionId }: BatchDirective, stamp: number): void {
-    if (stamp < this.fenceOf(key) || (phase === "deleted" && !this.parts.has(key))) return;
+  adopt(key: string, { phase, action, actionId }: BatchDirective, revision: number): void {
+    const isNew = !this.parts.has(key);
+    if (revision < this.fenceOf(key) || (phase === "deleted" && isNew)) return;
     const part = this.part(key);
     const { row } = part;
-    if (phase === "deleted") this.startSweep(part, "delete");
-    else if (actionId > row.actionId) this.startSweep(part, action);
+    // A batch is closed only once all its parts exist, so this shard has lost an earlier part.
+    if (isNew) row.mayLackTasks = phase === "closed";
+    if (phase === "deleted" || actionId > row.actionId) this.startSweep(part, action);
     // The home was restored to a state before the action.
     else if (actionId < row.actionId || row.phase === "deleted") this.startSweep(part, "none");
-    Object.assign(row, { stamp, phase, actionId });
+    Object.assign(row, { revision, phase, actionId });
     this.savePart(part);
     this.state.events.changed(part.topic);
+  }
+
+  /** Marks the open parts: tasks may have joined them in the history that the shard has lost. */
+  historyLost(): void {
+    for (const part of this.parts.values()) {
+      if (part.row.phase !== "open") continue;
+      part.row.mayLackTasks = true;
+      this.savePart(part);
+    }
   }
 
   private startSweep({ row }: BatchPart, sweep: BatchSweep): void {
@@ -388,43 +422,61 @@ export class ShardBatches implements BatchMembers {
     this.parts.delete(key);
     this.charge(key, -1);
     const home = this.homeOf(key);
-    while (this.floors.length <= home) this.floors.push(0);
-    this.floors[home] = Math.max(this.floors[home] ?? 0, row.stamp);
-    this.raiseClock(0);
+    while (this.droppedRevisions.length <= home) this.droppedRevisions.push(0);
+    this.droppedRevisions[home] = Math.max(this.droppedRevisions[home] ?? 0, row.revision);
+    this.raiseRevision(0);
   }
 
-  /** Raises the clock to at least `to`, and writes it with the floors. */
-  raiseClock(to: number): void {
-    this.clock = Math.max(this.clock, to);
-    this.state.overlay.replace(batchPrefixes.clocks, encodeRow(batchClocksCodec, this));
+  /** Raises the revision to at least `to`, and writes it with the droppedRevisions. */
+  raiseRevision(to: number): void {
+    this.revision = Math.max(this.revision, to);
+    this.state.overlay.replace(batchPrefixes.revisions, encodeRow(batchRevisionsCodec, this));
   }
 
   addRecord(key: string, row: BatchRecordRow): StoredBatch {
     const { tenant, name } = parseNamedKey(key);
     const record = this.records.add({ key, tenant, name, row, dueMs: 0, heapAt: -1 });
     this.charge(key, 1);
+    this.holdQueues(record, 1);
     this.schedule(record);
     return record;
+  }
+
+  /** Records which follow-up tasks remain. Call `saveRecord` afterwards. */
+  setFollowUpQueues(record: StoredBatch, queues: readonly string[]): void {
+    const { key, row } = record;
+    if (row.followUpQueues.length === 0) return;
+    this.holdQueues(record, -1);
+    row.followUpQueues = queues;
+    this.holdQueues(record, 1);
+    if (queues.length === 0) this.state.overlay.remove(batchPrefixes.followUps + key);
+  }
+
+  private holdQueues({ tenant, row }: StoredBatch, change: 1 | -1): void {
+    const names = this.heldQueues.get(tenant) ?? new QueueNames(new Map());
+    for (const queue of row.followUpQueues) names.countTarget(queue, change);
+    if (names.size > 0) this.heldQueues.set(tenant, names);
+    else this.heldQueues.delete(tenant);
   }
 
   /** Writes a changed record. The part in this shard follows at once. */
   saveRecord(record: StoredBatch): void {
     const { key, row } = record;
-    this.raiseClock(Math.max(this.clock, row.version) + 1);
-    row.version = this.clock;
+    this.raiseRevision(Math.max(this.revision, row.version) + 1);
+    row.version = this.revision;
     this.state.overlay.replace(batchPrefixes.record + key, encodeRow(batchRecordCodec, row));
     this.schedule(record);
-    this.adopt(key, directiveOf(row), this.clock);
-    this.state.events.changed(batchPrefixes.resident + key);
+    this.adopt(key, directiveOf(row), this.revision);
+    this.state.events.changed(batchTopicPrefix + key);
   }
 
   dropRecord(record: StoredBatch): void {
     const { key } = record;
     this.records.drop(record);
     this.charge(key, -1);
-    this.raiseClock(this.clock + 1);
+    this.raiseRevision(this.revision + 1);
     this.state.overlay.remove(batchPrefixes.record + key);
-    this.state.events.changed(batchPrefixes.resident + key);
+    this.state.events.changed(batchTopicPrefix + key);
   }
 
   private schedule(record: StoredBatch): void {
@@ -440,9 +492,9 @@ export class ShardBatches implements BatchMembers {
   load(rowKey: string, value: Buffer): void {
     const [prefix, key, input] = [rowKey.slice(0, 2), rowKey.slice(2), new ByteReader(value)];
     if (prefix === batchPrefixes.record) this.addRecord(key, batchRecordCodec.read(input));
-    else if (prefix === batchPrefixes.clocks) {
-      const { clock, floors } = batchClocksCodec.read(input);
-      [this.clock, this.floors] = [clock, [...floors]];
+    else if (prefix === batchPrefixes.revisions) {
+      const { revision, droppedRevisions } = batchRevisionsCodec.read(input);
+      [this.revision, this.droppedRevisions] = [revision, [...droppedRevisions]];
     } else {
       const part = this.part(key);
       if (prefix === batchPrefixes.part) part.row = batchPartCodec.read(input);

@@ -1,6 +1,6 @@
 /**
- * Cancels, redrives or removes the tasks of a part. The leader logs one bounded command after another,
- * and the part's cursor records how far they have come, so a new leader continues there.
+ * Cancels, redrives, removes or detaches the tasks of a part. The leader logs one bounded command after
+ * another, and the part's cursor records how far they have come, so a new leader continues there.
  */
 import { constants } from "../../base/constants/index.ts";
 import { featureLevels } from "../../base/feature-level.ts";
@@ -15,6 +15,7 @@ import {
   doneCodec,
   doneResult,
   type LeaderJob,
+  type LeaderTime,
 } from "../../queue/module.ts";
 import { parseNamedKey } from "../../queue/named-objects.ts";
 import type { Prefetch } from "../../queue/prefetch.ts";
@@ -79,7 +80,7 @@ function select({ row }: BatchPart, block: TaskBlock): number[] {
   for (let i = 0; i < block.count; i++) {
     if (((sweptStates[row.sweep] >> block.get(col.STATE, i)) & 1) === 0) continue;
     // Removing a task that blocks its key would let the later ones overtake it.
-    if (row.sweep !== "delete" || block.getOptional(col.POSITION, i) === 0) offsets.push(i);
+    if (row.phase !== "deleted" || block.getOptional(col.POSITION, i) === 0) offsets.push(i);
   }
   return offsets;
 }
@@ -106,6 +107,18 @@ function removeGroup(state: State, { block, offsets }: TaskGroup): void {
   transition.commit();
 }
 
+/** Starts the ordinary retention of finished tasks whose batch no longer retains them. */
+function detachGroup(state: State, { block, offsets }: TaskGroup): void {
+  const transition = new Transition(state, block);
+  for (const offset of offsets) {
+    const endMs = state.retentionEnd(block, block.get(col.STATE, offset));
+    transition.setDue(offset, Math.min(endMs, block.get(col.DUE, offset)));
+  }
+  transition.commit();
+}
+
+const groupSweeps = { cancel: cancelGroup, delete: removeGroup, detach: detachGroup };
+
 export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
   ...structCodec<SweepBatchCommand>("sweepBatch", {
     key: field.latin1,
@@ -125,19 +138,17 @@ export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
   apply(state, command) {
     const part = sweptPart(state, command);
     if (!part) return doneResult;
-    const { row, topic } = part;
+    const { row, topic, followUpKey } = part;
     const { groups, cursor } = planSweep(state, part, command.limit);
     if (row.sweep === "redrive") redriveTasks(state, groups);
-    else
-      for (const group of groups)
-        (row.sweep === "cancel" ? cancelGroup : removeGroup)(state, group);
+    else if (row.sweep !== "none") for (const group of groups) groupSweeps[row.sweep](state, group);
     if (cursor === null) row.sweep = "none";
     row.cursor = cursor ?? "";
     // The next command is for another part, if there is one.
     const { sweeping } = batchesOf(state);
     sweeping.delete(part);
     sweeping.add(part);
-    state.pendingFollowUps.add(topic);
+    state.pendingFollowUps.add(followUpKey);
     state.events.changed(topic);
     return doneResult;
   },
@@ -163,13 +174,14 @@ function footprintOfSweep(state: State, part: BatchPart, admission?: JobAdmissio
 /** The parts that one poll tries. The rejected ones go to the end, so all get their turn. */
 const triedPartsMax = 16;
 
-function nextSweep(state: State, admission: JobAdmission | undefined): BatchPart | null {
+function nextSweep(state: State, { admission, isDiskFull }: LeaderTime): BatchPart | null {
   const { sweeping } = batchesOf(state);
   let left = Math.min(sweeping.size, triedPartsMax);
   for (const part of sweeping) {
     if (left-- === 0) break;
     const { tenant } = parseNamedKey(part.key);
-    if (!admission?.check(tenant, footprintOfSweep(state, part, admission))) return part;
+    const mayRun = !isDiskFull || part.row.phase === "deleted";
+    if (mayRun && !admission?.check(tenant, footprintOfSweep(state, part, admission))) return part;
     sweeping.delete(part);
     sweeping.add(part);
   }
@@ -178,9 +190,10 @@ function nextSweep(state: State, admission: JobAdmission | undefined): BatchPart
 
 export const sweepJob: LeaderJob<SweepBatchCommand> = {
   admission: "create",
-  wait(state, { admission }) {
+  freesSpace: true,
+  wait(state, now) {
     if (batchesOf(state).sweeping.size === 0) return Number.POSITIVE_INFINITY;
-    return nextSweep(state, admission) ? 0 : constants.admissionRetryMs;
+    return nextSweep(state, now) ? 0 : constants.admissionRetryMs;
   },
   command(state, { admission }) {
     // `wait` has left an admissible part in front.

@@ -42,7 +42,8 @@ export class QueueNames {
     for (const name of targetQueuesOf(before)) this.countTarget(name, -1);
   }
 
-  private countTarget(name: string, change: 1 | -1): void {
+  /** Counts a reference to a queue that need not exist yet. */
+  countTarget(name: string, change: 1 | -1): void {
     const wasUsed = this.has(name);
     this.targets ??= new Map();
     const count = (this.targets.get(name) ?? 0) + change;

@@ -71,7 +71,7 @@ export interface ApplyEvents {
   finished(block: TaskBlock): void;
   /** A leased task was canceled. */
   leaseCanceled(block: TaskBlock, offset: number, leaseToken: number, workerId: string): void;
-  /** A module changed something that callers may be waiting for. The topic is its row key. */
+  /** A module changed something that callers may be waiting for. */
   changed(topic: string): void;
 }
 

@@ -188,7 +188,9 @@ export const batches: Feature = (model) => {
     moved(task, from, cause) {
       const batch = task.origin === "client" ? find(task.fields.batchId) : undefined;
       if (from !== "completed" || task.state !== "deleted") batch?.members.set(task, task.state);
-      if (cause === "redrive" && batch && batch.finishedAt !== null) batch.become("closed");
+      if (cause !== "redrive" || !batch || batch.finishedAt === null) return;
+      if (batch.state === "canceled") batch.finishedAt = null;
+      else batch.become("closed");
     },
 
     keeps: (task) => find(task.fields.batchId)?.members.has(task) ?? false,

@@ -112,8 +112,8 @@ test("a batch does not finish on parts that were idle at different times", async
   client.query = async (shard, query, args) => {
     const result = await node.client.query(shard, query, args);
     if (query !== (batchPartsQuery as unknown) || reads++ >= 2) return result;
-    const slots = result as { part: object }[];
-    return slots.map((slot) => ({ ...slot, part: { ...slot.part, isIdle: true } })) as never;
+    const views = result as { part: object }[];
+    return views.map((view) => ({ ...view, part: { ...view.part, isIdle: true } })) as never;
   };
   const submitted: string[] = [];
   client.submit = (shard, command, options) => {
@@ -125,15 +125,15 @@ test("a batch does not finish on parts that were idle at different times", async
 });
 
 describe("a late command", () => {
-  function sync(node: BatchNode, shard: number, directive: BatchDirective, stamp: number) {
-    const command = { kind: "syncBatch", tenant, id: "b", directive, stamp } as const;
+  function sync(node: BatchNode, shard: number, directive: BatchDirective, revision: number) {
+    const command = { kind: "syncBatch", tenant, id: "b", directive, revision } as const;
     return node.loop.finish(node.client.submit(shard, command));
   }
-  const phasesAfter = async (node: BatchNode, directive: BatchDirective, stamp: number) => {
+  const phasesAfter = async (node: BatchNode, directive: BatchDirective, revision: number) => {
     const phases = new Set<string | undefined>();
     for (const shard of node.shards) {
       const { applied } = shard.stats();
-      await sync(node, shard.id, directive, stamp);
+      await sync(node, shard.id, directive, revision);
       // A directive that took effect would be undone by further commands.
       equal(shard.stats().applied, applied + 1);
       phases.add(batchesOf(shard.state).parts.get(key)?.row.phase);
@@ -145,15 +145,15 @@ describe("a late command", () => {
     const node = await BatchNode.start();
     const home = batchesOf(node.shards[node.client.shardOf(tenant, "b")]?.state as never);
     await node.open();
-    const openStamp = home.clock;
+    const openRevision = home.revision;
     await node.ok("POST /batches/:id/close");
-    deepEqual(await phasesAfter(node, opening, openStamp), ["closed"]);
+    deepEqual(await phasesAfter(node, opening, openRevision), ["closed"]);
     await node.ok("DELETE /batches/:id");
-    const deletedStamp = home.clock;
+    const deletedRevision = home.revision;
     await node.restart();
-    deepEqual(await phasesAfter(node, opening, openStamp), [undefined]);
+    deepEqual(await phasesAfter(node, opening, openRevision), [undefined]);
     await node.open();
-    deepEqual(await phasesAfter(node, { ...opening, phase: "deleted" }, deletedStamp), ["open"]);
+    deepEqual(await phasesAfter(node, { ...opening, phase: "deleted" }, deletedRevision), ["open"]);
   });
 
   test("does not finish a batch that has changed since", async () => {
