@@ -124,6 +124,9 @@ test("under /v1/codeq unknown fields are ignored and values are clamped", async 
     webhook: "",
     runAt: null,
     unknown: { deep: [1] },
+    parentId: 7,
+    batchId: 7,
+    followsBatch: 7,
   });
   assert.equal(response.status, 202, response.text);
   assert.deepEqual(lastCreated()?.task, {

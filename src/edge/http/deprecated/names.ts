@@ -47,8 +47,6 @@ const finalStatus = { ...settledStatus, dead: "FAILED", canceled: "FAILED", expi
 const taskOptions = { queue, fairnessKey };
 const uniqueTask: OldNames = {
   ...taskOptions,
-  batchId: added,
-  followsBatch: added,
   uniqueFor: { values: { unfinished: "unended" } },
   onDuplicate: {
     oldName: "onRepeat",
@@ -57,7 +55,7 @@ const uniqueTask: OldNames = {
   maxDelaySeconds: { oldName: "latestSeconds" },
 };
 const workflowFields = { workflowId: { oldName: "workflow" }, workflowTask: { oldName: "step" } };
-const newTask: OldNames = { ...uniqueTask, ...workflowFields };
+const newTask: OldNames = { ...uniqueTask, ...workflowFields, batchId: added };
 const task: OldNames = {
   ...taskOptions,
   ...workflowFields,
