@@ -92,7 +92,7 @@ test("a batch finishes after a leader is killed, and in a restored backup", asyn
   }
 });
 
-test("in a hash-routed cluster, a close reaches a node that was down", async (t) => {
+test("in a hash-routed cluster, a cancel reaches a node that was down", async (t) => {
   const cluster = await startCluster(t, { hashed: true });
   const client = connect(
     t,
@@ -100,17 +100,19 @@ test("in a hash-routed cluster, a close reaches a node that was down", async (t)
   );
   await fill(client);
   // The home of one of these is up, whichever node is down.
-  const ids = ["b", "c", "d", "e", "f", "g"];
+  const ids = ["c", "d", "e", "f", "g"];
   for (const id of ids)
     await client.batches.create({ id, onFinish: { queue: "empty", payload: {} } });
   const [up, , down] = cluster.nodes;
   await down?.kill();
-  const codes = await Promise.all(
-    ids.map(async (id) => {
-      const response = await fetch(`${up?.url}/v1/batches/${id}/close`, { method: "POST" });
-      return ((await response.json()) as { code: string }).code;
-    }),
+  const codeOf = async (path: string) => {
+    const response = await fetch(`${up?.url}/v1/batches/${path}`, { method: "POST" });
+    return ((await response.json()) as { code: string }).code;
+  };
+  const [closeCode, ...codes] = await Promise.all(
+    ["b/close", ...ids.map((id) => `${id}/cancel`)].map(codeOf),
   );
+  assert.equal(closeCode, "no_leader");
   assert.ok(codes.includes("unknown_outcome"), codes.join());
   await down?.start();
   await cluster.until("a follow-up task", async () => {
