@@ -188,13 +188,13 @@ function singleClient(runtime: ClientRuntime, connection: ClusterConnection): Cl
     const { timeoutMs: _, ...http } = httpOptionsOf(runtime, connection.settings);
     return { log: connection.settings.logger, ...options, ...http };
   };
-  const creation = createTaskCreation({ ...owner, producer });
+  const enqueueDeps = { ...owner, producer };
   const client: Client = {
-    tasks: { ...creation, ...owner.tasks, ...createTaskSearch(api) },
+    tasks: { ...createTaskCreation(enqueueDeps), ...owner.tasks, ...createTaskSearch(api) },
     queues: createQueueCalls(api),
     schedules: createScheduleCalls(api),
     workflows: createWorkflowCalls(api, owner),
-    batches: createBatchCalls(api, creation),
+    batches: createBatchCalls(api, enqueueDeps),
     limits: createLimitCalls(api),
     webhooks: createWebhookCalls(api),
     elections: {

@@ -5,12 +5,13 @@
 import { QuorumQError } from "../client/index.ts";
 import type { RunningHandler } from "../client/system.ts";
 import { HandlerActivity } from "./activity.ts";
+import { ChainBound } from "./chain-bound.ts";
 import { ClaimBarrier } from "./claim-barrier.ts";
 import type { TestNode } from "./node/test-node.ts";
 import type { VirtualClock } from "./virtual-time.ts";
 
 export interface DriverOptions {
-  readonly maxFollowUps: number;
+  readonly maxChainLength: number;
   /** See `TestServerOptions.idleSeconds`. */
   readonly idleMs: number;
   /** Starts the server's own worker, unless it is running. */
@@ -32,8 +33,8 @@ export class Driver {
   /** Resolves when all requested runs have ended. */
   private tail: Promise<unknown> = Promise.resolve();
   private openRuns = 0;
-  /** How many more handlers may start at this instant. */
-  private budget = Number.POSITIVE_INFINITY;
+  /** The bound of the current instant; null outside a run. */
+  private chain: ChainBound | null = null;
   private lastQueue = "";
   private isClosed = false;
 
@@ -52,8 +53,11 @@ export class Driver {
 
   trackHandler(handler: RunningHandler): () => void {
     this.lastQueue = handler.queue;
-    if (--this.budget < 0) this.sharedBarrier.setOpen(false);
-    return this.activity.add(handler);
+    const ends = [this.chain?.add(handler), this.activity.add(handler)];
+    if (this.chain?.isExceeded) this.sharedBarrier.setOpen(false);
+    return () => {
+      for (const end of ends) end?.();
+    };
   }
 
   /** Runs until `endOf()` in ms since the epoch, once the earlier runs have ended. */
@@ -63,7 +67,7 @@ export class Driver {
       .then(() => this.runUntil(endOf()))
       .finally(() => {
         this.openRuns--;
-        this.budget = Number.POSITIVE_INFINITY;
+        this.chain = null;
         this.ownBarrier.setOpen(false);
       });
     this.tail = run.catch(() => undefined);
@@ -75,7 +79,7 @@ export class Driver {
     this.checkOpen();
     this.activity.notify();
     for (let atMs = clock.wallMs(); ; ) {
-      this.budget = node.waitingTasks + this.options.maxFollowUps;
+      this.chain = new ChainBound(node, this.options.maxChainLength);
       this.sharedBarrier.setOpen(true);
       this.ownBarrier.setOpen(true);
       await this.options.startWorker();
@@ -94,7 +98,7 @@ export class Driver {
     const { activity, options } = this;
     for (; ; await this.clock.settle()) {
       this.checkOpen();
-      if (this.budget < 0) throw this.endlessError();
+      if (this.chain?.isExceeded) throw this.endlessError();
       const isIdle = activity.quietMs >= options.idleMs;
       if (isIdle && endMs > this.clock.wallMs()) activity.blockUntil(endMs);
       if (activity.active.length === 0 && !this.node.isCallingWebhook) return;
@@ -105,8 +109,7 @@ export class Driver {
   }
 
   private endlessError(): Error {
-    const { maxFollowUps } = this.options;
-    const text = `tasks keep creating tasks: over ${maxFollowUps} follow-up tasks ran while no time passed, the last in the queue ${this.lastQueue}; give them a delay, or raise maxFollowUps`;
+    const text = `tasks keep creating tasks while no time passes, the last in the queue ${this.lastQueue}; give them a delay, or raise maxChainLength from ${this.options.maxChainLength}`;
     return new QuorumQError("timeout", text);
   }
 

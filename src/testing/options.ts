@@ -32,10 +32,10 @@ export interface TestServerOptions {
   /** Receives the log of the server's client and worker. By default, nothing is printed. */
   readonly logger?: ClientOptions["logger"];
   /**
-   * How many handlers may run at one instant in addition to one for each task that was already
-   * waiting. `drain` and `advance` fail beyond that. Defaults to 1,000.
+   * The approximate length of a chain of tasks that create each other at one instant, beyond which
+   * `drain` and `advance` fail. They also fail after 100 times as many new tasks. Defaults to 1,000.
    */
-  readonly maxFollowUps?: number | undefined;
+  readonly maxChainLength?: number | undefined;
   /**
    * The real time after which `advance` lets a running handler reach its time limit, and after which
    * a wait for a result that cannot come fails. Defaults to 1 s.
@@ -51,7 +51,7 @@ export const testServerOptionNames = Object.keys({
   queues: true,
   settings: true,
   logger: true,
-  maxFollowUps: true,
+  maxChainLength: true,
   idleSeconds: true,
 } satisfies Record<keyof TestServerOptions, true>);
 

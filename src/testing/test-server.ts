@@ -132,8 +132,15 @@ class InProcessServer {
   private isNodeStopped = false;
 
   constructor(listener: Server, options: TestServerOptions) {
-    const { tasks = [], concurrency = 10, maxFollowUps = 1000, idleSeconds = 1, logger } = options;
-    if (!(maxFollowUps >= 0)) throw invalidOption("maxFollowUps", "must be a number, 0 or more");
+    const {
+      tasks = [],
+      concurrency = 10,
+      maxChainLength = 1000,
+      idleSeconds = 1,
+      logger,
+    } = options;
+    if (!(maxChainLength >= 0))
+      throw invalidOption("maxChainLength", "must be a number, 0 or more");
     const idleMs = durationMsOf("idleSeconds", idleSeconds);
     const { port } = listener.address() as AddressInfo;
     this.url = `http://127.0.0.1:${port}`;
@@ -150,7 +157,7 @@ class InProcessServer {
       this.workerStarted ??= this.worker?.start() ?? null;
       await this.workerStarted;
     };
-    this.driver = new Driver(this.node, clock, { maxFollowUps, idleMs, startWorker });
+    this.driver = new Driver(this.node, clock, { maxChainLength, idleMs, startWorker });
     this.waits = new ResultWaits({
       idleMs,
       drain: () => this.advance(0),

@@ -79,6 +79,7 @@ const producerHelloAck = event<Events.ProducerHelloAck>("hello_ack", controlArms
   multipleRuns: [26, "bool", "optional"],
   ...clusterInfo,
   uniqueTasks: [25, "bool", "optional"],
+  batchIds: [27, "bool", "optional"],
 });
 
 const workerHelloAck = event<Events.WorkerHelloAck>("hello_ack", controlArms.hello, {

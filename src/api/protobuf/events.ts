@@ -88,6 +88,8 @@ export interface ProducerHelloAck extends WireCluster {
   readonly subject: string;
   /** Whether the node knows unique tasks. Older servers would create ordinary ones. */
   readonly uniqueTasks?: boolean;
+  /** Whether the node knows `batch_id`. Older servers would create tasks outside the batch. */
+  readonly batchIds?: boolean;
 }
 
 export interface WorkerHelloAck extends WireCluster {

@@ -20,6 +20,8 @@ export const batchConstants = {
   batchRetryMs: 250,
   /** The longest pause between two checks of a deleted batch that still has tasks. */
   batchRetryMsMax: 30_000,
+  /** The longest pause between two checks of a batch that only a follow-up task still retains. */
+  batchFollowUpCheckMsMax: 3_600_000,
   /** The interval at which unreplicated shards are compared, because one may be restored alone. */
   batchAuditMs: 60_000,
 } as const;

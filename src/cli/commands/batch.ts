@@ -133,6 +133,7 @@ function batchFields(batch: BatchRecord): readonly (readonly [string, Cell | und
   return [
     ["id", batch.id],
     ["state", batch.state],
+    ["pending", batch.pending],
     ["tasks", batch.total],
     ...Object.entries(batch.counts).filter(([, count]) => count > 0),
     ["created", batch.createdAt],

@@ -13,7 +13,7 @@ import type { CallOptions, PageOptions } from "../http/types/common.ts";
 import { memberOptionNames } from "../producer/create-input.ts";
 import { backoffMs, orAborted } from "../retry.ts";
 import type { BoundTask, UntypedTask } from "../tasks/definition.ts";
-import type { EnqueueResult, TaskCreation } from "../tasks/enqueue.ts";
+import { type EnqueueDeps, type EnqueueResult, enqueueManyInto } from "../tasks/enqueue.ts";
 import { checkIndependent, isBoundTask, prepareMember } from "../tasks/prepare.ts";
 
 export interface BatchConfig {
@@ -53,6 +53,7 @@ export interface BatchHandle {
    * Creates tasks in the batch, like `tasks.enqueueMany`. Awaiting the call returns one outcome per
    * task, and fails if any task was rejected, so that an incomplete batch is not closed by mistake.
    * Iterating over it yields every outcome, also a rejection, and keeps none in memory.
+   * A task with the `batchId` of another batch is invalid.
    * @throws QuorumQError of the first rejected task, such as batch_closed; the others may exist
    */
   add<Task extends BoundTask | UntypedTask>(
@@ -95,11 +96,14 @@ export interface BatchCalls {
   get(id: string, options?: CallOptions): Promise<BatchRecord>;
   /** Lists the tenant's batches by id, 100 per page by default. */
   list(options?: BatchListOptions): Listing<BatchRecord>;
-  /** Declares that all tasks have been added, so that the batch can finish. */
+  /**
+   * Declares that all tasks have been added, so that the batch can finish.
+   * @throws QuorumQError batch_closed if it is canceled, for example by `closeWithinSeconds`
+   */
   close(id: string, options?: CallOptions): Promise<BatchRecord>;
   /** Closes the batch and cancels its unfinished tasks. @throws QuorumQError already_settled */
   cancel(id: string, options?: CallOptions): Promise<BatchRecord>;
-  /** Reruns the finished tasks that did not complete. */
+  /** Reruns the finished tasks that did not complete. It continues while `pending` is set. */
   redrive(id: string, options?: CallOptions): Promise<BatchRecord>;
   /** Deletes a finished batch with its tasks. @throws QuorumQError precondition_failed */
   delete(id: string, options?: CallOptions): Promise<void>;
@@ -118,11 +122,11 @@ const followUpNames = new Set([...memberOptionNames, "delaySeconds"]);
 
 const pathOf = (id: string) => encodePath`/v1/batches/${id}`;
 
-export function createBatchCalls(api: Api, { enqueueMany }: TaskCreation): BatchCalls {
+export function createBatchCalls(api: Api, deps: EnqueueDeps): BatchCalls {
   const handleOf = (id: string, duplicate: boolean): BatchHandle => ({
     id,
     duplicate,
-    add: (tasks, options) => addTasks(enqueueMany, id, tasks, options),
+    add: (tasks, options) => failingIfRejected(enqueueManyInto(deps, id)(tasks, options)),
     wait: (options) => waitForBatch(api, id, options),
     get: (options) => calls.get(id, options),
     close: (options) => calls.close(id, options),
@@ -176,42 +180,16 @@ async function followUpJson(name: string, task: BatchConfig["onFinish"]): Promis
   return `,"${name}":${withValue(fields, "payload", payload)}`;
 }
 
-function addTasks<Task extends BoundTask | UntypedTask>(
-  enqueueMany: TaskCreation["enqueueMany"],
-  batchId: string,
-  tasks: Iterable<Task> | AsyncIterable<Task>,
-  options: CallOptions | undefined,
+/** Makes awaiting the outcomes fail with the first rejection. */
+function failingIfRejected<Outcome extends EnqueueResult<BoundTask | UntypedTask>>(
+  outcomes: Promise<readonly Outcome[]> & AsyncIterable<Outcome>,
 ) {
-  const member = { batchId };
-  const join = (task: Task): Task => {
-    // `enqueueMany` reports what is not a task.
-    if (typeof task !== "object" || task === null) return task;
-    if (!("definition" in task)) return Object.assign({}, task, member);
-    const { definition, payload, options: own } = task;
-    return { definition, payload, options: own ? Object.assign({}, own, member) : member } as Task;
-  };
-  const outcomes = enqueueMany(mapSource(tasks, join), options);
   const collect = async () => {
     const all = await outcomes;
     for (const outcome of all) if (outcome.kind === "rejected") throw outcome.error;
     return all;
   };
   return awaitable(collect, () => outcomes[Symbol.asyncIterator]());
-}
-
-/** Maps the items of an array at once, and those of any other iterable as they are read. */
-function mapSource<Item>(source: Iterable<Item> | AsyncIterable<Item>, map: (item: Item) => Item) {
-  if (Array.isArray(source)) return (source as Item[]).map(map);
-  if (typeof source !== "object" || source === null) return source;
-  if (Symbol.asyncIterator in source) {
-    return (async function* () {
-      for await (const item of source) yield map(item);
-    })();
-  }
-  if (!(Symbol.iterator in source)) return source;
-  return (function* () {
-    for (const item of source) yield map(item);
-  })();
 }
 
 async function waitForBatch({ http, calls }: Api, id: string, options: CallOptions | undefined) {

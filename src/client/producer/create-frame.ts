@@ -2,6 +2,7 @@
 
 import type { CreateAckFrame } from "../../api/protobuf/client-ack-frame.ts";
 import { type CreatePart, encodeCreateParts } from "../../api/protobuf/client-create-frame.ts";
+import type { ProducerHelloAck } from "../../api/protobuf/events.ts";
 import type { CreateAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorOfAck, invalidArgument, QuorumQError } from "../errors.ts";
@@ -61,6 +62,7 @@ export class OutboundFrame implements SentFrame {
   /** The random part of the run id. Null for keyed tasks, whose keys make them safe to resend. */
   readonly blockKey: Uint8Array | null;
   readonly isUnique: boolean;
+  readonly hasBatchId: boolean;
   /** When it was last sent while it certainly had had no effect, in monotonic ms. */
   certainUntilMs = 0;
   private readonly forgotten: (frame: OutboundFrame) => void;
@@ -92,6 +94,7 @@ export class OutboundFrame implements SentFrame {
     this.blockKey = blockKey;
     this.done = done;
     this.isUnique = parts[0]?.options.group === uniqueGroup;
+    this.hasBatchId = parts.some(({ options }) => options.task.fields?.batchId !== undefined);
     this.count = countOf(parts);
     this.payloadBytes = payloadBytesOf(parts);
   }
@@ -159,20 +162,27 @@ export function checkFrameParts(parts: readonly StreamPart[]): boolean {
   return first.options.group !== keyedGroup;
 }
 
-/**
- * Returns why a frame of unique tasks must not be sent now, or null.
- * @param isSupported - whether the connected node knows unique tasks
- */
-export function uniqueFrameError(
+/** What the connected node knows. It would ignore any other field. */
+export type NodeSupport = Pick<ProducerHelloAck, "uniqueTasks" | "multipleRuns" | "batchIds">;
+
+/** Returns why the frame must not be sent now, or null. */
+export function frameError(
   frame: OutboundFrame,
-  isSupported: boolean,
+  node: NodeSupport,
   nowMs: number,
 ): QuorumQError | null {
-  if (!isSupported) {
-    const text =
-      "uniqueKey: this server supports unique tasks only over HTTP: upgrade it, or use the transport http";
+  const unsupported = (text: string) => {
     const error = new QuorumQError("upgrading", text);
     return frame.isUncertain ? asAmbiguous(error) : error;
+  };
+  if (frame.hasBatchId && !node.batchIds) {
+    return unsupported("batchId: this server does not support batches: upgrade it");
+  }
+  if (!frame.isUnique) return null;
+  if (!node.uniqueTasks) {
+    return unsupported(
+      "uniqueKey: this server supports unique tasks only over HTTP: upgrade it, or use the transport http",
+    );
   }
   // The server recognizes a retry by its task, whose retention may be about to end.
   if (!frame.isUncertain || nowMs - frame.certainUntilMs < constants.uniqueRetainedMs / 2)

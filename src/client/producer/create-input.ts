@@ -214,6 +214,10 @@ function sharedInput(
       );
     }
   }
+  if (fields?.followsBatch !== undefined || fields?.parentId !== undefined) {
+    const name = fields.parentId === undefined ? "followsBatch" : "parentId";
+    throw invalidArgument(`${name}: only the server sets it`);
+  }
   const invalidField = fields && findInvalidField(fields);
   if (invalidField)
     throw invalidArgument(`${invalidField.name}: ${describeFieldRule(invalidField)}`);

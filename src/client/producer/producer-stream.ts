@@ -17,7 +17,7 @@ import {
 } from "../../api/protobuf/client-create-frame.ts";
 import { readProducerEvent } from "../../api/protobuf/client-events.ts";
 import { encodeProducerHello } from "../../api/protobuf/control-messages.ts";
-import type { ProducerHelloAck, WireCluster, WireNode } from "../../api/protobuf/events.ts";
+import type { WireCluster, WireNode } from "../../api/protobuf/events.ts";
 import { producerService } from "../../api/protobuf/services.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Clock, TimerHandle } from "../../base/effects.ts";
@@ -46,10 +46,11 @@ import { createClientEffects } from "../system.ts";
 import {
   checkFrameParts,
   type FrameOutcome,
+  frameError,
+  type NodeSupport,
   OutboundFrame,
   type SentFrame,
   type StreamPart,
-  uniqueFrameError,
 } from "./create-frame.ts";
 import {
   type CheckedTask,
@@ -141,7 +142,7 @@ class RawProducerStream implements ProducerStream {
   private bytesInFlight = 0;
   private nextSeq = 1;
   private limits = assumedSizeLimits;
-  private cluster: WireCluster & Pick<ProducerHelloAck, "uniqueTasks" | "multipleRuns"> = {
+  private cluster: WireCluster & NodeSupport = {
     nodeId: "",
     shards: 1,
     nodes: [],
@@ -237,7 +238,7 @@ class RawProducerStream implements ProducerStream {
     this.frames.set(frame.seq, frame);
     this.bytesInFlight += frame.payloadBytes;
     if (!this.session.isOpen) this.session.connect();
-    else if (this.isCombining && blockKey !== null && !frame.isUnique) {
+    else if (this.isCombining && blockKey !== null && this.mayShare(frame)) {
       frame.runId = this.runId(frame, blockKey);
       this.messages.add(frame, shardOfTaskId(frame.runId, 0, Math.max(this.cluster.shards, 1)));
     } else {
@@ -245,6 +246,11 @@ class RawProducerStream implements ProducerStream {
       this.transmit(frame);
     }
     return frame;
+  }
+
+  /** Only `transmit` checks a frame. */
+  private mayShare({ isUnique, hasBatchId }: OutboundFrame): boolean {
+    return !isUnique && (!hasBatchId || this.cluster.batchIds === true);
   }
 
   combine(sendFrames: () => void): void {
@@ -313,7 +319,7 @@ class RawProducerStream implements ProducerStream {
     const error =
       buffer.length > this.limits.messageBytes
         ? sizeError("payload", frame.payloadBytes, this.limits.payloadBytes)
-        : frame.isUnique && uniqueFrameError(frame, this.cluster.uniqueTasks === true, nowMs);
+        : frameError(frame, this.cluster, nowMs);
     if (error) {
       this.drop(frame);
       this.connection.effects.timers.soon(() => frame.done({ kind: "failed", error }));

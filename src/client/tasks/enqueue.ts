@@ -114,6 +114,19 @@ export function createTaskCreation(deps: EnqueueDeps): TaskCreation {
   return calls as TaskCreation;
 }
 
+/** Returns an `enqueueMany` whose tasks join the batch. One that names another batch is invalid. */
+export function enqueueManyInto(deps: EnqueueDeps, batchId: string): TaskCreation["enqueueMany"] {
+  const join = (item: EnqueueItem): EnqueueItem => {
+    if ((item.batchId ?? batchId) === batchId) return Object.assign({}, item, { batchId });
+    throw invalidArgument(`batchId: must be "${batchId}" or unset, not "${item.batchId}"`);
+  };
+  const enqueuer = new Enqueuer(deps, (task) => {
+    const item = toEnqueueItem(task);
+    return isThenable(item) ? item.then(join) : join(item);
+  });
+  return enqueuer.enqueueMany.bind(enqueuer) as TaskCreation["enqueueMany"];
+}
+
 function checkKind(kind: TaskKind): void {
   if (typeof kind === "string" || isTaskDefinition(kind)) return;
   throw invalidArgument("the first argument must be a task definition or the name of a queue");
@@ -121,13 +134,15 @@ function checkKind(kind: TaskKind): void {
 
 class Enqueuer {
   private readonly deps: EnqueueDeps;
+  private readonly toItem: typeof toEnqueueItem;
   /** The last call of each definition whose schema is still validating. Later calls wait for it. */
   private readonly validating = new Map<TaskDefinition, Promise<unknown>>();
   /** Consecutive calls for one kind of task share the function that creates their handles. */
   private last: { readonly kind: TaskKind; readonly toHandle: HandleFactory } | null = null;
 
-  constructor(deps: EnqueueDeps) {
+  constructor(deps: EnqueueDeps, toItem = toEnqueueItem) {
     this.deps = deps;
+    this.toItem = toItem;
   }
 
   /** Not async, because applications make one such call per task, and each Promise counts. */
@@ -211,7 +226,7 @@ class Enqueuer {
     const producer = this.deps.producer();
     const prepared: ReturnType<typeof toEnqueueItem>[] = [];
     try {
-      for (const task of tasks) prepared.push(toEnqueueItem(task));
+      for (const task of tasks) prepared.push(this.toItem(task));
     } catch (error) {
       await Promise.allSettled(prepared);
       throw error;
@@ -233,7 +248,7 @@ class Enqueuer {
     const read: AnyTask[] = [];
     const prepare = (task: AnyTask) => {
       read.push(task);
-      return toEnqueueItem(task);
+      return this.toItem(task);
     };
     const outcomes = enqueueStream(this.deps.producer(), tasks, call, prepare);
     for await (const outcome of outcomes) yield this.resultOf(read.shift() as AnyTask, outcome);

@@ -200,6 +200,7 @@ function Details({ batch }: { readonly batch: BatchJson }) {
   return (
     <Facts
       of={[
+        ["In progress", batch.pending],
         ["Created", <RelativeTime key="created" at={createdAt} />],
         ["Closed", closedAt && <RelativeTime at={closedAt} />],
         ["Duration", <ElapsedTime key="duration" from={createdAt} to={finishedAt} />],

@@ -87,6 +87,7 @@ export class ProducerHandler {
     this.core.becomeOpen(identity, hello.followLeader, () =>
       encodeProducerHelloAck({
         multipleRuns: true,
+        batchIds: true,
         tenant: identity.tenant,
         subject: identity.subject,
         nodeId: node.nodeId,

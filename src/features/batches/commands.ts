@@ -1,11 +1,13 @@
 /** The commands of batches. Clients change a record; reconcile.ts submits the other commands. */
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
 import { type ErrorCode, errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { rulesIn } from "../../base/task/metadata.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { createBlock } from "../../queue/commands/create.ts";
+import { prefetchBlock } from "../../queue/commands/task-refs.ts";
 import {
   encodeRow,
   enumOf,
@@ -26,6 +28,8 @@ import {
   recoverIfValid,
 } from "../../queue/module.ts";
 import { namedKey } from "../../queue/named-objects.ts";
+import type { Prefetch } from "../../queue/prefetch.ts";
+import { col } from "../../queue/state/block.ts";
 import type { State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
 import { BatchRebuilder, checkBatches, recoverResidentRow } from "./rebuild.ts";
@@ -39,6 +43,7 @@ import {
   directiveCodec,
   ShardBatches,
   type StoredBatch,
+  sweptStates,
 } from "./state.ts";
 import { sweepBatch, sweepJob } from "./sweep.ts";
 
@@ -209,6 +214,7 @@ function change(state: State, record: StoredBatch, action: BatchAction): BatchCh
     Object.assign(row, { state: "deleted", expiresMs: 0 });
     batches.setFollowUpQueues(record, []);
   } else if (action === "close") {
+    if (row.state === "canceled") return rejected("batch_closed");
     if (row.state !== "open") return unchanged;
     setUnfinished(state, record, "closed");
   } else {
@@ -408,15 +414,35 @@ const expireBatch: CommandType<ExpireBatchCommand, DoneResult> = {
   level,
   result: doneCodec,
   admission: "leader",
+  prefetch: (state, { key }) =>
+    followUpKeysOf(batchesOf(state).records.byKey.get(key)).reduce<Prefetch[] | null>(
+      (missing, blockKey) => prefetchBlock(state, blockKey, missing),
+      null,
+    ),
   apply(state, { key }) {
     const record = batchesOf(state).records.byKey.get(key);
-    const expiresMs = record?.row.expiresMs ?? 0;
-    if (record && expiresMs > 0 && expiresMs <= state.counters.timeMs) {
-      change(state, record, record.row.state === "open" ? "cancel" : "delete");
-    }
+    const { timeMs } = state.counters;
+    if (!record || record.row.expiresMs === 0 || record.row.expiresMs > timeMs) return doneResult;
+    const { row } = record;
+    if (followUpKeysOf(record).some((blockKey) => isUnfinishedTask(state, blockKey))) {
+      // A follow-up task must be able to read its batch. The pauses between the checks double.
+      const pauseMs = Math.max(timeMs - row.finishedMs, constants.batchRetryMs);
+      row.expiresMs = timeMs + Math.min(pauseMs, constants.batchFollowUpCheckMsMax);
+      batchesOf(state).saveRecord(record);
+    } else change(state, record, row.state === "open" ? "cancel" : "delete");
     return doneResult;
   },
 };
+
+function followUpKeysOf(record: StoredBatch | undefined): string[] {
+  return record ? [record.row.onSuccessKey, record.row.onFinishKey].filter(Boolean) : [];
+}
+
+/** @param blockKey - of a prefetched block with one task */
+function isUnfinishedTask(state: State, blockKey: string): boolean {
+  const block = state.block(blockKey);
+  return !!block && ((sweptStates.cancel >> block.get(col.STATE, 0)) & 1) === 1;
+}
 
 const expiryJob: LeaderJob<ExpireBatchCommand> = {
   admission: "settle",

@@ -195,6 +195,7 @@ function batchResponse(view: BatchView): ResponseOf<typeof batchSchema> {
   return {
     id,
     state,
+    ...(view.pending !== null && { pending: view.pending }),
     total,
     counts,
     createdAt: formatTime(view.createdMs),

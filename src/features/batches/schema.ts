@@ -38,6 +38,9 @@ const batchFields = {
     batchStates,
     "State of the batch; closed: it has unfinished tasks; failed: a task did not complete",
   ),
+  pending: Optional(
+    oneOf(["cancel", "redrive"] as const, "The action that has not yet reached all tasks"),
+  ),
   total: count("Number of tasks that have been added"),
   counts: Type.Object({
     delayed: count("Number of delayed tasks"),

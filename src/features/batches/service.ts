@@ -39,6 +39,8 @@ export interface BatchCaller {
 
 export interface BatchView extends BatchRecordView {
   readonly state: Exclude<BatchRecordState, "deleted">;
+  /** The action that has not yet reached all tasks. */
+  readonly pending: "cancel" | "redrive" | null;
   readonly total: number;
   readonly counts: Readonly<Record<TaskState | "purged", number>>;
 }
@@ -47,7 +49,10 @@ const errors = {
   not_found: batchNotFoundMessage,
   already_settled: "the batch has already completed",
   precondition_failed: "the batch has not finished: cancel it first, or wait for its tasks",
-  overloaded: "an earlier batch with this ID is still being deleted: retry, or use another ID",
+  batch_closed: "the batch was canceled, by a request or because it was not closed in time",
+  overloaded:
+    "a deleted batch with this ID still has tasks. Its deletion is in progress, or a task that " +
+    "blocked its key in an ordered queue has outlived it: purge that task, or use another ID",
   queue_closed: queueClosedMessage,
   invalid_argument: invalidPriorityMessage,
 };
@@ -205,8 +210,20 @@ function viewOf(snapshot: BatchSnapshot): BatchView | null {
   const purged = byState.reduce((rest, count) => rest - count, total);
   const named = Object.fromEntries(taskStates.map((name, i) => [name, byState[i]]));
   const counts = { ...named, purged } as BatchView["counts"];
-  const view = { ...record, state: record.state, total, counts };
+  const view = {
+    ...record,
+    state: record.state,
+    pending: pendingOf(snapshot, record),
+    total,
+    counts,
+  };
   // The record learns of a redrive a moment later.
   if (!isRerun(snapshot)) return view;
   return { ...view, state: view.state === "canceled" ? "canceled" : "closed", finishedMs: 0 };
+}
+
+function pendingOf(snapshot: BatchSnapshot, { action, actionId }: BatchRecordView) {
+  if (action !== "cancel" && action !== "redrive") return null;
+  const parts = partsOf(snapshot);
+  return parts.some((part) => part.sweep === action || part.actionId < actionId) ? action : null;
 }

@@ -134,8 +134,10 @@ export interface BatchPartRow {
   phase: BatchDirective["phase"];
   actionId: number;
   sweep: BatchSweep;
-  /** The last block key that the sweep has passed, and the queue time at which it began. */
+  /** The last block key that the sweep has reached, and where it continues in it; 0 = after it. */
   cursor: string;
+  cursorOffset: number;
+  /** The queue time at which the sweep began. */
   sweepMs: number;
   /** The tasks that have ever joined, and those that were removed after they had completed. */
   total: number;
@@ -152,6 +154,7 @@ export const batchPartCodec = recordOf<BatchPartRow>({
   actionId: field.varint,
   sweep: enumOf(sweeps),
   cursor: field.latin1,
+  cursorOffset: field.varint,
   sweepMs: field.varint,
   total: field.varint,
   removedCompleted: field.varint,
@@ -205,6 +208,7 @@ export class BatchPart {
     actionId: 0,
     sweep: "none",
     cursor: "",
+    cursorOffset: 0,
     sweepMs: 0,
     total: 0,
     removedCompleted: 0,
@@ -394,7 +398,7 @@ export class ShardBatches implements BatchMembers {
   }
 
   private startSweep({ row }: BatchPart, sweep: BatchSweep): void {
-    Object.assign(row, { sweep, cursor: "", sweepMs: this.state.counters.timeMs });
+    Object.assign(row, { sweep, cursor: "", cursorOffset: 0, sweepMs: this.state.counters.timeMs });
   }
 
   /** Writes a changed part, or drops it if it is deleted and empty. */

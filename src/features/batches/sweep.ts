@@ -23,14 +23,14 @@ import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { rangeAfter, rowKeysIn } from "../../queue/state/row-range.ts";
 import type { State } from "../../queue/state/state.ts";
 import { operations, prefetchGuards, redriveTasks, Transition } from "../../queue/transition.ts";
-import { type BatchPart, batchBlocksPrefix, batchesOf, sweptStates } from "./state.ts";
+import { type BatchPart, batchBlocksPrefix, batchesOf, batchKeyOf, sweptStates } from "./state.ts";
 
 export interface SweepBatchCommand {
   readonly kind: "sweepBatch";
   readonly key: string;
   /** The part's action when the command was admitted. */
   readonly actionId: number;
-  /** The command ends with the block in which it reaches this many tasks. */
+  /** The most tasks that the command changes. A quota may allow fewer than one block has. */
   readonly limit: number;
 }
 
@@ -42,8 +42,9 @@ const scannedPerTask = 16;
 interface SweepPlan {
   readonly missing: Prefetch[] | null;
   readonly groups: readonly TaskGroup[];
-  /** The last block that the command passes; null if that is the part's last. */
+  /** See `BatchPartRow`. Null if the command passes the part's last block. */
   readonly cursor: string | null;
+  readonly cursorOffset?: number;
 }
 
 function planSweep(state: State, part: BatchPart, limit: number): SweepPlan {
@@ -54,14 +55,18 @@ function planSweep(state: State, part: BatchPart, limit: number): SweepPlan {
   const keys = rowKeysIn(state.overlay, range, stored)
     .slice(0, constants.batchWindowBlocks)
     .map((rowKey) => rowKey.slice(prefix.length));
+  const { cursor, cursorOffset } = part.row;
+  if (cursorOffset > 0) keys.unshift(cursor);
   const groups: TaskGroup[] = [];
   let missing: Prefetch[] | null = null;
   let [selected, scanned] = [0, 0];
   for (const [i, key] of keys.entries()) {
     missing = prefetchBlock(state, key, missing);
     const block = state.block(key);
-    const offsets = block ? select(part, block) : [];
+    const offsets = block ? select(part, block, key === cursor ? cursorOffset : 0) : [];
+    const [next] = offsets.splice(limit - selected);
     if (block && offsets.length > 0) groups.push({ block, offsets });
+    if (next !== undefined) return { missing, groups, cursor: key, cursorOffset: next };
     selected += offsets.length;
     scanned += block?.count ?? 0;
     const isFull =
@@ -73,11 +78,13 @@ function planSweep(state: State, part: BatchPart, limit: number): SweepPlan {
   return { missing, groups, cursor: null };
 }
 
-function select({ row }: BatchPart, block: TaskBlock): number[] {
+function select({ key, row }: BatchPart, block: TaskBlock, from: number): number[] {
+  // The block at the cursor may have been purged, and its key used again.
+  if (batchKeyOf(block) !== key) return [];
   // An open batch may grow faster than it is swept.
   if (row.sweep === "redrive" && block.createdAt > row.sweepMs) return [];
   const offsets: number[] = [];
-  for (let i = 0; i < block.count; i++) {
+  for (let i = from; i < block.count; i++) {
     if (((sweptStates[row.sweep] >> block.get(col.STATE, i)) & 1) === 0) continue;
     // Removing a task that blocks its key would let the later ones overtake it.
     if (row.phase !== "deleted" || block.getOptional(col.POSITION, i) === 0) offsets.push(i);
@@ -139,11 +146,12 @@ export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
     const part = sweptPart(state, command);
     if (!part) return doneResult;
     const { row, topic, followUpKey } = part;
-    const { groups, cursor } = planSweep(state, part, command.limit);
+    const { groups, cursor, cursorOffset = 0 } = planSweep(state, part, command.limit);
     if (row.sweep === "redrive") redriveTasks(state, groups);
     else if (row.sweep !== "none") for (const group of groups) groupSweeps[row.sweep](state, group);
     if (cursor === null) row.sweep = "none";
     row.cursor = cursor ?? "";
+    row.cursorOffset = cursorOffset;
     // The next command is for another part, if there is one.
     const { sweeping } = batchesOf(state);
     sweeping.delete(part);

@@ -140,9 +140,10 @@ export class TestNode {
     return this.shard.leads;
   }
 
-  /** The number of tasks that wait for a worker or for their time, in all queues. */
-  get waitingTasks(): number {
-    return [...this.shard.queues()].reduce((sum, one) => sum + one.readyTotal + one.delayed, 0);
+  /** The number of tasks that wait for a worker or for their time, by default in all queues. */
+  countWaiting(names?: ReadonlySet<string>): number {
+    const queues = [...this.shard.queues()].filter(({ name }) => names?.has(name) ?? true);
+    return queues.reduce((sum, one) => sum + one.readyTotal + one.delayed, 0);
   }
 
   /** Whether a webhook waits for the response of its receiver. */

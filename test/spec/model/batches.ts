@@ -20,6 +20,9 @@ interface Shown {
 /** How long the product may take to notice that a batch has finished, in ms. */
 const noticeMs = 100;
 
+/** How long a batch may outlast a follow-up task that has extended its retention, in ms. */
+const extensionMs = 3_600_000;
+
 const listRoute = "GET /batches";
 
 class Batch {
@@ -33,6 +36,8 @@ class Batch {
   /** Since when the batch is no longer open, and has no unfinished task. */
   private idleSince: number | null = null;
   private readonly followUps: { onSuccess?: Task; onFinish?: Task } = {};
+  /** When its follow-up tasks were first seen to have finished; null while one has not. */
+  private followedAt: number | null = 0;
 
   constructor(model: Model, definition: Definition) {
     this.model = model;
@@ -71,7 +76,9 @@ class Batch {
     const { model, state, finishedAt } = this;
     const { closeWithinSeconds = 7 * 86_400, retentionSeconds = 86_400 } = this.definition;
     if (state === "deleted") return;
-    if (finishedAt !== null && model.isDue(finishedAt + toMs(retentionSeconds))) this.delete();
+    const isFollowed = !Object.values(this.followUps).some(isUnfinished);
+    this.followedAt = isFollowed ? (this.followedAt ?? model.now) : null;
+    if (finishedAt !== null && this.isExpired(finishedAt + toMs(retentionSeconds))) this.delete();
     if (state === "open" && model.isDue(this.createdAt + toMs(closeWithinSeconds))) {
       this.become("canceled");
     }
@@ -81,6 +88,12 @@ class Batch {
     if (this.shown?.finishedAt || model.isDue(this.idleSince + noticeMs)) this.finish();
   }
 
+  private isExpired(retainedUntil: number): boolean {
+    const { model, followedAt } = this;
+    if (followedAt === null || !model.isDue(retainedUntil)) return false;
+    return followedAt < retainedUntil || !this.shown || model.isDue(followedAt + extensionMs);
+  }
+
   private finish(): void {
     const isComplete = [...this.members.values()].every((state) => state === "completed");
     this.finishedAt = this.model.now;
@@ -88,6 +101,7 @@ class Batch {
     if (this.state === "closed") this.state = isComplete ? "completed" : "failed";
     if (this.state === "completed") this.followUp("onSuccess");
     this.followUp("onFinish");
+    if (Object.values(this.followUps).some(isUnfinished)) this.followedAt = null;
   }
 
   private followUp(when: "onSuccess" | "onFinish"): void {
@@ -105,6 +119,7 @@ class Batch {
     const counts = ["delayed", "ready", "leased", ...finalStates].map((one) => [one, count(one)]);
     const expected = {
       state,
+      pending: undefined,
       total: members.size,
       counts: { ...Object.fromEntries(counts), purged: count("deleted") },
       onSuccessTaskId: followUps.onSuccess?.id,
@@ -120,6 +135,7 @@ type Route = (batch: Batch, model: Model) => Expected | undefined;
 
 const routesOfBatch: Readonly<Record<string, Route>> = {
   "POST /batches/:id/close"(batch) {
+    if (batch.state === "canceled") return { code: "batch_closed" };
     if (batch.state === "open") batch.become("closed");
     return undefined;
   },

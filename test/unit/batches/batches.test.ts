@@ -187,7 +187,8 @@ test("deleting a batch does not unblock an ordered key", async () => {
   await node.ok("POST /batches/:id/close");
   await node.ok("DELETE /batches/:id");
   equal((await node.claim()).length, 0);
-  equal((await node.call("POST /batches", { body: { id: "b" } })).code, "overloaded");
+  const { code, error } = await node.call("POST /batches", { body: { id: "b" } });
+  deepEqual([code, /blocked its key in an ordered queue/u.test(`${error}`)], ["overloaded", true]);
   await node.ok("POST /queues/:queue/skip", { params, body: { fairnessKey: "k" } });
   await node.pass(3_000);
   equal((await node.open()).status, 201);

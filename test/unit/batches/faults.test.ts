@@ -177,3 +177,45 @@ test("on a full disk, the retention of a batch still ends", async () => {
   await node.pass(30_000);
   equal(node.residentCount, 0);
 });
+
+for (const cause of ["cancel", "closeWithinSeconds"]) {
+  test(`a batch that was canceled by ${cause} cannot be closed until it is redriven`, async () => {
+    const node = await BatchNode.start();
+    await node.open({ closeWithinSeconds: 2 });
+    await node.spread(4);
+    await (cause === "cancel" ? node.ok("POST /batches/:id/cancel") : node.pass(2_100));
+    equal((await node.call("POST /batches/:id/close")).code, "batch_closed");
+    await node.ok("POST /batches/:id/redrive");
+    equal((await node.ok("POST /batches/:id/close")).state, "closed");
+  });
+}
+
+describe("a batch is retained until its follow-up task has finished", () => {
+  const followUps: Record<string, object> = {
+    ready: { onSuccess: undefined },
+    leased: { onSuccess: undefined },
+    delayed: { ...noFollowUps, onSuccess: { queue: "finish", payload: 1, delaySeconds: 5 } },
+    "on disk": { onSuccess: undefined },
+  };
+  for (const [name, fields] of Object.entries(followUps)) {
+    test(`if that is ${name}`, async () => {
+      const node = await BatchNode.start();
+      await node.open({ ...fields, retentionSeconds: 1 });
+      await node.spread(4);
+      await node.work();
+      await node.ok("POST /batches/:id/close");
+      const leased = name === "leased" ? await node.claim("finish") : [];
+      if (name === "on disk") await node.restart();
+      await node.pass(6_000);
+      equal((await node.get()).counts["completed"], 4);
+      for (const task of leased) {
+        const { route, ...request } = node.settleRequest(task);
+        await node.ok(route, request);
+      }
+      await node.work(undefined, "finish");
+      await node.pass(7_000);
+      deepEqual([(await node.call("GET /batches/:id")).code, node.residentCount], ["not_found", 0]);
+      await node.check();
+    });
+  }
+});

@@ -448,6 +448,20 @@ test("invalid unique options are rejected before anything is sent", async () => 
   }
 });
 
+for (const multipleRuns of [false, true]) {
+  test(`a batchId is not sent to a server that would ignore it (runs: ${multipleRuns})`, async () => {
+    const producer = multipleRuns ? await connectWithRuns() : connect();
+    const expected = { code: "upgrading", message: /^batchId: /u };
+    for (const options of [{ batchId: "b" }, { batchId: "b", idempotencyKey: "k" }]) {
+      await Promise.all([
+        assert.rejects(producer.enqueue("mail", 1, options), expected),
+        producer.enqueue("mail", 2),
+      ]);
+    }
+    assert.deepEqual(bodies(), [["2"], ["2"]]);
+  });
+}
+
 /** Returns a producer that is connected to a server which knows `starts_run`. */
 async function connectWithRuns(): Promise<Producer> {
   server.multipleRuns = true;

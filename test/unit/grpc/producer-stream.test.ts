@@ -167,6 +167,7 @@ test("HelloAck contains tenant, subject, node, shards and nodes", async () => {
     maxPayloadBytes: 1024 * 1024,
     uniqueTasks: true,
     multipleRuns: true,
+    batchIds: true,
     shards: 1,
     nodes: [{ id: "n1", grpcAddr: "127.0.0.1:1", httpAddr: "http://127.0.0.1:2", shardsLed: [0] }],
   });

@@ -6,11 +6,12 @@ import { createClient, defineTask, FailTask } from "../../../src/client/index.ts
 import { createTestServer, type TestServerOptions } from "../../../src/testing/index.ts";
 
 async function start(t: TestContext, options: TestServerOptions = {}) {
-  const seen = { reports: [] as unknown[], isBroken: false };
+  const seen = { reports: [] as unknown[], isBroken: false, runs: 0 };
   const double = defineTask({
     name: "double",
     payload: z.number(),
     handler(n) {
+      seen.runs++;
       if (seen.isBroken && n > 1) throw new FailTask("broken");
       return 2 * n;
     },
@@ -75,6 +76,61 @@ test("a redrive of more tasks than the quota allows proceeds as they finish", as
   await client.queues.resume("double");
   await advance("10s");
   deepEqual([(await batch.get()).state, seen.reports.length], ["completed", 1]);
+});
+
+for (const [perCall, others] of [
+  [8, 0],
+  [12, 7],
+  [12, 11],
+  [6, 12],
+] as const) {
+  test(`a redrive stays within the quota: blocks of ${perCall}, ${others} other tasks`, async (t) => {
+    const { client, url, drain, advance, seen } = await start(t, {
+      settings: { tenants: { tasks: 12 } },
+    });
+    seen.isBroken = true;
+    const batch = await client.batches.create();
+    for (let added = 0; added < 24; added += perCall) {
+      // The kit's client gives each task an idempotency key, and so a block of its own.
+      const tasks = Array(perCall).fill({ queue: "double", payload: 2, batchId: batch.id });
+      const headers = { "content-type": "application/json" };
+      const body = JSON.stringify({ tasks });
+      await (await fetch(`${url}/v1/tasks/batch`, { method: "POST", headers, body })).text();
+      await drain();
+    }
+    await batch.close();
+    for (let i = 0; i < others; i++) await client.tasks.enqueue("other", i);
+    await client.queues.pause("double");
+    equal((await batch.redrive()).pending, "redrive");
+    await advance("2s");
+    const { counts, pending } = await batch.get();
+    deepEqual([counts.ready, pending], [12 - others, "redrive"]);
+    // The tasks fail again, and must not be rerun twice when the redrive continues in their block.
+    seen.runs = 0;
+    await client.queues.resume("double");
+    if (others === 12) await client.queues.purge("other", { states: ["ready"] });
+    await advance("1m");
+    const after = await batch.get();
+    deepEqual([after.state, after.pending, seen.runs], ["failed", undefined, 24]);
+  });
+}
+
+test("`add` rejects a task of another batch, and fields that only the server sets", async (t) => {
+  const { client, double } = await start(t);
+  const batch = await client.batches.create({ id: "b" });
+  const other = { batchId: "other" };
+  const bound = defineTask({ name: "bound", options: other });
+  const expected = { code: "invalid_argument", message: /^batchId: must be "b" or unset/u };
+  for (const task of [double.with(1, other), { queue: "q", payload: 1, ...other }, bound.with(1)]) {
+    await rejects(batch.add([task]), expected);
+    await rejects(batch.add(new Set([task])), expected);
+  }
+  for (const name of ["followsBatch", "parentId"]) {
+    const message = `${name}: only the server sets it`;
+    await rejects(batch.add([{ queue: "q", payload: 1, [name]: "b" }]), { message });
+  }
+  await batch.add([double.with(1, { batchId: "b" })]);
+  equal((await batch.get()).total, 1);
 });
 
 test("a client for several clusters does not guess the cluster of a batch", async () => {

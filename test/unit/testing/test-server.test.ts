@@ -161,7 +161,7 @@ describe("advance", () => {
 });
 
 describe("drain", () => {
-  test("handlers run only within it, with their follow-up tasks and workflows", async (t) => {
+  test("handlers run only within it, with the tasks and workflows that they create", async (t) => {
     const first = defineTask({ name: "first", result: z.number(), handler: () => 20 });
     const second = defineTask({
       name: "second",
@@ -198,11 +198,43 @@ describe("drain", () => {
         if (again) await client.tasks.enqueue("loop", { again });
       },
     });
-    const { client, drain } = await start(t, { tasks: [loop], maxFollowUps: 5 });
+    const { client, drain } = await start(t, { tasks: [loop], maxChainLength: 5 });
     await client.tasks.enqueueMany(Array.from({ length: 50 }, () => loop.with({ again: false })));
     await drain();
     await client.tasks.enqueue(loop, { again: true });
-    await assert.rejects(drain(), /tasks keep creating tasks.*queue loop.*maxFollowUps/);
+    await assert.rejects(drain(), /tasks keep creating tasks.*queue loop.*maxChainLength/);
+  });
+
+  for (const [width, calls] of [
+    [300, 1],
+    [1, 100],
+  ] as const) {
+    test(`a handler may create ${width} tasks in each of ${calls} calls`, async (t) => {
+      const leaf = defineTask({ name: "leaf", handler: () => undefined });
+      const fan = defineTask({
+        name: "fan",
+        async handler(_, { client }) {
+          const tasks = Array.from({ length: width }, () => leaf.with({}));
+          for (let i = 0; i < calls; i++) await client.tasks.enqueueMany(tasks);
+        },
+      });
+      const server = await start(t, { tasks: [fan, leaf], maxChainLength: 20 });
+      await server.client.tasks.enqueue(fan, {});
+      await server.drain();
+      assert.equal((await server.enqueued(leaf, { state: "completed" })).length, width * calls);
+    });
+  }
+
+  test("it fails if each task creates several more", async (t) => {
+    const split = defineTask({
+      name: "split",
+      async handler(_, { client }) {
+        await client.tasks.enqueueMany([1, 2, 3].map((payload) => ({ queue: "split", payload })));
+      },
+    });
+    const { client, drain } = await start(t, { tasks: [split], maxChainLength: 6 });
+    await client.tasks.enqueue(split, {});
+    await assert.rejects(drain(), /tasks keep creating tasks/);
   });
 
   for (const source of ["client", "url"]) {

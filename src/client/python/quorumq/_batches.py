@@ -135,7 +135,7 @@ class BatchHandle(_BatchHandle):
         return handles_of(TaskHandle, self._transport, results)
 
     def close(self) -> Batch:
-        """Declares that all tasks have been added, so that the batch can finish."""
+        """Declares that all tasks have been added. Fails with `batch_closed` if it is canceled."""
         return run_blocking(_change(self._transport, self.id, "close"))
 
     def wait(self, timeout_seconds: Duration | None = None) -> Batch:

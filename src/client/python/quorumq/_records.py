@@ -143,6 +143,8 @@ class Batch:
 
     id: str
     state: BatchState
+    pending: Literal["cancel", "redrive"] | None
+    """The action that has not yet reached all tasks."""
     total: int
     counts: Mapping[str, int]
     """The number of tasks in each state, and `purged`."""
@@ -278,6 +280,7 @@ def parse_batch(record: Json) -> Batch:
     return Batch(
         id=record["id"],
         state=record["state"],
+        pending=record.get("pending"),
         total=record["total"],
         counts=record["counts"],
         created_at=parse_time(record["createdAt"]),

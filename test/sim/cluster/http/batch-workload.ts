@@ -9,6 +9,7 @@ import { ApiClient, type HeldTask } from "./api-client.ts";
 
 interface ShownBatch {
   readonly state: string;
+  readonly pending?: string;
   readonly total: number;
   readonly counts: Readonly<Record<string, number>>;
   readonly finishedAt?: string;
@@ -41,6 +42,8 @@ class BatchRound {
     if (random.chance(0.2)) {
       await api.sendFor("POST /batches/:id/cancel", id);
       await this.checkFinish("canceled", { canceled: members.size });
+      const { code } = await api.sendFor("POST /batches/:id/close", id);
+      must(code === "batch_closed", "a canceled batch cannot be closed", id, code ?? "");
       return;
     }
     const failed = [...members.keys()].filter((one) => members.get(one) === "failed");
@@ -112,6 +115,7 @@ class BatchRound {
     for (; batch.finishedAt === undefined; batch = await this.read()) await sim.sleep(100);
     sim.expectations.delete(expectation);
     must(batch.state === state, "a batch's state follows from its tasks", id, batch.state, state);
+    must(batch.pending === undefined, "a finished batch has no pending action", id);
     const isCounted = Object.entries(counts).every(([name, count]) => batch.counts[name] === count);
     must(
       isCounted && batch.total === members.size,

@@ -4,6 +4,7 @@ import { taskStates } from "../../../../src/base/task/state.ts";
 const view = {
   id: "b",
   state: "open",
+  pending: null,
   total: 0,
   counts: Object.fromEntries([...taskStates, "purged"].map((state) => [state, 0])),
   createdMs: 1,
