@@ -116,6 +116,17 @@ export class TaskFailedError extends SharedError {
   }
 }
 
+const storedMark = Symbol.for("quorumq.storedFailure");
+
+/** Marks the error of a stored step. Every attempt would get it again, so it rules out a retry. */
+export function markStoredFailure<Failure extends Error>(error: Failure): Failure {
+  return Object.defineProperty(error, storedMark, { value: true });
+}
+
+export function isStoredFailure(thrown: unknown): boolean {
+  return thrown instanceof Error && storedMark in thrown;
+}
+
 /** Returns whether the string is one of the server's error codes. */
 export function isErrorCode(text: string): text is ErrorCode {
   return Object.hasOwn(errorCodes, text);

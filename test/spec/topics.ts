@@ -365,13 +365,22 @@ const stepNames = {
 function stepItem(g: Generator, op: keyof typeof stepNames) {
   const name = g.maybe(0.03, "p", "s") ?? g.pick(...stepNames[op]);
   const fields = {
-    save: () => g.pick<object>({ result: g.name("r") }, { result: "same" }, { error: g.name("e") }),
+    save: () =>
+      g.pick<object>(
+        { result: g.name("r") },
+        { result: "same" },
+        { error: g.name("e"), errorName: g.maybe(0.5, "TypeError") },
+      ),
     cursor: () => ({ result: g.name("r") }),
     sleep: () =>
       g.maybe(0.3, { until: timeText(g.model.now + g.pick(-5, 300, 2000)) }) ?? {
         durationSeconds: g.pick(0, 0.1, 0.5, 2, 60),
       },
-    wait: () => ({ signal: g.maybe(0.4, "v"), timeoutSeconds: g.maybe(0.5, 0.1, 0.5, 3) }),
+    wait: () => ({
+      signal: g.maybe(0.4, "v"),
+      timeoutSeconds: g.maybe(0.5, 0.1, 0.5, 3),
+      replaces: g.maybe(0.6, stepNames.wait),
+    }),
     invoke: () => ({ task: g.taskFields() }),
   };
   return { op, name, ...fields[op]() };
@@ -433,7 +442,8 @@ const steps: Topic = {
       (g) => {
         const task = g.task(hasSteps);
         const fromStep = (task && g.pick(...stepsOf(task).steps)?.name) ?? "p";
-        return task ? request("POST /tasks/:id/retry", { id: task.name }, { fromStep }) : null;
+        const body = { fromStep, discardSignals: g.maybe(0.4, true) };
+        return task ? request("POST /tasks/:id/retry", { id: task.name }, body) : null;
       },
     ],
     [

@@ -197,8 +197,9 @@ export const clientConstants = {
   clientStepPollMs: 1_000,
   /** How long the steps of a handler that has ended may take to finish and be stored. */
   clientStepDrainMs: 5_000,
-  /** Retries of a child task that exceeds a quota. With backoff they take 13 to 23 s. */
-  clientInvokeRetries: 9,
+  /** How long a task is postponed if its child exceeds a quota, and if the cluster lacks steps. */
+  clientInvokePostponeSeconds: 5,
+  clientUpgradePostponeSeconds: 15,
   /** Links per span. OpenTelemetry keeps 128 by default. */
   clientSpanLinks: 127,
 } as const;

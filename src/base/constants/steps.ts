@@ -7,8 +7,8 @@ export const stepConstants = {
   stepsPerTask: 1_000,
   /** Signals per task, consumed or not. They share the directory. */
   signalsPerTask: 1_000,
-  /** Characters of a step's or signal's name, and of a signal's id. */
-  stepNameChars: 128,
+  /** UTF-8 bytes of a step's or signal's name, and of a signal's id. */
+  stepNameBytes: 128,
   /** Total bytes of a task's step results, errors and signal payloads. */
   stepValuesBytes: 16 * MiB,
   /** The largest value that is stored in the directory, and so returned with it. */

@@ -12,6 +12,7 @@ export interface StepFlags {
   readonly idempotencyKey?: string;
   readonly step?: string;
   readonly fromStep?: string;
+  readonly discardSignals?: boolean;
   readonly signalId?: string;
   readonly file?: string;
 }
@@ -63,11 +64,11 @@ export async function runTaskSignal(
 export async function runTaskRetry(
   session: CliSession,
   [given]: readonly string[],
-  { idempotencyKey, fromStep = "" }: StepFlags,
+  { idempotencyKey, fromStep = "", discardSignals }: StepFlags,
 ): Promise<number> {
   const client = await session.client();
   const id = await findTaskId(client, given, idempotencyKey);
-  const task = await client.tasks.retry(id, { fromStep });
+  const task = await client.tasks.retry(id, { fromStep, discardSignals });
   session.output.print(task, () => [`${task.id} ${task.state}`]);
   return cliExitCodes.ok;
 }

@@ -205,6 +205,7 @@ function registerSteps(task: Registry["program"], { act }: Registry): void {
     .description("drop a step and all later ones, and run the task again (admin)")
     .option("--idempotency-key <text>", "find the task by its idempotency key")
     .requiredOption("--from-step <name>", "the first step that runs again")
+    .option("--discard-signals", "also delete the signals that the dropped steps have consumed")
     .action(act<StepFlags>(runTaskRetry));
 }
 

@@ -221,7 +221,7 @@ export class HttpRequester {
         if (discovery !== undefined) await discovery;
         return { ...result, isInDoubt };
       }
-      last = errorOfAttempt(result);
+      last = errorOfMissingRoute(request, result) ?? errorOfAttempt(result);
       isInDoubt ||= request.changes && isAmbiguous(last.code);
       request.observer?.onFailure(last, isInDoubt);
       const { isRepeatable } = request;
@@ -337,6 +337,19 @@ function isFromProxy(result: HttpAttempt): boolean {
 /** Returns the Retry-After delay, except during an election, which takes less than a second. */
 function retryAfterOf(result: HttpAttempt, { code }: QuorumQError): number {
   return result.kind === "responded" && code !== "no_leader" ? result.retryAfterMs : 0;
+}
+
+/** The routes of steps, signals and batches. */
+const recentRoutes = /^\/v1\/(batches|signals|tasks\/(steps|[^/]+\/(steps|signals|retry)))\b/u;
+
+/** An older node's `not_found` would suggest that the task or the batch does not exist. */
+function errorOfMissingRoute({ path }: RequestSpec, result: HttpAttempt): QuorumQError | null {
+  if (result.kind !== "responded" || !recentRoutes.test(path)) return null;
+  const isMissing =
+    jsonField(result.body, "code") === "method_not_allowed" ||
+    jsonField(result.body, "error") === "no such route";
+  const text = "the node is too old for steps, signals and batches; upgrade all nodes first";
+  return isMissing ? new QuorumQError("upgrading", text) : null;
 }
 
 /** Converts an attempt without a 2xx response into an error. */

@@ -60,11 +60,16 @@ export interface TaskAccess {
   /**
    * Discards a step and all that were created later, and runs the task again. Requires the rights for
    * a redrive.
+   * @param options.discardSignals - also deletes the signals that these steps have consumed, which
+   *   they otherwise receive again
    * @throws QuorumQError precondition_failed if the task is leased; not_found; unknown_outcome
    */
   retry(
     id: string,
-    options: CallOptions & { readonly fromStep: string },
+    options: CallOptions & {
+      readonly fromStep: string;
+      readonly discardSignals?: boolean | undefined;
+    },
   ): Promise<Records.TaskRecord>;
   /**
    * Creates a link with which a web page can read one task without a token.
@@ -109,7 +114,7 @@ export function createTaskAccess(api: Api): TaskAccess {
     getStep: async (id, name, options) =>
       api.get("step", encodePath`/v1/tasks/${id}/steps/${name}`, read(options)),
     async retry(id, options) {
-      const input = inputOf(options, ["fromStep"]);
+      const input = inputOf(options, ["fromStep", "discardSignals"]);
       return api.post("task", encodePath`/v1/tasks/${id}/retry`, input, { isRepeatable: false });
     },
     async createLink(id, options) {

@@ -37,7 +37,7 @@ type KeyAfterJson<Key, Value> = 0 extends 1 & Value ? Key : [Value] extends [Not
 export interface StepContext {
   /**
    * The task's id and the step's name, joined by a colon. It is the same in every attempt, so an
-   * external system can use it to ignore a repeated call.
+   * external system can use it to ignore a repeated call. Characters beyond ASCII are percent-encoded.
    */
   readonly idempotencyKey: string;
   /** The handler's `signal`. */
@@ -79,8 +79,8 @@ export interface StepCursor<Value> {
 
 /**
  * The steps of a task. A handler always starts from the top, and the steps that have finished
- * return what they returned before. Steps are found by name: 1..128 visible ASCII characters or
- * spaces. A task can have 1,000.
+ * return what they returned before. Steps are found by name: 1..128 bytes of text without
+ * control characters. A task can have 1,000.
  *
  * While a handler only waits for `sleep`, `sleepUntil`, `waitFor` or `invoke`, its task is
  * *suspended*: it has no lease, uses no attempt, and the promise never settles, so that no `catch`
@@ -96,7 +96,8 @@ export interface StepCalls {
    *
    * @example const id = await step.run("charge", ({ idempotencyKey }) => charge(idempotencyKey));
    * @returns the result after a round trip through JSON, also the first time
-   * @throws whatever the function throws. Only a `FailTask` is stored, and thrown again later.
+   * @throws whatever the function throws. A `FailTask` is stored at once, and any other error if the
+   *   task is then suspended. Later executions get an error with its `name` and `message`.
    */
   run<Result>(
     name: string,
@@ -123,7 +124,7 @@ export interface StepCalls {
   ): Promise<Payload | undefined>;
   /**
    * Creates a child task once, and waits for its result. Canceling this task cancels the child.
-   * @throws TaskFailedError if the child finishes without completing
+   * @throws TaskFailedError if the child finishes without completing; uncaught, it rules out a retry
    * @throws QuorumQError if the child cannot be created, such as queue_closed
    */
   invoke<Input, Result, After extends object>(

@@ -171,10 +171,8 @@ export class StepBatcher {
 
   private mayRetry({ failures, op }: StepItem, { code }: QuorumQError): boolean {
     if (this.closing.signal.aborted) return false;
-    // A quota may be full of tasks that wait for this task's slot. A test's clock is paused.
-    if (code === "rate_limited" && op === "invoke") {
-      return !this.http.effects.testServer && failures < constants.clientInvokeRetries;
-    }
+    // A quota may be full of tasks that wait for this task's slot.
+    if (code === "rate_limited" && op === "invoke") return false;
     return decideRetry({ code, attempts: failures + 1, isRepeatable: true }) !== "give up";
   }
 

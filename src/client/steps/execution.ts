@@ -7,7 +7,12 @@
  * that the handler has reacted to each before the next. While a wait is pending, that order is only
  * known after loading the steps that have finished since the last load.
  *
- * The task is suspended on the waits that the handler still awaits (step-promise.ts).
+ * The task is suspended on the waits that the handler still awaits (step-promise.ts). If the server
+ * cannot accept a step yet, it is postponed instead. Before either, the errors that the handler has
+ * caught are stored, so that the next execution takes the same branches.
+ *
+ * A wait's signal is provisional until it is confirmed, just before its delivery. A new wait can thus
+ * take over the signal of one that was renamed or has lost a race.
  *
  * | state   | meaning                                        | step calls                     |
  * | running |                                                | work                           |
@@ -18,8 +23,8 @@
 
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
-import { FailTask, invalidArgument, QuorumQError } from "../errors.ts";
-import { hasImmediates } from "../host.ts";
+import { FailTask, PostponeTask, QuorumQError } from "../errors.ts";
+import { hasImmediates, utf8Bytes } from "../host.ts";
 import { warnOnce } from "../logger.ts";
 import { createClientEffects } from "../system.ts";
 import { isThenable } from "../tasks/validate.ts";
@@ -60,11 +65,25 @@ const operations: Readonly<Record<StepKind, StepOp>> = {
   signal: "wait",
   child: "invoke",
 };
-const stepName = /^(?!\.\.?$)[ -~]{1,128}$/u;
+const stepName = /^(?!\.\.?$)[^\p{Cc}\p{Surrogate}]+$/u;
 /** The clock of a test server is paused while a handler runs. */
 const realTimers = createClientEffects().timers;
 
 const isAwaited = ({ promise }: OpenCall) => !promise || StepPromise.isAwaited(promise);
+
+const hasLost = ({ promise }: OpenCall) => !!promise && StepPromise.hasLost(promise);
+
+/** The loser of a race leaves its signal to a later wait, unless it is awaited again. */
+const isDeliverable = (call: OpenCall) => !call.step.provisional || !hasLost(call);
+
+const isFinal = ({ state, provisional }: StoredStep) => state !== "waiting" && !provisional;
+
+/** Returns whether the server accepts a text as the name of a step, a signal or an error. */
+export function isStepName(name: unknown): name is string {
+  if (typeof name !== "string" || !stepName.test(name)) return false;
+  const bytesMax = constants.stepNameBytes;
+  return name.length * 3 <= bytesMax || utf8Bytes(name).length <= bytesMax;
+}
 
 /** Returns a promise that never settles. A shared one would retain everything that awaits it. */
 export function neverSettles(): Promise<never> {
@@ -77,10 +96,17 @@ export class StepExecution {
   private abortReason: unknown;
   /** The error with which the task fails, whatever its handler does. */
   private violation: FailTask | null = null;
+  /** The calls that the server cannot accept yet, and the reason of the first. */
+  private readonly blocked: ((error: unknown) => void)[] = [];
+  private postponement: PostponeTask | null = null;
+  /** The steps whose functions have thrown, with the members of the items that would store that. */
+  private thrown: { name: string; fields: string; promise: StepPromise }[] = [];
+  /** The steps that the first load has found, and those that were begun since. */
+  private stepCount = 0;
   private readonly used = new Set<string>();
   /** The steps as last loaded, with their ranks in the order of finishing. Null before that. */
   private stored: Map<string, { step: StoredStep; rank: number }> | null = null;
-  /** How many of `stored` have finished. They keep their ranks, and are not loaded again. */
+  /** How many of `stored`, from the first, are final. They are not loaded again. */
   private finishedCount = 0;
   private loading: Promise<void> | null = null;
   private waits: OpenCall[] = [];
@@ -91,6 +117,8 @@ export class StepExecution {
   /** The operations that prevent a suspension, and how many of them are functions of steps. */
   private busy = 0;
   private working = 0;
+  /** The schemas that are validating a delivered step. The next delivery waits for them. */
+  private validating = 0;
   /** The calls of the SDK, other than steps, that prevent a suspension. */
   private deferrals = 0;
   /** The waits on which the task was suspended, if all may have lost a race. */
@@ -119,6 +147,7 @@ export class StepExecution {
     if (this.state !== "running") return this.rejectCall();
     let step: StoredStep | undefined;
     let isNew = false;
+    let isOwnError = false;
     this.busy++;
     try {
       // Also when they are loaded, so that steps which start together are not taken for nested ones.
@@ -126,9 +155,17 @@ export class StepExecution {
       if (this.abortReason !== undefined || this.isOver) throw this.abortReason;
       step = this.stored?.get(name)?.step;
       if (step === undefined) {
+        if (++this.stepCount > constants.stepsPerTask) {
+          const rule = `a task has at most ${constants.stepsPerTask} steps`;
+          throw this.fail(
+            `the step "${name}" cannot be stored: ${rule}; use a cursor or child tasks`,
+          );
+        }
         const { clock } = this.link.effects;
         const startMs = clock.monotonicMs();
+        isOwnError = true;
         const { fields, outcome } = await create();
+        isOwnError = false;
         const durationMs = kind === "run" ? Math.round(clock.monotonicMs() - startMs) : 0;
         const members = durationMs > 0 ? `${fields},"durationMs":${durationMs}` : fields;
         const response = members === null ? null : await this.send(kind, name, members);
@@ -139,8 +176,9 @@ export class StepExecution {
         throw this.fail(`the step "${name}" is stored with the kind ${step.kind}, not ${kind}`);
       }
     } catch (error) {
+      const blocked = isOwnError ? null : this.blockCall(error);
       this.release();
-      return this.hasEnded ? neverSettles() : Promise.reject(error);
+      return blocked ?? (this.hasEnded ? neverSettles() : Promise.reject(error));
     }
     const delivery = this.deliver(step, isNew, promise);
     this.release();
@@ -164,11 +202,33 @@ export class StepExecution {
     await this.during(this.send("cursor", name, `,"result":${json}`));
   }
 
-  /** Returns a value. If it is a promise, the task is not suspended before it has settled. */
-  during(value: unknown): unknown {
+  /** Notes the error of a step's function. It is stored if the handler continues to a suspension. */
+  noteThrown(name: string, fields: string, promise: StepPromise): void {
+    this.thrown.push({ name, fields, promise });
+  }
+
+  /** Returns the waits for a signal that this execution has not called, or that have lost a race. */
+  abandonedWaits(signal: string): string[] {
+    const stored = [...(this.stored?.values() ?? [])];
+    const uncalled = stored.filter(({ step }) => !isFinal(step) && !this.used.has(step.name));
+    const calls = [...this.waits, ...this.finished];
+    const losers = calls.filter((call) => !isFinal(call.step) && hasLost(call));
+    return [...uncalled, ...losers].flatMap(({ step }) =>
+      step.signal === signal ? step.name : [],
+    );
+  }
+
+  /** Returns a schema's output. If that is a promise, no other step is delivered until it settles. */
+  validated(value: unknown): unknown {
     if (!isThenable(value)) return value;
+    this.validating++;
+    return this.during(Promise.resolve(value).finally(() => this.validating--));
+  }
+
+  /** The task is not suspended before the promise has settled. */
+  private during(value: Promise<unknown>): Promise<unknown> {
     this.busy++;
-    return Promise.resolve(value).finally(() => {
+    return value.finally(() => {
       this.release();
       return this.hasEnded ? neverSettles() : undefined;
     });
@@ -200,6 +260,7 @@ export class StepExecution {
     this.state = "aborted";
     this.abortReason = reason;
     for (const { reject } of [...this.finished.splice(0), ...this.waits.splice(0)]) reject(reason);
+    for (const reject of this.blocked.splice(0)) reject(reason);
   }
 
   /**
@@ -208,7 +269,7 @@ export class StepExecution {
    * @param isRetried - whether there may be a next attempt; otherwise only requests are awaited
    * @returns the error that replaces the handler's outcome, or null
    */
-  async close(isRetried: boolean): Promise<FailTask | null> {
+  async close(isRetried: boolean): Promise<Error | null> {
     this.warnIfSuspended();
     if (this.state === "ended") return neverSettles();
     const awaitsWork = isRetried && this.state === "running";
@@ -223,7 +284,7 @@ export class StepExecution {
       timer?.cancel();
     }
     this.end();
-    return this.violation;
+    return this.violation ?? (this.abortReason === this.postponement ? this.postponement : null);
   }
 
   /** Continues after a suspension, for a link that can end a wait at once. */
@@ -256,16 +317,33 @@ export class StepExecution {
   }
 
   private reserve(name: string): void {
-    if (typeof name !== "string" || !stepName.test(name)) {
-      const rule = "1 to 128 visible ASCII characters or spaces";
-      throw invalidArgument(`name: ${JSON.stringify(name)} is not a valid step name (${rule})`);
-    }
-    if (this.used.has(name)) {
+    if (!isStepName(name)) {
+      const rule = `1 to ${constants.stepNameBytes} bytes of text without control characters`;
+      this.fail(`${JSON.stringify(name)} is not a valid step name (${rule})`);
+    } else if (this.used.has(name)) {
       this.fail(`the step name "${name}" is used twice; in a loop, add the index to the name`);
     } else if (this.working > 0 && isInsideStep()) {
       this.fail(`the step "${name}" is called inside another step; steps cannot be nested`);
     }
     this.used.add(name);
+  }
+
+  /**
+   * Holds a call whose request the server will accept later, until the other steps are idle.
+   * @returns null for any other error
+   */
+  private blockCall(error: unknown): Promise<never> | null {
+    if (this.state !== "running" || !(error instanceof QuorumQError)) return null;
+    const { code, message } = error;
+    if (code !== "upgrading" && code !== "rate_limited") return null;
+    const [subject, delaySeconds] =
+      code === "upgrading"
+        ? ["the cluster is upgraded", constants.clientUpgradePostponeSeconds]
+        : ["the quota allows its child", constants.clientInvokePostponeSeconds];
+    const reason = `postponed until ${subject}: ${message}`;
+    warnOnce(`step ${code}`, `step: a task is ${reason}`);
+    this.postponement ??= new PostponeTask(reason, { delaySeconds });
+    return new Promise((_, reject) => this.blocked.push(reject));
   }
 
   /** Rejects after a turn, so that a loop that ignores errors does not block the event loop. */
@@ -292,10 +370,11 @@ export class StepExecution {
     this.loading ??= this.link.send("load", skip > 0 ? `,"skip":${skip}` : "").then(
       ({ steps = [] }) => {
         this.loading = null;
+        if (this.stored === null) this.stepCount = steps.length;
         this.stored ??= new Map();
         for (const [i, step] of steps.entries()) {
           this.stored.set(step.name, { step, rank: skip + i });
-          if (step.state !== "waiting") this.finishedCount++;
+          if (isFinal(step) && this.finishedCount === skip + i) this.finishedCount++;
         }
         if (this.waits.length > 0) this.noticeEndedWaits();
       },
@@ -322,7 +401,8 @@ export class StepExecution {
     }
     const isWaiting = step.state === "waiting";
     const isAlone = this.busy === 1 && this.waits.length === 0 && !this.isAdvancing;
-    if (isNew && isAlone && !isWaiting && !step.omitted && this.finished.length === 0) return step;
+    if (isNew && isAlone && isFinal(step) && !step.omitted && this.finished.length === 0)
+      return step;
     if (isNew && !isWaiting && this.waits.length > 0) this.isOrderUnknown = true;
     return new Promise<StoredStep>((resolve, reject) => {
       (isWaiting ? this.waits : this.finished).push({
@@ -349,12 +429,13 @@ export class StepExecution {
   }
 
   private get maySuspend(): boolean {
-    return this.busy === 0 && this.deferrals === 0 && this.waits.some(isAwaited);
+    if (this.busy > 0 || this.deferrals > 0) return false;
+    return this.blocked.length > 0 || this.waits.some(isAwaited);
   }
 
   private scheduleAdvance(): void {
-    if (this.isAdvancing || this.state !== "running") return;
-    if (this.finished.length === 0 && !this.maySuspend) return;
+    if (this.isAdvancing || this.state !== "running" || this.validating > 0) return;
+    if (!this.finished.some(isDeliverable) && !this.maySuspend) return;
     this.isAdvancing = true;
     this.afterTurn(async () => {
       // Without the order or a value, the handler cannot continue correctly.
@@ -370,18 +451,45 @@ export class StepExecution {
       this.isOrderUnknown = false;
       await this.load();
     }
-    if (this.state !== "running") return;
+    if (this.state !== "running" || this.validating > 0) return;
     const rankOf = ({ step }: OpenCall) =>
       this.stored?.get(step.name)?.rank ?? Number.POSITIVE_INFINITY;
-    let first = this.finished[0];
-    for (const call of this.finished) if (rankOf(call) < rankOf(first as OpenCall)) first = call;
-    if (first?.step.omitted) {
+    let first: OpenCall | undefined;
+    for (const call of this.finished) {
+      if ((!first || rankOf(call) < rankOf(first)) && isDeliverable(call)) first = call;
+    }
+    if (first?.step.provisional) {
+      await this.confirm(first);
+    } else if (first?.step.omitted) {
       first.step = { ...(await this.link.read(first.step.name)), omitted: false };
     } else if (first !== undefined) {
       this.finished.splice(this.finished.indexOf(first), 1);
       for (const wait of this.waits) wait.isOvertaken = true;
       first.resolve(first.step);
-    } else if (this.maySuspend) {
+    } else if (this.maySuspend) await this.leave();
+  }
+
+  /** Makes a wait's signal final. Another wait may have taken it over in the meantime. */
+  private async confirm(call: OpenCall): Promise<void> {
+    const { name, finishedAt } = call.step;
+    const { step = call.step } = await this.send("signal", name, "");
+    if (this.state !== "running") return;
+    call.step = step;
+    if (step.finishedAt !== finishedAt) this.isOrderUnknown = true;
+    if (step.state !== "waiting") return;
+    this.waits.push(...this.finished.splice(this.finished.indexOf(call), 1));
+    this.watchWaits();
+  }
+
+  /** Stores the caught errors, if there are any. Otherwise suspends or postpones the task. */
+  private async leave(): Promise<void> {
+    const caught = this.thrown.filter(({ promise }) => StepPromise.isObserved(promise));
+    if (caught.length > 0) {
+      this.thrown = this.thrown.filter((one) => !caught.includes(one));
+      await Promise.all(caught.map(({ name, fields }) => this.send("run", name, fields)));
+    } else if (this.postponement !== null) {
+      this.abort(this.postponement);
+    } else {
       const awaited = this.waits.filter(isAwaited);
       const names = awaited.map(({ step }) => step.name);
       if (awaited.every(({ isOvertaken }) => isOvertaken)) this.possibleLosers = names;

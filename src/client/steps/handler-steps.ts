@@ -3,7 +3,13 @@
 import type { Duration } from "../../base/task/duration.ts";
 import { checkOptions, namesOf, secondsOfDuration } from "../check-options.ts";
 import { describeThrown } from "../error-text.ts";
-import { FailTask, invalidArgument, TaskFailedError } from "../errors.ts";
+import {
+  FailTask,
+  invalidArgument,
+  markStoredFailure,
+  QuorumQError,
+  TaskFailedError,
+} from "../errors.ts";
 import { base64Bytes } from "../host.ts";
 import { formatTimeInput, withValue } from "../http/encode.ts";
 import type { TimeInput } from "../http/types/common.ts";
@@ -11,10 +17,11 @@ import { toJson, warnDataLoss } from "../json-loss.ts";
 import { checkQueueName, memberOptionNames } from "../producer/create-input.ts";
 import { isTaskDefinition, type TaskDefinition } from "../tasks/definition.ts";
 import { checkIndependent, prepareMember } from "../tasks/prepare.ts";
+import { isThenable } from "../tasks/validate.ts";
 import { parseOrFail } from "../worker/definition-handler.ts";
 import { failureTextOf } from "../worker/worker-task.ts";
 import type { InvokeOptions, StepCalls, StepContext, WaitForOptions } from "./api.ts";
-import type { StepExecution } from "./execution.ts";
+import { isStepName, type StepExecution } from "./execution.ts";
 import { deferKey, type StepLink, type StoredStep } from "./link.ts";
 import { StepPromise } from "./step-promise.ts";
 
@@ -30,6 +37,8 @@ const childNames = new Set([...memberOptionNames, "delaySeconds"]);
 const invokeNames = new Set([...childNames, "name"]);
 invokeNames.delete("queue");
 invokeNames.delete("payload");
+const notForChildren = /\b(unique\w+|onDuplicate|idempotencyKey|runAt|batchId): unknown/u;
+const childRule = "a child cannot be unique, or have an idempotency key, a run time or a batch";
 
 /** One is created for every task, so it has a single field and its methods are on the prototype. */
 export class HandlerSteps implements StepCalls {
@@ -40,25 +49,25 @@ export class HandlerSteps implements StepCalls {
   }
 
   run(name: string, work: (context: StepContext) => unknown): Promise<never> {
-    return this.#start(({ execution }) => run(execution, name, work));
+    return this.#start((call) => run(call, name, work));
   }
 
   sleep(name: string, duration: Duration): Promise<void> {
     const end = () => ({ durationSeconds: secondsOf("duration", duration) });
-    return this.#start((call) => sleep(call, name, end));
+    return this.#startWait("sleep", (call) => sleep(call, name, end));
   }
 
   sleepUntil(name: string, time: TimeInput): Promise<void> {
     const end = () => ({ until: formatTimeInput("time", time) });
-    return this.#start((call) => sleep(call, name, end));
+    return this.#startWait("sleepUntil", (call) => sleep(call, name, end));
   }
 
   waitFor(name: string, options?: WaitForOptions): Promise<never> {
-    return this.#start((call) => waitFor(call, name, options));
+    return this.#startWait("waitFor", (call) => waitFor(call, name, options));
   }
 
   invoke(task: TaskDefinition | string, payload: unknown, options?: InvokeOptions): Promise<never> {
-    return this.#start((call) => invoke(call, task, payload, options));
+    return this.#startWait("invoke", (call) => invoke(call, task, payload, options));
   }
 
   cursor(name: string, initial: unknown): Promise<never> {
@@ -67,6 +76,17 @@ export class HandlerSteps implements StepCalls {
 
   [deferKey](promise: PromiseLike<unknown>): void {
     this.#source.currentExecution()?.deferSuspension(promise);
+  }
+
+  /** Invalid arguments fail the task, since every attempt would pass them again. */
+  #startWait(method: string, perform: (call: StepCall) => Promise<unknown>): Promise<never> {
+    return this.#start((call) =>
+      perform(call).catch((error: unknown) => {
+        if (!(error instanceof QuorumQError) || error.code !== "invalid_argument") throw error;
+        const advice = notForChildren.test(error.message) ? `; ${childRule}` : "";
+        throw call.execution.fail(`step.${method}: ${error.message}${advice}`);
+      }),
+    );
   }
 
   /**
@@ -100,7 +120,8 @@ class RunContext implements StepContext {
   readonly #link: StepLink;
 
   constructor(link: StepLink, name: string) {
-    this.idempotencyKey = `${link.taskId}:${name}`;
+    // Keys are often sent in HTTP headers.
+    this.idempotencyKey = `${link.taskId}:${name.replace(/[^ -~]+/gu, encodeURIComponent)}`;
     this.#link = link;
   }
 
@@ -110,7 +131,11 @@ class RunContext implements StepContext {
   }
 }
 
-async function run(execution: StepExecution, name: string, work: (c: StepContext) => unknown) {
+async function run(
+  { execution, promise }: StepCall,
+  name: string,
+  work: (c: StepContext) => unknown,
+) {
   if (typeof work !== "function") throw invalidArgument("step.run: needs a name and a function");
   let failure: FailTask | undefined;
   const step = await execution.perform(name, "run", async () => {
@@ -121,14 +146,21 @@ async function run(execution: StepExecution, name: string, work: (c: StepContext
       const outcome = { state: "completed", result: JSON.parse(json) } as const;
       return { fields: `,"result":${json}`, outcome };
     } catch (thrown) {
-      if (!(thrown instanceof FailTask)) throw thrown;
+      const error = failureTextOf(thrown) || `the step "${name}" has failed`;
+      if (!(thrown instanceof FailTask)) {
+        const given: unknown = Object(thrown).name;
+        const errorName = isStepName(given) ? given : "Error";
+        execution.noteThrown(name, fieldsOf({ error, errorName }), promise);
+        throw thrown;
+      }
       failure = thrown;
-      const error = failureTextOf(thrown);
       return { fields: fieldsOf({ error }), outcome: { state: "failed", error } };
     }
   });
   if (step.state === "completed") return step.result;
-  throw failure ?? new FailTask(step.error ?? `the step "${name}" has failed`);
+  const { error = `the step "${name}" has failed`, errorName } = step;
+  if (errorName === undefined) throw failure ?? new FailTask(error);
+  throw markStoredFailure(Object.assign(new Error(error), { name: errorName }));
 }
 
 /** Returns undefined for no value. @throws FailTask, and fails the task, if JSON cannot hold it */
@@ -169,11 +201,23 @@ async function waitFor(
 ) {
   const { timeout, schema, signal } = checkOptions(given, waitNames);
   const timeoutSeconds = timeout === undefined ? undefined : secondsOf("timeout", timeout);
-  const fields = fieldsOf({ signal, timeoutSeconds });
-  const create = () => ({ fields });
+  const create = () => {
+    const abandoned = execution.abandonedWaits(signal ?? name);
+    const replaces = abandoned.length > 0 ? abandoned : undefined;
+    return { fields: fieldsOf({ signal, timeoutSeconds, replaces }) };
+  };
   const { state, result = null } = await execution.perform(name, "signal", create, promise);
   if (state === "timed_out") return undefined;
-  return execution.during(parseOrFail(schema, `signals.${signal ?? name}`, result));
+  const explain = (error: unknown): never => {
+    const advice = `to drop the signal, retry from the step "${name}" with discardSignals`;
+    throw error instanceof FailTask ? new FailTask(`${error.message}; ${advice}`) : error;
+  };
+  try {
+    const parsed = parseOrFail(schema, `signals.${signal ?? name}`, result);
+    return execution.validated(isThenable(parsed) ? parsed.then(undefined, explain) : parsed);
+  } catch (error) {
+    return explain(error);
+  }
 }
 
 async function invoke(
@@ -198,12 +242,12 @@ async function invoke(
   if (step.state !== "completed") throw childErrorOf(step, queue);
   const { resultBase64: base64 } = step;
   const result = base64 === undefined ? step.result : new Uint8Array(base64Bytes(base64));
-  return execution.during(parseOrFail(definition?.result, `results.${name}`, result));
+  return execution.validated(parseOrFail(definition?.result, `results.${name}`, result));
 }
 
 function childErrorOf(step: StoredStep, queue: string): TaskFailedError {
   const { childId: id = "", childState: state = "failed", error, result } = step;
-  return new TaskFailedError({ id, queue, state, error }, result);
+  return markStoredFailure(new TaskFailedError({ id, queue, state, error }, result));
 }
 
 async function cursor(execution: StepExecution, name: string, initial: unknown) {

@@ -1,6 +1,6 @@
 /** Connects the steps of a handler to the server, under the lease of its task. */
 
-import { type FailTask, QuorumQError } from "../errors.ts";
+import { QuorumQError } from "../errors.ts";
 import { encodePath } from "../http/encode.ts";
 import type { Claim } from "../worker/transport.ts";
 import type { ItemQueue, StepBatcher, StepItem } from "./batcher.ts";
@@ -112,7 +112,7 @@ export class LeaseLink implements StepLink, ItemQueue {
   }
 
   /** See `StepExecution.close`. */
-  async close(isRetried: boolean): Promise<FailTask | null> {
+  async close(isRetried: boolean): Promise<Error | null> {
     if (this.local !== null) return this.local.close(isRetried);
     return this.isSuspended ? neverSettles() : null;
   }

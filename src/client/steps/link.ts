@@ -13,6 +13,7 @@ export interface StoredOutcome {
   readonly state: "waiting" | "completed" | "failed" | "timed_out";
   readonly result?: unknown;
   readonly error?: string | undefined;
+  readonly errorName?: string | undefined;
 }
 
 /** What a handler needs of a step, in the format of the HTTP API. */
@@ -21,6 +22,9 @@ export interface StoredStep extends StoredOutcome {
   /** Absent in a step that a test provides, which fits any call. */
   readonly kind?: StepKind;
   readonly omitted?: boolean;
+  readonly finishedAt?: string;
+  readonly signal?: string;
+  readonly provisional?: boolean;
   readonly resultBase64?: string;
   readonly childId?: string;
   readonly childState?: TaskState;

@@ -67,6 +67,23 @@ export class StepPromise extends Promise<unknown> {
     });
   }
 
+  /** Returns whether a pending promise has lost a race, and has not been awaited again. */
+  static hasLost(promise: StepPromise): boolean {
+    if (StepPromise.isAwaited(promise)) return false;
+    return promise.#subscriptions.some(
+      ({ onFulfilled, onRejected, derived }) =>
+        spent.has(onFulfilled ?? ignore) ||
+        spent.has(onRejected ?? ignore) ||
+        StepPromise.hasLost(derived),
+    );
+  }
+
+  /** Returns whether the handler has ever subscribed to a promise. */
+  static isObserved(promise: StepPromise): boolean {
+    const { length } = promise.#subscriptions.filter(({ onRejected }) => onRejected !== ignore);
+    return promise.#awaits + length > 0;
+  }
+
   /**
    * Settles a promise like `source`.
    * @param isHandled - whether an error is not reported as an unhandled rejection

@@ -14,7 +14,14 @@ import {
   withOldTaskFields,
 } from "../deprecated/fields.ts";
 import { describeThrown, truncateText } from "../error-text.ts";
-import { FailTask, PostponeTask, QuorumQError, RetryTask, TaskWaits } from "../errors.ts";
+import {
+  FailTask,
+  isStoredFailure,
+  PostponeTask,
+  QuorumQError,
+  RetryTask,
+  TaskWaits,
+} from "../errors.ts";
 import { utf8Text } from "../host.ts";
 import { warnDataLoss } from "../json-loss.ts";
 import type { ClientLogger } from "../logger.ts";
@@ -260,6 +267,7 @@ export function settlementOfError(error: unknown): TaskSettlement {
     const delay = delaySeconds === undefined ? 0 : wholeSeconds(delaySeconds, -1);
     return { kind: "nack", reason, delaySeconds: delay, postpone: false, exception };
   }
+  if (isStoredFailure(error)) return { kind: "fail", error: reason, result: null, exception };
   if (!(error instanceof FailTask)) return nackFor(reason, exception);
   try {
     return { kind: "fail", error: reason, result: encodeResultValue(error.result), exception };

@@ -14,6 +14,7 @@ import { stepFlags } from "../../queue/state/task-steps.ts";
 import { enqueueTasks, operations } from "../../queue/transition.ts";
 import type { EntryTest } from "./directory.ts";
 import { entryKind, entryState, hasSubject, kindAt, newEntry, type StepEntry } from "./entry.ts";
+import { decodeStepName } from "./names.ts";
 import { idOfTask, setStepsColumn, type TaskAddress, type TaskSteps } from "./state.ts";
 
 /** Append-only: they are logged. */
@@ -31,11 +32,11 @@ export const changeOps = {
 /**
  * | op         | amount                           | subject     | value                      |
  * | ---------- | -------------------------------- | ----------- | -------------------------- |
- * | save, fail | the duration in ms               |             | the result, the error      |
+ * | save, fail | the duration in ms               | errorName   | the result, the error      |
  * | cursor     |                                  |             | the result                 |
  * | sleep      | the duration in ms               |             |                            |
  * | sleepUntil | the wall time                    |             |                            |
- * | wait       | 1 + the timeout in ms; 0 = none  | the signal  |                            |
+ * | wait       | 1 + the timeout in ms; 0 = none  | the signal  | the names that it replaces |
  * | invoke     | the child's priority             | its queue   | its task record            |
  * | suspend    |                                  |             | the names, one on each line |
  */
@@ -115,7 +116,7 @@ function changeStep(state: State, steps: TaskSteps, change: StepChange, at: LogP
   const kind = kindOfOp[op] as number;
   const existing = steps.step(name);
   if (existing && existing.kind !== kind) {
-    const message = `the step ${name} exists with the kind ${stepKinds[existing.kind]}`;
+    const message = `the step ${decodeStepName(name)} exists with the kind ${stepKinds[existing.kind]}`;
     return new QueueError("invalid_argument", message, { field: "name" });
   }
   if (!existing && steps.isFullOfSteps) return tooManySteps;
@@ -124,7 +125,7 @@ function changeStep(state: State, steps: TaskSteps, change: StepChange, at: LogP
     if (!existing) return saveRun(state, steps, change);
     return isSameOutcome(steps, existing, change) ? null : existing;
   }
-  if (existing) return existing;
+  if (existing) return existing.isProvisional ? confirm(steps, existing) : existing;
   if (kind === entryKind.child) return invoke(state, steps, change, at);
   const step = newEntry(kind, name, change.subject);
   const { timeMs } = state.counters;
@@ -132,16 +133,16 @@ function changeStep(state: State, steps: TaskSteps, change: StepChange, at: LogP
   else if (op === changeOps.sleepUntil) step.dueMs = state.dueAt(amount);
   else {
     step.dueMs = amount === 0 ? 0 : timeMs + amount - 1;
-    const signal = oldestUnconsumed(steps, step.subject);
-    if (signal) consume(state, step, signal);
+    takeSignal(state, steps, step, change.value);
   }
   steps.begin(step);
   return step;
 }
 
-function saveRun(state: State, steps: TaskSteps, { op, name, amount, value }: StepChange) {
+function saveRun(state: State, steps: TaskSteps, change: StepChange) {
+  const { op, name, amount, subject, value } = change;
   if (!steps.hasCapacity(value.length)) return tooManyValueBytes;
-  const step = newEntry(entryKind.run, name);
+  const step = newEntry(entryKind.run, name, subject);
   step.state = op === changeOps.save ? entryState.completed : entryState.failed;
   step.finishedMs = state.counters.timeMs;
   step.startedMs = Math.max(step.finishedMs - amount, 1);
@@ -179,21 +180,54 @@ function saveCursor(
   return null;
 }
 
-/** A signal is consumed while a step refers to it, so dropping that step frees it. */
-function oldestUnconsumed(steps: TaskSteps, name: string): StepEntry | undefined {
-  const signals = steps.signals(name);
-  if (signals.length === 0) return undefined;
+const namesIn = (value: Buffer) => new Set(value.toString("latin1").split("\n"));
+
+/**
+ * Gives a new wait the oldest signal that is unconsumed, or provisional in a wait that it replaces.
+ * That wait then continues. A signal is consumed while a step refers to it, so dropping the step
+ * frees it.
+ */
+function takeSignal(state: State, steps: TaskSteps, step: StepEntry, replaces: Buffer): void {
+  const signals = steps.signals(step.subject);
+  if (signals.length === 0) return;
   const isWait: EntryTest = (row, at) =>
-    row[at + kindAt] === entryKind.wait && hasSubject(row, at, name);
-  const consumed = new Set(steps.select(isWait).map(({ link }) => link));
-  return signals.find(({ sequence }) => !consumed.has(sequence));
+    row[at + kindAt] === entryKind.wait && hasSubject(row, at, step.subject);
+  const consumers = new Map(steps.select(isWait).map((wait) => [wait.link, wait]));
+  const replaced = namesIn(replaces);
+  const signal = signals.find(({ sequence }) => {
+    const wait = consumers.get(sequence);
+    return !wait || (wait.isProvisional && replaced.has(wait.name));
+  });
+  if (!signal) return;
+  consume(state, step, signal);
+  const previous = consumers.get(signal.sequence);
+  if (!previous) return;
+  const next = signals.find(({ sequence }) => !consumers.has(sequence));
+  steps.updateStep(previous.name, (wait) => {
+    const isOverdue = wait.dueMs > 0 && !state.isFuture(wait.dueMs);
+    wait.state = isOverdue ? entryState.timedOut : entryState.waiting;
+    wait.finishedMs = isOverdue ? state.counters.timeMs : 0;
+    wait.finishOrder = 0;
+    wait.link = 0;
+    wait.isProvisional = false;
+    if (next && !isOverdue) consume(state, wait, next);
+  });
 }
 
 /** Completes a wait with a signal. */
 export function consume(state: State, wait: StepEntry, signal: StepEntry): void {
   wait.state = entryState.completed;
+  wait.isProvisional = true;
   wait.link = signal.sequence;
   wait.finishedMs = state.counters.timeMs;
+}
+
+/** Makes a wait's signal final, because the worker is about to pass it to the handler. */
+function confirm(steps: TaskSteps, wait: StepEntry): StepEntry {
+  steps.updateStep(wait.name, (stored) => {
+    stored.isProvisional = false;
+  });
+  return { ...wait, isProvisional: false };
 }
 
 /** The work of creating a task, in the unit of `constants.stepWorkBytes`. */
@@ -238,7 +272,7 @@ const isWaitEntry: EntryTest = (row, at) => awaitedFlags[row[at + kindAt] as num
 /** Ends the lease, and delays the task until the first of the named steps finishes. */
 function suspend(state: State, steps: TaskSteps, { value }: StepChange): QueueError | null {
   const { block, offset } = steps;
-  const unknown = new Set(value.toString("latin1").split("\n"));
+  const unknown = namesIn(value);
   const endOf = (dueMs: number) => state.wall.queueTimeOfDue(dueMs);
   let dueMs = untilResumed;
   let flags = 0;
@@ -252,7 +286,7 @@ function suspend(state: State, steps: TaskSteps, { value }: StepChange): QueueEr
     return true;
   });
   for (const name of unknown) {
-    const message = `the task has no sleep, wait or child named ${name}`;
+    const message = `the task has no sleep, wait or child named ${decodeStepName(name)}`;
     return new QueueError("invalid_argument", message, { field: "names" });
   }
   steps.commit();

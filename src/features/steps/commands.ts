@@ -125,7 +125,9 @@ export function checkHolder(
 /** Returns whether a change needs admission. A small value is admitted like a settle's result. */
 export function needsAdmission({ op, value }: StepChange): boolean {
   if (op === changeOps.invoke) return true;
-  return op !== changeOps.suspend && value.length > constants.reserveResultBytes;
+  return (
+    op !== changeOps.suspend && op !== changeOps.wait && value.length > constants.reserveResultBytes
+  );
 }
 
 function footprintOfChanges(changes: readonly StepChange[]): Footprint {
@@ -240,6 +242,8 @@ export interface SignalTaskCommand extends TaskCommand {
 export interface RetryFromStepCommand extends TaskCommand {
   readonly kind: "retryFromStep";
   readonly name: string;
+  /** Whether the signals that the dropped steps have consumed are dropped too. */
+  readonly discardsSignals: boolean;
 }
 
 export interface StepActionResult {
@@ -328,7 +332,11 @@ function receiveSignal(state: State, steps: TaskSteps, command: SignalTaskComman
 }
 
 const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
-  ...structCodec<RetryFromStepCommand>("retryFromStep", { ...taskFieldCodecs, name: field.latin1 }),
+  ...structCodec<RetryFromStepCommand>("retryFromStep", {
+    ...taskFieldCodecs,
+    name: field.latin1,
+    discardsSignals: field.bool,
+  }),
   number: 222,
   level,
   admission: (_, { blockKey, offset }) => ({
@@ -356,7 +364,8 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
   },
 };
 
-function retry(state: State, block: TaskBlock, { offset, name }: RetryFromStepCommand) {
+function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
+  const { offset, name, discardsSignals } = command;
   const current = block.get(col.STATE, offset);
   if (current === taskState.leased) {
     return new QueueError("precondition_failed", "the task is running: cancel it first, or wait");
@@ -371,8 +380,14 @@ function retry(state: State, block: TaskBlock, { offset, name }: RetryFromStepCo
     enqueueTasks(state, operations.reschedule, block, [offset]);
   }
   const steps = new TaskSteps(state, block, offset);
+  const waits = discardsSignals
+    ? steps.select((row, at) => row[at + kindAt] === entryKind.wait)
+    : [];
+  const dropped = waits.filter(({ sequence }) => sequence >= first.sequence);
+  const discarded = new Set(dropped.map(({ link }) => link));
   steps.update(anyEntry, (entry) => {
-    if (entry.kind === entryKind.received || entry.sequence < first.sequence) return true;
+    if (entry.kind === entryKind.received) return !discarded.has(entry.sequence);
+    if (entry.sequence < first.sequence) return true;
     if (entry.kind === entryKind.child && entry.state === entryState.waiting) {
       cancelChild(state, steps, entry);
     }

@@ -13,7 +13,6 @@ import { u32String } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 import { stepDirectoryKey, stepFlags } from "../../queue/state/task-steps.ts";
 import {
-  awaitedBit,
   dueOfEntry,
   entryCodec,
   entryKind,
@@ -22,6 +21,7 @@ import {
   kindAt,
   type StepEntry,
   stateAt,
+  stateMask,
 } from "./entry.ts";
 
 const headerBytes = 12;
@@ -47,11 +47,11 @@ export function waitingOf(kind: number): EntryTest {
 }
 
 function isWaitingAt(row: Buffer, at: number): boolean {
-  return ((row[at + stateAt] as number) & ~awaitedBit) === entryState.waiting;
+  return ((row[at + stateAt] as number) & stateMask) === entryState.waiting;
 }
 
 const isFailedAt: EntryTest = (row, at) =>
-  ((row[at + stateAt] as number) & ~awaitedBit) === entryState.failed;
+  ((row[at + stateAt] as number) & stateMask) === entryState.failed;
 
 export class StepDirectory {
   /** The number of the task's rows; 0 until it has any. */

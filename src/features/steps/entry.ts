@@ -2,7 +2,8 @@
  * An entry of a task's directory: a step, or a signal that the task has received. The fields that
  * scans test come first, so that only the entries that match are decoded.
  *
- *   size u32, kind u8, state u8 (128 = awaited), name length u8, subject length u8, name, subject
+ *   size u32, kind u8, state u8 (128 = awaited, 64 = provisional), name length u8, subject length u8,
+ *   name, subject
  *   varints: due, sequence, finish order, attempt, start, finish, link, value bytes
  *   [value]
  */
@@ -18,8 +19,11 @@ export interface StepEntry {
   state: number;
   /** Whether the task's last suspension named this step. */
   isAwaited: boolean;
+  /** Whether a wait has consumed a signal that its worker has not confirmed. */
+  isProvisional: boolean;
+  /** This and `subject` hold UTF-8, one byte per character (names.ts). */
   name: string;
-  /** The signal that a wait is for, the id of a child, or the id of a received signal; else "". */
+  /** A wait's signal, a child's id, a received signal's id, or the name of a run's error; else "". */
   subject: string;
   /** The due time (queue/state/wall-time.ts) at which a sleep or wait ends; 0 = none. */
   dueMs: number;
@@ -42,14 +46,17 @@ export interface StepEntry {
 export const kindAt = 4;
 export const stateAt = 5;
 export const nameAt = 8;
-export const awaitedBit = 128;
+export const stateMask = 63;
+const provisionalBit = 64;
+const awaitedBit = 128;
 
 export const entryCodec: FieldCodec<StepEntry> = {
   write(out: ByteWriter, entry) {
     const from = out.length;
     out.u32(0);
     out.u8(entry.kind);
-    out.u8(entry.state | (entry.isAwaited ? awaitedBit : 0));
+    const flags = (entry.isAwaited ? awaitedBit : 0) | (entry.isProvisional ? provisionalBit : 0);
+    out.u8(entry.state | flags);
     out.u8(entry.name.length);
     out.u8(entry.subject.length);
     out.string(entry.name);
@@ -71,8 +78,9 @@ export const entryCodec: FieldCodec<StepEntry> = {
     const [nameLength, subjectLength] = [input.u8(), input.u8()];
     const entry: StepEntry = {
       kind,
-      state: state & ~awaitedBit,
+      state: state & stateMask,
       isAwaited: (state & awaitedBit) !== 0,
+      isProvisional: (state & provisionalBit) !== 0,
       name: input.string(nameLength),
       subject: input.string(subjectLength),
       dueMs: input.varint(),
@@ -97,6 +105,7 @@ export function newEntry(kind: number, name: string, subject = ""): StepEntry {
     kind,
     state: entryState.waiting,
     isAwaited: false,
+    isProvisional: false,
     name,
     subject,
     dueMs: 0,

@@ -25,6 +25,7 @@ import { fieldError, parseItem } from "../../edge/http/validation.ts";
 import { encodeTaskRecord } from "../../queue/state/task-record.ts";
 import { changeOps } from "./changes.ts";
 import { noSuchTask } from "./commands.ts";
+import { encodeStepName } from "./names.ts";
 import type { stepItemBody } from "./schema.ts";
 import type { ShardItems, StepItemOutcome } from "./service.ts";
 
@@ -35,10 +36,10 @@ const common = ["taskId", "leaseToken", "op"];
 
 const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
   load: new Set([...common, "skip"]),
-  save: new Set([...common, "name", "result", "error", "durationMs"]),
+  save: new Set([...common, "name", "result", "error", "errorName", "durationMs"]),
   cursor: new Set([...common, "name", "result"]),
   sleep: new Set([...common, "name", "durationSeconds", "until"]),
-  wait: new Set([...common, "name", "signal", "timeoutSeconds"]),
+  wait: new Set([...common, "name", "signal", "timeoutSeconds", "replaces"]),
   invoke: new Set([...common, "name", "task"]),
   suspend: new Set([...common, "names"]),
 };
@@ -87,7 +88,7 @@ function addItem(call: HttpCall, value: unknown, index: number, byShard: Map<num
   }
   if (item.op === "load") own.loads.push({ index, blockKey, offset, token, skip: item.skip ?? 0 });
   else {
-    const name = item.op === "suspend" ? "" : checkName(item.name, path, "name");
+    const name = item.op === "suspend" ? "" : checkStepName(item.name, path, "name");
     const change = {
       index,
       op: 0,
@@ -119,10 +120,19 @@ function callFor(call: HttpCall, value: unknown, path: string): HttpCall {
   throw new QueueError("permission_denied", message, { field });
 }
 
-function checkName(name: string | undefined, path: string, field: string): string {
-  if (name === undefined) throw fieldError(`${path}.${field}`, "is required");
-  if (name[0] === ".") rejectDotSegment(`${path}.${field}`, name);
-  return name;
+/**
+ * Returns the stored form of a name.
+ * @throws QueueError invalid_argument
+ */
+export function checkStepName(name: string | undefined, path: string, field: string): string {
+  const stored = encodeStepName(name ?? "");
+  const isShort = stored.length <= constants.stepNameBytes;
+  if (name !== undefined && isShort && name[0] !== ".") return stored;
+  const whole = path === "" ? field : `${path}.${field}`;
+  if (name === undefined) throw fieldError(whole, "is required");
+  if (!isShort) throw fieldError(whole, `must have at most ${constants.stepNameBytes} bytes`);
+  rejectDotSegment(whole, name);
+  return stored;
 }
 
 /** Sets the fields of a change that depend on its op. */
@@ -135,6 +145,9 @@ function completeChange(call: HttpCall, item: Item, change: Change, path: string
         item.error === undefined
           ? rawBytesOf(call, item.result, path, "result")
           : errorOf(item, path);
+      if (item.errorName === undefined) return;
+      if (item.error === undefined) throw fieldError(`${path}.errorName`, "needs an error");
+      change.subject = checkStepName(item.errorName, path, "errorName");
       return;
     case "cursor":
       if (item.result === undefined) throw fieldError(`${path}.result`, "is required");
@@ -153,7 +166,8 @@ function completeChange(call: HttpCall, item: Item, change: Change, path: string
       return;
     case "wait":
       change.op = changeOps.wait;
-      change.subject = checkName(item.signal ?? change.name, path, "signal");
+      change.subject = checkStepName(item.signal ?? item.name, path, "signal");
+      if (item.replaces) change.value = Buffer.from(item.replaces.join("\n"));
       change.amount = item.timeoutSeconds === undefined ? 0 : 1 + delayMsOf(item.timeoutSeconds);
       return;
     case "invoke":
@@ -162,7 +176,7 @@ function completeChange(call: HttpCall, item: Item, change: Change, path: string
     default:
       if (item.names === undefined) throw fieldError(`${path}.names`, "is required");
       change.op = changeOps.suspend;
-      change.value = Buffer.from(item.names.join("\n"), "latin1");
+      change.value = Buffer.from(item.names.join("\n"));
   }
 }
 

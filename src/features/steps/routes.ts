@@ -6,20 +6,16 @@ import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import { formatTaskId } from "../../base/task/id.ts";
-import {
-  fieldTooLarge,
-  pathParameter,
-  pathTaskId,
-  rejectDotSegment,
-  requestedId,
-} from "../../edge/http/fields.ts";
+import { fieldTooLarge, pathParameter, pathTaskId, requestedId } from "../../edge/http/fields.ts";
 import { audited, heldJson, inSteps } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import { findByKeyedId, readVisibleTask, taskParameter } from "../../edge/http/routes/read.ts";
+import { fieldError } from "../../edge/http/validation.ts";
 import { keyedTaskId } from "../../router/request-hash.ts";
 import { entryKind, type StepEntry } from "./entry.ts";
-import { parseStepItems, rawBytesOf } from "./items.ts";
+import { checkStepName, parseStepItems, rawBytesOf } from "./items.ts";
 import { signalJson, stepJson } from "./json.ts";
+import { encodeStepName } from "./names.ts";
 import {
   changeStepsBody,
   keyedSignalBody,
@@ -87,7 +83,7 @@ export const stepRoutes = [
     role: "any",
     response: [200, stepSchema, "The step"],
     async handle(call) {
-      const [step] = await readEntries(call, pathParameter(call, "name"));
+      const [step] = await readEntries(call, encodeStepName(pathParameter(call, "name")));
       if (!step) throw new QueueError("not_found", "no such step");
       return heldJson(call, step.valueBytes, () => stepJson(call, step));
     },
@@ -125,10 +121,10 @@ export const stepRoutes = [
     response: [200, taskSchema, "The task"],
     async handle(call) {
       const id = requestedId(call);
-      const { fromStep } = call.body;
-      const target = { taskId: pathTaskId(call), fromStep };
+      const { fromStep, discardSignals = false } = call.body;
+      const target = { taskId: pathTaskId(call), fromStep, discardSignals };
       await audited(call, "retry task", target, () =>
-        call.service.retry(call.tenant, id, fromStep),
+        call.service.retry(call.tenant, id, encodeStepName(fromStep), discardSignals),
       );
       const task = await readVisibleTask(call, id);
       return heldJson(call, task.payload.length, () => call.json.task(task));
@@ -148,8 +144,11 @@ async function sendSignal(
   call: StepCall<Type.Static<typeof signalBody>>,
   findTask: () => Promise<Buffer>,
 ) {
-  const { name, signalId = "" } = call.body;
-  rejectDotSegment("name", name);
+  const name = checkStepName(call.body.name, "", "name");
+  const signalId = encodeStepName(call.body.signalId ?? "");
+  if (signalId.length > constants.stepNameBytes) {
+    throw fieldError("signalId", `must have at most ${constants.stepNameBytes} bytes`);
+  }
   const payload = rawBytesOf(call, call.body.payload, "", "payload");
   const id = await findTask();
   const duplicate = await call.service.signal(call.tenant, id, { name, signalId, payload });

@@ -16,10 +16,10 @@ import { finalStates } from "../../base/webhooks.ts";
 
 const { boolean, count, json, list, oneOf, string, time } = apiField;
 
-/** A name of a step or signal: visible ASCII characters and spaces. */
+/** A name of a step or signal: text without control characters. `checkStepName` bounds its bytes. */
 export function stepNameField(description: string) {
-  const lengths = { minLength: 1, maxLength: constants.stepNameChars };
-  return plain(Type.String({ ...lengths, pattern: "^[\\x20-\\x7e]+$", description }));
+  const lengths = { minLength: 1, maxLength: constants.stepNameBytes };
+  return plain(Type.String({ ...lengths, pattern: "^[^\\x00-\\x1f\\x7f-\\x9f]+$", description }));
 }
 
 const seconds = { minimum: 0, maximum: constants.delaySecondsMax };
@@ -38,6 +38,7 @@ export const stepItemBody = strictObject(
         Type.String({ minLength: 1, description: "For save: why the step failed permanently" }),
       ),
     ),
+    errorName: Optional(stepNameField("For save with an error: the name of the error's class")),
     skip: Optional(
       plain(
         Type.Integer({
@@ -58,6 +59,13 @@ export const stepItemBody = strictObject(
     signal: Optional(stepNameField("For wait: name of the signal; default: the step's name")),
     timeoutSeconds: Optional(
       apiField.number("For wait: seconds until it times out; default: never", seconds),
+    ),
+    replaces: Optional(
+      apiField.batch(
+        stepNameField("Name of a wait for the same signal"),
+        constants.stepsPerTask,
+        "For wait: abandoned waits, whose provisional signals the new one may take over",
+      ),
     ),
     task: Optional(
       Type.Object(
@@ -96,6 +104,9 @@ export const keyedSignalBody = strictObject({
 
 export const retryTaskBody = strictObject({
   fromStep: stepNameField("The first step to run again; all later steps run again too"),
+  discardSignals: Optional(
+    boolean("Whether to delete the signals that the dropped steps have consumed; default: false"),
+  ),
 });
 
 const exampleStep = {
@@ -123,11 +134,13 @@ export const stepSchema = namedObject(
     finishedAt: Optional(time("When the step finished")),
     until: Optional(time("When a sleep ends, or a wait times out")),
     signal: Optional(string("Name of the signal that the step waits for")),
+    provisional: Optional(boolean("True until a worker has confirmed the signal of this wait")),
     childId: Optional(apiField.uuid("ID of the child task")),
     childState: Optional(oneOf(finalStates, "The state in which the child finished")),
     result: Optional(json("The step's result, the signal's payload or the child's result")),
     resultBase64: Optional(string("Replaces a child's result that is not JSON (sent over gRPC)")),
     error: Optional(string("Why the step failed")),
+    errorName: Optional(string("The class of an error that the handler has caught")),
     omitted,
   },
   exampleStep,

@@ -110,9 +110,10 @@ export class StepService {
     return (await this.submit(shard, command, signal.payload.length)).isDuplicate;
   }
 
-  async retry(tenant: string, id: Buffer, name: string): Promise<void> {
+  async retry(tenant: string, id: Buffer, name: string, discardsSignals: boolean): Promise<void> {
     const { shard, ...address } = locateTask(id, this.shards.routes.shardCount);
-    await this.submit(shard, { kind: "retryFromStep", tenant, ...address, name }, 0);
+    const command = { kind: "retryFromStep", tenant, ...address, name, discardsSignals } as const;
+    await this.submit(shard, command, 0);
   }
 
   private async submit(shard: number, command: CommandWith<StepActionResult>, bytes: number) {

@@ -69,6 +69,8 @@ test("an operator sees what a task waits for, signals it, and retries it from a 
   await run("task retry --idempotency-key order-7 --from-step charge");
   await handle.result();
   assert.deepEqual(calls, ["quote", "charge", "charge"]);
+  await run(`task retry ${id} --from-step approved --discard-signals`);
+  assert.doesNotMatch(await run(`task steps ${id}`), /ada/u);
 });
 
 test("a batch is filled, fails, is redriven and is deleted", async () => {

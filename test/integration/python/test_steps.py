@@ -18,6 +18,8 @@ from quorumq import (
     TaskSuspended,
     _engine,
     _lease,
+    _step_batcher,
+    _step_log,
 )
 
 # Every stop waits for the last claim.
@@ -153,7 +155,8 @@ class StepTest(StepCase):
         mistakes = {
             "used twice": lambda step: [step.run("a", int), step.sleep("a", 0)],
             "cannot nest": lambda step: step.run("a", lambda: step.run("b", int)),
-            "1 to 128": lambda step: step.run("é", int),
+            "1 to 128": lambda step: step.run("é" * 65, int),
+            "step.invoke": lambda step: step.invoke(self.queue, 1, unknown=1),
             "cannot be stored": lambda step: step.run("a", lambda: "x" * 5_000_000),
             "priority": lambda step: step.invoke(self.queue, 1, priority="high"),
         }
@@ -186,6 +189,57 @@ class StepTest(StepCase):
         self.work(handler)
         self.assertIn("used twice", self.failure_of(self.enqueue()).task.error)
         self.assertTrue(ended.wait(DEADLINE))
+
+    def test_a_caught_exception_is_stored_at_the_suspension(self):
+        trail = []
+
+        def card():
+            trail.append("card")
+            raise ConnectionResetError("declined")
+
+        def handler(payload, context):
+            try:
+                context.step.run("Zürich", card)
+            except ConnectionError as error:
+                trail.append(str(error))
+                context.step.wait_for("go")
+                raise
+
+        self.work(handler)
+        self.suspended(handle := self.enqueue())
+        handle.signal("go")
+        self.assertEqual((self.failure_of(handle).state, handle.get().attempts), ("failed", 1))
+        self.assertEqual(trail, ["card", "declined", "declined"])
+
+    def test_a_renamed_wait_gets_the_signal_and_an_invalid_one_can_be_discarded(self):
+        names = ["old"]
+        self.work(lambda _, c: c.step.wait_for(names[-1], signal="ok", payload=int).payload)
+        self.suspended(handle := self.enqueue())
+        names.append("new")
+        handle.signal("ok", "invalid")
+        self.assertIn("'new' with discard_signals", self.failure_of(handle).task.error)
+        handle.signal("ok", 7)
+        self.client.tasks.retry(handle.id, from_step="old", discard_signals=True)
+        self.assertEqual(handle.result(DEADLINE), 7)
+
+    @mock.patch.multiple(_step_log, _QUOTA_SECONDS=1, _UPGRADE_SECONDS=1)
+    def test_an_upgrade_and_a_quota_use_no_attempt_and_a_failed_child_only_one(self):
+        attempt = _step_batcher.StepBatcher._attempt
+        codes = {b'"load"': "upgrading", b'"invoke"': "rate_limited"}
+
+        async def reject_once(batcher, batch):
+            for operation in list(codes):
+                if operation in batch[0].body:
+                    return [QuorumQError(codes.pop(operation), "not yet")]
+            return await attempt(batcher, batch)
+
+        def handler(payload, context):
+            return fail("no") if payload == "child" else context.step.invoke(self.queue, "child")
+
+        with mock.patch.object(_step_batcher.StepBatcher, "_attempt", reject_once):
+            self.work(handler)
+            task = self.failure_of(self.enqueue()).task
+        self.assertEqual((task.state, task.attempts, codes), ("failed", 1, {}))
 
     def test_a_cursor_survives_a_retry(self):
         pages = []

@@ -28,6 +28,8 @@ interface Item extends Holder {
   readonly names?: readonly string[];
   readonly result?: string;
   readonly error?: string;
+  readonly errorName?: string;
+  readonly replaces?: readonly string[];
   readonly durationSeconds?: number;
   readonly until?: string;
   readonly signal?: string;
@@ -51,9 +53,11 @@ const kinds = {
 
 const success = { code: undefined };
 
-function describe({ name, kind, state, until, child, childState, result, error }: TaskStep) {
+function describe(step: TaskStep) {
+  const { name, kind, state, until, child, childState, result, error, errorName, provisional } =
+    step;
   const end = state === "waiting" && { until: until === undefined ? undefined : timeText(until) };
-  const outcome = { result, ...(kind === "run" && { error }) };
+  const outcome = { result, provisional, ...(kind === "run" && { error, errorName }) };
   return { name, kind, state, childId: child?.id, childState, ...end, ...outcome };
 }
 
@@ -62,13 +66,17 @@ function begin(model: Model, task: Task, item: Item): Expected {
   const { op, name, result, error, timeoutSeconds, task: fields } = item;
   const add = (more: Partial<TaskStep>) => {
     const kind = kinds[op as keyof typeof kinds];
-    const step = stepsOf(task).add(model, {
-      name,
-      kind,
-      state: "waiting",
-      startedAt: model.now,
-      ...more,
-    });
+    const step = stepsOf(task).add(
+      model,
+      {
+        name,
+        kind,
+        state: "waiting",
+        startedAt: model.now,
+        ...more,
+      },
+      item.replaces,
+    );
     stepsOf(task).endOverdue(model);
     return { ...success, step: isWait(step) ? describe(step) : undefined };
   };
@@ -84,6 +92,7 @@ function begin(model: Model, task: Task, item: Item): Expected {
       state: error === undefined ? "completed" : "failed",
       result,
       error,
+      errorName: item.errorName,
       finishedAt: model.now,
     });
   const code = model.rejection(fields);
@@ -137,6 +146,7 @@ function execute(model: Model, item: Item, response: Loaded = {}): Expected {
   if (!step) return begin(model, task, item);
   if (step.kind !== kinds[op]) return { code: "invalid_argument" };
   if (op === "cursor") step.result = result;
+  step.provisional = undefined;
   const isSame = !isWait(step) && step.result === result && step.error === error;
   return isSame ? success : { step: describe(step) };
 }
@@ -155,7 +165,12 @@ function cancelChildren(model: Model, steps: readonly TaskStep[]): void {
   for (const step of steps) if (step.child && isPending(step)) cancel(model, step.child);
 }
 
-function retry(model: Model, task: Task, fromStep: string): Expected {
+interface Retry {
+  readonly fromStep: string;
+  readonly discardSignals?: boolean;
+}
+
+function retry(model: Model, task: Task, { fromStep, discardSignals }: Retry): Expected {
   const own = stepsOf(task);
   const step = own.named(fromStep);
   if (task.state === "leased") return { code: "precondition_failed" };
@@ -169,7 +184,7 @@ function retry(model: Model, task: Task, fromStep: string): Expected {
     if (!isAllowed) return { code: "precondition_failed" };
   } else if (task.state === "delayed" && !isWaiting(task)) model.enqueue(task, "reschedule");
   const dropped = steps.slice(steps.indexOf(step));
-  own.drop(dropped);
+  own.drop(dropped, discardSignals);
   cancelChildren(model, dropped);
   return { id: task.id };
 }
@@ -199,8 +214,8 @@ export const steps: Feature = (model) => ({
         origin === "client" && fields.idempotencyKey === idempotencyKey;
       return send(model, model.tasks.find(hasKey), signal);
     },
-    "POST /tasks/:id/retry": ({ params, body }: Call<{ fromStep: string }>) =>
-      retry(model, model.task(params.id), body.fromStep),
+    "POST /tasks/:id/retry": ({ params, body }: Call<Retry>) =>
+      retry(model, model.task(params.id), body),
   },
 
   reschedules(task, isNow) {

@@ -15,6 +15,9 @@ export interface TaskStep {
   finishedAt?: number | undefined;
   result?: string | undefined;
   error?: string | undefined;
+  readonly errorName?: string | undefined;
+  /** Whether no worker has confirmed the signal that it has consumed. */
+  provisional?: true | undefined;
 }
 
 export interface Signal {
@@ -42,11 +45,25 @@ class TaskSteps {
     return this.steps.find((step) => step.name === name);
   }
 
-  add(model: Model, step: TaskStep): TaskStep {
+  add(model: Model, step: TaskStep, replaces: readonly string[] = []): TaskStep {
     this.steps.push(step);
-    const signal = this.signals.find((one) => one.name === step.signal && !one.consumedBy);
-    if (signal) consume(model, step, signal);
+    this.takeSignal(model, step, replaces);
     return step;
+  }
+
+  /** A wait that loses its signal to a new one continues. */
+  private takeSignal(model: Model, step: TaskStep, replaces: readonly string[]): void {
+    const isFree = ({ consumedBy }: Signal) =>
+      !consumedBy || (replaces.includes(consumedBy) && this.named(consumedBy)?.provisional);
+    const signal = this.signals.find((one) => one.name === step.signal && isFree(one));
+    const previous = this.named(signal?.consumedBy ?? "");
+    if (signal) consume(model, step, signal);
+    if (!previous) return;
+    const unset = { finishedAt: undefined, result: undefined, provisional: undefined };
+    Object.assign(previous, { state: "waiting" }, unset);
+    const { until } = previous;
+    if (until !== undefined && model.isDue(until)) finishStep(model, previous, "timed_out");
+    else this.takeSignal(model, previous, []);
   }
 
   /** Of several waits for a signal, the newest gets it. */
@@ -56,11 +73,13 @@ class TaskSteps {
     if (step) consume(model, step, signal);
   }
 
-  /** Removes steps. The signals that they consumed can be consumed again. */
-  drop(dropped: readonly TaskStep[]): void {
+  /** Removes steps. The signals that they consumed can be consumed again, or are discarded. */
+  drop(dropped: readonly TaskStep[], discardsSignals = false): void {
+    const isKept = ({ consumedBy }: Signal) => !dropped.some(({ name }) => name === consumedBy);
+    if (discardsSignals) this.signals = this.signals.filter(isKept);
     this.steps = this.steps.filter((step) => !dropped.includes(step));
     for (const signal of this.signals) {
-      if (dropped.some(({ name }) => name === signal.consumedBy)) signal.consumedBy = undefined;
+      if (!isKept(signal)) signal.consumedBy = undefined;
     }
   }
 
@@ -90,4 +109,5 @@ function consume(model: Model, step: TaskStep, signal: Signal): void {
   signal.consumedBy = step.name;
   finishStep(model, step, "completed");
   step.result = signal.payload;
+  step.provisional = true;
 }

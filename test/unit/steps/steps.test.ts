@@ -288,6 +288,26 @@ describe("a signal", () => {
     assert.equal((await node.signal(task, "s")).code, "already_settled");
   });
 
+  test("passes to a wait that replaces its consumer, unless it is confirmed", async () => {
+    const node = await StepNode.start();
+    const lease = await node.lease();
+    const wait = async (name: string, fields: object = {}) =>
+      (await node.op(lease, "wait", name, { signal: "s", ...fields })).step;
+    await wait("a", { timeoutSeconds: 1 });
+    for (const payload of [1, 2]) await node.signal(lease, "s", { payload });
+    assertHas(await wait("b", { replaces: ["a"] }), { result: 1, provisional: true });
+    assertHas(await wait("b"), { result: 1, provisional: undefined });
+    await node.wait(2000);
+    assertHas(await wait("c", { replaces: ["a", "b"] }), { result: 2 });
+    assertHas(await wait("d", { replaces: ["c"] }), { result: 2 });
+    assertHas(await wait("e"), { state: "waiting" });
+    assert.equal(
+      await node.states(lease.id),
+      "a:timed_out b:completed c:waiting d:completed e:waiting",
+    );
+    await node.check();
+  });
+
   test("goes to the newest wait, and to none that has timed out", async () => {
     const node = await StepNode.start();
     const lease = await node.lease();

@@ -18,6 +18,8 @@ export interface StepRecord {
   readonly until: string | undefined;
   /** The name of the signal that it waits for. */
   readonly signal: string | undefined;
+  /** True until a worker has passed the signal to its handler. Another wait may still take it over. */
+  readonly provisional: boolean;
   readonly childId: string | undefined;
   /** The state in which the child task has finished. */
   readonly childState: TaskState | undefined;
@@ -28,6 +30,8 @@ export interface StepRecord {
   /** The child's result, if it is not JSON. */
   readonly resultBase64: string | undefined;
   readonly error: string | undefined;
+  /** The `name` of an error that the handler has caught. */
+  readonly errorName: string | undefined;
   /** True if the value is too large for a list. `client.tasks.getStep` returns it. */
   readonly omitted: boolean;
 }

@@ -225,8 +225,8 @@ async def step(transport: Transport, task_id: str, name: str) -> Step:
     return parse_step(await transport.request(Request("GET", step_path(task_id, name))))
 
 
-async def retry(transport: Transport, task_id: str, from_step: str) -> Task:
-    body = encode_json({"fromStep": from_step})
+async def retry(transport: Transport, task_id: str, from_step: str, discard_signals: bool) -> Task:
+    body = encode_json({"fromStep": from_step, "discardSignals": discard_signals})
     request = Request("POST", task_path(task_id, "/retry"), body, is_repeatable=False)
     return parse_task(await transport.request(request))
 

@@ -87,9 +87,12 @@ class Tasks:
         """Reads one step with its whole value."""
         return run_blocking(_calls.step(self._transport, task_id, name))
 
-    def retry(self, task_id: str, *, from_step: str) -> Task:
-        """Drops this step and all later ones, and runs the task again. It must not be running."""
-        return run_blocking(_calls.retry(self._transport, task_id, from_step))
+    def retry(self, task_id: str, *, from_step: str, discard_signals: bool = False) -> Task:
+        """Drops this step and all later ones, and runs the task again. It must not be running.
+
+        `discard_signals` also deletes the signals that these steps have consumed.
+        """
+        return run_blocking(_calls.retry(self._transport, task_id, from_step, discard_signals))
 
 
 class AsyncTasks:
@@ -148,8 +151,8 @@ class AsyncTasks:
     async def get_step(self, task_id: str, name: str) -> Step:
         return await _calls.step(self._transport, task_id, name)
 
-    async def retry(self, task_id: str, *, from_step: str) -> Task:
-        return await _calls.retry(self._transport, task_id, from_step)
+    async def retry(self, task_id: str, *, from_step: str, discard_signals: bool = False) -> Task:
+        return await _calls.retry(self._transport, task_id, from_step, discard_signals)
 
 
 class Client:

@@ -183,7 +183,7 @@ class Lease:
         if reason == "suspended":
             if not done.done():
                 self._execution.cancel()
-            return None
+            return None if self._log.postponement is None else failure(self._log.postponement)
         if reason == "timeout":
             error = TimeoutError(f"exceeded its time limit of {self._time_limit} s")
             # The cause shows where the handler was.

@@ -17,6 +17,7 @@ _STACK_BYTES = 8 * 1024
 _CAUSE_STACK_BYTES = 3 * 1024
 _CAUSES = 5
 _PLAIN_CHARS = 200
+_STORED = "_quorumq_is_stored"
 
 _PACKAGE = Path(__file__).parent
 
@@ -53,9 +54,43 @@ def failure(error: BaseException) -> Settlement:
             if error.result is not None and encode_json(error.result):
                 fields["result"] = error.result
         return Settlement("result", fields | {"state": "failed"}, error)
+    if getattr(error, _STORED, False):
+        return Settlement("result", fields | {"state": "failed"}, error)
     if isinstance(error, RetryTask):
         fields["delaySeconds"] = error.delay_seconds
     return Settlement("nack", fields, error)
+
+
+def mark_stored(error: Exception) -> Exception:
+    """Marks the error of a stored step. Every attempt would get it, so it rules out a retry."""
+    setattr(error, _STORED, True)
+    return error
+
+
+def fields_of_caught(error: Exception) -> Json:
+    """Returns the fields with which a step stores an exception."""
+    name = _stored_name(type(error))
+    return {"error": _describe(error, _TEXT_BYTES)["message"] or name, "errorName": name}
+
+
+def restore_caught(name: str, message: str) -> Exception:
+    """Returns an exception with this message, which the same `except` clauses catch.
+
+    It has no other attributes. Its class is looked up among those that are already loaded.
+    """
+    kinds: list[type[Exception]] = [Exception]
+    for kind in kinds:
+        if _stored_name(kind) == name:
+            members = {"__init__": lambda *_: None, "__str__": lambda _: message}
+            with suppress(Exception):
+                return mark_stored(type(kind.__name__, (kind,), members)(message))
+        kinds.extend(kind.__subclasses__())
+    return mark_stored(RuntimeError(message))
+
+
+def _stored_name(kind: type) -> str:
+    module = "" if kind.__module__ == "builtins" else f"{kind.__module__}."
+    return (module + kind.__qualname__).encode()[-128:].decode(errors="ignore")
 
 
 def plain_failure(rejected: Settlement) -> Settlement:

@@ -45,6 +45,8 @@ class StepBatcher:
             response = await item.response
             if not isinstance(response, QuorumQError):
                 return response
+            if response.code == "rate_limited" and fields["op"] == "invoke":
+                raise response  # The quota may be full of tasks that wait for this task's slot.
             await asyncio.sleep(retries.delay_after(response))
 
     async def _drain(self) -> None:

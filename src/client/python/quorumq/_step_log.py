@@ -1,18 +1,20 @@
 """The stored steps of one execution. Everything here runs on the worker's event loop.
 
 Outcomes are delivered to the handler one at a time, in the order in which their steps finished, so
-that a race between steps has the same winner in every execution.
+that a race between steps has the same winner in every execution. A wait's signal is provisional
+until it is confirmed, just before its delivery, so a new wait can take over that of a renamed one.
 """
 
 import asyncio
+import logging
 import math
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from typing import Any, NoReturn, Protocol
 
 from ._calls import step_path, with_history
-from ._errors import FailTask, QuorumQError
+from ._errors import FailTask, PostponeTask, QuorumQError
 from ._records import Json, Task
 from ._step_batcher import StepBatcher
 from ._transport import Request
@@ -22,6 +24,12 @@ from ._transport import Request
 _QUIET_SECONDS = 0.05
 # How often waits are read again while other steps keep the task running.
 _RELOAD_SECONDS = 1
+# How long a task is postponed if its child exceeds a quota, and if the cluster lacks steps.
+_QUOTA_SECONDS = 5
+_UPGRADE_SECONDS = 15
+_STEPS_MAX = 1000
+
+logger = logging.getLogger("quorumq.worker")
 
 
 class StepLease(Protocol):
@@ -47,6 +55,12 @@ class StepLog:
         """The names of the step calls in progress. Only the handler changes it."""
         self.violation: FailTask | None = None
         """Fails the task, whatever the handler does."""
+        self.postponement: PostponeTask | None = None
+        """Replaces the suspension, because the server cannot accept a step yet."""
+        self.caught: dict[str, Json] = {}
+        """The exceptions of steps, which are stored if the handler continues to a suspension."""
+        self.completers: dict[str, Callable[[Json], Awaitable[Json]]] = {}
+        """By name: what else must be read before a step is delivered."""
         self._task = task
         self._batcher = batcher
         self._lease = lease
@@ -56,6 +70,8 @@ class StepLog:
         self._loading: asyncio.Task[None] | None = None
         self._waiting: dict[str, asyncio.Future[Json]] = {}
         self._ranks: dict[str, int] = {}
+        # The first steps in the order of finishing, which cannot change and are not loaded again.
+        self._final: set[str] = set()
         self._finished: dict[str, tuple[Json, asyncio.Future[Json]]] = {}
         self._active_at = 0.0
         self._jobs: set[asyncio.Task[Any]] = set()
@@ -97,8 +113,16 @@ class StepLog:
         self._names.add(name)
         if self._loading is None or (self._loading.done() and self._loading.exception()):
             self._loading = self._spawn(self._load())
-        await asyncio.shield(self._loading)
+        try:
+            await asyncio.shield(self._loading)
+        except QuorumQError as error:
+            await self._block(name, error)
         step = self._stored.get(name)
+        if step is None and len(self._names | self._stored.keys()) > _STEPS_MAX:
+            self.violate(
+                f"the step {name!r} cannot be stored: a task has at most {_STEPS_MAX} steps; "
+                "use a cursor or child tasks"
+            )
         if step is not None and step["kind"] != kind:
             self.violate(f"the step {name!r} is stored with the kind {step['kind']}, not {kind}")
         return step
@@ -122,16 +146,43 @@ class StepLog:
     async def wait(self, name: str, kind: str, operation: str, fields: Json) -> Json:
         """Begins a wait unless it exists, and returns its step when it has ended."""
         step = await self.begin(name, kind)
-        step = step or (await self.send(operation, {"name": name, **fields}))["step"]
-        if step["state"] != "waiting":
-            return await self._in_order(step)
-        ended: asyncio.Future[Json] = self.loop.create_future()
+        if step is None:
+            if kind == "signal" and (abandoned := self._abandoned_waits(fields["signal"])):
+                fields = {**fields, "replaces": abandoned}
+            try:
+                step = (await self.send(operation, {"name": name, **fields}))["step"]
+            except QuorumQError as error:
+                return await self._block(name, error)
+            self._stored.setdefault(name, step)
+        return await (self._pend(name) if step["state"] == "waiting" else self._in_order(step))
+
+    def _abandoned_waits(self, signal: str) -> list[str]:
+        """Returns the waits for a signal that the handler has not called, or has canceled."""
+        names = self._stored.keys() - self._final - self.active.copy()
+        return sorted(name for name in names if self._stored[name].get("signal") == signal)
+
+    async def _block(self, name: str, error: QuorumQError) -> Json:
+        """Holds a call that the server will accept later, like a wait that never ends."""
+        if error.code == "upgrading":
+            subject, seconds = "the cluster is upgraded", _UPGRADE_SECONDS
+        elif error.code == "rate_limited":
+            subject, seconds = "the quota allows its child", _QUOTA_SECONDS
+        else:
+            raise error
+        if self.postponement is None:
+            reason = f"postponed until {subject}: {error.message}"
+            logger.warning("task %s is %s", self._task.id, reason)
+            self.postponement = PostponeTask(reason, delay_seconds=seconds)
+        return await self._pend(name)
+
+    def _pend(self, name: str, ended: asyncio.Future[Json] | None = None) -> asyncio.Future[Json]:
+        ended = ended or self.loop.create_future()
         self._waiting[name] = ended
         self._active_at = time.monotonic()
         if not self._is_watching:
             self._is_watching = True
             self._spawn(self._watch())
-        return await ended
+        return ended
 
     async def child(self, summary: Task) -> Task:
         """Returns the record of a child, or `summary` if it cannot be read."""
@@ -163,14 +214,21 @@ class StepLog:
 
     async def _load(self) -> None:
         """Loads the waiting steps, and those that have finished since the last load."""
-        skip = len(self._ranks)
+        skip = len(self._final)
         steps = (await self.send("load", {"skip": skip} if skip else {}))["steps"]
         # The server lists steps in the order in which they finished.
+        is_final = True
         for rank, step in enumerate(steps, skip):
-            if step["name"] not in self._ranks:
-                self._stored[step["name"]] = step
-                if step["state"] != "waiting":
-                    self._ranks[step["name"]] = rank
+            name, is_waiting = step["name"], step["state"] == "waiting"
+            is_final = is_final and not is_waiting and not step.get("provisional")
+            # The response to a concurrent load may have been newer.
+            if name in self._final or (is_waiting and name in self._ranks):
+                continue
+            self._stored[name] = step
+            if not is_waiting:
+                self._ranks[name] = rank
+            if is_final:
+                self._final.add(name)
         for name in self._waiting.keys() & self._ranks.keys():
             self._enqueue(self._stored[name], self._waiting.pop(name))
 
@@ -198,11 +256,32 @@ class StepLog:
             first = min(self._finished, key=lambda name: self._ranks.get(name, math.inf))
             step, future = self._finished.pop(first)
             try:
-                future.set_result(await self._whole(step))
+                await self._deliver_one(step, future)
             except QuorumQError as error:
                 future.set_exception(error)
             await self._lease.yield_to_handler()
         self._is_delivering = False
+
+    async def _deliver_one(self, step: Json, future: asyncio.Future[Json]) -> None:
+        name = step["name"]
+        if step.get("provisional"):
+            if name not in self.active:
+                return  # A canceled wait leaves its signal to a later one.
+            step = self._stored[name] = (await self.send("wait", {"name": name}))["step"]
+            if step["state"] == "waiting":  # Another wait has taken over the signal.
+                self._ranks.pop(name, None)
+                self._pend(name, future)
+                return
+        step = await self._whole(step)
+        complete = self.completers.pop(name, None)
+        future.set_result(await complete(step) if complete else step)
+
+    async def _store_caught(self) -> None:
+        """If this fails, the steps run again in the next execution."""
+        while self.caught:
+            name = next(iter(self.caught))
+            with suppress(QuorumQError):
+                await self.send("save", {"name": name, **self.caught.pop(name)})
 
     def _has_waits(self) -> bool:
         """A wait that the handler has canceled, like the loser of a race, does not count."""
@@ -220,6 +299,7 @@ class StepLog:
         while True:
             await asyncio.sleep(_QUIET_SECONDS / 2)
             if self._only_waits():
+                await self._store_caught()
                 await self._lease.yield_to_handler()
                 if names := self._only_waits():
                     return self._lease.suspend(names)

@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import json
 import re
+import string
 import time
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
@@ -11,6 +12,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, overload
+from urllib.parse import quote
 
 from typing_extensions import TypeVar, Unpack
 
@@ -20,7 +22,7 @@ from ._errors import FailTask, TaskFailedError
 from ._io import run_blocking
 from ._options import Duration, EnqueueOptions, encode_json, encode_time, to_seconds
 from ._records import Json, parse_task, value_of
-from ._settlement import failure
+from ._settlement import failure, fields_of_caught, mark_stored, restore_caught
 from ._step_log import StepLog
 
 if TYPE_CHECKING:
@@ -28,7 +30,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T", default=Any)
 
-_NAME = re.compile(r"(?!\.\.?$)[\x20-\x7e]{1,128}")
+_NAME = re.compile(r"(?!\.\.?$)[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
+_NAME_BYTES = 128
 _ABORTED_PAUSE_SECONDS = 0.01
 
 # The `run` step whose function is executing, with the log of its task.
@@ -70,17 +73,23 @@ class StepCalls:
                     outcome = {"result": _encode(schema, await self._execute(name, function))}
                 except FailTask as raised:
                     error, outcome = raised, {"error": failure(raised).fields["error"]}
+                except Exception as raised:
+                    self._log.caught[name] = fields_of_caught(raised)
+                    raise
                 duration = {"durationMs": round((time.monotonic() - started_at) * 1000)}
                 step = await self._call(lambda: self._log.save(name, outcome | duration))
                 if step is None and error is not None:
                     raise error
                 step = step or outcome
+        if "errorName" in step:
+            raise restore_caught(step["errorName"], step["error"])
         if "error" in step:
             raise FailTask(step["error"])
         return _decode(schema, step)
 
     async def _execute(self, name: str, function: Callable[..., Any]) -> Any:
-        key = f"{self._context.task.id}:{name}"
+        # Keys are often sent in HTTP headers.
+        key = f"{self._context.task.id}:{quote(name, safe=string.punctuation + ' ')}"
         token = _running.set((self._log, name))
         try:
             value = function(StepContext(key)) if _needs_argument(function) else function()
@@ -107,7 +116,11 @@ class StepCalls:
             fields["timeoutSeconds"] = to_seconds("timeout_seconds", timeout_seconds)
         schema = _schema_of(f"payload of the signal {fields['signal']!r}", payload)
         step = await self._wait(name, "signal", "wait", fields)
-        return None if step["state"] == "timed_out" else Signal(_decode(schema, step))
+        try:
+            return None if step["state"] == "timed_out" else Signal(_decode(schema, step))
+        except FailTask as error:
+            advice = f"to drop the signal, retry from the step {name!r} with discard_signals"
+            raise FailTask(f"{error}; {advice}") from None
 
     async def invoke(
         self,
@@ -116,24 +129,32 @@ class StepCalls:
         name: str | None,
         options: EnqueueOptions,
     ) -> Any:
-        definition = definition_of(task)
-        new = definition.with_(payload, **options)
+        try:
+            definition = definition_of(task)
+            new = definition.with_(payload, **options)
+        except (TypeError, ValueError) as error:
+            await self._violate(f"step.invoke: {error}")
+
+        async def with_child(step: Json) -> Json:
+            if step["state"] == "completed":
+                return step
+            summary = {
+                "id": step["childId"],
+                "queue": definition.name,
+                "state": step["childState"],
+                "payload": new.fields["payload"],
+                "error": step.get("error"),
+                "createdAt": step["startedAt"],
+                "updatedAt": step["finishedAt"],
+            } | dict.fromkeys(("priority", "attempts", "maxAttempts"), 0)
+            return {**step, "child": await self._log.child(parse_task(summary))}
+
         name = definition.name if name is None else name
+        self._log.completers[name] = with_child
         step = await self._wait(name, "child", "invoke", {"task": new.fields})
         if step["state"] == "completed":
             return _decode(new.result_schema, step)
-        summary = {
-            "id": step["childId"],
-            "queue": definition.name,
-            "state": step["childState"],
-            "payload": new.fields["payload"],
-            "error": step.get("error"),
-            "createdAt": step["startedAt"],
-            "updatedAt": step["finishedAt"],
-        } | dict.fromkeys(("priority", "attempts", "maxAttempts"), 0)
-        with self._active(name):
-            child = await self._call(lambda: self._log.child(parse_task(summary)))
-        raise TaskFailedError(child)
+        raise mark_stored(TaskFailedError(step["child"]))
 
     async def load_cursor(self, name: str, initial: Any) -> Any:
         await self._check(name)
@@ -155,17 +176,21 @@ class StepCalls:
             return step
 
     async def _check(self, name: object) -> None:
-        if not isinstance(name, str) or not _NAME.fullmatch(name):
-            text = f"a step name must have 1 to 128 printable ASCII characters, not {name!r}"
-        elif (outer := _running.get()) is not None and outer[0] is self._log:
+        if not (
+            isinstance(name, str) and _NAME.fullmatch(name) and len(name.encode()) <= _NAME_BYTES
+        ):
+            rule = f"1 to {_NAME_BYTES} bytes of text without control characters"
+            await self._violate(f"a step name must have {rule}, not {name!r}")
+        if (outer := _running.get()) is not None and outer[0] is self._log:
             text = f"the step {name!r} is called inside the step {outer[1]!r}; steps cannot nest"
-        else:
-            return
+            await self._violate(text)
 
+    async def _violate(self, text: str) -> NoReturn:
         async def violate() -> NoReturn:
             self._log.violate(text)
 
         await self._call(violate)
+        raise AssertionError("unreachable")
 
     @contextmanager
     def _active(self, name: str) -> Iterator[None]:
@@ -261,7 +286,7 @@ class Steps:
         """Calls the function unless its outcome is stored. It runs at least once.
 
         Returns its result as JSON, or converted to the type `result`. A FailTask is stored, and
-        raised again by later executions. Other exceptions are not stored.
+        raised again by later executions. So is any exception, if the task is then suspended.
         """
         value: T = run_blocking(self._calls.run(name, function, result))
         return value

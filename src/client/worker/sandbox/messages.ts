@@ -2,7 +2,7 @@
 import type { Duration } from "../../../base/task/duration.ts";
 import type { ExceptionCause, TaskException } from "../../../base/task/exception.ts";
 import type { ClientErrorCode } from "../../errors.ts";
-import { FailTask, PostponeTask, RetryTask } from "../../errors.ts";
+import { FailTask, isStoredFailure, PostponeTask, RetryTask } from "../../errors.ts";
 import type { StepOp } from "../../steps/link.ts";
 import { exceptionOf } from "../exception.ts";
 import { encodeResultValue, type TaskContext, type TaskOf } from "../worker-task.ts";
@@ -105,6 +105,7 @@ export function copyThrown(thrown: unknown): ThrownCopy {
 
 function effectOf(thrown: unknown): ThrownCopy["effect"] {
   if (thrown instanceof FailTask) return { kind: "fail", result: copyValue(thrown.result) };
+  if (isStoredFailure(thrown)) return { kind: "fail", result: undefined };
   if (thrown instanceof RetryTask) return { kind: "retry", delaySeconds: thrown.delaySeconds };
   if (!(thrown instanceof PostponeTask)) return undefined;
   return { kind: "postpone", delaySeconds: thrown.delaySeconds };

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { HandlerContext } from "../../../../src/client/index.ts";
-import { gate, itemError, type Setup, startTask } from "./harness.ts";
+import { gate, itemError, realWork, type Setup, startTask } from "./harness.ts";
 
 for (const op of ["load", "save", "sleep", "suspend"]) {
   test(`a ${op} whose response is lost is repeated, and uses no attempt`, async (t) => {
@@ -116,10 +116,39 @@ test("a stopping worker stores the step that is running, and starts no other", a
   assert.deepEqual([steps.map(({ name }) => name), (await handle.get()).attempts], [["a"], 0]);
 });
 
-test("a child that exceeds a quota fails the attempt instead of holding its slot", async (t) => {
+test("a child that exceeds a quota postpones its parent, after the running steps", async (t) => {
+  let [isFull, calls] = [true, 0];
   const intercept: Setup["intercept"] = async (items, forward) =>
-    items[0]?.op === "invoke" ? itemError(items, "rate_limited") : forward();
-  const { drain, events } = await startTask(t, ({ step }) => step.invoke("a", 1), { intercept });
-  await drain();
-  assert.deepEqual(events, ["retried"]);
+    isFull && items[0]?.op === "invoke" ? itemError(items, "rate_limited") : forward();
+  const handler = async ({ step }: HandlerContext) => {
+    const slow = step.run("slow", () => realWork().then(() => ++calls));
+    await Promise.all([slow, step.invoke("a", 1)]).catch(() => step.run("undo", () => ++calls));
+  };
+  const setup = { intercept, options: { maxAttempts: 1 } };
+  const { advance, handle } = await startTask(t, handler, setup);
+  await advance(12);
+  assert.match((await handle.get()).error ?? "", /postponed until the quota/u);
+  isFull = false;
+  await advance(6);
+  assert.deepEqual([(await handle.get()).waitsFor, calls], ["child", 1]);
 });
+
+for (const [status, code, error] of [
+  [503, "upgrading", "steps need the cluster's feature level 10"],
+  [404, "not_found", "no such route"],
+  [405, "method_not_allowed", "the path does not take this method"],
+] as const) {
+  test(`a task is postponed while an older cluster responds with ${code}`, async (t) => {
+    let isOld = true;
+    const intercept: Setup["intercept"] = async (_, forward) =>
+      isOld ? { status, headers: {}, text: JSON.stringify({ code, error }) } : forward();
+    const handler = ({ step }: HandlerContext) => step.run("a", () => 1).catch(() => 0);
+    const setup = { intercept, options: { maxAttempts: 1 } };
+    const { advance, handle } = await startTask(t, handler, setup);
+    await advance(20);
+    assert.match((await handle.get()).error ?? "", /until the cluster is upgraded/u);
+    isOld = false;
+    await advance(20);
+    assert.equal(await handle.result(), 1);
+  });
+}

@@ -121,6 +121,12 @@ const violations: Record<string, [RegExp, (step: StepCalls) => Promise<unknown>]
         await step.sleep("b", 1);
       }),
   ],
+  "a control character": [/not a valid step name/, (step) => step.run("a\n", one)],
+  "a long name": [/not a valid step name/, (step) => step.run("ü".repeat(65), one)],
+  "a unique child": [
+    /cannot be unique/,
+    (step) => step.invoke(defineTask({ name: "a", options: { uniqueKey: "u" } }), {}),
+  ],
   "a result that is not JSON": [/"a" cannot be stored/, (step) => step.run("a", () => 1n)],
   "a result that is too large": [
     /"a" cannot be stored/,
