@@ -242,7 +242,7 @@ export interface SignalTaskCommand extends TaskCommand {
 export interface RetryFromStepCommand extends TaskCommand {
   readonly kind: "retryFromStep";
   readonly name: string;
-  /** Whether the signals that the dropped steps have consumed are dropped too. */
+  /** Whether the confirmed signals of the dropped steps are dropped too. */
   readonly discardsSignals: boolean;
 }
 
@@ -383,7 +383,7 @@ function retry(state: State, block: TaskBlock, command: RetryFromStepCommand) {
   const waits = discardsSignals
     ? steps.select((row, at) => row[at + kindAt] === entryKind.wait)
     : [];
-  const dropped = waits.filter(({ sequence }) => sequence >= first.sequence);
+  const dropped = waits.filter((wait) => wait.sequence >= first.sequence && !wait.isProvisional);
   const discarded = new Set(dropped.map(({ link }) => link));
   steps.update(anyEntry, (entry) => {
     if (entry.kind === entryKind.received) return !discarded.has(entry.sequence);

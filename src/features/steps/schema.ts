@@ -105,7 +105,7 @@ export const keyedSignalBody = strictObject({
 export const retryTaskBody = strictObject({
   fromStep: stepNameField("The first step to run again; all later steps run again too"),
   discardSignals: Optional(
-    boolean("Whether to delete the signals that the dropped steps have consumed; default: false"),
+    boolean("Whether to delete the confirmed signals of the dropped steps; default: false"),
   ),
 });
 

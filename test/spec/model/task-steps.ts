@@ -76,7 +76,8 @@ class TaskSteps {
   /** Removes steps. The signals that they consumed can be consumed again, or are discarded. */
   drop(dropped: readonly TaskStep[], discardsSignals = false): void {
     const isKept = ({ consumedBy }: Signal) => !dropped.some(({ name }) => name === consumedBy);
-    if (discardsSignals) this.signals = this.signals.filter(isKept);
+    const isUnseen = ({ consumedBy = "" }: Signal) => this.named(consumedBy)?.provisional;
+    if (discardsSignals) this.signals = this.signals.filter((one) => isKept(one) || isUnseen(one));
     this.steps = this.steps.filter((step) => !dropped.includes(step));
     for (const signal of this.signals) {
       if (!isKept(signal)) signal.consumedBy = undefined;
