@@ -74,6 +74,20 @@ async function callSteps({ tasks, createWorker }: Client): Promise<void> {
   assert.equal((await tasks.retry(handle.id, { fromStep: "go" })).state, "ready");
 }
 
+async function callBatches({ batches }: Client): Promise<void> {
+  const batch = await batches.create({ id: "b" });
+  await batch.add([{ queue: "members", payload: {} }]);
+  assert.equal((await batch.close()).state, "closed");
+  assert.equal((await firstOf(batches.list()))?.id, "b");
+  await batches.cancel("b");
+  assert.equal((await batch.wait()).counts.canceled, 1);
+  assert.equal((await firstOf(batch.results()))?.state, "canceled");
+  await batches.redrive("b");
+  await batches.cancel("b");
+  await batch.wait();
+  await batches.delete("b");
+}
+
 async function callQueues({ queues, limits, webhooks }: Client): Promise<void> {
   await limits.set("l", { rate: 5, periodSeconds: "1m", keyConcurrency: 1 });
   await limits.set("l", await limits.get("l"));
@@ -183,6 +197,7 @@ test("every route has a call", async (t) => {
     callSchedulesAndWorkflows,
     callCoordination,
     callSteps,
+    callBatches,
     callCluster,
   ]) {
     await call(client, proxy.seen);
