@@ -380,6 +380,7 @@ function stepItem(g: Generator, op: keyof typeof stepNames) {
       signal: g.maybe(0.4, "v"),
       timeoutSeconds: g.maybe(0.5, 0.1, 0.5, 3),
       replaces: g.maybe(0.6, stepNames.wait),
+      confirm: g.maybe(0.4, true, true, false),
     }),
     invoke: () => ({ task: g.taskFields() }),
   };

@@ -177,7 +177,12 @@ export class StepExecution {
       }
     } catch (error) {
       const blocked = isOwnError ? null : this.blockCall(error);
-      this.release();
+      // A loser that runs again, because its error was not stored, must not overtake the winner.
+      if (isOwnError && this.state === "running" && this.finished.some(isDeliverable)) {
+        const turn = this.deliver({ name, kind, state: "failed" }, false, undefined);
+        this.release();
+        await turn;
+      } else this.release();
       return blocked ?? (this.hasEnded ? neverSettles() : Promise.reject(error));
     }
     const delivery = this.deliver(step, isNew, promise);
@@ -472,7 +477,7 @@ export class StepExecution {
   /** Makes a wait's signal final. Another wait may have taken it over in the meantime. */
   private async confirm(call: OpenCall): Promise<void> {
     const { name, finishedAt } = call.step;
-    const { step = call.step } = await this.send("signal", name, "");
+    const { step = call.step } = await this.send("signal", name, ',"confirm":true');
     if (this.state !== "running") return;
     call.step = step;
     if (step.finishedAt !== finishedAt) this.isOrderUnknown = true;

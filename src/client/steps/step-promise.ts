@@ -18,7 +18,11 @@ interface Subscription {
   readonly onRejected: Callback;
   /** The promise that `then` has returned. */
   readonly derived: StepPromise;
+  /** Whether its race was already decided when it received the outcome. */
+  isLate: boolean;
 }
+
+type Outcome = "onFulfilled" | "onRejected";
 
 /** The built-in callbacks that a step has called. A second call of one has no effect. */
 const spent = new WeakSet<object>();
@@ -31,6 +35,8 @@ export class StepPromise extends Promise<unknown> {
   readonly #onSubscribe: () => void;
   readonly #subscriptions: Subscription[] = [];
   #awaits = 0;
+  /** The callback that receives the outcome; null while the promise is pending. */
+  #outcome: Outcome | null = null;
 
   static {
     Object.defineProperty(StepPromise.prototype, "constructor", {
@@ -59,8 +65,9 @@ export class StepPromise extends Promise<unknown> {
   /** Returns whether settling a pending promise could still have an effect. */
   static isAwaited(promise: StepPromise): boolean {
     if (promise.#awaits > 0) return true;
-    return promise.#subscriptions.some(({ onFulfilled, onRejected, derived }) => {
-      if (spent.has(onFulfilled ?? ignore) || spent.has(onRejected ?? ignore)) return false;
+    return promise.#subscriptions.some((subscription) => {
+      if (isSpent(subscription)) return false;
+      const { onFulfilled, derived } = subscription;
       // At the end of a chain, a callback may resolve a promise of the handler's own.
       const isEnd = derived.#awaits === 0 && derived.#subscriptions.length === 0;
       return isEnd ? typeof onFulfilled === "function" : StepPromise.isAwaited(derived);
@@ -70,18 +77,16 @@ export class StepPromise extends Promise<unknown> {
   /** Returns whether a pending promise has lost a race, and has not been awaited again. */
   static hasLost(promise: StepPromise): boolean {
     if (StepPromise.isAwaited(promise)) return false;
-    return promise.#subscriptions.some(
-      ({ onFulfilled, onRejected, derived }) =>
-        spent.has(onFulfilled ?? ignore) ||
-        spent.has(onRejected ?? ignore) ||
-        StepPromise.hasLost(derived),
-    );
+    return promise.#subscriptions.some((one) => isSpent(one) || StepPromise.hasLost(one.derived));
   }
 
-  /** Returns whether the handler has ever subscribed to a promise. */
+  /** Returns whether the handler has received the error of a rejected promise. */
   static isObserved(promise: StepPromise): boolean {
-    const { length } = promise.#subscriptions.filter(({ onRejected }) => onRejected !== ignore);
-    return promise.#awaits + length > 0;
+    if (promise.#awaits > 0) return true;
+    return promise.#subscriptions.some(({ onRejected, derived, isLate }) => {
+      if (isLate || onRejected === ignore) return false;
+      return typeof onRejected === "function" || StepPromise.isObserved(derived);
+    });
   }
 
   /**
@@ -91,15 +96,20 @@ export class StepPromise extends Promise<unknown> {
   static follow(promise: StepPromise, source: Promise<unknown>, isHandled: boolean): void {
     source.then(
       (value) => {
-        for (const { onFulfilled } of promise.#subscriptions) markSpent(onFulfilled);
+        promise.#record("onFulfilled");
         promise.#resolve(value);
       },
       (error: unknown) => {
-        for (const { onRejected } of promise.#subscriptions) markSpent(onRejected);
+        promise.#record("onRejected");
         if (isHandled) promise.catch(ignore);
         promise.#reject(error);
       },
     );
+  }
+
+  #record(outcome: Outcome): void {
+    this.#outcome = outcome;
+    for (const subscription of this.#subscriptions) markSpent(subscription, outcome);
   }
 
   // biome-ignore lint/suspicious/noThenProperty: this is a promise
@@ -109,7 +119,9 @@ export class StepPromise extends Promise<unknown> {
     const derived = new StepPromise(this.#onSubscribe);
     StepPromise.follow(derived, super.then(onFulfilled as never, onRejected as never), false);
     this.#awaits = awaits;
-    this.#subscriptions.push({ onFulfilled, onRejected, derived });
+    const subscription = { onFulfilled, onRejected, derived, isLate: false };
+    this.#subscriptions.push(subscription);
+    if (this.#outcome !== null) markSpent(subscription, this.#outcome);
     return derived as Promise<unknown> as Promise<never>;
   }
 }
@@ -120,6 +132,12 @@ function isBuiltIn(callback: Callback): boolean {
   return /\{\s*\[native code\]\s*\}$/u.test(Function.prototype.toString.call(callback));
 }
 
-function markSpent(callback: Callback): void {
+function isSpent({ onFulfilled, onRejected }: Subscription): boolean {
+  return spent.has(onFulfilled ?? ignore) || spent.has(onRejected ?? ignore);
+}
+
+function markSpent(subscription: Subscription, outcome: Outcome): void {
+  subscription.isLate = isSpent(subscription);
+  const callback = subscription[outcome];
   if (callback && isBuiltIn(callback)) spent.add(callback);
 }

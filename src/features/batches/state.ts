@@ -137,6 +137,9 @@ export interface BatchPartRow {
   /** The last block key that the sweep has reached, and where it continues in it; 0 = after it. */
   cursor: string;
   cursorOffset: number;
+  /** How far a redrive that waits for quota has rerun the dead tasks after `cursor`. */
+  deadCursor: string;
+  hasSweptDead: boolean;
   /** The queue time at which the sweep began. */
   sweepMs: number;
   /** The tasks that have ever joined, and those that were removed after they had completed. */
@@ -155,6 +158,8 @@ export const batchPartCodec = recordOf<BatchPartRow>({
   sweep: enumOf(sweeps),
   cursor: field.latin1,
   cursorOffset: field.varint,
+  deadCursor: field.latin1,
+  hasSweptDead: field.bool,
   sweepMs: field.varint,
   total: field.varint,
   removedCompleted: field.varint,
@@ -209,6 +214,8 @@ export class BatchPart {
     sweep: "none",
     cursor: "",
     cursorOffset: 0,
+    deadCursor: "",
+    hasSweptDead: false,
     sweepMs: 0,
     total: 0,
     removedCompleted: 0,
@@ -399,6 +406,7 @@ export class ShardBatches implements BatchMembers {
 
   private startSweep({ row }: BatchPart, sweep: BatchSweep): void {
     Object.assign(row, { sweep, cursor: "", cursorOffset: 0, sweepMs: this.state.counters.timeMs });
+    Object.assign(row, { deadCursor: "", hasSweptDead: false });
   }
 
   /** Writes a changed part, or drops it if it is deleted and empty. */

@@ -34,6 +34,12 @@ export interface SweepBatchCommand {
   readonly limit: number;
 }
 
+/**
+ * The `limit` of a command that reruns only dead tasks, ahead of the cursor. They need no quota, and
+ * may hold all that the task at the cursor waits for.
+ */
+const deadOnly = 0;
+
 /** The blocks that are loaded at once. The shard reads so few synchronously. */
 const loadedBlocksMax = 32;
 /** The tasks that a command may pass over for each one that it may change. */
@@ -47,15 +53,19 @@ interface SweepPlan {
   readonly cursorOffset?: number;
 }
 
-function planSweep(state: State, part: BatchPart, limit: number): SweepPlan {
+function planSweep(state: State, part: BatchPart, given: number): SweepPlan {
+  const { row } = part;
+  const isDeadOnly = given === deadOnly;
+  const limit = isDeadOnly ? constants.stepTasks : given;
+  const isAhead = isDeadOnly && row.deadCursor >= row.cursor;
+  const [cursor, cursorOffset] = isAhead ? [row.deadCursor, 0] : [row.cursor, row.cursorOffset];
   const prefix = batchBlocksPrefix(part.key);
-  const range = rangeAfter(state.overlay, prefix, part.row.cursor, constants.batchWindowBlocks);
+  const range = rangeAfter(state.overlay, prefix, cursor, constants.batchWindowBlocks);
   const stored = state.loadedRanges.get(range.gte);
   if (!stored) return { missing: [{ kind: "range", ...range }], groups: [], cursor: null };
   const keys = rowKeysIn(state.overlay, range, stored)
     .slice(0, constants.batchWindowBlocks)
     .map((rowKey) => rowKey.slice(prefix.length));
-  const { cursor, cursorOffset } = part.row;
   if (cursorOffset > 0) keys.unshift(cursor);
   const groups: TaskGroup[] = [];
   let missing: Prefetch[] | null = null;
@@ -63,8 +73,8 @@ function planSweep(state: State, part: BatchPart, limit: number): SweepPlan {
   for (const [i, key] of keys.entries()) {
     missing = prefetchBlock(state, key, missing);
     const block = state.block(key);
-    const offsets = block ? select(part, block, key === cursor ? cursorOffset : 0) : [];
-    const [next] = offsets.splice(limit - selected);
+    const offsets = block ? select(part, block, key === cursor ? cursorOffset : 0, isDeadOnly) : [];
+    const [next] = isDeadOnly ? [] : offsets.splice(limit - selected);
     if (block && offsets.length > 0) groups.push({ block, offsets });
     if (next !== undefined) return { missing, groups, cursor: key, cursorOffset: next };
     selected += offsets.length;
@@ -78,14 +88,23 @@ function planSweep(state: State, part: BatchPart, limit: number): SweepPlan {
   return { missing, groups, cursor: null };
 }
 
-function select({ key, row }: BatchPart, block: TaskBlock, from: number): number[] {
+function select(
+  { key, row }: BatchPart,
+  block: TaskBlock,
+  from: number,
+  isDeadOnly: boolean,
+): number[] {
   // The block at the cursor may have been purged, and its key used again.
   if (batchKeyOf(block) !== key) return [];
   // An open batch may grow faster than it is swept.
   if (row.sweep === "redrive" && block.createdAt > row.sweepMs) return [];
+  if (isDeadOnly && block.queue.settings?.deadLetterQueue) return [];
+  const states = isDeadOnly ? 1 << taskState.dead : sweptStates[row.sweep];
+  const mayHaveRerun = row.hasSweptDead || row.deadCursor !== "";
   const offsets: number[] = [];
   for (let i = from; i < block.count; i++) {
-    if (((sweptStates[row.sweep] >> block.get(col.STATE, i)) & 1) === 0) continue;
+    if (((states >> block.get(col.STATE, i)) & 1) === 0) continue;
+    if (mayHaveRerun && block.get(col.UPDATED, i) > row.sweepMs) continue;
     // Removing a task that blocks its key would let the later ones overtake it.
     if (row.phase !== "deleted" || block.getOptional(col.POSITION, i) === 0) offsets.push(i);
   }
@@ -149,9 +168,14 @@ export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
     const { groups, cursor, cursorOffset = 0 } = planSweep(state, part, command.limit);
     if (row.sweep === "redrive") redriveTasks(state, groups);
     else if (row.sweep !== "none") for (const group of groups) groupSweeps[row.sweep](state, group);
-    if (cursor === null) row.sweep = "none";
-    row.cursor = cursor ?? "";
-    row.cursorOffset = cursorOffset;
+    if (command.limit === deadOnly) {
+      row.deadCursor = cursor ?? "";
+      row.hasSweptDead = cursor === null;
+    } else {
+      if (cursor === null) row.sweep = "none";
+      row.cursor = cursor ?? "";
+      row.cursorOffset = cursorOffset;
+    }
     // The next command is for another part, if there is one.
     const { sweeping } = batchesOf(state);
     sweeping.delete(part);
@@ -161,6 +185,14 @@ export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
     return doneResult;
   },
 };
+
+/** Returns whether a redrive has no free quota, but dead tasks that it can rerun meanwhile. */
+function sweepsDeadOnly(part: BatchPart, admission?: JobAdmission): boolean {
+  const { sweep, hasSweptDead } = part.row;
+  const dead = part.countOf(1 << taskState.dead);
+  if (sweep !== "redrive" || hasSweptDead || dead === 0 || !admission) return false;
+  return admission.freeTasks(parseNamedKey(part.key).tenant) <= 0;
+}
 
 /**
  * Returns what the next command of a sweep adds. As in a queue's redrive, dead tasks already count
@@ -173,6 +205,7 @@ function footprintOfSweep(state: State, part: BatchPart, admission?: JobAdmissio
   const hasCopies = (queue: string) => state.findQueue(tenant, queue)?.settings?.deadLetterQueue;
   const isCounted =
     free < Number.POSITIVE_INFINITY &&
+    !sweepsDeadOnly(part, admission) &&
     (part.countOf(sweptStates.redrive & ~(1 << taskState.dead)) > 0 ||
       batchesOf(state).queuesOf(part.key).some(hasCopies));
   const tasks = Math.min(part.countOf(sweptStates.redrive), constants.stepTasks, free);
@@ -207,8 +240,10 @@ export const sweepJob: LeaderJob<SweepBatchCommand> = {
     // `wait` has left an admissible part in front.
     const part = batchesOf(state).sweeping.values().next().value as BatchPart;
     const footprint = footprintOfSweep(state, part, admission);
+    const limit = sweepsDeadOnly(part, admission)
+      ? deadOnly
+      : footprint.tasks || constants.stepTasks;
     admission?.admit(parseNamedKey(part.key).tenant, footprint);
-    const limit = footprint.tasks || constants.stepTasks;
     return { kind: "sweepBatch", key: part.key, actionId: part.row.actionId, limit };
   },
 };

@@ -27,6 +27,8 @@ export const changeOps = {
   wait: 5,
   invoke: 6,
   suspend: 7,
+  /** A `wait` that also confirms its signal. */
+  confirm: 8,
 } as const;
 
 /**
@@ -74,15 +76,16 @@ export const changeCodec: FieldCodec<StepChange> = {
 };
 
 /** The kind of step that each op but `suspend` creates. */
-const kindOfOp: readonly number[] = [
-  entryKind.run,
-  entryKind.run,
-  entryKind.cursor,
-  entryKind.sleep,
-  entryKind.sleep,
-  entryKind.wait,
-  entryKind.child,
-];
+const kindOfOp: Readonly<Record<number, number>> = {
+  [changeOps.save]: entryKind.run,
+  [changeOps.fail]: entryKind.run,
+  [changeOps.cursor]: entryKind.cursor,
+  [changeOps.sleep]: entryKind.sleep,
+  [changeOps.sleepUntil]: entryKind.sleep,
+  [changeOps.wait]: entryKind.wait,
+  [changeOps.invoke]: entryKind.child,
+  [changeOps.confirm]: entryKind.wait,
+};
 
 const tooManySteps = new QueueError(
   "invalid_argument",
@@ -125,7 +128,8 @@ function changeStep(state: State, steps: TaskSteps, change: StepChange, at: LogP
     if (!existing) return saveRun(state, steps, change);
     return isSameOutcome(steps, existing, change) ? null : existing;
   }
-  if (existing) return existing.isProvisional ? confirm(steps, existing) : existing;
+  const confirms = op === changeOps.confirm;
+  if (existing) return confirms && existing.isProvisional ? confirm(steps, existing) : existing;
   if (kind === entryKind.child) return invoke(state, steps, change, at);
   const step = newEntry(kind, name, change.subject);
   const { timeMs } = state.counters;
@@ -134,6 +138,7 @@ function changeStep(state: State, steps: TaskSteps, change: StepChange, at: LogP
   else {
     step.dueMs = amount === 0 ? 0 : timeMs + amount - 1;
     takeSignal(state, steps, step, change.value);
+    if (confirms) step.isProvisional = false;
   }
   steps.begin(step);
   return step;

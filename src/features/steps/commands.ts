@@ -125,9 +125,8 @@ export function checkHolder(
 /** Returns whether a change needs admission. A small value is admitted like a settle's result. */
 export function needsAdmission({ op, value }: StepChange): boolean {
   if (op === changeOps.invoke) return true;
-  return (
-    op !== changeOps.suspend && op !== changeOps.wait && value.length > constants.reserveResultBytes
-  );
+  const hasNames = op === changeOps.suspend || op === changeOps.wait || op === changeOps.confirm;
+  return !hasNames && value.length > constants.reserveResultBytes;
 }
 
 function footprintOfChanges(changes: readonly StepChange[]): Footprint {

@@ -39,7 +39,7 @@ const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
   save: new Set([...common, "name", "result", "error", "errorName", "durationMs"]),
   cursor: new Set([...common, "name", "result"]),
   sleep: new Set([...common, "name", "durationSeconds", "until"]),
-  wait: new Set([...common, "name", "signal", "timeoutSeconds", "replaces"]),
+  wait: new Set([...common, "name", "signal", "timeoutSeconds", "replaces", "confirm"]),
   invoke: new Set([...common, "name", "task"]),
   suspend: new Set([...common, "names"]),
 };
@@ -165,7 +165,7 @@ function completeChange(call: HttpCall, item: Item, change: Change, path: string
           : untilMsOf(call, item.until, `${path}.until`);
       return;
     case "wait":
-      change.op = changeOps.wait;
+      change.op = item.confirm ? changeOps.confirm : changeOps.wait;
       change.subject = checkStepName(item.signal ?? item.name, path, "signal");
       if (item.replaces) change.value = Buffer.from(item.replaces.join("\n"));
       change.amount = item.timeoutSeconds === undefined ? 0 : 1 + delayMsOf(item.timeoutSeconds);

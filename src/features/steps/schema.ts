@@ -67,6 +67,7 @@ export const stepItemBody = strictObject(
         "For wait: abandoned waits, whose provisional signals the new one may take over",
       ),
     ),
+    confirm: Optional(boolean("For wait: whether to make its signal final; default: false")),
     task: Optional(
       Type.Object(
         { ...newTaskFields, ...taskOptionFields },

@@ -390,6 +390,60 @@ class AsyncStepTest(StepCase):
 
         self.run_with(handler, script)
 
+    def test_a_run_does_not_overtake_a_wait_that_is_being_confirmed(self):
+        confirming, saved = threading.Event(), threading.Event()
+        send = _step_log.StepLog.send
+
+        async def confirm_slowly(log, operation, fields):
+            if fields.get("confirm"):
+                confirming.set()
+                await asyncio.to_thread(saved.wait, DEADLINE)
+                await asyncio.sleep(0.05)
+            response = await send(log, operation, fields)
+            if operation == "save":
+                saved.set()
+            return response
+
+        async def handler(payload, context):
+            await asyncio.to_thread(until, lambda: signaled)
+            work = context.step.run("run", lambda: asyncio.to_thread(confirming.wait, DEADLINE))
+            tasks = [asyncio.create_task(call) for call in (context.step.wait_for("go"), work)]
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            has_won = tasks[0].done()
+            await asyncio.gather(*tasks)
+            return has_won
+
+        def script():
+            signaled.append((handle := self.enqueue()).signal("go"))
+            self.assertTrue(handle.result(DEADLINE))
+
+        signaled = []
+        with mock.patch.object(_step_log.StepLog, "send", confirm_slowly):
+            self.run_with(handler, script)
+
+    def test_the_exception_of_an_asyncio_task_is_stored_only_if_it_was_retrieved(self):
+        calls = []
+
+        def flaky(name):
+            calls.append(name)
+            return 1 / (calls.count(name) - 1)
+
+        async def handler(payload, context):
+            step = context.step
+            with suppress(ZeroDivisionError):
+                await asyncio.gather(step.run("caught", lambda: flaky("caught")))
+            later = asyncio.create_task(step.run("later", lambda: flaky("later")))
+            await asyncio.wait([later])
+            await step.wait_for("go")
+            return await later
+
+        def script():
+            self.suspended(handle := self.enqueue())
+            handle.signal("go")
+            self.assertEqual((handle.result(DEADLINE), calls), (1, ["caught", "later", "later"]))
+
+        self.run_with(handler, script)
+
     def test_gather_cannot_swallow_a_suspension(self):
         async def handler(payload, context):
             calls = (context.step.wait_for(name) for name in "ab")

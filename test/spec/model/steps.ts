@@ -30,6 +30,7 @@ interface Item extends Holder {
   readonly error?: string;
   readonly errorName?: string;
   readonly replaces?: readonly string[];
+  readonly confirm?: boolean;
   readonly durationSeconds?: number;
   readonly until?: string;
   readonly signal?: string;
@@ -77,6 +78,7 @@ function begin(model: Model, task: Task, item: Item): Expected {
       },
       item.replaces,
     );
+    if (item.confirm) step.provisional = undefined;
     stepsOf(task).endOverdue(model);
     return { ...success, step: isWait(step) ? describe(step) : undefined };
   };
@@ -146,7 +148,7 @@ function execute(model: Model, item: Item, response: Loaded = {}): Expected {
   if (!step) return begin(model, task, item);
   if (step.kind !== kinds[op]) return { code: "invalid_argument" };
   if (op === "cursor") step.result = result;
-  step.provisional = undefined;
+  if (item.confirm) step.provisional = undefined;
   const isSame = !isWait(step) && step.result === result && step.error === error;
   return isSame ? success : { step: describe(step) };
 }

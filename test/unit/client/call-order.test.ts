@@ -11,6 +11,7 @@ import {
 } from "../../../src/client/producer/create-call.ts";
 import type { TaskOptions } from "../../../src/client/producer/create-input.ts";
 import { encodeGrpcOptions } from "../../../src/client/producer/producer-stream.ts";
+import { serverFields } from "../../task-fields.ts";
 
 const clock = { wallMs: () => 0, monotonicMs: () => 0 };
 const ignore = () => undefined;
@@ -58,7 +59,7 @@ test("different keys, and tasks without a key, are sent at once", () => {
 });
 
 test("tasks share a frame exactly if the server stores them in one block", () => {
-  for (const field of taskFieldList) {
+  for (const field of taskFieldList.filter(({ name }) => !serverFields.includes(name))) {
     const strings = ["https://a.example/", "2026-01-01T00:00:00Z", "fixed", "a"];
     const options = [2, ["a"], ...strings]
       .map((value): TaskFields => ({ [field.name]: value }))

@@ -296,7 +296,9 @@ describe("a signal", () => {
     await wait("a", { timeoutSeconds: 1 });
     for (const payload of [1, 2]) await node.signal(lease, "s", { payload });
     assertHas(await wait("b", { replaces: ["a"] }), { result: 1, provisional: true });
-    assertHas(await wait("b"), { result: 1, provisional: undefined });
+    assertHas(await wait("b", { replaces: ["a"] }), { result: 1, provisional: true });
+    assertHas(await wait("b", { confirm: false }), { result: 1, provisional: true });
+    assertHas(await wait("b", { confirm: true }), { result: 1, provisional: undefined });
     await node.wait(2000);
     assertHas(await wait("c", { replaces: ["a", "b"] }), { result: 2 });
     assertHas(await wait("d", { replaces: ["c"] }), { result: 2 });

@@ -115,6 +115,41 @@ for (const [perCall, others] of [
   });
 }
 
+for (const diesAgain of [false, true]) {
+  test(`a redrive proceeds if its dead tasks fill the quota (one dies again: ${diesAgain})`, async (t) => {
+    const runs: number[] = [];
+    const job = defineTask({
+      name: "job",
+      payload: z.number(),
+      options: { maxAttempts: 1 },
+      handler(n) {
+        const isFirst = !runs.includes(n);
+        runs.push(n);
+        if (isFirst && n < 2) throw new FailTask("failed");
+        if (isFirst || (diesAgain && n === 4)) throw new Error("dead");
+      },
+    });
+    const settings = { tenants: { tasks: 3 } };
+    const { client, drain, advance } = await start(t, { tasks: [job], settings });
+    const batch = await client.batches.create();
+    for (let n = 0; n < 5; n++) {
+      await batch.add([job.with(n)]);
+      await advance(1);
+    }
+    await batch.close();
+    await drain();
+    await client.queues.pause("job");
+    await batch.redrive();
+    await advance("2s");
+    const { counts } = await batch.get();
+    deepEqual([counts.ready, counts.failed], [3, 2]);
+    await client.queues.resume("job");
+    await advance("10s");
+    const { state, pending } = await batch.get();
+    deepEqual([state, pending, runs.length], [diesAgain ? "failed" : "completed", undefined, 10]);
+  });
+}
+
 test("`add` rejects a task of another batch, and fields that only the server sets", async (t) => {
   const { client, double } = await start(t);
   const batch = await client.batches.create({ id: "b" });

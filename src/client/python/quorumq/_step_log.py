@@ -57,8 +57,8 @@ class StepLog:
         """Fails the task, whatever the handler does."""
         self.postponement: PostponeTask | None = None
         """Replaces the suspension, because the server cannot accept a step yet."""
-        self.caught: dict[str, Json] = {}
-        """The exceptions of steps, which are stored if the handler continues to a suspension."""
+        self.caught: dict[str, tuple[Json, asyncio.Task[Any] | None]] = {}
+        """The exceptions of steps with their callers, to be stored at a suspension."""
         self.completers: dict[str, Callable[[Json], Awaitable[Json]]] = {}
         """By name: what else must be read before a step is delivered."""
         self._task = task
@@ -75,7 +75,7 @@ class StepLog:
         self._finished: dict[str, tuple[Json, asyncio.Future[Json]]] = {}
         self._active_at = 0.0
         self._jobs: set[asyncio.Task[Any]] = set()
-        self._is_delivering = False
+        self.is_delivering = False
         self._is_watching = False
         self._closed_with: Callable[[], BaseException] | None = None
 
@@ -135,13 +135,17 @@ class StepLog:
     async def save(self, name: str, outcome: Json) -> Json | None:
         """Stores an outcome. Returns the step if another outcome was stored first."""
         step = (await self.send("save", {"name": name, **outcome})).get("step")
-        if self._has_waits():
+        if self._has_waits() or self.is_delivering:
             # A wait that ended before this step must be delivered before it.
             with suppress(QuorumQError):
                 await self._load()
             if name in self._stored:
                 await self._in_order({**self._stored[name], "omitted": False})
         return step and await self._whole(step)
+
+    async def await_turn(self, name: str) -> None:
+        """Keeps an exception that is not stored from overtaking the steps that have finished."""
+        await self._in_order({"name": name})
 
     async def wait(self, name: str, kind: str, operation: str, fields: Json) -> Json:
         """Begins a wait unless it exists, and returns its step when it has ended."""
@@ -246,8 +250,8 @@ class StepLog:
 
     def _enqueue(self, step: Json, future: asyncio.Future[Json]) -> None:
         self._finished[step["name"]] = step, future
-        if not self._is_delivering:
-            self._is_delivering = True
+        if not self.is_delivering:
+            self.is_delivering = True
             self._spawn(self._deliver())
 
     async def _deliver(self) -> None:
@@ -260,14 +264,15 @@ class StepLog:
             except QuorumQError as error:
                 future.set_exception(error)
             await self._lease.yield_to_handler()
-        self._is_delivering = False
+        self.is_delivering = False
 
     async def _deliver_one(self, step: Json, future: asyncio.Future[Json]) -> None:
         name = step["name"]
         if step.get("provisional"):
             if name not in self.active:
                 return  # A canceled wait leaves its signal to a later one.
-            step = self._stored[name] = (await self.send("wait", {"name": name}))["step"]
+            response = await self.send("wait", {"name": name, "confirm": True})
+            step = self._stored[name] = response["step"]
             if step["state"] == "waiting":  # Another wait has taken over the signal.
                 self._ranks.pop(name, None)
                 self._pend(name, future)
@@ -278,10 +283,13 @@ class StepLog:
 
     async def _store_caught(self) -> None:
         """If this fails, the steps run again in the next execution."""
-        while self.caught:
-            name = next(iter(self.caught))
+        for name, (fields, caller) in self.caught.copy().items():
+            # asyncio has no public way to ask whether a task's exception was never retrieved.
+            if getattr(caller, "_log_traceback", False):
+                continue
+            del self.caught[name]
             with suppress(QuorumQError):
-                await self.send("save", {"name": name, **self.caught.pop(name)})
+                await self.send("save", {"name": name, **fields})
 
     def _has_waits(self) -> bool:
         """A wait that the handler has canceled, like the loser of a race, does not count."""

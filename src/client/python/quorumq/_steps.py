@@ -74,7 +74,10 @@ class StepCalls:
                 except FailTask as raised:
                     error, outcome = raised, {"error": failure(raised).fields["error"]}
                 except Exception as raised:
-                    self._log.caught[name] = fields_of_caught(raised)
+                    caller = asyncio.current_task() if self._is_async else None
+                    if self._log.is_delivering:
+                        await self._call(lambda: self._log.await_turn(name))
+                    self._log.caught[name] = fields_of_caught(raised), caller
                     raise
                 duration = {"durationMs": round((time.monotonic() - started_at) * 1000)}
                 step = await self._call(lambda: self._log.save(name, outcome | duration))

@@ -14,6 +14,7 @@ interface ShownStep {
   readonly state: string;
   readonly result?: unknown;
   readonly omitted?: boolean;
+  readonly provisional?: boolean;
   readonly childId?: string;
 }
 
@@ -168,7 +169,9 @@ class StepsRound {
     return true;
   }
 
-  private record({ name, state, result, omitted }: ShownStep): void {
+  private record({ name, state, result, omitted, provisional }: ShownStep): void {
+    const isConfirmed = name === "signal" && state === "completed" && !provisional;
+    must(!isConfirmed, "a repeated wait does not confirm its signal", this.id);
     const known = this.finished.get(name);
     const shown = { state, result: omitted ? known?.result : result };
     const isSame =

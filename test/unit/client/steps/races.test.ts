@@ -9,7 +9,7 @@ import {
   type StepCalls,
 } from "../../../../src/client/index.ts";
 import { runHandler } from "../../../../src/testing/index.ts";
-import { realWork, type Setup, startTask } from "./harness.ts";
+import { gate, realWork, type Setup, startTask } from "./harness.ts";
 
 const one = () => 1;
 const decline = () => Promise.reject(new FailTask("declined"));
@@ -28,6 +28,16 @@ describe("work outside a step finishes after", () => {
         step.waitFor("ok").then(one).catch(one).finally(one),
         step.sleep("t", 1).then(one),
       ]),
+    "a race against a sleep that has already ended": async (step) => {
+      const deadline = step.sleep("t", 1);
+      await deadline;
+      await Promise.race([step.waitFor("ok"), deadline]);
+    },
+    "a race against a step that has already failed": async (step) => {
+      const failed = step.run("a", decline);
+      await failed.catch(one);
+      await Promise.race([step.waitFor("ok"), failed]).catch(one);
+    },
     "Promise.any": (step) => Promise.any([step.waitFor("ok"), step.sleep("t", 1)]),
     "a Promise.all that rejects": (step) =>
       Promise.all([step.waitFor("ok"), step.run("a", decline)]).catch(one),
@@ -142,3 +152,38 @@ test("a pending wait does not make later steps load the earlier ones again", asy
   await handle.result();
   assert.equal(loaded.join(""), "abcde");
 });
+
+test("a wait that loses to a finished step leaves its signal to a later one", async (t) => {
+  const { handle, advance } = await startTask(t, async ({ step }) => {
+    const deadline = step.sleep("t", 1);
+    await deadline;
+    await Promise.race([step.waitFor("first", { signal: "ok" }), deadline]);
+    await step.run("a", one);
+    return step.waitFor("second", { signal: "ok", timeout: 1 });
+  });
+  await handle.signal("ok", "yes");
+  await advance(5);
+  assert.equal(await handle.result(), "yes");
+});
+
+for (const isDerived of [false, true]) {
+  test(`the error of a loser is not stored, and does not win a replay (derived: ${isDerived})`, async (t) => {
+    const { open, opened } = gate();
+    let calls = 0;
+    const flaky = async () => {
+      await opened;
+      if (++calls < 3) throw new Error("transient");
+      return "late";
+    };
+    const { advance, events, handle } = await startTask(t, async ({ step }) => {
+      const loser = step.run("flaky", flaky);
+      const winner = await Promise.race([isDerived ? loser.then(one) : loser, step.run("a", one)]);
+      open();
+      for (const name of "bc") await step.sleep(name, 1);
+      return [winner, await loser];
+    });
+    await advance(5);
+    assert.deepEqual(events, ["suspended", "suspended", "completed"]);
+    assert.deepEqual(await handle.result(), [1, "late"]);
+  });
+}
