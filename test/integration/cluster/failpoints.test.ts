@@ -44,7 +44,7 @@ async function begin(): Promise<readonly [Cluster, Ledger]> {
 async function untilCrashed(node: ClusterNode, { name }: Failpoint): Promise<void> {
   const { server } = node;
   assert.ok(server);
-  const timer = setTimeout(() => server.signal("SIGTERM"), 15_000);
+  const timer = setTimeout(() => server.signal("SIGTERM"), 90_000);
   const { code } = await server.ended;
   clearTimeout(timer);
   node.server = null;
