@@ -173,7 +173,8 @@ test("three nodes form a cluster; one without TLS takes part while TLS is option
     const { groups } = await clientOf(first).raftStatus();
     return groups.every(({ voters }) => voters.length === 3);
   });
-  await clientOf(first).create("a", 1);
+  // In plaintext, because the leader may be the node without TLS.
+  await createHttpClient({ endpoints: first.url, timeoutMs: deadlineMs }).create("a", 1);
   assert.equal((await fetch(`${third.url}/readyz`)).status, 200);
   await stop(servers);
 });

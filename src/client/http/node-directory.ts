@@ -106,10 +106,8 @@ export class NodeDirectory {
       grpc: optionalString(node, "grpc") ?? "",
     }));
     this.view = { clusterId, nodes };
-    const urls = nodes
-      .map(({ http }) => http)
-      .filter((url) => /^https?:/u.test(url) && isUrl(url) && !isDowngrade(base, new URL(url)));
-    const origins = nodes.length < 2 ? [] : urls.map((url) => new URL(url).origin);
+    const urls = nodes.map(({ http }) => http).filter((url) => /^https?:/u.test(url) && isUrl(url));
+    const origins = nodes.length < 2 ? [] : urls.map((url) => secured(base, new URL(url)).origin);
     this.advertised = [...new Set(origins)].filter((url) => !this.configured.includes(url));
   }
 }
@@ -117,6 +115,14 @@ export class NodeDirectory {
 /** A client that was given https must not fail over or be redirected to plaintext. */
 export function isDowngrade(base: string, to: URL): boolean {
   return base.startsWith("https:") && to.protocol !== "https:";
+}
+
+/**
+ * Returns the https form of a URL that would be a downgrade. While TLS is optional, nodes advertise
+ * http, but accept TLS on the same port.
+ */
+export function secured(base: string, url: URL): URL {
+  return isDowngrade(base, url) ? new URL(url.href.replace(/^http:/u, "https:")) : url;
 }
 
 /** Like `URL.canParse`, which some edge runtimes lack. */

@@ -18,7 +18,7 @@ import { userAgent } from "../version.ts";
 import { jsonField } from "./decode.ts";
 import { fetchNode, fetchText, type NodeFetchInit } from "./direct-fetch.ts";
 import { parseResponse } from "./json-source.ts";
-import { isDowngrade, isUrl, NodeDirectory } from "./node-directory.ts";
+import { isDowngrade, isUrl, NodeDirectory, secured } from "./node-directory.ts";
 import { UnresponsiveNodes } from "./unresponsive-nodes.ts";
 
 export type RequestMethod = "GET" | "POST" | "PUT" | "DELETE";
@@ -173,9 +173,11 @@ export class HttpSender {
         return { ...result, base: current };
       }
       if (!isUrl(location, url.href)) return { ...result, base: current };
-      const to = new URL(location, url);
+      const named = new URL(location, url);
+      const isEndpoint = this.configured.some((one) => new URL(one).origin === named.origin);
+      const to = isEndpoint ? named : secured(base, named);
       const next = await this.trustedBaseOf(to, base, request);
-      if (next === "" && isDowngrade(base, to)) return { ...result, base: current };
+      if (next === "" && isDowngrade(base, named)) return { ...result, base: current };
       if (next === "") return { ...result, body: foreignRedirectBody(url, to), base: current };
       if (!this.configured.includes(next) && !(await this.canReach(to.origin, request))) {
         return { ...result, base: current };
@@ -241,7 +243,7 @@ export class HttpSender {
     const nodes = result.kind === "responded" ? jsonField(result.body, "nodes") : [];
     for (const node of Array.isArray(nodes) ? nodes : []) {
       const http = jsonField(node, "http");
-      if (typeof http === "string" && isUrl(http)) origins.add(new URL(http).origin);
+      if (typeof http === "string" && isUrl(http)) origins.add(secured(base, new URL(http)).origin);
     }
     return origins;
   }

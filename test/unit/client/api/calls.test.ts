@@ -4,7 +4,6 @@ import { afterEach, test } from "node:test";
 import { z } from "zod";
 import { buildClient, type ClientRuntime } from "../../../../src/client/build-client.ts";
 import { readClientArguments } from "../../../../src/client/client-options.ts";
-import { isDowngrade } from "../../../../src/client/http/node-directory.ts";
 import { HttpSender } from "../../../../src/client/http/send.ts";
 import * as sdk from "../../../../src/client/index.ts";
 import { encodeOptions } from "../../../../src/client/producer/create-input.ts";
@@ -169,20 +168,21 @@ test("tls with an http URL rules out the fallback to HTTP", () => {
   assert.deepEqual(["http://a", "https://a"].map(transportOf), ["grpc", undefined]);
 });
 
-test("an https client does not follow a redirect to plaintext", async () => {
-  assert.equal(isDowngrade("http://a", new URL("http://b")), false);
-  const tokens: unknown[] = [];
-  const send: NonNullable<sdk.ClientEffects["testServer"]>["send"] = async ({ path, headers }) => {
-    if (path === "/leader") tokens.push(headers["authorization"]);
+test("an https client follows a redirect to plaintext over TLS", async (t) => {
+  const send: NonNullable<sdk.ClientEffects["testServer"]>["send"] = async ({ path }) => {
     const text = JSON.stringify({ nodes: [{ http: "http://b" }] });
     return { status: path === "/x" ? 307 : 200, headers: { location: "http://b/leader" }, text };
   };
   const effects = Object.assign(new ManualEffects(), { testServer: { send } as never });
   const request = { method: "GET", path: "/x", endMs: Number.POSITIVE_INFINITY } as const;
-  await new HttpSender(effects, ["https://a"], "secret").attempt("https://a", request);
-  assert.deepEqual(tokens, []);
-  await new HttpSender(effects, ["http://a"], "secret").attempt("http://a", request);
-  assert.deepEqual(tokens, ["Bearer secret"]);
+  for (const scheme of ["https", "http"]) {
+    const sender = new HttpSender(effects, [`${scheme}://a`], "secret");
+    const { mock } = t.mock.method(sender as unknown as { send(url: URL): unknown }, "send");
+    await sender.attempt(`${scheme}://a`, request);
+    const urls = mock.calls.map((call) => String(call.arguments[0]));
+    assert.equal(urls.at(-1), `${scheme}://b/leader`);
+    assert.ok(urls.every((url) => url.startsWith(`${scheme}:`)));
+  }
 });
 
 test("a worker that falls back to HTTP warns that prefetch has no effect", async () => {
