@@ -112,7 +112,7 @@ export class StepPromise extends Promise<unknown> {
     for (const subscription of this.#subscriptions) markSpent(subscription, outcome);
   }
 
-  // biome-ignore lint/suspicious/noThenProperty: this is a promise
+  // biome-ignore lint/suspicious/noThenProperty: a Promise subclass, which records its subscribers
   override then(onFulfilled?: Callback, onRejected?: Callback): Promise<never> {
     // The reads of `constructor` by a combinator and by `super.then` are not awaits.
     const awaits = this.#awaits > 0 && isBuiltIn(onFulfilled) ? this.#awaits - 1 : this.#awaits;

@@ -54,7 +54,7 @@ const isFailedAt: EntryTest = (row, at) =>
   ((row[at + stateAt] as number) & stateMask) === entryState.failed;
 
 export class StepDirectory {
-  /** The number of the task's rows; 0 until it has any. */
+  /** The sequence number in the keys of the task's step rows; 0 before the first is written. */
   number: number;
   /** The task's `stepFlags`. */
   flags: number;
