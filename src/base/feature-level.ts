@@ -23,6 +23,7 @@
  * - diagnostics: the exceptions of attempts, counts of completed and failed tasks in queue rows, and
  *   the indexes of failures and of keyed tasks by time.
  * - steps: durable steps, signals, child tasks and batches.
+ * - placement: the placement table, and nodes that hold only some of the shards.
  */
 export const featureLevels = {
   first: 1,
@@ -35,10 +36,11 @@ export const featureLevels = {
   sequential: 8,
   diagnostics: 9,
   steps: 10,
+  placement: 11,
 } as const;
 
 /** The newest level that this build reads and writes. */
-export const newestFeatureLevel = 10;
+export const newestFeatureLevel = 11;
 
 /** Returns whether a shard's state has reached a level. */
 export function hasLevel(

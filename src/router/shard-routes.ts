@@ -23,6 +23,11 @@ export interface ClusterView {
   readonly forward: boolean;
   /** Returns the shard's leader if it is a known remote node, and otherwise null. */
   leaderOf(shard: number): RemoteLeader | null;
+  /**
+   * Subscribes to changes of any shard's leader, and to replicas that this node opens or drops.
+   * Returns a function that unsubscribes.
+   */
+  onRoutes?(listener: () => void): () => void;
   /** The owners of the shards that have no local replica. Absent if every node has all shards. */
   readonly owners?: OwnerConnections;
 }
