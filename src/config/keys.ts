@@ -25,6 +25,7 @@ import {
   origins,
   peers,
   peerUrls,
+  replicaCount,
   seconds,
   strings,
   type ValueType,
@@ -140,7 +141,7 @@ export const configKeys = {
     "one",
     "one: a single process; shards: one process per shard (standalone nodes only); auto: shards if each gets a core",
   ),
-  "raft.enabled": key(boolean(), false, "replicate every shard across raft.peers", {
+  "raft.enabled": key(boolean(), false, "replicate the shards across raft.peers", {
     aliases: ["RAFT_ENABLED"],
   }),
   "raft.selfId": key(nodeName(), "", "this node's name in raft.peers", {
@@ -156,6 +157,28 @@ export const configKeys = {
     aliases: ["RAFT_PEERS"],
   }),
   "raft.allowEven": key(boolean(), false, "allow bootstrapping with an even number of nodes"),
+  "raft.autoJoin": key(
+    boolean(),
+    false,
+    "join the cluster of raft.peers if the store is empty, and accept nodes that do so",
+  ),
+  replicas: key(
+    replicaCount(),
+    "auto",
+    'replicas per shard of a new cluster; auto: 1 with hashRouting, else all; "quorumq placement set" changes it later',
+  ),
+  zone: key(nodeName(), "", "this node's failure domain; a shard's replicas are spread over zones"),
+  "placement.repairSeconds": key(
+    wholeSeconds(0, 30 * day),
+    600,
+    "time after which the replicas of an unreachable node are rebuilt elsewhere; 0: never",
+  ),
+  "placement.concurrentMoves": key(integer(1, 64), 4, "maximum shards that move at the same time"),
+  "placement.bytesPerSecond": key(
+    integer(0, 10 ** 12),
+    64 * MiB,
+    "maximum bytes per second that this node sends in snapshots; 0: unlimited",
+  ),
   rejoin: key(
     boolean(),
     false,

@@ -55,6 +55,12 @@ export function isLoopbackOnly(config: Config): boolean {
   return publicListeners(config).every((address) => isLoopback(address.host));
 }
 
+/** Returns the number of replicas per shard with which the placement table starts. */
+export function replicasOf({ replicas, hashRouting }: Config): 1 | 3 | 5 | "all" {
+  if (replicas !== "auto") return replicas;
+  return hashRouting.enabled ? 1 : "all";
+}
+
 function modeRules(config: Config): readonly string[] {
   const { raft, hashRouting, storage } = config;
   const problems: string[] = [];
@@ -72,8 +78,18 @@ function modeRules(config: Config): readonly string[] {
   if (config.processes === "shards" && (raft.enabled || hashRouting.enabled)) {
     problems.push("processes: shards is only for a standalone node; set one or auto");
   }
-  if (config.rejoin && !raft.enabled) {
-    problems.push("rejoin: only for a member of a cluster with raft.enabled");
+  if (config.rejoin && !raft.enabled && !hashRouting.enabled) {
+    problems.push("rejoin: only for a member of a cluster");
+  }
+  if (raft.autoJoin && !raft.enabled && !hashRouting.enabled) {
+    problems.push("raft.autoJoin: only for a member of a cluster");
+  }
+  if (!raft.enabled && config.replicas !== "auto" && config.replicas !== 1) {
+    problems.push(
+      hashRouting.enabled
+        ? 'replicas: a hash-routed cluster starts with 1; change it with "quorumq placement set"'
+        : "replicas: more than 1 needs raft.enabled",
+    );
   }
   if (config.limits.bodyBytes < config.limits.payloadBytes) {
     problems.push("limits.bodyBytes: must be at least limits.payloadBytes");
@@ -132,8 +148,10 @@ function selfRules(
 /** Applies only at bootstrap. Afterwards the membership in the log is authoritative. */
 function bootstrapRules(config: Config): readonly string[] {
   const { peers, allowEven } = config.raft;
+  // With a fixed number of replicas, the number of nodes does not determine that of the voters.
+  if (replicasOf(config) !== "all") return [];
   if (peers.length > votersMax)
-    return [`raft.peers: at most ${votersMax} nodes can bootstrap a cluster`];
+    return [`raft.peers: at most ${votersMax} nodes can bootstrap a cluster; or set replicas`];
   if (peers.length > 0 && peers.length % 2 === 0 && !allowEven) {
     return ["raft.peers: an even number of nodes; add or remove one, or set raft.allowEven"];
   }

@@ -165,6 +165,16 @@ export function choice<T extends string>(...values: readonly T[]): ValueType<T> 
   });
 }
 
+export function replicaCount(): ValueType<1 | 3 | 5 | "all" | "auto"> {
+  const rule = "one of 1, 3, 5, all, auto";
+  const parse = (input: unknown) => {
+    const found = ([1, 3, 5, "all", "auto"] as const).find((n) => n === input || `${n}` === input);
+    if (found === undefined) throw new ValueError(rule);
+    return found;
+  };
+  return valueType(rule, parse, { fromYaml: parse });
+}
+
 export function hostName(): ValueType<string> {
   const rule = "a host name or an IP address without a port";
   return valueType(rule, (input) => parseHost(input, rule));

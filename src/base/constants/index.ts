@@ -279,8 +279,8 @@ export const constants = {
   metricMembers: 1_000,
   /** How long a stopping node waits for in-flight work. */
   drainMs: 20_000,
-  /** Voters and learners in the initial member list. At most 7 of them vote. */
-  peers: 16,
+  /** Nodes of a cluster. At most 7 of them vote in one shard. */
+  peers: 128,
   /** How much longer than `drainMs` it waits for accepted commands to be applied. */
   drainAppliedMs: 2_000,
   /** Timeout of the whole shutdown. Kubernetes, ECS and Heroku send SIGKILL after 30 s. */
