@@ -8,7 +8,8 @@ import { formatAddress } from "../config/value-types.ts";
 import type { HttpDeps, HttpOptions } from "../edge/http/context.ts";
 import { createMetricsServer, type MetricsServer } from "../edge/http/metrics-server.ts";
 import { createHttpServer, type HttpServer } from "../edge/http/server.ts";
-import { type BackedUpShard, createBackups } from "../ops/backup/backup.ts";
+import { createBackups } from "../ops/backup/backup.ts";
+import type { ShardCopies } from "../ops/backup/shard-copies.ts";
 import { shareRendering } from "../platform/shared-rendering.ts";
 import { createWebhookUrlCheck } from "../platform/webhook-addresses.ts";
 import type { NodeDescription } from "../router/admin/cluster-status.ts";
@@ -31,7 +32,7 @@ export interface HttpEdgeNode {
   readonly effects: NodeEffects;
   readonly self: NodeDescription;
   readonly tls: NodeTls | null;
-  readonly replicas: () => readonly BackedUpShard[];
+  readonly copies: ShardCopies;
   /** The random id generated with the node's store. */
   readonly storeClusterId: string;
 }
@@ -48,11 +49,12 @@ export interface HttpListeners {
 
 /** Completes the dependencies of the HTTP API. */
 export function createHttpDeps(parts: HttpEdgeParts, node: HttpEdgeNode): HttpDeps {
-  const { config, effects, self, tls, replicas } = node;
+  const { config, effects, self, tls, copies } = node;
   const { clock, random, metrics } = effects;
-  const { routes, shardCount } = parts.router;
+  const { router } = parts;
+  const { routes } = router;
   const histories = new TaskHistoryRouter(routes);
-  const backedUp = { replicas, clock, nodeId: self.id, release: self.version, shardCount };
+  const backedUp = { router, copies, clock, nodeId: self.id, release: self.version };
   return {
     ...parts,
     taskHistory: histories,

@@ -55,6 +55,7 @@ import {
   type ShardSampler,
   startShardMetrics,
 } from "../monitoring/node-metrics.ts";
+import { ShardCopies } from "../ops/backup/shard-copies.ts";
 import { recordRelease, withRelease } from "../ops/release-file.ts";
 import { openMemoryProbe } from "../platform/memory.ts";
 import { createOutbound } from "../platform/outbound.ts";
@@ -134,6 +135,7 @@ export class QueueNode implements ManagedNode {
   private spaceWatch: TimerHandle | null = null;
   private memory: MemoryMonitor | null = null;
   private history: LoadSampler | null = null;
+  private copies: ShardCopies | null = null;
   private disk: FreeSpace | null = null;
   private opening: Promise<void> = Promise.resolve();
   private stopped = false;
@@ -415,10 +417,10 @@ export class QueueNode implements ManagedNode {
       timers,
       logger,
     };
-    const { overview, holders, workers } = this.startPeerHandlers(router, ports.admin, warnings);
+    const { copies, ...handlers } = this.startPeerHandlers(router, ports.admin, warnings);
     const { routes } = router;
     const otherWork = others?.work.bind(others);
-    const totals = (tenant: string) => overview.totals(tenant, null);
+    const totals = (tenant: string) => handlers.overview.totals(tenant, null);
     const history = new LoadSampler({ routes, clock, timers, otherWork, totals });
     const ownId = this.directory?.identity.clusterId ?? "";
     const node = nodeInfoOf({ nodeId: this.nodeId, network, ownId, router, admin: ports.admin });
@@ -428,7 +430,6 @@ export class QueueNode implements ManagedNode {
     );
     this.grpc = grpc ?? null;
     await part?.join({
-      replica: this.replicas[0] as Replica,
       router,
       grpc: present(grpc, "shard processes serve gRPC"),
       status: () => ({ ...router.health(), ...ports.admin.raftStatus(), findings: warnings() }),
@@ -442,21 +443,18 @@ export class QueueNode implements ManagedNode {
     if (!this.isPrimary) return void (await grpc?.listen());
     this.history = history;
     history.schedule();
-    const replicas = () => [...this.replicas, ...(others?.shards ?? [])];
     const isAlive = () => others?.areAlive ?? true;
     const parts = {
       ...ports,
       ...common,
-      overview,
-      holders,
-      workers,
+      ...handlers,
       loadHistory: history,
       healthWarnings: warnings,
       isAlive,
     };
     this.httpEdge = this.host.createHttpEdge(
       { ...parts, router, clusterId: node.clusterId, members: network?.members ?? null },
-      { config, effects, self, tls, replicas, storeClusterId: ownId },
+      { config, effects, self, tls, copies, storeClusterId: ownId },
     );
     await this.bind(this.httpEdge, self);
   }
@@ -509,7 +507,10 @@ export class QueueNode implements ManagedNode {
       this.leaderHealth = new LeaderHealth({ ...deps, cpuMs });
       this.peerHandlers.set(rpcKinds.warnings, this.leaderHealth);
     }
-    return { overview, holders, workers };
+    const replicaOf = (shard: number) => this.replicas.find(({ id }) => id === shard) ?? null;
+    this.copies = new ShardCopies({ ...deps, replicaOf });
+    this.peerHandlers.set(rpcKinds.copy, this.copies);
+    return { overview, holders, workers, copies: this.copies };
   }
 
   async reloadTokens(): Promise<void> {
@@ -536,6 +537,7 @@ export class QueueNode implements ManagedNode {
     this.stopped = true;
     this.spaceWatch?.cancel();
     this.leaderHealth?.stop();
+    this.copies?.stop();
     await this.opening;
     for (const replica of this.replicas) await replica.close();
     await this.network?.stop();

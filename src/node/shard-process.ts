@@ -14,7 +14,6 @@ import type { Config } from "../config/config.ts";
 import { describeError, exitCodeOf, exitCodes } from "../config/exit-code.ts";
 import type { ManagedNode, NodeEffects } from "../config/node-environment.ts";
 import { openTelemetry, withTelemetry } from "../monitoring/telemetry.ts";
-import type { StoreCopy } from "../storage/store-copy.ts";
 import type { DataDirectory } from "../storage/store-directory.ts";
 import { QueueNode } from "./node.ts";
 import { createNodeEffects } from "./node-effects.ts";
@@ -58,7 +57,6 @@ class ShardProcess implements ShardProcessApi {
   private node: ManagedNode | null = null;
   private started: Promise<void> = Promise.resolve();
   private joined: LocalShard | null = null;
-  private storeCopy: StoreCopy | null = null;
 
   constructor(endpoint: IpcEndpoint) {
     this.channel = new IpcChannel<PrimaryApi, ShardProcessApi>(endpoint, this);
@@ -127,21 +125,6 @@ class ShardProcess implements ShardProcessApi {
 
   async metrics(): Promise<string> {
     return (await this.effects?.metrics.render()) ?? "";
-  }
-
-  readonly copy: ShardProcessApi["copy"] = async () => {
-    this.storeCopy = await this.local.replica.copyStore();
-    return this.storeCopy.files;
-  };
-
-  readonly readCopy: ShardProcessApi["readCopy"] = ({ file, at, size }) => {
-    if (this.storeCopy === null) throw new QueueError("overloaded", "the backup has ended");
-    return this.storeCopy.read(file, at, size);
-  };
-
-  closeCopy(): void {
-    this.storeCopy?.close();
-    this.storeCopy = null;
   }
 
   async reload(): Promise<void> {

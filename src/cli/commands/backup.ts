@@ -15,6 +15,7 @@ import type { CliSession } from "../session.ts";
 export interface BackupFlags {
   readonly keep?: string;
   readonly every?: string;
+  readonly local?: boolean;
 }
 
 interface Backup {
@@ -43,7 +44,7 @@ export async function runBackup(
   }
   const kept = keep === undefined ? null : parseCount("--keep", keep, { min: 1, max: keepMax });
   const take = async () => {
-    const backup = await backUp(session, destination);
+    const backup = await backUp(session, destination, flags.local === true);
     if (kept !== null) await removeOlder(destination, kept);
     print(session, backup);
   };
@@ -75,9 +76,13 @@ async function repeat(
   return cliExitCodes.ok;
 }
 
-async function backUp(session: CliSession, destination: BackupDestination): Promise<Backup> {
+async function backUp(
+  session: CliSession,
+  destination: BackupDestination,
+  isLocal: boolean,
+): Promise<Backup> {
   const from = session.effects.clock.monotonicMs();
-  const archive = await open(session);
+  const archive = await open(session, isLocal ? "?scope=node" : "");
   const name = nameOf(new Date(session.effects.clock.wallMs()));
   let bytes = 0;
   const count = new Transform({
@@ -97,8 +102,8 @@ async function backUp(session: CliSession, destination: BackupDestination): Prom
     // The error from saving comes first, because it explains why the stream was closed.
     for (const end of ends) if (end.status === "rejected") throw end.reason;
   } catch (error) {
-    const isLocal = (systemErrorOf(error)?.kind ?? "network") !== "network";
-    if (error instanceof CliError || isLocal) throw error;
+    const isOfThisMachine = (systemErrorOf(error)?.kind ?? "network") !== "network";
+    if (error instanceof CliError || isOfThisMachine) throw error;
     const text = `the backup was interrupted: ${(error as Error).message}`;
     throw new CliError(cliExitCodes.unavailable, "unavailable", text);
   }
@@ -107,7 +112,7 @@ async function backUp(session: CliSession, destination: BackupDestination): Prom
 }
 
 /** Opens the archive stream of the first address that provides one. */
-async function open(session: CliSession): Promise<Readable> {
+async function open(session: CliSession, query: string): Promise<Readable> {
   const { url: urls, tokenFor } = await session.connection();
   const tls = await session.loadTls();
   const token = await tokenText(tokenFor("http"));
@@ -118,7 +123,7 @@ async function open(session: CliSession): Promise<Readable> {
     const abort = new AbortController();
     try {
       const given = { headers, signal: abort.signal };
-      const url = new URL(`${base}/v1/admin/backup`);
+      const url = new URL(`${base}/v1/admin/backup${query}`);
       const response = await session.withinTimeout(
         fetchNode(url, { ...given, tls, timers: session.effects.timers }),
       );

@@ -37,6 +37,7 @@ export function registerCluster({ program, act }: Registry): void {
     .description("back up a running node or cluster (admin)")
     .option("--keep <n>", "keep only the newest n backups in the folder")
     .option("--every <duration>", "write a backup to the folder at this interval until stopped")
+    .option("--local", "back up only the shards that the responding node holds")
     .addHelpText("after", backupExamples)
     .action(act<BackupFlags>((session, args, flags) => runBackup(session, args, flags)));
   program

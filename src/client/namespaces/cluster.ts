@@ -98,7 +98,7 @@ export interface ClusterCalls {
    * until the stream starts. The stream fails if the connection breaks; cancel it to stop early.
    * @example await pipeline(await client.cluster.backup(), createWriteStream("backup.tar"));
    */
-  backup(options?: CallOptions): Promise<ReadableStream<Uint8Array>>;
+  backup(options?: Cluster.BackupOptions): Promise<ReadableStream<Uint8Array>>;
 }
 
 const memberNames = namesOf<Cluster.NewMember>()(["id", "raft", "http", "grpc"]);
@@ -151,7 +151,11 @@ export function createClusterCalls(api: Api): ClusterCalls {
       api.post("compaction", "/v1/admin/compaction", callOf(options), { body: undefined }),
     getCompaction: async (options) =>
       api.get("compaction", "/v1/admin/compaction", callOf(options)),
-    backup: (options) => open("/v1/admin/backup", options),
+    async backup(options) {
+      inputOf(options, ["scope"]);
+      const { scope, ...rest } = options ?? {};
+      return open(scope ? encodePath`/v1/admin/backup?scope=${scope}` : "/v1/admin/backup", rest);
+    },
   };
 }
 

@@ -6,7 +6,6 @@ import type { Config } from "../../config/config.ts";
 import type { QueueWork } from "../../router/admin/samples.ts";
 import type { LeaseCancellation } from "../../router/router.ts";
 import { StorageError } from "../../storage/kv.ts";
-import type { StoreFile } from "../../storage/store-copy.ts";
 import type { DataDirectory } from "../../storage/store-directory.ts";
 import type { LinkKey } from "./link.ts";
 import type { ShardStatus } from "./process-role.ts";
@@ -32,10 +31,6 @@ export interface ShardProcessApi {
   /** Serves a gRPC connection. */
   connection(body: null, socket: Socket | undefined): void;
   canceled(notice: LeaseCancellation): void;
-  /** Creates a copy of the shard's store for `readCopy` and `closeCopy`. */
-  copy(): Promise<readonly StoreFile[]>;
-  readCopy(part: { file: StoreFile; at: number; size: number }): Promise<Buffer>;
-  closeCopy(): void;
   reload(): Promise<void>;
   /** Resolves when the process has no more clients. */
   drain(): Promise<void>;

@@ -11,11 +11,9 @@ import { availableParallelism } from "node:os";
 import type { HealthWarning } from "../../base/health-warning.ts";
 import type { Config } from "../../config/config.ts";
 import type { GrpcServer } from "../../edge/grpc/server.ts";
-import type { BackedUpShard } from "../../ops/backup/backup.ts";
 import type { RaftGroupView } from "../../router/admin/admin.ts";
 import type { QueueWork } from "../../router/admin/samples.ts";
 import type { Router, RouterHealth } from "../../router/router.ts";
-import type { Replica } from "../../shard/replication/replica.ts";
 import type { DataDirectory } from "../../storage/store-directory.ts";
 import type { ProcessLink } from "./link.ts";
 
@@ -36,7 +34,6 @@ export interface ShardStatus extends Pick<RouterHealth, "reason" | "shards"> {
 
 /** The components of one process, available once its shard is open. */
 export interface LocalShard {
-  readonly replica: Replica;
   readonly router: Pick<Router, "onCancel">;
   readonly grpc: Pick<GrpcServer, "adopt" | "notifyCancel">;
   status(): ShardStatus;
@@ -52,7 +49,6 @@ export interface ShardProcesses {
   readonly areAlive: boolean;
   /** Collects `LocalShard.work` from the responsive ones. */
   work(): Promise<readonly QueueWork[]>;
-  readonly shards: readonly BackedUpShard[];
   /**
    * Dispatches a connection from which nothing has been read yet.
    * @returns false if the primary should serve it

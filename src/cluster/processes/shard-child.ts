@@ -4,8 +4,6 @@ import type { Socket } from "node:net";
 import type { ShardId } from "../../base/brand.ts";
 import type { Clock } from "../../base/effects.ts";
 import { ShardProcessError } from "../../config/exit-code.ts";
-import type { BackedUpShard } from "../../ops/backup/backup.ts";
-import type { StoreCopy } from "../../storage/store-copy.ts";
 import { IpcChannel, type PrimaryApi, type ShardProcessApi } from "./channel.ts";
 import type { ShardStatus } from "./process-role.ts";
 
@@ -16,7 +14,7 @@ const unresponsiveMs = 3_000;
 /** A process with a longer backlog gets no connections, cancellations or scrapes. */
 const backlogMax = 256;
 
-export class ShardChild implements BackedUpShard {
+export class ShardChild {
   readonly id: ShardId;
   readonly channel: IpcChannel<ShardProcessApi, PrimaryApi>;
   /** The last scraped metrics. Reused while the process is unresponsive, so counters never drop. */
@@ -89,15 +87,6 @@ export class ShardChild implements BackedUpShard {
     socket.on("error", () => socket.destroy());
     this.channel.notify("connection", null, socket);
     return true;
-  }
-
-  async copyStore(): Promise<StoreCopy> {
-    const { channel } = this;
-    return {
-      files: await channel.request("copy"),
-      read: (file, at, size) => channel.request("readCopy", { file, at, size }),
-      close: () => channel.notify("closeCopy"),
-    };
   }
 
   /** Resolves when the process has closed its shard and exited. */

@@ -73,7 +73,7 @@ export interface HttpDeps extends RoutedServices, Effects {
    * Opens an archive of this node's shards.
    * @throws QueueError no_leader, overloaded
    */
-  readonly openBackup: () => Promise<Readable & Recycler>;
+  readonly openBackup: (scope: "cluster" | "node") => Promise<Readable & Recycler>;
   readonly authenticator: Authenticator;
   readonly connectionTable: ConnectionTable;
   /** If absent, clients are not rate-limited. */

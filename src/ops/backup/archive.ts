@@ -29,7 +29,7 @@ export interface BackupManifest {
   readonly madeAtMs: number;
   /** Total number of shards in the node or cluster. */
   readonly shardCount: number;
-  /** The shards in the archive. A hash-routed node has only one. */
+  /** The shards in the archive: all, or those of one node. */
   readonly shards: readonly number[];
 }
 

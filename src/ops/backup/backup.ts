@@ -1,22 +1,21 @@
-/** Online backup of this node's shards. */
+/** Online backup of all shards of a cluster, or of those that this node holds. */
 import type { Readable } from "node:stream";
 import type { Recycler } from "../../base/chunk-pool.ts";
 import type { Clock } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
-import type { Replica } from "../../shard/replication/replica.ts";
+import { featureLevels } from "../../base/feature-level.ts";
+import type { Router } from "../../router/router.ts";
 import { StorageError } from "../../storage/kv.ts";
 import type { StoreCopy } from "../../storage/store-copy.ts";
-import { type BackupManifest, writeArchive } from "./archive.ts";
-
-/** A replica in this process or in another process of the node. */
-export type BackedUpShard = Pick<Replica, "id" | "copyStore">;
+import { writeArchive } from "./archive.ts";
+import type { ShardCopies } from "./shard-copies.ts";
 
 export interface BackupDeps {
-  readonly replicas: () => readonly BackedUpShard[];
+  readonly router: Pick<Router, "shardCount" | "featureLevel" | "health">;
+  readonly copies: Pick<ShardCopies, "open">;
   readonly clock: Clock;
   readonly nodeId: string;
   readonly release: string;
-  readonly shardCount: number;
 }
 
 /**
@@ -25,17 +24,26 @@ export interface BackupDeps {
  * open copy retains files that the store has deleted.
  * @throws QueueError no_leader, overloaded
  */
-export function createBackups(deps: BackupDeps): () => Promise<Readable & Recycler> {
+export function createBackups(
+  deps: BackupDeps,
+): (scope: "cluster" | "node") => Promise<Readable & Recycler> {
+  const { router, clock, nodeId, release } = deps;
+  const { shardCount } = router;
   let isBusy = false;
-  return async () => {
+  return async (scope) => {
     if (isBusy) throw new QueueError("overloaded", "another backup of this node is in progress");
-    const replicas = deps.replicas();
-    if (replicas.length === 0) throw new QueueError("no_leader", "this node has no shard yet");
+    // Nodes of earlier releases cannot send their shards.
+    const shards =
+      scope === "cluster" && router.featureLevel >= featureLevels.placement
+        ? Array.from({ length: shardCount }, (_, shard) => shard)
+        : router.health().shards.map(({ shard }) => shard);
+    if (shards.length === 0) throw new QueueError("no_leader", "this node holds no shard");
     isBusy = true;
     const copies: StoreCopy[] = [];
     try {
-      for (const replica of replicas) copies.push(await replica.copyStore());
-      const stream = writeArchive(manifestOf(deps, replicas), copies);
+      for (const shard of shards) copies.push(await deps.copies.open(shard));
+      const manifest = { release, nodeId, madeAtMs: clock.wallMs(), shardCount, shards };
+      const stream = writeArchive(manifest, copies);
       stream.once("close", () => {
         isBusy = false;
       });
@@ -44,13 +52,9 @@ export function createBackups(deps: BackupDeps): () => Promise<Readable & Recycl
       for (const copy of copies) copy.close();
       isBusy = false;
       if (error instanceof StorageError) throw new QueueError("overloaded", error.message);
-      throw error;
+      if (!(error instanceof QueueError) || error.code === "overloaded") throw error;
+      const text = `shard ${shards[copies.length]} cannot be copied: ${error.message}`;
+      throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
     }
   };
-}
-
-function manifestOf(deps: BackupDeps, replicas: readonly BackedUpShard[]): BackupManifest {
-  const { clock, nodeId, release, shardCount } = deps;
-  const shards = replicas.map(({ id }) => id);
-  return { release, nodeId, madeAtMs: clock.wallMs(), shardCount, shards };
 }

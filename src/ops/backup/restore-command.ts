@@ -36,11 +36,12 @@ import { type RestoreResult, type RestoreSource, restoreDirectory } from "./rest
 import { QueuesRestorer, type QueuesTarget, type RestoreCounts } from "./restore-queues.ts";
 import { findPeersInCluster } from "./running-peers.ts";
 
-const usage = `quorumq restore <backup> [--check] [--config <file>] [--<key> <value> ...]
+const usage = `quorumq restore <backup> ... [--check] [--config <file>] [--<key> <value> ...]
 
 Creates the data directory of a stopped node. Takes the same file, environment and flags as serve.
 
-  <backup>   a file from quorumq backup, s3://bucket/key, - for standard input, or a copy of a data directory
+  <backup>   a file from quorumq backup, s3://bucket/key, - for standard input, or a copy of a data directory.
+             Name several if each has only some shards: the newest copy of each shard is used
   --check    verify the backup and list its contents without restoring it. Same as quorumq backup verify <backup>;
              needs as much space as the store, in --storage.path or the temporary directory
   --min-token <token>
@@ -57,12 +58,14 @@ order, with --rejoin. To replace the disk of one node, do not restore: start it 
 `;
 
 export async function runRestore(argv: readonly string[], registry: ModuleRegistry): Promise<void> {
-  const [source, ...flags] = argv;
+  const firstFlag = argv.findIndex((argument) => /^-./.test(argument));
+  const paths = firstFlag < 0 ? argv : argv.slice(0, firstFlag);
+  const flags = argv.slice(paths.length);
   if (argv.includes("--help") || argv.includes("-h")) {
     process.stdout.write(usage);
     return;
   }
-  if (source === undefined || (source !== "-" && source.startsWith("-"))) {
+  if (paths.length === 0) {
     process.stderr.write(usage);
     process.exitCode = exitCodes.usage;
     return;
@@ -71,7 +74,7 @@ export async function runRestore(argv: readonly string[], registry: ModuleRegist
   const rest = flags.filter((flag) => flag !== "--check");
   try {
     const options = { isCheck, target: extractTarget(rest), minToken: extractMinToken(rest) };
-    process.exitCode = await restore(source, rest, options, registry);
+    process.exitCode = await restore(paths, rest, options, registry);
   } catch (error) {
     process.exitCode = reportError(error, false);
   }
@@ -124,7 +127,7 @@ interface RestoreOptions {
 
 /** @returns the exit code */
 async function restore(
-  path: string,
+  paths: readonly string[],
   argv: readonly string[],
   { isCheck, target, minToken }: RestoreOptions,
   registry: ModuleRegistry,
@@ -149,12 +152,17 @@ async function restore(
       configFiles: createSystemFiles(),
     },
   };
-  const source = isDirectory(path)
-    ? readDataDirectory(files, path)
-    : await readArchive(await openBackup(path), path);
+  const sources: RestoreSource[] = [];
+  for (const path of paths) {
+    sources.push(
+      isDirectory(path)
+        ? readDataDirectory(files, path)
+        : await readArchive(await openBackup(path), path),
+    );
+  }
   const into = async (to: string): Promise<number> => {
     const config = { ...parsed.config, storage: { ...storage, path: to } };
-    const restored = await restoreDirectory(deps, config, source, isKept);
+    const restored = await restoreDirectory(deps, config, sources, isKept);
     const counts = restored.damages.length === 0 && restorer?.counts;
     const lines = counts ? describeCounts(counts) : describe(restored, to, isCheck);
     if (restored.end) reportClock(restored.end, deps.effects.clock.wallMs(), minToken);
@@ -263,7 +271,7 @@ function describeCounts({ restored, known, skipped }: RestoreCounts): readonly s
 }
 
 function describe(restored: RestoreResult, root: string, isCheck: boolean): readonly string[] {
-  const { damages, shards, timeMs } = restored;
+  const { damages, shards, shardCount, timeMs } = restored;
   if (damages.length > 0) return [...damages, "the backup is damaged: nothing was restored"];
   const queues = new Map<string, { waiting: number; dead: number }>();
   for (const { tenant, name, waiting, dead } of shards.flatMap((shard) => shard.queues)) {
@@ -277,6 +285,7 @@ function describe(restored: RestoreResult, root: string, isCheck: boolean): read
   );
   const leases = shards.reduce((sum, shard) => sum + shard.leases, 0);
   const when = timeMs > 0 ? formatTime(timeMs) : "before the first task";
+  if (shards.length < shardCount) lines.push(`only ${shards.length} of ${shardCount} shards`);
   lines.push(`as of ${when}; ${leases} leases released`);
   lines.push(isCheck ? "the backup is intact" : `restored into ${root}: start the node`);
   return lines;

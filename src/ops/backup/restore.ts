@@ -1,5 +1,6 @@
 /**
- * Creates a node's data directory from a backup, or from a point-in-time copy of a data directory.
+ * Creates a node's data directory from backups, or from point-in-time copies of data directories. If
+ * several of them have a shard, the copy with the longest log is used.
  *
  * All shards are built and verified in `<root>/restoring`, then renamed into place under the marker
  * file that `recover` also uses. No node can start from a partial directory, and the command can be
@@ -11,7 +12,8 @@ import { standaloneLevels } from "../../cluster/feature-levels.ts";
 import { expectedIdentityOf, localShardsOf, shardCountOf } from "../../cluster/hash-layout.ts";
 import { type Config, ConfigError } from "../../config/config.ts";
 import type { NodeEffects } from "../../config/node-environment.ts";
-import { forceGroup, type GroupState } from "../../shard/rebuild/force-group.ts";
+import type { AppliedPoint } from "../../shard/checkpoint.ts";
+import { forceGroup, type GroupState, inspectGroup } from "../../shard/rebuild/force-group.ts";
 import type { HistoryEnd } from "../../shard/rebuild/resume.ts";
 import { bootstrapLogStart } from "../../shard/recovery.ts";
 import type { Shard } from "../../shard/shard-port.ts";
@@ -49,6 +51,8 @@ export interface RestoreResult {
   /** One line per problem. If there are any, nothing was restored. */
   readonly damages: readonly string[];
   readonly shards: readonly RestoredShard[];
+  /** The number of shards of the cluster, which may be more than were restored. */
+  readonly shardCount: number;
   /** Time of the backup by its leader's clock, in Unix ms. */
   readonly timeMs: number;
   /** Absent unless a data directory was created. */
@@ -68,7 +72,7 @@ const restoreMarker = Buffer.from("restore\n");
 export async function restoreDirectory(
   deps: RestoreDeps,
   config: Config,
-  source: RestoreSource,
+  sources: readonly RestoreSource[],
   keep: boolean,
 ): Promise<RestoreResult> {
   const { files } = deps;
@@ -76,7 +80,7 @@ export async function restoreDirectory(
   if (!files.existsSync(root)) files.makeDirectorySync(root);
   const lock = await forceLock(deps, root);
   try {
-    return await new Restore(deps, config, source.manifest, keep).run(source.files);
+    return await new Restore(deps, config, sources, keep).run();
   } finally {
     await lock.close();
   }
@@ -85,43 +89,48 @@ export async function restoreDirectory(
 class Restore {
   private readonly deps: RestoreDeps;
   private readonly config: Config;
-  private readonly manifest: BackupManifest;
+  private readonly sources: readonly RestoreSource[];
+  private readonly shardCount: number;
   private readonly keep: boolean;
   private readonly root: string;
   /** The staging directory. */
   private readonly stagingPath: string;
   private readonly shards: readonly ShardId[];
 
-  constructor(deps: RestoreDeps, config: Config, manifest: BackupManifest, keep: boolean) {
+  constructor(deps: RestoreDeps, config: Config, sources: readonly RestoreSource[], keep: boolean) {
     this.deps = deps;
     this.config = config;
-    this.manifest = manifest;
+    this.sources = sources;
     this.root = config.storage.path;
     this.stagingPath = `${this.root}/restoring`;
     this.keep = keep;
     // A backup that is only verified need not match this node's configuration.
-    this.shards = (keep ? localShardsOf(config) : manifest.shards).map(toShardId);
+    const present = new Set(sources.flatMap(({ manifest }) => manifest.shards));
+    this.shardCount = keep ? shardCountOf(config) : (sources[0]?.manifest.shardCount ?? 0);
+    this.shards = (keep ? localShardsOf(config) : [...present].sort((a, b) => a - b)).map(
+      toShardId,
+    );
   }
 
-  async run(archived: AsyncIterable<ArchivedFile>): Promise<RestoreResult> {
+  async run(): Promise<RestoreResult> {
     const { files } = this.deps;
-    const { stagingPath } = this;
+    const { stagingPath, shardCount } = this;
     this.validate();
     files.removeSync(stagingPath);
     files.makeDirectorySync(stagingPath);
     try {
       const identity = this.identity();
-      await this.install(identity, archived);
+      await this.installLongest(identity);
       const groups = await this.bootstrapGroups(identity);
       const damages = await this.check(identity);
       const timeMs = Math.max(...groups.map((group) => group.wallMs));
-      if (damages.length > 0) return { damages, shards: [], timeMs };
+      if (damages.length > 0) return { damages, shards: [], shardCount, timeMs };
       const shards: RestoredShard[] = [];
       for (const shard of this.shards) shards.push(await this.release(shard, identity));
-      if (!this.keep) return { damages, shards, timeMs };
+      if (!this.keep) return { damages, shards, shardCount, timeMs };
       const end = await this.resume(identity);
       this.commit();
-      return { damages, shards, timeMs, end };
+      return { damages, shards, shardCount, timeMs, end };
     } finally {
       files.removeSync(stagingPath);
     }
@@ -130,7 +139,7 @@ class Restore {
   /** @throws ConfigError */
   private validate(): void {
     const { files } = this.deps;
-    const { root, manifest, shards } = this;
+    const { root, sources, shards, shardCount } = this;
     const marker = `${root}/${recoveringName}`;
     const wasInterrupted =
       files.existsSync(marker) && files.readSync(marker, 0, 64).equals(restoreMarker);
@@ -140,36 +149,69 @@ class Restore {
         `storage.path: ${root} already contains a store; restore into an empty directory`,
       ]);
     }
-    if (!this.keep) return;
-    const wanted = shardCountOf(this.config);
-    if (manifest.shardCount !== wanted) {
-      const rule = `the backup has ${manifest.shardCount} shards, and their number cannot be changed`;
-      throw new ConfigError([`storage.numShards: ${wanted}, but ${rule}`]);
+    const manifests = sources.map(({ manifest }) => manifest);
+    const other = manifests.find((manifest) => manifest.shardCount !== shardCount);
+    if (other) {
+      const rule = `the backup has ${other.shardCount} shards, and their number cannot be changed`;
+      throw new ConfigError([`storage.numShards: ${shardCount}, but ${rule}`]);
     }
-    const missing = shards.find((shard) => !manifest.shards.includes(shard));
-    if (missing !== undefined) {
-      throw new ConfigError([
-        `shard ${missing}: not in this backup, which is from node ${manifest.nodeId}`,
-      ]);
-    }
+    const missing = shards.find((shard) => !manifests.some((one) => one.shards.includes(shard)));
+    if (missing !== undefined) throw this.missingShard(missing);
+  }
+
+  private missingShard(shard: ShardId): ConfigError {
+    const nodes = this.sources.map(({ manifest }) => manifest.nodeId).join(", ");
+    return new ConfigError([
+      `shard ${shard}: not in this backup, which is from node ${nodes}`,
+      "help: also name a backup or the data directory of a node that held this shard",
+    ]);
   }
 
   private identity(): StoreIdentity {
     // Use new ids, so that nodes that knew the original store do not mistake this one for it.
     return createIdentity(this.deps.effects.random, {
       ...expectedIdentityOf(this.config),
-      shardCount: this.manifest.shardCount,
+      shardCount: this.shardCount,
     });
   }
 
+  /** Unpacks one source after another, and keeps each shard's copy with the longest log. */
+  private async installLongest(identity: StoreIdentity): Promise<void> {
+    const { files, registry } = this.deps;
+    const root = `${this.stagingPath}/source`;
+    const first = bootstrapLogStart([identity.storeId], []);
+    // A replica that still waited for its snapshot has no entry, and is never chosen.
+    const empty = { term: first.compactedTerm, index: first.compactedIndex };
+    const longest = new Map<ShardId, AppliedPoint>();
+    for (const source of this.sources) {
+      const shards = this.shards.filter((shard) => source.manifest.shards.includes(shard));
+      await this.install({ identity, root, shards }, source.files);
+      for (const shard of shards) {
+        const store = new ShardRecovery({ ...this.deps, root, identity, first }, shard);
+        const { last } = await store.withStore((kv, vote) =>
+          inspectGroup(kv, vote, first, registry),
+        );
+        const best = longest.get(shard) ?? empty;
+        if ((last.term - best.term || last.index - best.index) <= 0) continue;
+        longest.set(shard, last);
+        files.removeSync(shardPath(this.stagingPath, shard));
+        files.renameSync(store.path, shardPath(this.stagingPath, shard));
+      }
+      files.removeSync(root);
+    }
+    const missing = this.shards.find((shard) => !longest.has(shard));
+    if (missing !== undefined) throw this.missingShard(missing);
+  }
+
   private async install(
-    identity: StoreIdentity,
+    { identity, root, shards }: { identity: StoreIdentity; root: string; shards: ShardId[] },
     archived: AsyncIterable<ArchivedFile>,
   ): Promise<void> {
     const { files, engine } = this.deps;
     const installs = new Map<number, StoreInstall>();
-    for (const shard of this.shards) {
-      const path = shardPath(this.stagingPath, shard);
+    files.makeDirectorySync(root);
+    for (const shard of shards) {
+      const path = shardPath(root, shard);
       await createShardDirectory({ files, openStore: engine.open }, path, { ...identity, shard });
       installs.set(shard, engine.install(generationPath(path, 1)));
     }

@@ -35,6 +35,8 @@ export const rpcKinds = {
   workers: 15,
   /** The node is low on memory (monitoring/memory-monitor.ts). */
   memory: 34,
+  /** Part of a backup of a shard (ops/backup/shard-copies.ts). */
+  copy: 55,
 } as const;
 
 /** The kinds of request that concern the node or the cluster membership instead of a shard. */
@@ -46,6 +48,7 @@ export const nodeRpcKinds: readonly number[] = [
   rpcKinds.holder,
   rpcKinds.workers,
   rpcKinds.memory,
+  rpcKinds.copy,
 ];
 
 export function encodeCommand(

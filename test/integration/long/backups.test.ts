@@ -125,7 +125,7 @@ async function readHere(file: string): Promise<ReadonlyMap<string, string>> {
     visit,
   };
   const source = await readArchive(createReadStream(file), file);
-  const { damages } = await restoreDirectory(deps, config, source, false);
+  const { damages } = await restoreDirectory(deps, config, [source], false);
   assert.deepEqual(damages, []);
   return found;
 }

@@ -173,7 +173,7 @@ for (const archive of archives) {
       };
       const deps = { files, engine: createStorageEngine(files), registry: moduleRegistry, effects };
       const target = { ...config, storage: { ...config.storage, path: `${path}-restored` } };
-      const restored = await restoreDirectory(deps, target, readDataDirectory(files, path), true);
+      const restored = await restoreDirectory(deps, target, [readDataDirectory(files, path)], true);
       assert.deepEqual(restored.damages, []);
       const found = await readWithNode(target, saved);
       const stateOf = ({ id, state, attempts }: SavedState["tasks"][number]) => [

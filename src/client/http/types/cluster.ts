@@ -113,6 +113,14 @@ export interface NodeHealth {
   readonly warnings: readonly HealthWarningRecord[];
 }
 
+export interface BackupOptions extends CallOptions {
+  /**
+   * `"cluster"`, the default, includes all shards and fails if one is unavailable. `"node"` includes
+   * only the shards that the responding node holds.
+   */
+  readonly scope?: "cluster" | "node" | undefined;
+}
+
 export interface NodeOptions extends CallOptions {
   /**
    * The base URL of the node to query. It gets the token only if it is one of the client's URLs

@@ -101,13 +101,25 @@ export const clusterRoutes = [
   operatorRoute({
     id: "backup",
     endpoint: "GET /admin/backup",
-    summary: "Download an online backup of all tenants on this node, for `quorumq restore`",
+    summary: "Download an online backup of all tenants, for `quorumq restore`",
     role: "operator",
+    query: {
+      scope: apiField.oneOf(
+        ["cluster", "node"],
+        "cluster: all shards (the default); node: only those that the responding node holds",
+      ),
+    },
     response: [200, "application/x-tar", "A tar archive; an error aborts the connection"],
     respond(call) {
       // The download lasts as long as the client needs, so it never counts as slow.
       call.request.waitMs = Number.MAX_SAFE_INTEGER;
-      audited(call, "backup", {}, () => call.deps.openBackup()).then(
+      const { scope = "cluster" } = call.query;
+      if (scope !== "cluster" && scope !== "node") {
+        throw new QueueError("invalid_argument", "scope: must be cluster or node", {
+          field: "scope",
+        });
+      }
+      audited(call, "backup", {}, () => call.deps.openBackup(scope)).then(
         (archive) => (isDisconnected(call.reply) ? archive.destroy() : sendArchive(call, archive)),
         (thrown) => sendError(call.context, call, toQueueError(thrown)),
       );
