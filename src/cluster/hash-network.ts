@@ -7,9 +7,8 @@ import { QueueError } from "../base/errors.ts";
 import type { NodeLevels } from "../base/feature-level.ts";
 import type { NodeEffects } from "../config/node-environment.ts";
 import type { ShardPlacement } from "../router/admin/cluster-status.ts";
-import type { OwnerReceiver } from "../router/claims/work-exchange.ts";
-import { workFrames } from "../router/claims/work-frames.ts";
-import type { ClusterView, RemoteLeader } from "../router/shard-routes.ts";
+import { isWorkFrame } from "../router/claims/work-frames.ts";
+import type { ClusterView, PeerReceiver, RemoteLeader } from "../router/shard-routes.ts";
 import type { NodeReceiver } from "../shard/replication/peer-link.ts";
 import { type NodeIdentity, nodeGroup, type RejectionReason } from "../transport/transport.ts";
 import type { ClusterDeps } from "./cluster.ts";
@@ -33,7 +32,7 @@ export function createHashNetwork(
     clusterId: () => clusterId,
     transport,
     placements,
-    view: owners.view(forward),
+    view: owners.view(forward, options.directory.identity.storeId),
     link: null,
     members: null,
     splitBrain: null,
@@ -73,7 +72,7 @@ export class ShardOwners implements NodeReceiver {
   private readonly own: number;
   /** Connected peers by node id. */
   private readonly connected = new Map<string, NodeIdentity>();
-  private receiver: OwnerReceiver | null = null;
+  private receiver: PeerReceiver | null = null;
   private readonly listeners = new Set<() => void>();
 
   constructor(deps: ShardOwnersDeps, placements: readonly ShardPlacement[], own: number) {
@@ -82,13 +81,14 @@ export class ShardOwners implements NodeReceiver {
     this.own = own;
   }
 
-  view(forward: boolean): ClusterView {
+  view(forward: boolean, self: StoreId): ClusterView {
     const { calls, transport } = this.deps;
     return {
       calls,
       forward,
       leaderOf: (shard) => this.leaderOf(shard),
-      owners: {
+      peers: {
+        self,
         send: (to, type, parts) => transport.send(to, "bulk", nodeGroup, type, parts),
         handle: (receiver) => {
           this.receiver = receiver;
@@ -121,22 +121,20 @@ export class ShardOwners implements NodeReceiver {
   // Transport events
 
   frame(from: StoreId, type: number, body: Buffer): void {
-    const isWork = type === workFrames.watch || type === workFrames.work;
-    if (isWork) this.receiver?.frame(from, type, body);
+    if (isWorkFrame(type)) this.receiver?.frame(from, type, body);
     else this.deps.calls.frame(from, type, body);
   }
 
   peerConnected(peer: NodeIdentity): void {
     this.connected.set(peer.nodeId, peer);
     this.deps.logger.info("connected", { node: peer.nodeId, address: peer.raft });
-    const shard = this.placements.findIndex(({ nodeId }) => nodeId === peer.nodeId);
-    if (shard >= 0) this.receiver?.found(shard, peer.storeId);
+    this.receiver?.connected(peer.storeId, peer.levels);
     for (const listener of this.listeners) listener();
   }
 
   peerDisconnected(storeId: StoreId): void {
     this.deps.calls.peerGone(storeId);
-    this.receiver?.gone(storeId);
+    this.receiver?.disconnected(storeId);
     for (const [nodeId, peer] of this.connected) {
       if (peer.storeId !== storeId) continue;
       this.connected.delete(nodeId);

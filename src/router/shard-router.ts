@@ -27,7 +27,7 @@ import type { JobTicket, PendingTasksOf, Shard, ShardListener } from "../shard/s
 import { Admission } from "./admission.ts";
 import type { ClaimDemand } from "./claims/demand.ts";
 import { Waiters } from "./claims/waiters.ts";
-import { type OwnerConnections, WorkExchange } from "./claims/work-exchange.ts";
+import { WorkExchange } from "./claims/work-exchange.ts";
 import { anyQueue, type WorkSource } from "./claims/work-source.ts";
 import { CreateBatchBuilder } from "./create-batch.ts";
 import { DeferredSends } from "./deferred-sends.ts";
@@ -60,7 +60,13 @@ import { runInSteps, type StepRunner } from "./scheduled-work.ts";
 import { SettleBatchBuilder } from "./settle-batch.ts";
 import { QueueFinder } from "./settle-guard.ts";
 import { ShardClient } from "./shard-client.ts";
-import { type ClusterView, type ForwardPolicy, noLeader, ShardRoutes } from "./shard-routes.ts";
+import {
+  type ClusterView,
+  type ForwardPolicy,
+  noLeader,
+  type PeerFrames,
+  ShardRoutes,
+} from "./shard-routes.ts";
 import { locateTask, type ResultOptions, TaskReads } from "./task-reads.ts";
 import { UniqueBatch } from "./unique-batch.ts";
 import { UsageExchange } from "./usage-exchange.ts";
@@ -163,7 +169,7 @@ export class ShardRouter implements Router, ShardListener {
       routes: this.routes,
       remoteQueueOf: async (shard, args) => (await this.readRemote(shard, args)).queue,
     });
-    this.exchange = deps.cluster?.owners ? this.createExchange(deps.cluster.owners) : null;
+    this.exchange = deps.cluster?.peers ? this.createExchange(deps.cluster.peers) : null;
     const shared = { clock, timers, routes: this.routes, usage: this.admission.usage, quotas };
     this.usageExchange = this.exchange && new UsageExchange(shared);
     this.waiters = new Waiters({
@@ -187,17 +193,26 @@ export class ShardRouter implements Router, ShardListener {
   }
 
   /** Creates the exchange through which the owners of unreplicated shards report ready tasks. */
-  private createExchange(owners: OwnerConnections): WorkExchange {
+  private createExchange(peers: PeerFrames): WorkExchange {
     const { clock, timers } = this.deps;
     const exchange = new WorkExchange({
-      link: owners,
+      link: peers,
       clock,
       timers,
       wake: (source, queue) => this.waiters.wake(source, queue),
       available: (queue) => this.waiters.availableRemotely(this.routes.any() as Shard, queue),
       shard: () => this.routes.replicas()[0] ?? null,
     });
-    owners.handle(exchange);
+    peers.handle({
+      connected: (storeId) => {
+        for (let shard = 0; shard < this.shardCount; shard++) {
+          const isLeader = this.deps.cluster?.leaderOf(shard)?.storeId === storeId;
+          if (isLeader && !this.routes.replica(shard)) exchange.found(shard, storeId);
+        }
+      },
+      disconnected: (storeId) => exchange.disconnected(storeId),
+      frame: (from, type, body) => exchange.frame(from, type, body),
+    });
     return exchange;
   }
 

@@ -6,11 +6,10 @@
 
 import { type StoreId, toShardId } from "../base/brand.ts";
 import { type LeaderHint, QueueError } from "../base/errors.ts";
-import { featureLevels } from "../base/feature-level.ts";
+import { featureLevels, type NodeLevels } from "../base/feature-level.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
 import type { ShardReads } from "../shard/queries/query.ts";
 import type { Shard } from "../shard/shard-port.ts";
-import type { OwnerConnections } from "./claims/work-exchange.ts";
 import { remoteReads } from "./remote/remote-queries.ts";
 import { RemoteShard, type ShardTarget } from "./remote/remote-shard.ts";
 import type { RpcCallback, RpcClient } from "./remote/rpc-client.ts";
@@ -28,8 +27,28 @@ export interface ClusterView {
    * Returns a function that unsubscribes.
    */
   onRoutes?(listener: () => void): () => void;
-  /** The owners of the shards that have no local replica. Absent if every node has all shards. */
-  readonly owners?: OwnerConnections;
+  /** The connections over which claims find work in shards that have no local replica. */
+  readonly peers?: PeerFrames;
+}
+
+/** Frames to and from the other nodes. A peer has the store id by which `leaderOf` names it. */
+export interface PeerFrames {
+  /** This node's store id, as its peers see it. */
+  readonly self: StoreId;
+  /**
+   * Sends a frame on the bulk channel, in order with RPC requests and responses.
+   * @returns false if the frame was certainly not sent
+   */
+  send(to: StoreId, type: number, parts: readonly Uint8Array[]): boolean;
+  /** Sets the receiver, and reports the peers that are already connected to it. */
+  handle(receiver: PeerReceiver): void;
+}
+
+export interface PeerReceiver {
+  connected(storeId: StoreId, levels: NodeLevels): void;
+  disconnected(storeId: StoreId): void;
+  /** Handles a frame for which `isWorkFrame` holds. @throws DecodeError */
+  frame(from: StoreId, type: number, body: Buffer): void;
 }
 
 export interface RemoteLeader {

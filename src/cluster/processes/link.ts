@@ -68,7 +68,7 @@ export class ProcessLink {
     this.owners = new ShardOwners({ transport, calls: this.calls, logger }, placements, shard);
     this.link = new PeerLink({ transport, timers });
     this.link.setNode(this.owners);
-    this.view = this.owners.view(true);
+    this.view = this.owners.view(true, toStoreId(shard + 1));
   }
 
   /** Whether all requests forwarded by this process have completed. */

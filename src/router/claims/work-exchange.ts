@@ -6,27 +6,14 @@ import type { Shard } from "../../shard/shard-port.ts";
 import { workFrames } from "./work-frames.ts";
 import { WorkPublisher } from "./work-publisher.ts";
 import { type RemoteWork, ReportedShard, type WorkQueue } from "./work-source.ts";
-import { type OwnerLink, WorkSubscriber, type WorkSubscriberDeps } from "./work-subscriber.ts";
-
-/** Receives events about the nodes that own the other shards. */
-export interface OwnerReceiver {
-  found(shard: number, storeId: StoreId): void;
-  gone(storeId: StoreId): void;
-  /** @throws DecodeError */
-  frame(from: StoreId, type: number, body: Buffer): void;
-}
-
-/** The connections to the nodes that own the other shards. */
-export interface OwnerConnections extends OwnerLink {
-  handle(receiver: OwnerReceiver): void;
-}
+import { WorkSubscriber, type WorkSubscriberDeps } from "./work-subscriber.ts";
 
 export interface WorkExchangeDeps extends WorkSubscriberDeps {
   readonly shard: () => Shard | null;
   readonly available: (queue: WorkQueue) => number;
 }
 
-export class WorkExchange implements RemoteWork, OwnerReceiver {
+export class WorkExchange implements RemoteWork {
   private readonly subscriber: WorkSubscriber;
   private readonly publisher: WorkPublisher;
 
@@ -68,7 +55,7 @@ export class WorkExchange implements RemoteWork, OwnerReceiver {
     this.subscriber.ownerFound(new ReportedShard(toShardId(shard)), storeId);
   }
 
-  gone(storeId: StoreId): void {
+  disconnected(storeId: StoreId): void {
     this.subscriber.ownerGone(storeId);
     this.publisher.ownerGone(storeId);
   }

@@ -16,6 +16,10 @@ import type { WorkReport } from "./work-source.ts";
 /** Frame types. They share their number space with router/remote/rpc-client.ts. */
 export const workFrames = { watch: 18, work: 19 } as const;
 
+export function isWorkFrame(type: number): boolean {
+  return type === workFrames.watch || type === workFrames.work;
+}
+
 export interface WatchedQueue {
   readonly tenant: string;
   /** A name, or `anyQueue`. */

@@ -222,7 +222,7 @@ describe("a claim that does not wait", () => {
     assert.equal(done, 1);
     a.exchange.poll("t", ["q"], () => done++);
     await new Promise((resolve) => setImmediate(resolve));
-    a.exchange.gone(b.storeId);
+    a.exchange.disconnected(b.storeId);
     assert.equal(done, 2);
     a.exchange.poll("t", ["q"], () => done++);
     await new Promise((resolve) => setImmediate(resolve));
@@ -239,8 +239,8 @@ describe("a node that reconnects", () => {
     const { reported } = a;
     assert.ok(reported);
     reported.whenApplied(0, () => seen++);
-    a.exchange.gone(b.storeId);
-    b.exchange.gone(a.storeId);
+    a.exchange.disconnected(b.storeId);
+    b.exchange.disconnected(a.storeId);
     assert.equal(seen, 1);
     assert.deepEqual([a.reported, reported.tenant("t")], [undefined, undefined]);
     a.woken.length = 0;
@@ -252,7 +252,7 @@ describe("a node that reconnects", () => {
   test("leaves no list behind: a disconnected node gets no reports", async () => {
     a.exchange.watch("t", ["q"]);
     await talk();
-    b.exchange.gone(a.storeId);
+    b.exchange.disconnected(a.storeId);
     spare(b, "q", 1);
     await talk();
     assert.deepEqual(a.woken, []);
