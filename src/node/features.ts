@@ -8,6 +8,7 @@ import type { Feature } from "../features/feature.ts";
 import { limitsFeature } from "../features/limits/index.ts";
 import { orderingFeature } from "../features/ordering/index.ts";
 import { ownershipFeature } from "../features/ownership/index.ts";
+import { placementFeature } from "../features/placement/index.ts";
 import { schedulesFeature } from "../features/schedules/index.ts";
 import { stepsFeature } from "../features/steps/index.ts";
 import { topicsFeature } from "../features/topics/index.ts";
@@ -15,6 +16,8 @@ import { uniqueFeature } from "../features/unique/index.ts";
 import { webhooksFeature } from "../features/webhooks/index.ts";
 import { workflowsFeature } from "../features/workflows/index.ts";
 import { ModuleRegistry } from "../queue/registry.ts";
+
+export { createPlacementStore } from "../features/placement/service.ts";
 
 export const features: readonly Feature[] = [
   limitsFeature,
@@ -31,6 +34,7 @@ export const features: readonly Feature[] = [
   webhooksFeature,
   topicsFeature,
   clockFeature,
+  placementFeature,
 ];
 
 /** The replicated commands and rows of the queue and of all features. */

@@ -62,11 +62,12 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
    * - A function: clients. It returns what the command may add to the leader's state, and the
    *   command is rejected unless the node and the tenant's quotas have capacity for that.
    * - `settle`: clients, even while the disk is almost full. The command adds nothing.
+   * - `always`: any node, whatever the condition of the leader. The command is rare and bounded.
    * - `leader`: only the leader itself; see `LeaderJob.admission`.
    *
    * A command that clients submit must have a `tenant` field.
    */
-  readonly admission: FootprintRule<C> | "settle" | "leader";
+  readonly admission: FootprintRule<C> | "settle" | "always" | "leader";
   readonly result: ResultCodec<R>;
   encode(out: ByteWriter, command: C): void;
   /** @throws DecodeError */

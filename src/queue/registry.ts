@@ -110,7 +110,7 @@ function poolsOf({ rows = [], commands }: QueueModule): Pool[] {
   return pools;
 }
 
-const fixedRules = new Set(["settle", "leader"]);
+const fixedRules = new Set(["settle", "always", "leader"]);
 
 /** Looks up command types, result codecs and row types. Immutable. */
 export class ModuleRegistry {

@@ -198,7 +198,7 @@ export class Admission {
     const shard = this.leaderOf(target);
     const rule = this.deps.registry.commandType(command.kind)?.admission;
     if (typeof rule !== "function") {
-      if (!isInternal) this.admitSettle(target, tenant, bytes);
+      if (!isInternal && rule !== "always") this.admitSettle(target, tenant, bytes);
       return null;
     }
     if (shard)

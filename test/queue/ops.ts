@@ -163,6 +163,7 @@ export type SettingsLogOp = Extract<
 
 export type Op =
   | Extract<Command, { readonly kind: "setWallClock" | "repairClock" | "setSlots" }>
+  | Extract<Command, { readonly kind: "setPlacement" }>
   | SettingsLogOp
   | WorkflowOp
   | ChangeStepsCommand
@@ -309,6 +310,7 @@ export type ElectionOutcome = Extract<
 export type OwnershipOutcome = Extract<CommandResult, { readonly kind: "holdings" | "resources" }>;
 
 export type Outcome =
+  | Extract<CommandResult, { readonly kind: "placementSet" }>
   | WorkflowResult
   | StepsChangedResult
   | StepActionResult

@@ -36,6 +36,7 @@ const kinds = [
   "lendKeys",
   "setKeyParts",
   "setSlots",
+  "setPlacement",
   "changeSteps",
   "signalTask",
   "retryFromStep",

@@ -10,6 +10,7 @@ import { clientConstants } from "./client.ts";
 import { electionConstants } from "./elections.ts";
 import { identityConstants } from "./identity.ts";
 import { outboundConstants } from "./outbound.ts";
+import { placementConstants } from "./placement.ts";
 import { scheduleConstants } from "./schedules.ts";
 import { stepConstants } from "./steps.ts";
 import { telemetryConstants } from "./telemetry.ts";
@@ -620,6 +621,7 @@ export const constants = {
   ...webhookConstants,
   ...workflowConstants,
   ...stepConstants,
+  ...placementConstants,
 } as const;
 
 /** Returns the largest gRPC message that a node with this `limits.payloadBytes` accepts. */

@@ -39,8 +39,9 @@ export interface PlacementStore {
   /** Reads the table linearizably. Resolves with null if this cluster has not stored one yet. */
   read(): Promise<PlacementTable | null>;
   /**
-   * Commits a table whose version is one above the stored one, or 1 if `read` returns null.
+   * Commits a table with a higher version than the stored one.
+   * @param storedVersion - the version that `read` returned, or 0 for null
    * @returns false if another change was committed first
    */
-  write(table: PlacementTable): Promise<boolean>;
+  write(table: PlacementTable, storedVersion: number): Promise<boolean>;
 }

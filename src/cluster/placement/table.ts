@@ -39,6 +39,8 @@ export interface ShardAssignment {
   readonly learners: readonly StoreId[];
   /** Nodes that may still be members, and must keep their replicas. */
   readonly leaving: readonly StoreId[];
+  /** The members that the current move adds or promotes. Empty if absent. */
+  readonly joining?: readonly StoreId[];
   /** Whether the group's membership may still differ from `voters` and `learners`. */
   readonly isMoving: boolean;
   /** The preferred leader, which is one of `voters`. */
@@ -54,7 +56,10 @@ export interface PlacementTable {
    */
   readonly version: number;
   readonly replicas: ReplicaCount;
-  /** Whether no further move starts. Moves in progress finish. */
+  /**
+   * Whether no further move starts, except to remove a node or to give a new one its first replica.
+   * Moves in progress finish.
+   */
   readonly isPaused: boolean;
   /** Ordered by node id. An id occurs twice while a node replaces its store. */
   readonly nodes: readonly PlacementNode[];

@@ -1,0 +1,36 @@
+/** Reads and writes the placement table in shard 0, from any node. */
+import { QueueError } from "../../base/errors.ts";
+import { featureLevels } from "../../base/feature-level.ts";
+import type { PlacementStore } from "../../cluster/placement/cluster-map.ts";
+import { decodeTable, encodeTable } from "../../cluster/placement/table-codec.ts";
+import type { ShardClient } from "../../router/shard-client.ts";
+import { type Query, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import { storedTableOf } from "./commands.ts";
+
+export const placementQuery: Query<{ readonly clusterId: string }, { table: string | null }> = {
+  number: subtypedQueryNumber,
+  subtype: "placement",
+  run: ({ state }, { clusterId }) => ({
+    table: storedTableOf(state, clusterId)?.table.toString() ?? null,
+  }),
+};
+
+export function createPlacementStore(shards: ShardClient, clusterId: () => string): PlacementStore {
+  return {
+    async read() {
+      // An older node treats the query as a protocol error. A node without replicas has no level.
+      const { routes } = shards;
+      if (!routes.replica(0) && routes.any() && routes.featureLevel < featureLevels.placement) {
+        throw new QueueError("upgrading", "placement needs feature level 11");
+      }
+      const { table } = await shards.query(0, placementQuery, { clusterId: clusterId() });
+      return table === null ? null : decodeTable(Buffer.from(table));
+    },
+    async write(next, storedVersion) {
+      const table = encodeTable(next);
+      const fields = { clusterId: next.clusterId, version: next.version, table };
+      const command = { kind: "setPlacement", tenant: "", storedVersion, ...fields } as const;
+      return (await shards.submit(0, command, { bytes: table.length })).isSet;
+    },
+  };
+}
