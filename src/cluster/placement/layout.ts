@@ -9,7 +9,8 @@ import { holdersOf, type PlacementNode, type PlacementTable } from "./table.ts";
 
 export type Announcements = Pick<ClusterMap, "announcementOf">;
 
-export interface LayoutNode extends PlacementNode {
+export interface LayoutNode extends Pick<PlacementNode, "storeId" | "state" | "isDead"> {
+  readonly index: number;
   /** Equal for nodes that fail together. A node without a zone has a domain of its own. */
   readonly domain: number;
   readonly isConnected: boolean;
@@ -45,7 +46,10 @@ export class Layout {
       const announced = peers.announcementOf(node.storeId);
       for (const { shard } of announced?.led ?? []) led.add(shard);
       return {
-        ...node,
+        storeId: node.storeId,
+        state: node.state,
+        isDead: node.isDead,
+        index,
         domain: node.zone === "" ? index : table.nodes.findIndex(({ zone }) => zone === node.zone),
         isConnected: announced !== null,
         isDiskFull: announced?.isDiskFull === true,
@@ -63,8 +67,8 @@ export class Layout {
       return { id, holders, isStalled, voters, learners: [], leader: this.node(shard.leader) };
     });
     // Balancing prefers the first shards of a node. Shard 0, which has the controller, goes last.
-    const rank = ({ id }: LayoutShard) => Number(table.shards[id]?.isMoving);
-    for (const shard of this.shards.toReversed().sort((a, b) => rank(a) - rank(b))) {
+    const delay = ({ id }: LayoutShard) => Number(table.shards[id]?.isMoving);
+    for (const shard of this.shards.toReversed().sort((a, b) => delay(a) - delay(b))) {
       for (const node of shard.voters) node.shards.add(shard);
     }
     const movable = this.shards.filter((shard) => !shard.isStalled);
@@ -94,13 +98,15 @@ export class Layout {
     const before = voters.filter((node) => !isJoining(node)).length + leaving.length;
     const size = wanted % 2 === 0 && wanted > before ? wanted - 1 : wanted;
     const worst = (among: readonly LayoutNode[]) =>
-      minBy(among, (node) => [
-        -Number(isRemoving(node)),
-        -Number(mustLeave(node)),
-        Number(node.isConnected),
-        -excessOf(shard, node, node),
-        -node.shards.size,
-      ]) as LayoutNode;
+      minBy(among, (node) =>
+        rank(
+          !isRemoving(node),
+          !mustLeave(node),
+          node.isConnected,
+          -excessOf(shard, node, node),
+          -node.shards.size,
+        ),
+      ) as LayoutNode;
 
     while (voters.length > size) setVoter(shard, worst(voters), null);
     for (const node of voters.filter(mustLeave)) {
@@ -130,12 +136,21 @@ export class Layout {
    */
   private receiverOf(shard: LayoutShard, from: LayoutNode | null, size: number) {
     const candidates = this.active.filter((node) => this.fits(shard, node));
-    const best = minBy(candidates, (node) => [
-      excessOf(shard, from, node, size),
-      Number(!node.isConnected),
-      Number(!shard.holders.includes(node)),
-      node.shards.size,
-    ]);
+    const best = minBy(candidates, (node) => {
+      // Shards that share few nodes spread the work of a repair or a drain over the whole cluster.
+      const scatter =
+        Math.imul(node.index * 256 + shard.id, node.index * 0x9e3779b1 + shard.id * 0x85ebca6b) >>>
+        24;
+      const { isConnected, shards } = node;
+      const isNew = !shard.holders.includes(node);
+      return rank(
+        excessOf(shard, from, node, size),
+        !isConnected,
+        isNew,
+        shards.size,
+        size > 1 ? scatter : 0,
+      );
+    });
     return best?.isConnected ? best : null;
   }
 
@@ -164,17 +179,17 @@ export class Layout {
   private placeLearners(movable: readonly LayoutShard[]): void {
     const { replicas, isPaused, shards } = this.table;
     for (const node of this.active) {
+      if (replicas !== "all" && node.shards.size > 0) continue;
       const held = this.shards.filter((shard) => shard.holders.includes(node));
       const canReceive = node.isConnected && (replicas === "all" || !node.isDiskFull);
       if (replicas === "all") {
         for (const shard of canReceive && (!isPaused || held.length === 0) ? movable : held) {
           if (!node.shards.has(shard)) shard.learners.push(node);
         }
-      } else if (node.shards.size === 0) {
-        const standby = minBy(held.length > 0 || !canReceive ? held : movable, (shard) => [
-          Number(!shards[shard.id]?.learners.includes(node.storeId)),
-          shard.learners.length,
-        ]);
+      } else {
+        const standby = minBy(held.length > 0 || !canReceive ? held : movable, (shard) =>
+          rank(!shards[shard.id]?.learners.includes(node.storeId), shard.learners.length),
+        );
         standby?.learners.push(node);
       }
     }
@@ -194,9 +209,9 @@ export class Layout {
       if (this.table.replicas === "all") {
         shard.leader = this.nodes.filter((n) => n.shards.has(shard))[id % voters.length] ?? leader;
       } else if (!leader.isActive || !voters.includes(leader)) {
-        const rank = (n: LayoutNode) =>
-          n.isActive ? [0, ledBy(n).size] : [1, Number(n !== leader)];
-        setLeader(shard, leader, minBy(voters, rank) as LayoutNode);
+        const rankOf = (n: LayoutNode) =>
+          rank(!n.isActive, n.isActive ? ledBy(n).size : n !== leader);
+        setLeader(shard, leader, minBy(voters, rankOf) as LayoutNode);
       }
     }
     if (this.table.replicas === "all" || this.table.isPaused) return;
@@ -280,13 +295,18 @@ function balance(
   }
 }
 
-/** Returns the first item with the lexicographically smallest rank. */
-function minBy<T>(items: readonly T[], rankOf: (item: T) => readonly number[]): T | undefined {
-  let best: { item: T; rank: readonly number[] } | undefined;
+/** Combines criteria from -256 to 256 into one number. Earlier ones take precedence. */
+function rank(a: number | boolean, b: number | boolean, c: number | boolean = 0, d = 0, e = 0) {
+  return (((Number(a) * 1024 + Number(b)) * 1024 + Number(c)) * 1024 + d) * 1024 + e;
+}
+
+/** Returns the first item with the lowest rank. */
+function minBy<T>(items: readonly T[], rankOf: (item: T) => number): T | undefined {
+  let best: T | undefined;
+  let lowest = Number.POSITIVE_INFINITY;
   for (const item of items) {
-    const rank = rankOf(item);
-    const at = best ? best.rank.findIndex((value, i) => value !== rank[i]) : 0;
-    if (!best || (rank[at] ?? 0) < (best.rank[at] ?? 0)) best = { item, rank };
+    const value = rankOf(item);
+    if (value < lowest) [best, lowest] = [item, value];
   }
-  return best?.item;
+  return best;
 }

@@ -213,6 +213,7 @@ function largestZoneOf(voters: readonly LayoutNode[]): number {
   return Math.max(...voters.map((a) => voters.filter((b) => a.domain === b.domain).length));
 }
 
-const storeIdsOf = (nodes: readonly GroupMember[]) => nodes.map(({ storeId }) => storeId);
+const storeIdsOf = (nodes: readonly Pick<GroupMember, "storeId">[]) =>
+  nodes.map(({ storeId }) => storeId);
 const without = (ids: readonly StoreId[], others: readonly StoreId[]) =>
   ids.filter((id) => !others.includes(id));
