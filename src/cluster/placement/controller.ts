@@ -85,14 +85,16 @@ class PlacementController {
       this.isDirty = false;
       const isDone = await this.step().catch(ignoreQueueError);
       this.isRunning = false;
-      if (isDone) return this.poll();
-      // The next tick or change tries again.
-      this.storedVersion = null;
-      this.isDirty = true;
+      if (!isDone) {
+        this.storedVersion = null;
+        this.isDirty = true;
+      }
+      // After an error, the next tick or change tries again.
+      if (this.isDirty && isDone !== null) this.poll();
     });
   }
 
-  /** Commits the next version, if one is due. Resolves with false if it has to be repeated. */
+  /** Commits the next version, if one is due. Resolves with false if another change came first. */
   private async step(): Promise<boolean> {
     const { map, store, concurrentMoves } = this.deps;
     if (this.storedVersion !== map.table?.version) {
@@ -102,7 +104,8 @@ class PlacementController {
     }
     const { table } = map;
     const { storedVersion } = this;
-    if (!table || this.term === null || this.isStopped) return true;
+    if (!table || table.version < storedVersion || this.term === null || this.isStopped)
+      return true;
     // If shard 0 has lost its table or was restored, the newest table of any node continues.
     const isAhead = ({ storeId }: PlacementNode) =>
       (map.announcementOf(storeId)?.tableVersion ?? 0) > table.version;

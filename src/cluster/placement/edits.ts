@@ -24,7 +24,7 @@ export async function editTable(
     const stored = await store.read();
     if (stored) map.adopt(stored);
     // This node's table is ahead if shard 0 was restored.
-    const current = map.table;
+    const current = stored && stored.version >= (map.table?.version ?? 0) ? stored : map.table;
     if (!current || current.version === 0) {
       const text = "the cluster has no placement table yet; it needs feature level 11";
       throw new QueueError("upgrading", text, { retryAfterSeconds: 1 });
