@@ -120,6 +120,7 @@ class PlacementController {
     }
     if (!(await store.write(next, storedVersion))) return false;
     this.storedVersion = next.version;
+    this.isDirty = true;
     this.log(table, next);
     map.adopt(next);
     return true;
