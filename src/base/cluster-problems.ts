@@ -52,6 +52,8 @@ export function leaderViews<G extends ObservedGroup>(groups: readonly G[]): read
   for (const group of groups) {
     const known = best.get(group.shard);
     const isNewer = known !== undefined && group.isLeader && group.term >= known.term;
+    // A node without a replica knows nothing of the log.
+    if (!known?.lastIndex && !known?.isLeader && group.lastIndex > 0) best.set(group.shard, group);
     if (known === undefined || isNewer) best.set(group.shard, group);
   }
   return [...best.values()].sort((a, b) => a.shard - b.shard);

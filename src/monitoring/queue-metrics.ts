@@ -228,10 +228,10 @@ class QueueSampler {
     this.effects.timers.after(ageSampleMs, () => {
       if (this.stopped) return;
       this.readAges()
-        .then(() => this.schedule())
         .catch((error: unknown) =>
           this.effects.logger.warn(`cannot read queue ages: ${String(error)}`),
-        );
+        )
+        .finally(() => this.schedule());
     });
   }
 
@@ -247,7 +247,7 @@ class QueueSampler {
     const unread = inStore.filter(({ queue }) => !this.readySince.has(queue));
     const again = [...this.readySince.keys()].flatMap((queue) => wanted.get(queue) ?? []);
     for (const { shard, queue } of [...unread, ...again].slice(0, ageSampleQueues)) {
-      if (this.stopped) return;
+      if (this.stopped || !this.shards().includes(shard)) return;
       const since = await shard.readOldestReady(queue);
       this.readySince.delete(queue);
       if (since > 0) this.readySince.set(queue, since);

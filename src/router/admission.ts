@@ -365,7 +365,9 @@ export class Admission {
     const replica = shards[target.id];
     const state = this.stateFor(target);
     const { tenant } = tasks;
-    if (!state || tenant === systemTenant) return null;
+    // The shard of an ordered key, and much else, was chosen without the queue's settings.
+    if (!state) throw noReplica;
+    if (tenant === systemTenant) return null;
     const footprint = footprintOf(state, tasks);
     const knowsQueues = replica || quotas.queues <= constants.usageReportQueues;
     const queues = knowsQueues ? this.newQueues(tenant, footprint) : noFootprint.queues;
@@ -564,6 +566,10 @@ function capacityError(target: ShardTarget, tenant: string, bytes: number): Queu
 function quotaError(message: string): QueueError {
   return new QueueError("rate_limited", message, { retryAfterSeconds: 5 });
 }
+
+const noReplica = new QueueError("no_leader", "this node holds no shard: use another node", {
+  retryAfterSeconds: 1,
+});
 
 const tooManyLeases = new QueueError(
   "overloaded",

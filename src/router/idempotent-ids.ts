@@ -70,7 +70,7 @@ export class IdempotentIds {
     const all = Array.from({ length: routes.shardCount }, (_, shard) => shard);
     const others = all.filter((shard) => !routes.leads(shard));
     if (creates.length === 0 || others.length === 0) return null;
-    const found = new Map<number, readonly boolean[]>();
+    const found = new Map<number, readonly boolean[] | null>();
     return new Promise<void>((resolve) => {
       const timer = timers.after(constants.idempotencyLookupMs, resolve);
       const asked = others.map(async (shard) => {
@@ -82,20 +82,23 @@ export class IdempotentIds {
       });
     }).then(() => {
       for (const shard of others) {
-        if (!routes.replica(shard)) this.record(shard, creates, found.get(shard));
+        const exists = found.get(shard) ?? undefined;
+        if (exists || !routes.replica(shard)) this.record(shard, creates, exists);
       }
     });
   }
 
+  /** @returns null if the local replica is now current */
   private async ask(
     shard: number,
     tenant: string,
     creates: readonly IdempotentCreate[],
-  ): Promise<readonly boolean[]> {
+  ): Promise<readonly boolean[] | null> {
     const { routes } = this;
+    const replica = routes.replica(shard);
     const reads = routes.reads(shard);
     await reads.barrier();
-    if (routes.replica(shard)) return [];
+    if (replica && replica === routes.replica(shard)) return null;
     const ids = creates.map(({ baseId }) => keyedIdIn(baseId, shard, routes.shardCount));
     return reads.query(existingBlocksQuery, { tenant, keys: ids.map((id) => id.toString("hex")) });
   }

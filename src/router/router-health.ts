@@ -40,8 +40,15 @@ export function leaderName(
 
 function notReady(sources: HealthSources): string {
   const { routes, caughtUp } = sources;
-  if (routes.replicas().length === 0) return "the node has not joined a cluster yet";
-  for (const shard of routes.replicas()) {
+  const replicas = routes.replicas();
+  if (replicas.length === 0) {
+    return routes.leaderOf(0) ? "the node holds no shard" : "the node has not joined a cluster yet";
+  }
+  // A replica that is arriving or leaving must not take a serving node out of its load balancer.
+  const voting = replicas.filter(({ group }) =>
+    group.reportedMembers().voters.includes(group.selfId),
+  );
+  for (const shard of voting.length > 0 ? voting : replicas) {
     if (leaderName(sources, shard) === "") return `shard ${shard.id} has no leader`;
     const { commit, applied } = shard.stats();
     if (!caughtUp.has(shard) || commit - applied > lagMax)

@@ -9,6 +9,7 @@ import { type Precondition, staleETagMessage } from "../base/settings-etag.ts";
 import { encodeChange } from "../queue/command-codec.ts";
 import type { Command } from "../queue/registry.ts";
 import { settingsChangesQuery, settingsVersionQuery } from "../shard/queries/core-queries.ts";
+import type { ShardReads } from "../shard/queries/query.ts";
 import { type Job, type JobDeps, startCrossShardJob } from "./periodic-job.ts";
 import { ignoreQueueError, type ShardClient, type SubmitOptions } from "./shard-client.ts";
 
@@ -81,21 +82,22 @@ function publish(
 
 /** Brings all shards up to a version, and returns whether that succeeded. */
 async function deliver(shards: ShardClient, version: number): Promise<boolean> {
-  await shards.routes.reads(logShard).barrier();
+  const log = shards.routes.reads(logShard);
+  await log.barrier();
   const others = shards.ids.filter((shard) => shard !== logShard);
   const results = await Promise.all(
-    others.map((shard) => catchUp(shards, shard, version).catch(ignoreQueueError)),
+    others.map((shard) => catchUp(shards, log, shard, version).catch(ignoreQueueError)),
   );
   if (results.includes(null)) return false;
   void shards.trySubmit(logShard, { kind: "trimChanges", tenant: "", version });
   return true;
 }
 
-async function catchUp(shards: ShardClient, shard: number, version: number): Promise<void> {
+async function catchUp(shards: ShardClient, log: ShardReads, shard: number, version: number) {
   // A stale read is too low, which only repeats some entries.
   let after = await shards.queryStale(shard, settingsVersionQuery, {});
   while (after < version) {
-    const found = await shards.queryStale(logShard, settingsChangesQuery, { after });
+    const found = await log.query(settingsChangesQuery, { after });
     // The entries were trimmed, so the shard has them.
     if (found.length === 0) return;
     const changes = found.map((one) => ({ ...one, change: Buffer.from(one.change, "base64") }));

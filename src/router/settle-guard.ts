@@ -70,10 +70,12 @@ export class QueueFinder {
     found: Map<string, string | null>,
   ): Promise<void> {
     const { routes } = this.deps;
-    await routes.replica(shard)?.reads.barrier();
+    const replica = routes.replica(shard);
+    await replica?.reads.barrier();
     for (const [key, offsets] of unknown) {
-      const replica = routes.replica(shard);
-      if (replica) found.set(key, replica.queueOf(tenant, key));
+      // A replica that arrives meanwhile has not passed the barrier.
+      if (replica && replica === routes.replica(shard))
+        found.set(key, replica.queueOf(tenant, key));
       else found.set(key, await this.findRemote(tenant, shard, { key, offsets }));
     }
   }

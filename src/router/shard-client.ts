@@ -222,7 +222,8 @@ export class ShardClient {
     names: readonly string[],
     watch: Omit<TopicWatch<T>, "isRemote" | "tenant">,
   ): Promise<readonly T[]> {
-    const isRemote = names.some((name) => this.routes.replica(this.shardOf(tenant, name)) === null);
+    const homes = new Set(names.map((name) => this.shardOf(tenant, name)));
+    const isRemote = () => [...homes].some((shard) => this.routes.replica(shard) === null);
     return this.router.watches.watch({ ...watch, tenant, isRemote });
   }
 }

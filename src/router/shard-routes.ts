@@ -104,10 +104,44 @@ export class ShardRoutes {
     return this.deps.shards[shard] ?? null;
   }
 
-  /** Returns any local replica. */
+  /**
+   * Returns a local replica, for what every shard stores, such as the settings. It prefers a leader,
+   * which has every acknowledged change, and then a replica that follows one.
+   */
   any(): Shard | null {
-    for (const shard of this.deps.shards) if (shard !== null) return shard;
-    return null;
+    let best: Shard | null = null;
+    for (const shard of this.deps.shards) {
+      if (shard?.leads) return shard;
+      if (shard && (!best || (best.group.leaderId === 0 && shard.group.leaderId))) best = shard;
+    }
+    return best;
+  }
+
+  /** Whether every shard has a local replica, at the moment. */
+  get holdsAll(): boolean {
+    return !this.deps.shards.includes(null);
+  }
+
+  /** Returns the shard's leader if it is a known remote node, and otherwise null. */
+  leaderOf(shard: number): RemoteLeader | null {
+    return this.deps.cluster?.leaderOf(shard) ?? null;
+  }
+
+  /**
+   * Returns the nodes that must be told what happens in this node's shards: those that lead a shard,
+   * unless they are known to hold all. Each comes with a shard by which `remote` reaches it.
+   */
+  observers(): Map<StoreId, number> {
+    const found = new Map<StoreId, number>();
+    for (let shard = 0; shard < this.shardCount; shard++) {
+      const storeId = this.leaderOf(shard)?.storeId;
+      if (storeId !== undefined) found.set(storeId, shard);
+    }
+    for (const id of found.keys()) {
+      const isMember = (member: { storeId: StoreId }) => member.storeId === id;
+      if (this.deps.shards.every((shard) => shard?.group.members.some(isMember))) found.delete(id);
+    }
+    return found;
   }
 
   /** Returns all local replicas. */
@@ -119,9 +153,12 @@ export class ShardRoutes {
     return this.deps.registry;
   }
 
-  /** A feature level that all members support. Any local replica's will do. */
+  /**
+   * A feature level that all members support. Any local replica's will do. Only placement leaves a
+   * member of a cluster without a replica.
+   */
   get featureLevel(): number {
-    return this.any()?.featureLevel ?? featureLevels.first;
+    return this.any()?.featureLevel ?? featureLevels[this.leaderOf(0) ? "placement" : "first"];
   }
 
   leads(shard: number): boolean {
@@ -199,15 +236,31 @@ export class ShardRoutes {
   }
 
   /**
-   * Returns the reads of the local replica, or of the node that owns the shard.
+   * Returns the reads of the local replica, or else of the shard's leader. A barrier holds only for
+   * queries on the same object, because a replica may arrive in between.
    * @throws QueueError not_leader, no_leader
    */
   reads(shard: number): ShardReads {
     const replica = this.replica(shard);
-    if (replica) return replica.reads;
-    const remote = this.remote(shard);
-    if (!remote) throw this.notLeader(shard);
-    return remoteReads(remote, this.deps.inSteps);
+    if (!replica) {
+      const remote = this.remote(shard);
+      if (!remote) throw this.notLeader(shard);
+      return remoteReads(remote, this.deps.inSteps);
+    }
+    // A replica that is dropped or replaced closes its store, so its outcome means nothing.
+    const run = async <Result>(call: (reads: ShardReads) => Promise<Result>): Promise<Result> => {
+      const outcome = call(replica.reads);
+      await outcome.catch(() => undefined);
+      if (this.replica(shard) === replica) return outcome;
+      const next = this.reads(shard);
+      await next.barrier();
+      return call(next);
+    };
+    return {
+      id: shard,
+      barrier: () => run((reads) => reads.barrier()),
+      query: (query, args) => run((reads) => reads.query(query, args)),
+    };
   }
 
   /** Returns the error for a shard that this node does not lead. */

@@ -73,24 +73,26 @@ export class TaskReads {
     tenant: string,
     id: Uint8Array,
     consistency: ReadConsistency,
+    part: TaskReadArgs["part"] = "task",
   ): Promise<TaskRead> {
     const { routes } = this.deps;
     const at = locateTask(id, routes.shardCount);
     const shard = routes.replica(at.shard);
     if (!shard) {
       if (consistency === "leader") throw routes.notLeader(at.shard);
-      return this.deps.readRemote(at.shard, { tenant, id, part: "task", waitMs: 0 });
+      return this.deps.readRemote(at.shard, { tenant, id, part, waitMs: 0 });
     }
-    await this.barrier(shard, consistency);
+    let read: TaskRead | null = null;
     try {
-      const read = await shard.readTask(tenant, at.blockKey, at.offset);
-      if (!read) throw notFound();
-      return read;
+      await this.barrier(shard, consistency);
+      read = await shard.readTask(tenant, at.blockKey, at.offset);
     } catch (error) {
-      // The replica restarted from a snapshot, which may be older than the barrier.
-      if (error instanceof QueueError || routes.replica(at.shard) === shard) throw error;
-      return this.read(tenant, id, consistency);
+      if (routes.replica(at.shard) === shard) throw error;
     }
+    // The replica was dropped, or restarted from a snapshot that may be older than the barrier.
+    if (routes.replica(at.shard) !== shard) return this.read(tenant, id, consistency, part);
+    if (!read) throw notFound();
+    return read;
   }
 
   /** Waits until the replica satisfies the requested consistency. */
@@ -103,12 +105,12 @@ export class TaskReads {
    * Serves another node's read from the local replica.
    * @throws QueueError not_found, not_leader, no_leader, overloaded
    */
-  async servePeer({ tenant, id, waitMs }: TaskReadArgs): Promise<TaskRead> {
+  async servePeer({ tenant, id, waitMs, part }: TaskReadArgs): Promise<TaskRead> {
     const { routes } = this.deps;
     const at = locateTask(id, routes.shardCount);
     if (!routes.replica(at.shard)) throw routes.notLeader(at.shard);
     if (waitMs > 0) await this.result(tenant, id, { waitMs, consistency: "linearizable" });
-    return this.read(tenant, id, "linearizable");
+    return this.read(tenant, id, "linearizable", part);
   }
 
   /** @throws QueueError not_found, not_leader, no_leader, overloaded */
@@ -120,11 +122,16 @@ export class TaskReads {
     const { clock, routes } = this.deps;
     const at = locateTask(id, routes.shardCount);
     const until = clock.monotonicMs() + options.waitMs;
-    let consistency = this.servedAs(options.consistency);
-    if (!routes.replica(at.shard) && consistency !== "leader") {
-      return this.remoteResult({ tenant, id, shard: at.shard, until }, options);
-    }
+    const wanted = this.servedAs(options.consistency);
+    /** The replica of the previous read, whose own state is new enough when it reports an event. */
+    let known: Shard | null = null;
     for (;;) {
+      const replica = routes.replica(at.shard);
+      if (!replica && wanted !== "leader") {
+        return this.remoteResult({ tenant, id, shard: at.shard, until }, options);
+      }
+      const consistency = wanted === "linearizable" && replica === known ? "stale" : wanted;
+      known = replica;
       // Subscribe before reading, so that a finish in between is not missed.
       const finished = new Signal();
       const stop =
@@ -137,31 +144,34 @@ export class TaskReads {
             clock.monotonicMs() >= until || this.deps.isDraining() || options.signal?.aborted;
           return read.result || !stop || isOver ? read : null;
         });
+        // A remote read has omitted the result.
+        if (routes.replica(at.shard) !== replica) continue;
         if (found) return { task: viewOf(id, found), result: found.result };
         await this.wait(finished, Math.max(until - clock.monotonicMs(), 0), options);
-        // This replica has just reported the event, so its own state is new enough.
-        if (consistency === "linearizable") consistency = "stale";
       } finally {
         stop?.();
       }
     }
   }
 
-  /** Long-polls the node that owns the shard. */
+  /** Long-polls the shard's leader, and outlasts a change of leader. */
   private async remoteResult(
     { tenant, id, shard, until }: RemoteWait,
     options: ResultOptions,
   ): Promise<{ readonly task: TaskView; readonly result: ResultView | null }> {
-    const { clock, readRemote: readElsewhere, isDraining } = this.deps;
+    const { clock, routes, readRemote, isDraining } = this.deps;
+    if (!routes.remote(shard)) throw routes.notLeader(shard);
     for (;;) {
       const sentMs = clock.monotonicMs();
       const waitMs = Math.min(Math.max(0, until - sentMs), constants.peerWaitMs);
-      const { result } = await readElsewhere(shard, { tenant, id, part: "result", waitMs });
+      const read = await readRemote(shard, { tenant, id, part: "result", waitMs }).catch(ifMoved);
       const left = until - clock.monotonicMs();
-      if (result || left <= 0 || isDraining() || options.signal?.aborted) {
-        const task = await readElsewhere(shard, { tenant, id, part: "task", waitMs: 0 });
-        return { task: viewOf(id, task), result };
+      if (read?.result || left <= 0 || isDraining() || options.signal?.aborted) {
+        const { result } = read ?? (await this.read(tenant, id, "linearizable", "result"));
+        return { task: await this.task(tenant, id, "linearizable"), result };
       }
+      // This node may have become the leader.
+      if (routes.replica(shard)) return this.result(tenant, id, { ...options, waitMs: left });
       const isEarly = clock.monotonicMs() - sentMs < waitMs / 2;
       if (isEarly) await this.wait(new Signal(), Math.min(left, pauseMs), options);
     }
@@ -226,6 +236,13 @@ class Signal {
 function viewOf(id: Uint8Array, read: TaskRead): TaskView {
   const { result: _, ...task } = read;
   return { id: formatTaskId(id), ...task };
+}
+
+/** Returns null for an error that the shard's next leader will not repeat, and rethrows any other. */
+function ifMoved(error: unknown): null {
+  const codes = ["not_leader", "no_leader", "unknown_outcome"];
+  if (error instanceof QueueError && codes.includes(error.code)) return null;
+  throw error;
 }
 
 function notFound(): QueueError {

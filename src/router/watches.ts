@@ -18,8 +18,8 @@ interface TopicWait extends WaitOptions {
 }
 
 export interface TopicWatch<T> extends TopicWait {
-  /** Whether a topic's shard has no local replica, so that changes must be polled for. */
-  readonly isRemote: boolean;
+  /** Returns whether a topic's shard has no local replica, so that changes must be polled for. */
+  readonly isRemote: () => boolean;
   /** Reads the changes that the caller has not seen yet. */
   readonly readChanges: () => Promise<readonly T[]>;
 }
@@ -79,7 +79,7 @@ export class TopicWatches {
 
   /** Waits for changes. Resolves with an empty list on timeout. */
   async watch<T>({
-    isRemote: isFar,
+    isRemote,
     readChanges: newer,
     tenant,
     topics,
@@ -90,7 +90,7 @@ export class TopicWatches {
     const untilMs = clock.monotonicMs() + waitMs;
     for (;;) {
       const leftMs = Math.max(0, untilMs - clock.monotonicMs());
-      const pauseMs = isFar ? Math.min(leftMs, constants.electionPollMs) : leftMs;
+      const pauseMs = isRemote() ? Math.min(leftMs, constants.electionPollMs) : leftMs;
       const wait = this.listen({ tenant, topics, waitMs: pauseMs, signal });
       try {
         const found = await newer();

@@ -177,7 +177,7 @@ export class BatchService {
       ...wait,
       tenant,
       topics: [batchTopicPrefix + namedKey(tenant, id)],
-      isRemote: this.shards.routes.replicas().length < this.shards.ids.length,
+      isRemote: () => !this.shards.routes.holdsAll,
       async readChanges() {
         value = await read();
         return isDone(value) ? [value] : [];

@@ -87,9 +87,7 @@ import {
   groupOf,
   type NodeDescription,
   nodesOf,
-  nodesOfPlacements,
-  remoteGroupOf,
-  type ShardPlacement,
+  type PlacementView,
   type StatusInputs,
 } from "./cluster-status.ts";
 
@@ -100,8 +98,8 @@ export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   readonly tenants?: TenantQuotas;
   /** Returns the other nodes that have ever been connected. */
   readonly peers: () => readonly PeerState[];
-  /** The owner of each shard. Present only in the hash-routed mode. */
-  readonly placements?: readonly ShardPlacement[];
+  /** Returns the placement table, or null if the node has none. */
+  readonly placement?: () => PlacementView | null;
   /** Returns the shards that other processes of this node run. */
   readonly otherGroups?: () => readonly RaftGroupView[];
 }
@@ -161,14 +159,14 @@ export class AdminRouter implements Admin {
       const scans: NewestScan[] = [];
       for (const source of readers) scans.push(await source.query(newestQuery, args));
       const { found, end } = mergeScans(scans, query.limit, (a, b) => a > b);
-      const page = await this.readPage(tenant, query, found, end);
+      const page = await this.readPage(readers, tenant, query, found, end);
       const reached = page.next?.toString("latin1") ?? "";
       return { ...page, isExact: scans.every(({ inexactBelow }) => reached >= inexactBelow) };
     }
     const scans: Scan[] = [];
     for (const source of readers) scans.push(await source.query(scanQuery, { filter, bounds }));
     const { found, end } = mergeScans(scans, query.limit, (a, b) => a < b);
-    const page = await this.readPage(tenant, query, found, end);
+    const page = await this.readPage(readers, tenant, query, found, end);
     if (query.order !== "newest") return page;
     // Only the scan in id order is fast enough for a short id, which rarely has two tasks.
     const tasks = page.tasks.toSorted((a, b) => b.createdAtMs - a.createdAtMs);
@@ -196,6 +194,7 @@ export class AdminRouter implements Admin {
 
   /** Reads the matching tasks until the page reaches its maximum size. */
   private async readPage(
+    readers: readonly ShardReads[],
     tenant: string,
     query: ListQuery,
     found: readonly ScanMatch[],
@@ -209,9 +208,11 @@ export class AdminRouter implements Admin {
       // Blocks of different shards can have the same key: older ones, and those named by a run id.
       while (found[to]?.shard === shard && found[to]?.ref.blockKey === ref.blockKey) to++;
       const refs = found.slice(from, to).map((one) => one.ref);
-      const reads = await this.routes
-        .reads(shard)
-        .query(tasksQuery, { tenant, refs, withWaitsFor: true });
+      const reads = await (readers[shard] as ShardReads).query(tasksQuery, {
+        tenant,
+        refs,
+        withWaitsFor: true,
+      });
       for (const [i, read] of reads.entries()) {
         const one = refs[i] as TaskRef;
         const id = formatRef(one);
@@ -235,14 +236,15 @@ export class AdminRouter implements Admin {
     const all = new Set<string>();
     // One extra row reveals whether another page follows.
     const bounds = { after: page.after, limit: page.limit + 1 };
-    for (const source of await this.readersAt(page.consistency)) {
+    const readers = await this.readersAt(page.consistency);
+    for (const source of readers) {
       for (const name of await source.query(queueNamesQuery, { tenant, ...bounds })) all.add(name);
     }
     const names = [...all].sort();
     const shown = names.slice(0, page.limit);
     const queues: QueueView[] = [];
     for (const [i, name] of shown.entries()) {
-      queues.push(this.viewOf(tenant, name, await this.countsOf(tenant, name)));
+      queues.push(this.viewOf(tenant, name, await this.countsOf(readers, tenant, name)));
       if (i % 100 === 99) await this.yieldToLoop();
     }
     return { queues, next: names.length > page.limit ? (shown.at(-1) ?? null) : null };
@@ -250,11 +252,11 @@ export class AdminRouter implements Admin {
 
   /** Lists the caller's allowed queues that exist. They are few enough to query one by one. */
   private async allowedQueues(tenant: string, page: QueuePageQuery, allowed: ReadonlySet<string>) {
-    await this.readersAt(page.consistency);
+    const readers = await this.readersAt(page.consistency);
     const queues: QueueView[] = [];
     for (const name of [...allowed].sort()) {
       if (name <= page.after) continue;
-      const counts = await this.countsOf(tenant, name);
+      const counts = await this.countsOf(readers, tenant, name);
       if (counts.every((one) => one === null)) continue;
       if (queues.length === page.limit) return { queues, next: queues.at(-1)?.queue ?? null };
       queues.push(this.viewOf(tenant, name, counts));
@@ -263,13 +265,13 @@ export class AdminRouter implements Admin {
   }
 
   async queue(tenant: string, name: string, consistency?: ReadConsistency): Promise<QueueView> {
-    await this.readersAt(consistency);
-    return this.viewOf(tenant, name, await this.countsOf(tenant, name));
+    const readers = await this.readersAt(consistency);
+    return this.viewOf(tenant, name, await this.countsOf(readers, tenant, name));
   }
 
-  private countsOf(tenant: string, queue: string): Promise<(QueueSummary | null)[]> {
+  private countsOf(readers: readonly ShardReads[], tenant: string, queue: string) {
     const args = { tenant, queue, withOutcomes: true } as const;
-    return Promise.all(this.readers().map((one) => one.query(queueCountsQuery, args)));
+    return Promise.all(readers.map((one) => one.query(queueCountsQuery, args)));
   }
 
   private viewOf(tenant: string, name: string, all: readonly (QueueSummary | null)[]): QueueView {
@@ -303,29 +305,21 @@ export class AdminRouter implements Admin {
   }
 
   raftStatus(): RaftStatusView {
-    const { routes } = this;
-    const { self, placements = [] } = this.deps;
-    const source = this.statusInputs();
-    const groups = routes.replicas().map((shard) => groupOf(shard, source));
-    for (const placement of placements) {
-      if (placement.nodeId !== self.id) groups.push(remoteGroupOf(placement, source));
-    }
-    groups.push(...(this.deps.otherGroups?.() ?? []));
-    groups.sort((a, b) => a.shard - b.shard);
+    const { self, shards, otherGroups } = this.deps;
+    const inputs = this.statusInputs();
+    const others = new Map(otherGroups?.().map((group) => [group.shard, group]));
+    const groups = shards.ids.map((shard) => others.get(shard) ?? groupOf(shard, inputs));
     return { enabled: self.raftEnabled, groups };
   }
 
   clusterNodes(): ClusterNodesView {
-    const { routes } = this;
-    const { placements, otherGroups } = this.deps;
-    if (placements) return nodesOfPlacements(placements, this.statusInputs());
-    const alsoLed = otherGroups?.().map(({ shard }) => shard);
-    return nodesOf(routes.replicas(), this.statusInputs(), alsoLed);
+    return nodesOf(this.statusInputs());
   }
 
   private statusInputs(): StatusInputs {
     const { self, clock, peers } = this.deps;
-    return { self, peers: peers(), now: clock.monotonicMs() };
+    const placement = this.deps.placement?.() ?? null;
+    return { routes: this.routes, placement, self, peers: peers(), now: clock.monotonicMs() };
   }
 
   // Actions
@@ -570,13 +564,10 @@ export class AdminRouter implements Admin {
     consistency: ReadConsistency = "linearizable",
   ): Promise<readonly ShardReads[]> {
     const { routes } = this;
-    const replicas = routes.replicas();
-    const [first] = replicas;
-    const leaders = new Set(replicas.map(({ group }) => group.leaderId));
-    // With several leaders, redirects would loop.
-    const isLedElsewhere = first !== undefined && !first.leads && leaders.size === 1;
-    if (consistency === "leader" && isLedElsewhere && routes.redirects) {
-      throw routes.notLeader(first.id);
+    if (consistency === "leader" && routes.redirects) {
+      const leaders = new Set(this.deps.shards.ids.map((id) => routes.leaderOf(id)?.hint.leaderId));
+      // With several leaders, redirects would loop.
+      if (leaders.size === 1 && !routes.leadsAny) throw routes.notLeader(0);
     }
     return consistency === "stale" ? this.readers() : this.linearizableReaders();
   }

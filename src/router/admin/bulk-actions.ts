@@ -11,6 +11,7 @@ import type { TaskState } from "../../base/task/state.ts";
 import type { Command, CommandResult } from "../../queue/registry.ts";
 import { scanQuery, tasksQuery } from "../../shard/queries/core-queries.ts";
 import type { Scan, SearchFilter, TaskRef } from "../../shard/queries/listing.ts";
+import type { ShardReads } from "../../shard/queries/query.ts";
 import { maskOf } from "../../shard/queries/task-reads.ts";
 import type { ShardClient } from "../shard-client.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
@@ -76,9 +77,10 @@ export class BulkRouter {
     const untilMs = clock.monotonicMs() + constants.countMs;
     let count = 0;
     for (let shard = 0; shard < routes.shardCount; shard++) {
-      await routes.reads(shard).barrier();
+      const reads = routes.reads(shard);
+      await reads.barrier();
       for (let after: string | null = ""; after !== null; ) {
-        const scan: Scan = await this.scan(tenant, filter, shard, after, constants.listPage);
+        const scan: Scan = await this.scan(tenant, filter, reads, after, constants.listPage);
         count += scan.refs.length;
         after = scan.end;
         const isOver = signal.aborted || clock.monotonicMs() > untilMs;
@@ -130,23 +132,24 @@ export class BulkRouter {
   private scan(
     tenant: string,
     { queue, states, tag, more, allowed }: BulkFilter,
-    shard: number,
+    reads: ShardReads,
     after: string,
     limit: number,
   ): Promise<Scan> {
     assertFilterSupported(this.routes, more);
     const filter = { tenant, queue, allowed, states: maskOf(states), tag, more };
     const bounds = { after, limit, rows: constants.listRowsExamined };
-    return this.routes.reads(shard).query(scanQuery, { filter, bounds });
+    return reads.query(scanQuery, { filter, bounds });
   }
 
   /** Finds the next matching tasks of one shard. The first byte of a cursor is the shard number. */
   private async findNext(tenant: string, { filter, after, limit }: BulkStep): Promise<Selection> {
     const { routes } = this;
     const shard = after?.[0] ?? 0;
-    await routes.reads(shard).barrier();
+    const reads = routes.reads(shard);
+    await reads.barrier();
     const from = after?.toString("latin1", 1) ?? "";
-    const { refs, end } = await this.scan(tenant, filter, shard, from, limit);
+    const { refs, end } = await this.scan(tenant, filter, reads, from, limit);
     const isLast = end === null && shard + 1 >= routes.shardCount;
     const next = end === null ? Buffer.of(shard + 1) : Buffer.from(`\0${end}`, "latin1");
     if (end !== null) next[0] = shard;
@@ -171,17 +174,18 @@ export class BulkRouter {
     refs: readonly TaskRef[],
   ): Promise<ReadonlyMap<string, TaskRef[]>> {
     const { routes } = this;
-    const replica = routes.replica(shard);
+    const { shards } = this.deps;
     const queues = new Map<string, string | null>();
     const byQueue = new Map<string, TaskRef[]>();
     for (const ref of refs) {
       let queue = queues.get(ref.blockKey);
       if (queue === undefined) {
-        const [read] = replica
-          ? []
-          : await routes.reads(shard).query(tasksQuery, { tenant, refs: [ref] });
-        queue = replica ? replica.queueOf(tenant, ref.blockKey) : (read?.queue ?? null);
-        queues.set(ref.blockKey, queue);
+        queue = routes.replica(shard)?.queueOf(tenant, ref.blockKey) ?? null;
+        // The local replica may have just arrived, and lack the block.
+        queue ??=
+          (await shards.query(shard, tasksQuery, { tenant, refs: [ref] }))[0]?.queue ?? null;
+        // A task that is gone says nothing about the others of its block.
+        if (queue !== null) queues.set(ref.blockKey, queue);
       }
       if (queue === null) continue;
       const own = byQueue.get(queue) ?? [];
@@ -224,8 +228,7 @@ export class BulkRouter {
 /** @throws QueueError upgrading if an older node might ignore part of the filter, and match all tasks */
 export function assertFilterSupported(routes: ShardRoutes, more: SearchFilter): void {
   if (more.shortId === undefined && more.errorFingerprint === undefined) return;
-  const isLocal = routes.replicas().length === routes.shardCount;
-  if (isLocal || routes.featureLevel >= featureLevels.diagnostics) return;
+  if (routes.holdsAll || routes.featureLevel >= featureLevels.diagnostics) return;
   throw new QueueError(
     "upgrading",
     "shortId and errorFingerprint require that all nodes are upgraded",

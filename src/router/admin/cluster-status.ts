@@ -3,6 +3,7 @@ import type { StoreId } from "../../base/brand.ts";
 import type { NodeLevels } from "../../base/feature-level.ts";
 import type { Shard } from "../../shard/shard-port.ts";
 import type { NodeAddress, PeerState } from "../../transport/transport.ts";
+import type { ShardRoutes } from "../shard-routes.ts";
 import type { ClusterNodesView, ClusterNodeView, RaftGroupView } from "./admin.ts";
 
 /** What this node reports about itself. */
@@ -34,14 +35,31 @@ function parseAnnounced(text: string): Pick<ClusterNodeView, "version" | "timeZo
   return { version, timeZones };
 }
 
+/** The part of the placement table (cluster/placement/table.ts) that the status shows. */
+export interface PlacementView {
+  readonly nodes: readonly NodeEntry[];
+  readonly shards: readonly Record<"voters" | "learners", readonly StoreId[]>[];
+}
+
+type NodeEntry = NodeAddress & { readonly storeId: StoreId };
+
 export interface StatusInputs {
+  readonly routes: Pick<ShardRoutes, "shardCount" | "replica" | "replicas" | "leaderOf">;
+  /** Null on a standalone node, and on one that has not joined. */
+  readonly placement: PlacementView | null;
   readonly self: NodeDescription;
   readonly peers: readonly PeerState[];
   /** Monotonic ms. */
   readonly now: number;
 }
 
-export function groupOf(shard: Shard, inputs: StatusInputs): RaftGroupView {
+/** Describes a shard by its local replica, or else by the placement table and its known leader. */
+export function groupOf(shard: number, inputs: StatusInputs): RaftGroupView {
+  const replica = inputs.routes.replica(shard);
+  return replica ? localGroupOf(replica, inputs) : remoteGroupOf(shard, inputs);
+}
+
+function localGroupOf(shard: Shard, inputs: StatusInputs): RaftGroupView {
   const { term, commitIndex, appliedIndex, lastIndex, progress } = shard.group.status();
   const membership = shard.group.reportedMembers();
   const names = (ids: readonly StoreId[]) => ids.map((id) => nameOf(shard, id, inputs));
@@ -86,19 +104,26 @@ function contactOf({ peers, now }: StatusInputs, id: StoreId): number {
   return peer ? Math.max(0, Math.round(now - peer.lastContactMs)) : 0;
 }
 
-/** @param alsoLed - the shards that other processes of this node run */
-export function nodesOf(
-  shards: readonly Shard[],
-  inputs: StatusInputs,
-  alsoLed: readonly number[] = [],
-): ClusterNodesView {
-  const { self, peers } = inputs;
-  const led = new Map<StoreId, number[]>();
-  for (const shard of shards) {
-    const leader = shard.leads ? shard.group.selfId : shard.group.leaderId;
-    led.set(leader, [...(led.get(leader) ?? []), shard.id]);
+/** Returns the node id of a shard's leader, or "" if it is unknown. */
+function leaderIdOf(shard: number, inputs: StatusInputs): string {
+  const replica = inputs.routes.replica(shard);
+  if (replica?.group.leaderId) return nameOf(replica, replica.group.leaderId, inputs);
+  // No other node can lead a shard with one voter, even while that is down.
+  const voters = namesOf(inputs.placement?.shards[shard]?.voters, inputs);
+  return inputs.routes.leaderOf(shard)?.hint.leaderId ?? (voters.length === 1 ? voters.join() : "");
+}
+
+function namesOf(ids: readonly StoreId[] = [], { placement }: StatusInputs): string[] {
+  return ids.map((id) => placement?.nodes.find(({ storeId }) => storeId === id)?.nodeId ?? `${id}`);
+}
+
+export function nodesOf(inputs: StatusInputs): ClusterNodesView {
+  const { self, peers, routes, placement } = inputs;
+  const led = new Map<string, number[]>();
+  for (let shard = 0; shard < routes.shardCount; shard++) {
+    const leader = leaderIdOf(shard, inputs);
+    led.set(leader, [...(led.get(leader) ?? []), shard]);
   }
-  const own = shards[0]?.group.selfId;
   const nodes: ClusterNodeView[] = [
     {
       id: self.id,
@@ -110,18 +135,18 @@ export function nodesOf(
       version: self.version,
       timeZones: self.timeZones,
       featureLevel: self.levels.reads,
-      ...ledBy(own === undefined ? [] : [...(led.get(own) ?? []), ...alsoLed]),
+      ...ledBy(led.get(self.id) ?? []),
     },
   ];
-  const known = new Map(
-    shards.flatMap(({ group }) => group.members.map((member) => [member.storeId, member])),
-  );
+  const members = routes.replicas().flatMap(({ group }) => group.members);
+  const known = new Map<StoreId, NodeEntry>();
+  for (const node of [...members, ...(placement?.nodes ?? [])]) known.set(node.storeId, node);
   // The recorded addresses of a node that has moved are updated later, and only by a leader.
   for (const peer of peers) {
     if (peer.connected || !known.has(peer.storeId)) known.set(peer.storeId, peer);
   }
   for (const [storeId, { nodeId: id, raft: address, http, grpc }] of known) {
-    if (storeId === own || id === self.id) continue;
+    if (id === self.id) continue;
     const peer = peers.find((one) => one.storeId === storeId);
     nodes.push({
       id,
@@ -132,7 +157,7 @@ export function nodesOf(
       lastContactMs: contactOf(inputs, storeId),
       ...parseAnnounced(peer?.version ?? ""),
       featureLevel: peer?.levels.reads ?? 0,
-      ...ledBy(led.get(storeId) ?? []),
+      ...ledBy(led.get(id) ?? []),
     });
   }
   const shown = uniqueById(nodes).sort((a, b) => (a.id < b.id ? -1 : 1));
@@ -156,56 +181,31 @@ function ledBy(shardsLed: readonly number[]): Pick<ClusterNodeView, "isLeader" |
   return { isLeader: shardsLed.length > 0, shardsLed };
 }
 
-/** The permanent and only owner of a shard in the hash-routed mode. */
-export interface ShardPlacement extends NodeAddress {
-  readonly shard: number;
-}
-
-/** Describes another node's shard, of which only the owner is known. */
-export function remoteGroupOf(
-  { shard, nodeId, raft, http }: ShardPlacement,
-  inputs: StatusInputs,
-): RaftGroupView {
-  const peer = inputs.peers.find((one) => one.nodeId === nodeId);
+function remoteGroupOf(shard: number, inputs: StatusInputs): RaftGroupView {
+  const { routes, self, peers, placement } = inputs;
+  const { leaderId = "", leaderHttp = "", term = 0 } = routes.leaderOf(shard)?.hint ?? {};
+  const { voters, learners } = placement?.shards[shard] ?? {};
   return {
     shard,
     isLeader: false,
-    selfId: inputs.self.id,
-    selfAddr: inputs.self.raftAddr,
-    leaderId: peer?.connected ? nodeId : "",
-    leaderAddr: peer?.connected ? raft : "",
-    leaderHttp: peer?.connected ? peer.http || http : "",
-    term: 0,
+    selfId: self.id,
+    selfAddr: self.raftAddr,
+    leaderId,
+    leaderAddr: peers.find((peer) => peer.connected && peer.nodeId === leaderId)?.raft ?? "",
+    leaderHttp,
+    term,
     commitIndex: 0,
     appliedIndex: 0,
     lastIndex: 0,
-    voters: [nodeId],
-    learners: [],
+    voters: namesOf(voters, inputs),
+    learners: namesOf(learners, inputs),
     followers: [],
     featureLevel: 0,
     heldBackBy: [],
   };
 }
 
-export function nodesOfPlacements(
-  placements: readonly ShardPlacement[],
-  inputs: StatusInputs,
-): ClusterNodesView {
-  const { self, peers } = inputs;
-  const nodes = placements.map(({ shard, nodeId: id, raft, http, grpc }): ClusterNodeView => {
-    const isSelf = id === self.id;
-    const peer = isSelf ? undefined : peers.find((one) => one.nodeId === id);
-    return {
-      id,
-      address: raft,
-      http: isSelf ? self.httpUrl : peer?.http || http,
-      grpc: isSelf ? self.grpcAddr : peer?.grpc || grpc,
-      reachable: isSelf || peer?.connected === true,
-      lastContactMs: peer ? contactOf(inputs, peer.storeId) : 0,
-      ...parseAnnounced(isSelf ? announcedVersion(self) : (peer?.version ?? "")),
-      featureLevel: isSelf ? self.levels.reads : (peer?.levels.reads ?? 0),
-      ...ledBy([shard]),
-    };
-  });
-  return { nodes, leader: placements[0]?.nodeId ?? "" };
+/** The permanent and only owner of a shard in the hash-routed mode. */
+export interface ShardPlacement extends NodeAddress {
+  readonly shard: number;
 }

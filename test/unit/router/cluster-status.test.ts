@@ -21,8 +21,9 @@ test("a node that rejoined with an empty disk is listed once, with its current s
     httpUrl: "http://n1",
     grpcAddr: "n1:9092",
   };
+  const routes = { shardCount: 0, replica: () => null, replicas: () => [], leaderOf: () => null };
   for (const order of [peers, [...peers].reverse()]) {
-    const { nodes } = nodesOf([], { self, peers: order as never, now: 5 });
+    const { nodes } = nodesOf({ routes, placement: null, self, peers: order as never, now: 5 });
     assert.deepEqual(
       nodes.map(({ id, reachable }) => [id, reachable]),
       [

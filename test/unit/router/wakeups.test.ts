@@ -188,7 +188,7 @@ describe("a node that forwards everything", () => {
     const wait = { waitMs: 60_000 };
     void router.result("t", id, { ...wait, consistency: "stale" }).then(() => ended.push("result"));
     void router.watches
-      .watch({ tenant: "t", ...wait, topics: ["e"], isRemote: false, readChanges })
+      .watch({ tenant: "t", ...wait, topics: ["e"], isRemote: () => false, readChanges })
       .then(() => ended.push("watch"));
     await h.soon();
     assert.equal(ended.length, 0);
