@@ -31,6 +31,8 @@ export interface ClusterOptions extends NodeOptions {
   readonly hasProxies?: boolean;
   /** Whether the cluster is unreplicated: one shard per node, without Raft. */
   readonly isUnreplicated?: boolean;
+  /** Returns the settings of one node, which take precedence over `env`. */
+  readonly envOf?: (index: number) => NodeOptions["env"];
 }
 
 /** Fault-injecting proxies between the nodes, keyed by source and destination node ID. */
@@ -115,7 +117,7 @@ export class ClusterProcess {
         RAFT_PEER_GRPC_ADDRS: list(({ grpc }) => `127.0.0.1:${grpc}`),
       };
       const mode = options.isUnreplicated ? hashed : replicated;
-      const env = { ...mode, QUORUMQ_RAFT_SECRET: token, ...options.env };
+      const env = { ...mode, QUORUMQ_RAFT_SECRET: token, ...options.env, ...options.envOf?.(i) };
       nodes.push(await NodeProcess.prepare({ ...options, token, env, ports }));
     }
     const cluster = new ClusterProcess(nodes, peerProxies);
