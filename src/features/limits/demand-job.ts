@@ -32,7 +32,7 @@ export function startDemandJob(deps: JobDeps & { readonly router: ShardRouter })
         if (!steps.next().done) await awaitIo(shards.inSteps("", steps));
       }
       for (const { id, leads, state } of replicas) {
-        if (!leads || busy.has(id)) continue;
+        if (!leads || limitersOf(state).saving.size === 0 || busy.has(id)) continue;
         const commands = planStopSaving(limitersOf(state), router.demand.of);
         if (commands.length === 0) continue;
         busy.add(id);

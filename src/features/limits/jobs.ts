@@ -15,6 +15,7 @@ import {
   startCrossShardJob,
 } from "../../router/periodic-job.ts";
 import { ignoreQueueError } from "../../router/shard-client.ts";
+import type { Shard } from "../../shard/shard-port.ts";
 import { planKeyAllocations } from "./allocation/key-allocator.ts";
 import { noPermits, type QueueClaims } from "./allocation/key-state.ts";
 import { planAllocations, type ShardLoad } from "./allocation/planner.ts";
@@ -27,6 +28,7 @@ import {
 } from "./allocation/state.ts";
 import { homeOfLimit, limitKey, totalPermitsOf } from "./limiter.ts";
 import { type AllocationView, allocationsQuery } from "./queries.ts";
+import { limitersOf } from "./state.ts";
 
 /** A shard's allocations by tenant and limit name, or null if it did not respond. */
 type ShardAllocations = ReadonlyMap<string, AllocationView> | null;
@@ -53,6 +55,8 @@ export class Allocator {
   /** Runs one round, and returns whether the next should follow soon. */
   async round(awaitIo: AwaitIo = (promise) => promise): Promise<boolean> {
     const { routes, ids } = this.deps.shards;
+    const hasLimits = ({ state }: Shard) => limitersOf(state).limits.size > 0;
+    if (!routes.replicas().some(hasLimits)) return false;
     const led = ids.filter((shard) => routes.leads(shard));
     const own = await Promise.all(led.map((shard) => this.read(shard)));
     if (own.every((seen) => !seen?.size)) return false;

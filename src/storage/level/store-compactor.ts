@@ -86,6 +86,8 @@ export class StoreCompactor implements CompactionControl {
   /** `kv.writtenBytes` at the end of the last round, and at the last flush. */
   private writtenAtRound = 0;
   private writtenAtFlush = 0;
+  /** `kv.writtenBytes` at the last round that followed no write and found nothing to compact. */
+  private writtenAtEmptyRound = -1;
   private deletedAtUrgentRound = 0;
   private requested: "no" | "waiting" | "running" = "no";
   private work: Promise<void> = Promise.resolve();
@@ -112,7 +114,9 @@ export class StoreCompactor implements CompactionControl {
 
   private schedule(): void {
     if (this.stopped) return;
-    this.timer = this.deps.timers.after(constants.compactCheckMs, () => {
+    // All stores check at the same instants, so that an idle process wakes up once for them.
+    const sinceMs = this.deps.clock.monotonicMs() % constants.compactCheckMs;
+    this.timer = this.deps.timers.after(constants.compactCheckMs - sinceMs, () => {
       this.work = this.check().then(
         () => this.schedule(),
         (error: unknown) => {
@@ -131,10 +135,16 @@ export class StoreCompactor implements CompactionControl {
       this.candidates.set(byte, spanOfBoth(span, this.candidates.get(byte) ?? span));
     }
     const startedMs = clock.monotonicMs();
+    const { writtenBytes } = kv;
+    // Another round would find the same, unless space has become low.
+    const isUnchanged = writtenBytes === this.writtenAtEmptyRound;
+    if (isUnchanged && startedMs < this.nextRoundMs) return;
     const isUrgent = this.candidates.size > 0 && isLowOnSpace();
     if (!(isUrgent ? this.isUrgentRoundDue(startedMs) : startedMs >= this.nextRoundMs)) return;
     if (isUrgent) this.deletedAtUrgentRound = kv.deleted.count;
-    const pieces = await this.survey(isUrgent);
+    const pieces = isUnchanged && !isUrgent ? [] : await this.survey(isUrgent);
+    const isEmpty = !isUrgent && pieces.length === 0 && writtenBytes === this.writtenAtRound;
+    this.writtenAtEmptyRound = isEmpty ? writtenBytes : -1;
     const cooldownMs = Math.min(cooldownFactor * (clock.monotonicMs() - startedMs), cooldownMsMax);
     if (pieces.length > 0) await this.compact(pieces);
     this.nextRoundMs = clock.monotonicMs() + Math.max(cooldownMs, constants.compactRoundMs);
