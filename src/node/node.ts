@@ -78,6 +78,7 @@ import { ShardClient } from "../router/shard-client.ts";
 import { ShardRouter } from "../router/shard-router.ts";
 import type { LogStart } from "../shard/replication/log-store.ts";
 import type { Replica } from "../shard/replication/replica.ts";
+import { Ticker } from "../shard/replication/ticker.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import { writeClusterFile } from "../storage/cluster-file.ts";
 import { generationPath, readCurrent } from "../storage/current-file.ts";
@@ -293,6 +294,7 @@ export class QueueNode implements ManagedNode {
       peers: () => network?.transport.peers() ?? [],
       request: (to, callback) => router?.routes.callNode(to, rpcKinds.clock, callback),
     });
+    const ticker = new Ticker(effects.timers, config.raft.heartbeatMs);
     for (const shardDirectory of directory?.shards ?? []) {
       const replica = await openReplica(
         {
@@ -303,6 +305,7 @@ export class QueueNode implements ManagedNode {
           peers: network?.link ?? null,
           localShards: directory?.shards.length ?? 0,
           calendar: this.calendar,
+          ticker,
           suspension: () => network?.splitBrain?.suspension() ?? "",
           joinerClocks: () => clocks.aheadOf(network?.splitBrain?.joiners() ?? []),
           latestQueueMs: () =>

@@ -33,6 +33,7 @@ export interface OpenReplicaDeps {
   readonly engine: StorageEngine;
   readonly peers: PeerLink | null;
   readonly levels: FeatureLevelSource;
+  readonly ticker?: ShardDeps["ticker"];
   readonly suspension?: ShardDeps["suspension"];
   /** The number of shards that this process runs. */
   readonly localShards: number;

@@ -60,7 +60,7 @@ export function handleAppendResponse(core: RaftCore, message: AppendResponse): v
   else handleAccept(core, progress, message);
 }
 
-function markActive(core: RaftCore, progress: Progress): void {
+export function markActive(core: RaftCore, progress: Progress): void {
   // Responses from the local disk say nothing about network delay.
   if (progress !== core.ownProgress()) core.observeGap(progress.idleTicks);
   progress.idleTicks = 0;
@@ -152,6 +152,18 @@ export function startTransfer(core: RaftCore, target: StoreId): void {
 function timeoutNow(core: RaftCore, to: StoreId): void {
   core.sentTimeoutNow = true;
   core.send({ kind: "timeoutNow", from: core.id, to, term: core.term });
+}
+
+/** Returns whether nothing is in progress, and every member that responds has the whole log. */
+export function isIdle(core: RaftCore): boolean {
+  const last = core.log.lastIndex();
+  if (core.log.applied !== last || core.ownProgress()?.match !== last) return false;
+  if (core.transferee !== NO_ONE || core.pendingReads.length > 0) return false;
+  for (const { match, state, idleTicks } of core.progress.values()) {
+    const isCaughtUp = match === last && state === "replicate";
+    if (!isCaughtUp && idleTicks <= core.adaptiveTimeout.timeout) return false;
+  }
+  return true;
 }
 
 /** Steps down if no quorum has responded since the last check (thesis 6.2; B7). */

@@ -10,11 +10,24 @@ import type { LogIndex, StoreId, Term } from "../base/brand.ts";
 import { confChangeEntryType, encodeConfChange } from "./conf-change-codec.ts";
 import { RaftCore } from "./core.ts";
 import { startElection } from "./election.ts";
-import { checkQuorum, handleSnapshotReport, handleUnreachable } from "./leader.ts";
+import {
+  checkQuorum,
+  handleSnapshotReport,
+  handleUnreachable,
+  isIdle,
+  markActive,
+} from "./leader.ts";
 import { applyConfChange } from "./membership.ts";
 import { currentReadRound } from "./read-index.ts";
 import { broadcastHeartbeat } from "./replication.ts";
-import { proposeEntries, requestReadIndex, requestTransfer, step, stepChecked } from "./step.ts";
+import {
+  followSender,
+  proposeEntries,
+  requestReadIndex,
+  requestTransfer,
+  step,
+  stepChecked,
+} from "./step.ts";
 import {
   type ConfChange,
   type ConfState,
@@ -85,10 +98,25 @@ class Node implements RaftNode {
     return this.core.membership;
   }
 
-  tick(): void {
+  tick(omitsHeartbeats = false): void {
     this.core.adaptiveTimeout.tick();
-    if (this.core.role === "leader") tickLeader(this.core);
+    if (this.core.role === "leader") tickLeader(this.core, omitsHeartbeats);
     else tickElection(this.core);
+  }
+
+  isIdleLeader(): boolean {
+    return this.core.role === "leader" && isIdle(this.core);
+  }
+
+  acceptKeepalive(from: StoreId): boolean {
+    const { core } = this;
+    if (core.leaderId !== from || core.log.committed !== core.log.lastIndex()) return false;
+    return followSender(core, from, "heartbeat");
+  }
+
+  reportActive(id: StoreId): void {
+    const progress = this.core.progress.get(id);
+    if (progress && this.core.role === "leader") markActive(this.core, progress);
   }
 
   step(message: RaftMessage): StepOutcome {
@@ -312,7 +340,7 @@ function tickElection(core: RaftCore): void {
   startElection(core, core.config.preVote ? "preElection" : "election");
 }
 
-function tickLeader(core: RaftCore): void {
+function tickLeader(core: RaftCore, omitsHeartbeats: boolean): void {
   core.heartbeatElapsed++;
   core.electionElapsed++;
   for (const progress of core.progress.values()) progress.idleTicks++;
@@ -324,5 +352,5 @@ function tickLeader(core: RaftCore): void {
   }
   if (core.role !== "leader" || core.heartbeatElapsed < core.config.heartbeatTicks) return;
   core.heartbeatElapsed = 0;
-  broadcastHeartbeat(core, currentReadRound(core));
+  if (!omitsHeartbeats) broadcastHeartbeat(core, currentReadRound(core));
 }

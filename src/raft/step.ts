@@ -201,7 +201,7 @@ function isCandidate(core: RaftCore): boolean {
 /**
  * Accepts the sender as leader. Returns false if this replica leads and must ignore the message.
  */
-function followSender(
+export function followSender(
   core: RaftCore,
   from: StoreId,
   kind: "append" | "heartbeat" | "snapshot",

@@ -364,8 +364,21 @@ export interface RaftNodeStatus {
  * InvariantError means a bug or data loss, after which the replica must stop.
  */
 export interface RaftNode {
-  /** Advances the logical clock by one tick. */
-  tick(): void;
+  /**
+   * Advances the logical clock by one tick.
+   * @param omitsHeartbeats - set on an idle leader whose driver sends keepalives instead
+   */
+  tick(omitsHeartbeats?: boolean): void;
+  /** Returns whether this replica leads, and a heartbeat would only show that it is alive. */
+  isIdleLeader(): boolean;
+  /**
+   * Handles a keepalive, which resets the election timer as a heartbeat does.
+   * @returns false, without effect, if this replica needs a heartbeat: it does not follow `from`,
+   *   or has entries that it does not know to be committed
+   */
+  acceptKeepalive(from: StoreId): boolean;
+  /** A member has accepted a keepalive. That counts for CheckQuorum, but confirms no read. */
+  reportActive(id: StoreId): void;
   step(message: RaftMessage): StepOutcome;
   /** Proposes an entry. `data` is retained, not copied. */
   propose(data: Buffer): ProposeOutcome;

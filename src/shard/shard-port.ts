@@ -34,6 +34,7 @@ import type { Durability } from "./replication/append-writer.ts";
 import type { LogStart } from "./replication/log-store.ts";
 import type { GroupMember, GroupMembers } from "./replication/members.ts";
 import type { GroupLink } from "./replication/peer-link.ts";
+import type { Ticker } from "./replication/ticker.ts";
 
 export type { QueueActivity } from "../queue/state/activity.ts";
 export type { JobTicket } from "./job-scheduler.ts";
@@ -178,7 +179,9 @@ export interface ShardDeps extends Pick<Effects, "clock" | "timers" | "random" |
    * `Consensus.snapshotSent` when it is done.
    */
   readonly sendSnapshot?: (to: StoreId) => boolean;
-  /** Returns why the replica must neither serve nor read, or "". Polled at every tick. */
+  /** The process's ticker, whose period is `ShardOptions.tickMs`. Defaults to one for this replica. */
+  readonly ticker?: Ticker | undefined;
+  /** Returns why the replica must neither serve nor read, or "". Polled at every full tick. */
   readonly suspension?: (() => string) | undefined;
   /** The nodes' feature levels. If absent, the level never changes. */
   readonly levels?: FeatureLevelSource;

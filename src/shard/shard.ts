@@ -57,6 +57,7 @@ import { Consensus } from "./replication/consensus.ts";
 import { FenceWriter } from "./replication/fence-writer.ts";
 import type { LogStore } from "./replication/log-store.ts";
 import { createShardRaft } from "./replication/raft-loop.ts";
+import { Ticker } from "./replication/ticker.ts";
 import type {
   Shard,
   ShardDeps,
@@ -149,6 +150,7 @@ export class LiveShard implements Shard, ShardData {
         log,
         link,
         timers,
+        ticker: deps.ticker ?? new Ticker(timers, options.tickMs),
         random: source,
         clock: this.leaderClock,
         clocks,
@@ -156,17 +158,13 @@ export class LiveShard implements Shard, ShardData {
         raft: createShardRaft(deps, options, recovered),
         appliedIndex: () => this.applier.applied.index,
         isServing: () => this.serving && !this.closed,
+        isIdle: () => this.serving && this.isIdle,
         writer: this.writer,
         apply: (message) => this.apply(message),
         roleChanged: (soft) => this.roleChanged(soft),
         sendSnapshot: (to) => deps.sendSnapshot?.(to) ?? false,
         monotonicMs: () => clock.monotonicMs(),
-        onTick: () => {
-          if (!this.proposer.isEmpty) this.scheduleFlush();
-          this.levels.tick();
-          this.followSuspension();
-          if (this.serving) this.timekeeper.tick();
-        },
+        onTick: () => this.onTick(),
         membersChanged: () => {
           this.checkpointer.request();
           this.listener?.members?.(this);
@@ -182,6 +180,13 @@ export class LiveShard implements Shard, ShardData {
     };
     this.levels = this.createLevelManager(deps);
     this.levels.requireReadable(state.counters.featureLevel);
+  }
+
+  private onTick(): void {
+    if (!this.proposer.isEmpty) this.scheduleFlush();
+    this.levels.tick();
+    this.followSuspension();
+    if (this.serving) this.timekeeper.tick();
   }
 
   async inSteps<Result>(tenant: string, steps: Steps<Result>): Promise<Result> {
@@ -492,6 +497,8 @@ export class LiveShard implements Shard, ShardData {
   }
 
   private flush(): void {
+    // The last full tick may be a second ago.
+    if (this.consensus.isQuiescent) this.followSuspension();
     if (this.proposer.isEmpty || !this.serving || this.closed) return;
     // During a leadership transfer, commands wait: they are proposed if it fails, else rerouted.
     if (this.consensus.raft.transferee !== NO_ONE) return;

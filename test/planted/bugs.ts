@@ -216,6 +216,35 @@ export const planted: readonly Planted[] = [
     put: "  const exponential = Math.min(base * 2 ** Math.min(attempts - 1, 50), cap) + Math.floor(Math.random() * 50);",
   },
   {
+    id: "Q1",
+    what: "a quiescent leader ignores a follower that asks for heartbeats",
+    file: "src/shard/replication/peer-link.ts",
+    find: "    this.sendGroups(from, nodeFrames.keepaliveRejected, rejected);\n",
+    put: "",
+    test: "test/shard/quiescence.test.ts",
+  },
+  {
+    id: "Q2",
+    what: "a quiescent leader never wakes up",
+    file: "src/shard/replication/consensus.ts",
+    find: "    if (isFullTickDue) return false;\n",
+    put: "    if (isFullTickDue && !this.isQuiescent) return false;\n",
+    also: [
+      {
+        file: "src/shard/replication/consensus.ts",
+        find: "this.idleTicks = isIdle ? this.idleTicks + 1 : 0;",
+        put: 'this.idleTicks = isIdle || (this.isQuiescent && raft.role === "leader") ? this.idleTicks + 1 : 0;',
+      },
+    ],
+  },
+  {
+    id: "Q3",
+    what: "a quiescent leader without a quorum does not step down",
+    file: "src/shard/replication/consensus.ts",
+    find: "    raft.tick(true);\n",
+    put: "",
+  },
+  {
     id: "B65",
     what: "all heartbeats in one frame count for the first group",
     file: "src/shard/replication/peer-link.ts",

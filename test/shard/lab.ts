@@ -13,10 +13,16 @@ import type { GroupMembers } from "../../src/shard/replication/members.ts";
 import { PeerLink } from "../../src/shard/replication/peer-link.ts";
 import { Replica } from "../../src/shard/replication/replica.ts";
 import { createReplicaStores } from "../../src/shard/replication/replica-stores.ts";
+import { Ticker } from "../../src/shard/replication/ticker.ts";
 import type { LiveShard } from "../../src/shard/shard.ts";
 import { createGroupCommit } from "../../src/storage/group-commit.ts";
 import { openDataDirectory } from "../../src/storage/store-directory.ts";
-import type { Channel, Transport, TransportListener } from "../../src/transport/transport.ts";
+import {
+  type Channel,
+  nodeGroup,
+  type Transport,
+  type TransportListener,
+} from "../../src/transport/transport.ts";
 import { MachineClock, ProcessTime, VirtualTime } from "../sim/clock.ts";
 import { liveShard } from "../sim/live-shard.ts";
 import { createMemoryFiles } from "../sim/memory-files.ts";
@@ -106,6 +112,7 @@ export class LabNode {
     });
     const ids = founders?.map(({ storeId }) => storeId) ?? [];
     const founding = founders ? bootstrapLogStart(ids, founders) : emptyLogStart;
+    const ticker = new Ticker(life, 50);
     this.replicas = [];
     this.shards = [];
     for (const place of directory.shards) {
@@ -125,6 +132,7 @@ export class LabNode {
           random,
           logger: quiet,
           peers: link,
+          ticker,
           onFatal,
           copier: createMemoryStoreCopier(disk),
           replaced: (shard) => {
@@ -176,6 +184,8 @@ export class Lab {
   readonly time = new VirtualTime();
   readonly nodes: LabNode[] = [];
   readonly errors: unknown[] = [];
+  /** The types of the node-level frames that were sent. */
+  readonly nodeFrames: number[] = [];
   readonly shardIds: readonly ShardId[];
   readonly forward: boolean;
 
@@ -216,8 +226,13 @@ export class Lab {
     this.silenced.add(`${from.name}>${to.name}`);
   }
 
+  heal(): void {
+    this.silenced.clear();
+  }
+
   transport(node: LabNode): Transport {
     const deliver = (to: StoreId, channel: Channel, group: number, type: number, body: Buffer) => {
+      if (group === nodeGroup) this.nodeFrames.push(type);
       const target = [...this.up].find(({ storeId }) => storeId === to);
       if (!target || !this.up.has(node)) return false;
       if (this.silenced.has(`${node.name}>${target.name}`)) return true;

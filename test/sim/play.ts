@@ -20,6 +20,8 @@ export interface Figures {
   /** Operations that received a response. */
   readonly acknowledged: number;
   readonly faults: number;
+  /** Faults that began while a replicated group was quiescent. */
+  readonly quiescentFaults: number;
   /** Crashes of processes and machines. */
   readonly crashes: number;
   readonly partitions: number;

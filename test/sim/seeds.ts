@@ -21,6 +21,7 @@ export const noFigures: Figures = {
   events: 0,
   acknowledged: 0,
   faults: 0,
+  quiescentFaults: 0,
   crashes: 0,
   partitions: 0,
   snapshots: 0,

@@ -145,6 +145,7 @@ class Simulation implements NodeListener {
       crashes: this.crashes,
       partitions: 0,
       snapshots: 0,
+      quiescentFaults: 0,
       memberChanges: 0,
       leaders: this.starts,
     };

@@ -18,6 +18,7 @@ const names: Readonly<Record<keyof Figures, string>> = {
   events: "events",
   acknowledged: "acknowledged operations",
   faults: "faults",
+  quiescentFaults: "faults in quiescent groups",
   crashes: "crashes",
   partitions: "partitions",
   snapshots: "snapshot installs",

@@ -536,6 +536,13 @@ export const constants = {
    * replica's has completed.
    */
   commitStallMs: 1_000,
+  /** A group becomes quiescent after this many idle ticks, whose heartbeats carry the last commit. */
+  quiescenceTicks: 3,
+  /**
+   * The interval of a quiescent group's real heartbeats and periodic work. It must stay well below
+   * the 5 s for which a voter's wall clock reading is valid.
+   */
+  fullTickMs: 1_000,
   /** Interval between leader balancing rounds, and the minimum uptime of a node that takes part. */
   balanceMs: 1_000,
   balanceSteadyMs: 5_000,

@@ -1,11 +1,17 @@
 /**
  * A replica's participation in its Raft group: the Raft node and its loop, ticks, linearizable
  * reads, membership changes and log retention for followers.
+ *
+ * A group in which nothing has happened for a few ticks is *quiescent*. Its leader then replaces
+ * heartbeats by *keepalives* (peer-link.ts), and all replicas skip their other periodic work. Raft's
+ * timers keep running, so a failure is detected as quickly as in a busy group. Nothing has to wake
+ * the group for a proposal or a read, because the leader checks at every tick that it is still idle.
+ * Once a second, a *full tick* sends real heartbeats, which carry the clocks.
  */
 import type { LogIndex, StoreId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Logger, TimerHandle } from "../../base/effects.ts";
-import { reportedMembers } from "../../raft/conf-change.ts";
+import { memberIds, reportedMembers } from "../../raft/conf-change.ts";
 import type { Entry, ProgressStatus, RaftNode, RaftNodeStatus } from "../../raft/types.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
 import type { ShardGroup, ShardOptions } from "../shard-port.ts";
@@ -14,9 +20,11 @@ import { DiskStallDetector, mostUpToDateVoter } from "./disk-stall.ts";
 import type { LogStore } from "./log-store.ts";
 import type { GroupMember, GroupMembers } from "./members.ts";
 import { MembershipProposer } from "./membership.ts";
+import type { KeepaliveReceiver } from "./peer-link.ts";
 import { RaftLoop, type RaftLoopDeps } from "./raft-loop.ts";
 import { ReadBarrier } from "./read-barrier.ts";
 import type { ReplicaMessage } from "./replica-frames.ts";
+import type { Ticker } from "./ticker.ts";
 
 type LoopDeps = Omit<RaftLoopDeps, "keptFrom" | "persist" | "onReadState" | "onSnapshotNeeded">;
 
@@ -24,18 +32,21 @@ export interface ConsensusDeps extends LoopDeps {
   readonly log: LogStore;
   readonly writer: AppendWriter;
   readonly logger: Logger;
+  readonly ticker: Ticker;
   readonly appliedIndex: () => number;
   /** Whether this replica is the leader and has applied an entry of its term. */
   readonly isServing: () => boolean;
+  /** Whether this replica is serving, and no command is waiting or in flight. */
+  readonly isIdle: () => boolean;
   /** Starts sending a snapshot to a member. Returns false if it cannot. */
   readonly sendSnapshot: (to: StoreId) => boolean;
   readonly membersChanged: () => void;
   readonly monotonicMs: () => number;
-  /** Called after each tick. */
+  /** Called after each full tick. */
   readonly onTick: () => void;
 }
 
-export class Consensus implements ShardGroup {
+export class Consensus implements ShardGroup, KeepaliveReceiver {
   readonly raft: RaftNode;
   readonly loop: RaftLoop;
   readonly reads: ReadBarrier;
@@ -44,6 +55,13 @@ export class Consensus implements ShardGroup {
   private readonly options: ShardOptions;
   private tickTimer: TimerHandle | null = null;
   private stopped = false;
+  /** Leader only: the consecutive ticks at which it was idle, with `idleIndex` as its last index. */
+  private idleTicks = 0;
+  private idleIndex = 0;
+  /** Leader only: the other members, as of the first of those ticks. */
+  private others: readonly StoreId[] = [];
+  /** Follower only: whether it has accepted a keepalive since the last tick. */
+  private isKeptAlive = false;
   /** Leader only: the time of the last contact with each member, monotonic ms. */
   private readonly lastContactMs = new Map<StoreId, number>();
   private readonly snapshots = new SnapshotRetention();
@@ -90,22 +108,50 @@ export class Consensus implements ShardGroup {
     const { raft } = this;
     const { voters } = raft.membership;
     if (voters.length === 1 && voters[0] === raft.id) raft.campaign();
-    this.scheduleTick();
+    const period = Math.ceil(constants.fullTickMs / this.options.tickMs);
+    this.tickTimer = this.deps.ticker.subscribe((count) => {
+      if (!this.tickQuiescent(count % period === 0)) this.tickFully();
+    });
     this.loop.pump();
   }
 
-  private scheduleTick(): void {
-    this.tickTimer = this.deps.timers.after(this.options.tickMs, () => {
-      if (this.stopped) return;
-      this.scheduleTick();
-      this.trackFollowers();
-      this.transferIfDiskStalled();
-      this.transferIfRemoved();
-      this.raft.tick();
-      this.loop.pump();
-      this.membership.tick();
-      this.deps.onTick();
-    });
+  /** Whether this replica leads, and sends keepalives instead of heartbeats. */
+  get isQuiescent(): boolean {
+    return this.idleTicks > constants.quiescenceTicks;
+  }
+
+  /** Returns false, without ticking, if a full tick is needed. */
+  private tickQuiescent(isFullTickDue: boolean): boolean {
+    const { raft, deps, isKeptAlive } = this;
+    const isIdle = raft.isIdleLeader() && raft.lastIndex === this.idleIndex && deps.isIdle();
+    this.idleTicks = isIdle ? this.idleTicks + 1 : 0;
+    this.isKeptAlive = false;
+    if (isFullTickDue) return false;
+    if (raft.role === "follower") {
+      // The election timer has just been reset, so this tick has no output.
+      if (isKeptAlive) raft.tick();
+      return isKeptAlive;
+    }
+    if (!this.isQuiescent || deps.link?.allowsKeepalives(this.others) === false) return false;
+    raft.tick(true);
+    // It may have lost its quorum.
+    if (raft.role === "leader") deps.link?.sendKeepalives(this.others);
+    else this.loop.pump();
+    return true;
+  }
+
+  private tickFully(): void {
+    this.idleIndex = this.raft.lastIndex;
+    if (this.idleTicks === 1) {
+      this.others = memberIds(this.raft.membership).filter((id) => id !== this.raft.id);
+    }
+    this.trackFollowers();
+    this.transferIfDiskStalled();
+    this.transferIfRemoved();
+    this.raft.tick();
+    this.loop.pump();
+    this.membership.tick();
+    this.deps.onTick();
   }
 
   private trackFollowers(): void {
@@ -178,6 +224,20 @@ export class Consensus implements ShardGroup {
 
   receive(received: ReplicaMessage): void {
     if (!this.stopped) this.loop.receive(received);
+  }
+
+  acceptKeepalive(from: StoreId): boolean {
+    this.isKeptAlive = !this.stopped && this.raft.acceptKeepalive(from);
+    return this.isKeptAlive;
+  }
+
+  keepaliveAccepted(by: StoreId): void {
+    this.raft.reportActive(by);
+    if (this.lastContactMs.has(by)) this.lastContactMs.set(by, this.deps.monotonicMs());
+  }
+
+  wake(): void {
+    this.idleTicks = 0;
   }
 
   /** @param reset - true if the peer's process exited, false if it timed out */

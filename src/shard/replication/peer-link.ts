@@ -1,12 +1,13 @@
 /**
  * Multiplexes the Raft messages of all shards over the node's transport. Heartbeats sent in the
  * same event-loop iteration share one frame per peer; each keeps its own group, term and sender
- * (B65).
+ * (B65). So do the keepalives of quiescent groups, which take one byte each.
  */
 import { assert } from "../../base/assert.ts";
 import type { StoreId } from "../../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import type { Timers } from "../../base/effects.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import type { NetworkMessage } from "../../raft/types.ts";
 import {
   type Channel,
@@ -29,14 +30,28 @@ import {
 export interface GroupLink {
   /** Returns false if the message was definitely not sent. */
   send(message: NetworkMessage, timeMs: number, keptFrom: number): boolean;
+  /** Returns false if one of the members runs a release that does not know keepalives. */
+  allowsKeepalives(members: readonly StoreId[]): boolean;
+  sendKeepalives(members: readonly StoreId[]): void;
   /** Sends a frame of the shard on the bulk channel. */
   sendBulk(to: StoreId, type: number, parts: readonly Uint8Array[]): boolean;
   /** Calls back when less than `bytes` is queued on the bulk channel, or the peer disconnects. */
   whenBulkBelow(to: StoreId, bytes: number, callback: () => void): void;
 }
 
+/** Receives a shard's keepalives and their responses. */
+export interface KeepaliveReceiver {
+  /** Returns false if the replica needs a heartbeat instead. */
+  acceptKeepalive(from: StoreId): boolean;
+  keepaliveAccepted(by: StoreId): void;
+  /** Ends quiescence. */
+  wake(): void;
+}
+
 /** Receives a shard's incoming messages. */
 export interface GroupReceiver {
+  /** Null while the replica is closed. */
+  readonly keepalives: KeepaliveReceiver | null;
   message(received: ReplicaMessage): void;
   bulk(from: StoreId, type: number, body: Buffer): void;
   /** @param reset - true if the peer's process exited, false if it timed out */
@@ -67,6 +82,11 @@ export class PeerLink implements TransportListener {
   private readonly groups = new Map<number, GroupReceiver>();
   private node: NodeReceiver | null = null;
   private readonly heartbeats = new Map<StoreId, Heartbeat[]>();
+  /** The groups whose keepalives are about to be sent, by peer. */
+  private readonly keepalives = new Map<StoreId, number[]>();
+  /** The connected peers that do not know keepalives. */
+  private readonly olderPeers = new Set<StoreId>();
+  private readonly isOlder = (id: StoreId) => this.olderPeers.has(id);
 
   constructor(deps: PeerLinkDeps) {
     this.deps = deps;
@@ -97,6 +117,8 @@ export class PeerLink implements TransportListener {
         }
         return transport.send(message.to, channelOf(message), group, shardFrames.raft, parts);
       },
+      allowsKeepalives: (members) => !members.some(this.isOlder),
+      sendKeepalives: (members) => this.queueKeepalives(members, group),
       sendBulk: (to, type, parts) => transport.send(to, "bulk", group, type, parts),
       whenBulkBelow: (to, bytes, callback) => transport.whenBelow(to, "bulk", bytes, callback),
     };
@@ -124,6 +146,26 @@ export class PeerLink implements TransportListener {
     this.heartbeats.clear();
   }
 
+  private queueKeepalives(members: readonly StoreId[], group: number): void {
+    for (const to of members) {
+      if (this.keepalives.size === 0) this.deps.timers.soon(() => this.flushKeepalives());
+      const groups = this.keepalives.get(to);
+      if (groups) groups.push(group);
+      else this.keepalives.set(to, [group]);
+    }
+  }
+
+  private flushKeepalives(): void {
+    for (const [to, groups] of this.keepalives) this.sendGroups(to, nodeFrames.keepalive, groups);
+    this.keepalives.clear();
+  }
+
+  private sendGroups(to: StoreId, type: number, groups: readonly number[]): void {
+    // An older peer may have connected since the keepalives were queued.
+    if (groups.length === 0 || this.isOlder(to)) return;
+    this.transport.send(to, "control", nodeGroup, type, [Buffer.from(groups)]);
+  }
+
   // Transport events
 
   frame(from: StoreId, channel: Channel, group: number, type: number, body: Buffer): void {
@@ -138,10 +180,27 @@ export class PeerLink implements TransportListener {
   }
 
   private nodeFrame(from: StoreId, type: number, body: Buffer): void {
-    if (type !== nodeFrames.heartbeats) {
-      this.node?.frame(from, type, body);
-      return;
+    if (type === nodeFrames.heartbeats) this.receiveHeartbeats(from, body);
+    else if (type === nodeFrames.keepalive) this.receiveKeepalives(from, body);
+    else if (type === nodeFrames.keepaliveAccepted) {
+      for (const group of body) this.groups.get(group)?.keepalives?.keepaliveAccepted(from);
+    } else if (type === nodeFrames.keepaliveRejected) {
+      for (const group of body) this.groups.get(group)?.keepalives?.wake();
+    } else this.node?.frame(from, type, body);
+  }
+
+  private receiveKeepalives(from: StoreId, groups: Buffer): void {
+    const accepted: number[] = [];
+    const rejected: number[] = [];
+    for (const group of groups) {
+      const receiver = this.groups.get(group)?.keepalives;
+      if (receiver) (receiver.acceptKeepalive(from) ? accepted : rejected).push(group);
     }
+    this.sendGroups(from, nodeFrames.keepaliveAccepted, accepted);
+    this.sendGroups(from, nodeFrames.keepaliveRejected, rejected);
+  }
+
+  private receiveHeartbeats(from: StoreId, body: Buffer): void {
     const input = new ByteReader(body);
     while (input.left > 0) {
       const group = input.u32();
@@ -157,11 +216,15 @@ export class PeerLink implements TransportListener {
   }
 
   connected(peer: NodeIdentity): void {
+    if (peer.levels.reads < featureLevels.placement) this.olderPeers.add(peer.storeId);
+    // The peer may have to catch up, or may allow a higher feature level.
+    for (const receiver of this.groups.values()) receiver.keepalives?.wake();
     this.node?.peerConnected(peer);
   }
 
   disconnected(storeId: StoreId, reset: boolean): void {
     assert(storeId > 0, "a peer's id", storeId);
+    this.olderPeers.delete(storeId);
     for (const receiver of [...this.groups.values()]) receiver.peerDisconnected(storeId, reset);
     this.node?.peerDisconnected(storeId);
   }

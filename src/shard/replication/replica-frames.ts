@@ -31,6 +31,15 @@ export const nodeFrames = {
   members: 4,
   /** The sender's leader eligibility (u8). Sent from feature level `second` on. */
   eligibility: 5,
+  /**
+   * Stands for a heartbeat of each listed group (consensus.ts). The body of this frame and of the
+   * next two is one byte per group. Sent to peers that read feature level `placement`.
+   */
+  keepalive: 10,
+  /** The groups that accepted a keepalive. */
+  keepaliveAccepted: 11,
+  /** The groups that need a heartbeat instead. */
+  keepaliveRejected: 12,
 } as const;
 
 export interface ReplicaMessage {

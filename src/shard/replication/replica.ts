@@ -20,7 +20,7 @@ import type { AppliedPoint } from "../checkpoint.ts";
 import type { FeatureLevelSource } from "../feature-level-manager.ts";
 import { LiveShard } from "../shard.ts";
 import type { Shard, ShardDeps, ShardHooks, ShardListener, ShardOptions } from "../shard-port.ts";
-import type { GroupLink, GroupReceiver, PeerLink } from "./peer-link.ts";
+import type { GroupLink, GroupReceiver, KeepaliveReceiver, PeerLink } from "./peer-link.ts";
 import { prepareStore } from "./prepare-store.ts";
 import { type ReplicaMessage, shardFrames } from "./replica-frames.ts";
 import { decodeChunk, decodeOffer, decodeSnapshotResponse } from "./snapshot-frames.ts";
@@ -55,6 +55,7 @@ export interface ReplicaDeps extends Pick<Effects, "clock" | "timers" | "random"
   readonly stores: ReplicaStores;
   readonly copier: StoreCopier;
   readonly levels?: FeatureLevelSource;
+  readonly ticker?: ShardDeps["ticker"];
   readonly suspension?: ShardDeps["suspension"];
   readonly calendar?: Calendar | undefined;
   readonly collector?: GarbageCollector | undefined;
@@ -127,6 +128,7 @@ export class Replica implements GroupReceiver {
         calendar: deps.calendar,
         collector: deps.collector,
         hooks: deps.hooks,
+        ticker: deps.ticker,
         suspension: deps.suspension,
         latestQueueMs: deps.latestQueueMs,
         joinerClocks: deps.joinerClocks,
@@ -241,6 +243,10 @@ export class Replica implements GroupReceiver {
   }
 
   // Incoming messages
+
+  get keepalives(): KeepaliveReceiver | null {
+    return this.current?.shard.consensus ?? null;
+  }
 
   message(received: ReplicaMessage): void {
     this.current?.shard.consensus.receive(received);

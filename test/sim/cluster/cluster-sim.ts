@@ -86,7 +86,14 @@ export class ClusterSim {
   private readonly limits: LimitWorkload;
   private readonly workflows: WorkflowWorkload;
   private readonly wakeups: WakeupWorkload;
-  readonly counts = { acknowledged: 0, faults: 0, crashes: 0, partitions: 0, snapshots: 0 };
+  readonly counts = {
+    acknowledged: 0,
+    faults: 0,
+    quiescentFaults: 0,
+    crashes: 0,
+    partitions: 0,
+    snapshots: 0,
+  };
   readonly clientRandom: Stream;
   /** Clients that may still modify state. */
   readonly activeClients = new Set<object>();

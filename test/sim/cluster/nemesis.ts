@@ -53,6 +53,9 @@ export class Nemesis {
     const node = random.pick(sim.nodes);
     sim.trace(`fault ${kind} ${node.name}`);
     sim.counts.faults++;
+    const groups = sim.nodes.flatMap(({ shards }) => shards.map((shard) => shard?.consensus));
+    if (groups.some((one) => one?.isQuiescent && one.members.length > 1))
+      sim.counts.quiescentFaults++;
     switch (kind) {
       case "crash":
         this.crash(node);

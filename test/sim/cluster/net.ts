@@ -347,5 +347,7 @@ export class SimNet {
 
 /** Returns whether the frame is a Raft message. Other frames require ordered delivery. */
 function isRaft({ group, type }: Frame): boolean {
-  return group === nodeGroup ? type === nodeFrames.heartbeats : type === shardFrames.raft;
+  const { heartbeats, keepalive, keepaliveAccepted, keepaliveRejected } = nodeFrames;
+  const types: number[] = [heartbeats, keepalive, keepaliveAccepted, keepaliveRejected];
+  return group === nodeGroup ? types.includes(type) : type === shardFrames.raft;
 }

@@ -28,6 +28,7 @@ import type { LogStart } from "../../../src/shard/replication/log-store.ts";
 import { PeerLink } from "../../../src/shard/replication/peer-link.ts";
 import { Replica } from "../../../src/shard/replication/replica.ts";
 import { createReplicaStores } from "../../../src/shard/replication/replica-stores.ts";
+import { Ticker } from "../../../src/shard/replication/ticker.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
 import type { Shard } from "../../../src/shard/shard-port.ts";
 import { readClusterFile, writeClusterFile } from "../../../src/storage/cluster-file.ts";
@@ -91,6 +92,7 @@ export class SimNode {
   private running: Running | null = null;
   proc: ProcessTime;
   private transport: SimTransport | null = null;
+  private ticker: Ticker | undefined;
   private readonly sim: ClusterSim;
   private readonly random: Stream;
   private readonly diskRandom: Stream;
@@ -174,6 +176,7 @@ export class SimNode {
   start(): void {
     const proc = new ProcessTime(this.machine, (error) => this.died(proc, error));
     this.proc = proc;
+    this.ticker = new Ticker(proc, 50);
     this.state = "starting";
     this.sim.trace(`${this.name} starts`);
     this.open(proc)
@@ -316,6 +319,7 @@ export class SimNode {
         random: this.random.source,
         logger: quiet,
         peers: link,
+        ticker: this.ticker,
         onFatal,
         copier: createMemoryStoreCopier(disk),
         calendar: simCalendar(),

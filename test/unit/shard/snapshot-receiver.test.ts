@@ -71,6 +71,8 @@ beforeEach(() => {
   receiver = new SnapshotReceiver({
     link: {
       send: () => true,
+      allowsKeepalives: () => true,
+      sendKeepalives: () => undefined,
       sendBulk(_to, type, parts) {
         assert.equal(type, shardFrames.snapshotResponse);
         answers.push(decodeSnapshotResponse(Buffer.concat(parts)));

@@ -23,6 +23,8 @@ beforeEach(() => {
   sender = new SnapshotSender({
     link: {
       send: () => true,
+      allowsKeepalives: () => true,
+      sendKeepalives: () => undefined,
       sendBulk(_to, type, parts) {
         const body = Buffer.concat(parts);
         if (type === shardFrames.snapshotOffer) offers.push(decodeOffer(body));
