@@ -10,7 +10,8 @@ test("the allocator resumes soon after a round that waited for a dead node", asy
     nowMs += 5_000;
     return [];
   };
-  const routes = { shardCount: 2, leads: () => true };
+  const replica = { state: { limiters: { limits: new Map([["limit", {}]]) } } };
+  const routes = { shardCount: 2, leads: () => true, replicas: () => [replica] };
   const allocator = startAllocator({
     shards: { routes, ids: [0, 1], queryStale: shares } as unknown as ShardClient,
     demandOf: () => assert.fail(),
