@@ -3,20 +3,24 @@
  * cluster to add it again as a learner under a new store id. Losing the data is safe, because the
  * other members no longer count the old store towards a quorum.
  */
-import { toShardId } from "../base/brand.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Logger } from "../base/effects.ts";
 import type { Config } from "../config/config.ts";
-import { asidePath, forceLock, initialLogStart, type StoreAccess } from "../ops/recover/recover.ts";
+import {
+  asidePath,
+  forceLock,
+  initialLogStart,
+  readAnyIdentity,
+  type StoreAccess,
+} from "../ops/recover/recover.ts";
 import { damageText, ShardRecovery } from "../ops/recover/recover-shard.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import { readClusterFile } from "../storage/cluster-file.ts";
 import type { Files } from "../storage/files.ts";
-import { readHeader } from "../storage/header-file.ts";
 import { StorageError } from "../storage/kv.ts";
-import { damagedName, shardPath } from "../storage/store-directory.ts";
+import { heldShards } from "../storage/replica-file.ts";
+import { damagedName } from "../storage/store-directory.ts";
 import type { ClusterDeps, ClusterMembership } from "./cluster.ts";
-import { shardCountOf } from "./hash-layout.ts";
 import { encodeMemberAction } from "./member-service.ts";
 
 /**
@@ -45,7 +49,7 @@ export async function moveDamagedStoreAside(
   const root = config.storage.path;
   const names = files.existsSync(root) ? files.listSync(root) : [];
   // A standalone node has no peer to get a snapshot from, and a new directory has no data.
-  const isNew = names.every((name) => !/^shard-\d+$/.test(name));
+  const isNew = names.every((name) => !/^(shard|replica)-\d+$/.test(name));
   if (isNew || config.raft.peers.length < 2) return;
   const lock = await forceLock(access, root);
   try {
@@ -79,10 +83,10 @@ async function findDamage(access: StoreAccess, config: Config): Promise<string> 
   }
   try {
     const cluster = readClusterFile(files, root);
-    const { shard: _, ...identity } = readHeader(files, shardPath(root, toShardId(0)));
+    const identity = readAnyIdentity(files, root);
     const first = initialLogStart(identity, cluster);
-    for (let number = 0; number < shardCountOf(config); number++) {
-      const shard = new ShardRecovery({ ...access, root, identity, first }, toShardId(number));
+    for (const number of heldShards(files, root, identity)) {
+      const shard = new ShardRecovery({ ...access, root, identity, first }, number);
       await shard.check("start");
       const [damage] = shard.damages;
       if (damage !== undefined) return damage;

@@ -9,7 +9,6 @@
 
 import { type Authenticator, createAuthenticator } from "../auth/authenticator.ts";
 import { assert, present } from "../base/assert.ts";
-import { toShardId } from "../base/brand.ts";
 import type { Calendar } from "../base/calendar.ts";
 import type { NodeBudget } from "../base/constants/budget.ts";
 import { constants } from "../base/constants/index.ts";
@@ -18,13 +17,7 @@ import { QueueError } from "../base/errors.ts";
 import { localLevels } from "../base/feature-level.ts";
 import type { HealthWarning } from "../base/health-warning.ts";
 import { standaloneLevels } from "../cluster/feature-levels.ts";
-import {
-  expectedIdentityOf,
-  hashLayout,
-  localShardsOf,
-  nodeIdOf,
-  shardCountOf,
-} from "../cluster/hash-layout.ts";
+import { expectedIdentityOf, hashLayout, nodeIdOf, shardCountOf } from "../cluster/hash-layout.ts";
 import { createHashNetwork } from "../cluster/hash-network.ts";
 import { LeaderHealth } from "../cluster/leader-health.ts";
 import { createNetwork, type Network, storedCluster } from "../cluster/network.ts";
@@ -32,6 +25,7 @@ import { budgetOf } from "../cluster/node-budget.ts";
 import { describeNode } from "../cluster/node-description.ts";
 import { nodeInfoOf } from "../cluster/node-info.ts";
 import { PeerClocks, replyWithClock } from "../cluster/peer-clocks.ts";
+import { ReplicaHost } from "../cluster/placement/replica-host.ts";
 import type { ProcessRole, ShardStatus } from "../cluster/processes/process-role.ts";
 import { moveDamagedStoreAside, recordDamage } from "../cluster/rejoin.ts";
 import { type Config, ConfigError } from "../config/config.ts";
@@ -76,8 +70,10 @@ import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import { startSettingsDelivery } from "../router/settings-delivery.ts";
 import { ShardClient } from "../router/shard-client.ts";
 import { ShardRouter } from "../router/shard-router.ts";
+import { bootstrapLogStart } from "../shard/recovery.ts";
 import type { LogStart } from "../shard/replication/log-store.ts";
 import type { Replica } from "../shard/replication/replica.ts";
+import { SnapshotPacer } from "../shard/replication/snapshot-sender.ts";
 import { Ticker } from "../shard/replication/ticker.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import { writeClusterFile } from "../storage/cluster-file.ts";
@@ -87,7 +83,12 @@ import type { Files } from "../storage/files.ts";
 import { type FreeSpace, sampleFreeSpace } from "../storage/free-space.ts";
 import { StorageError } from "../storage/kv.ts";
 import { type Scrub, startScrub } from "../storage/scrub.ts";
-import { type DataDirectory, openDataDirectory } from "../storage/store-directory.ts";
+import {
+  type DataDirectory,
+  openDataDirectory,
+  replicaDirectories,
+  shardPath,
+} from "../storage/store-directory.ts";
 import { createRateLimiter } from "./client-rate-limits.ts";
 import { featureQueries, features, moduleRegistry } from "./features.ts";
 import type { HttpListeners } from "./http-edge.ts";
@@ -117,8 +118,8 @@ export class QueueNode implements ManagedNode {
   private readonly engine: StorageEngine;
   private readonly calendar: Calendar;
   private readonly tls: NodeTls | null;
-  private readonly replicas: Replica[] = [];
-  /** By shard number, null until the replica is open. The router reads this array on every call. */
+  private replicas: ReplicaHost | null = null;
+  /** By shard number, null without a usable replica. The router reads this array on every call. */
   private readonly shards: (Shard | null)[];
   private authenticator: Authenticator | null = null;
   private directory: DataDirectory | null = null;
@@ -138,7 +139,6 @@ export class QueueNode implements ManagedNode {
   private history: LoadSampler | null = null;
   private copies: ShardCopies | null = null;
   private disk: FreeSpace | null = null;
-  private opening: Promise<void> = Promise.resolve();
   private stopped = false;
 
   /** @param role - null if this process runs the whole node */
@@ -210,6 +210,7 @@ export class QueueNode implements ManagedNode {
     const openDirectory = () => this.openDirectory();
     this.directory = await (this.role?.openDirectory(openDirectory) ?? openDirectory());
     const self = describeNode(this.config, this.calendar.rules);
+    this.replicas = this.createReplicaHost(this.directory);
     this.network = this.createNetwork(this.directory, self);
     const cluster = (this.network ?? this.role?.link)?.view;
     this.router = new ShardRouter({
@@ -257,10 +258,9 @@ export class QueueNode implements ManagedNode {
   }
 
   private storePaths(): readonly string[] {
-    const { directory, files } = this;
-    return (directory?.shards ?? []).map(({ path }) =>
-      generationPath(path, readCurrent(files, path)),
-    );
+    const { files, config } = this;
+    const paths = (this.replicas?.all() ?? []).map(({ id }) => shardPath(config.storage.path, id));
+    return paths.map((path) => generationPath(path, readCurrent(files, path)));
   }
 
   private createNetwork(directory: DataDirectory, self: NodeDescription): Network | null {
@@ -278,7 +278,7 @@ export class QueueNode implements ManagedNode {
         shards,
         save: (file) => writeClusterFile(files, path, file),
         onJoined: (start) => {
-          this.opening = this.openReplicas(start).catch((error: unknown) => this.fatal(error));
+          this.openReplicas(start).catch((error: unknown) => this.fatal(error));
         },
         fatal: (error) => this.fatal(error),
       },
@@ -288,45 +288,54 @@ export class QueueNode implements ManagedNode {
 
   /** Opens the replicas, at startup or once the node has joined a cluster. */
   private async openReplicas(start: LogStart | null): Promise<void> {
-    const { config, effects, files, engine, network, directory, router } = this;
+    const { identity, shards } = present(this.directory, "an open directory");
+    const alone = bootstrapLogStart([identity.storeId], []);
+    await this.replicas?.open(
+      (shard) => start ?? (shards.some((one) => one.shard === shard) ? alone : null),
+    );
+  }
+
+  private createReplicaHost({ identity, shards: found }: DataDirectory): ReplicaHost {
+    const { config, effects, files, engine, shards, calendar } = this;
     const clocks = new PeerClocks({
       clock: effects.clock,
-      peers: () => network?.transport.peers() ?? [],
-      request: (to, callback) => router?.routes.callNode(to, rpcKinds.clock, callback),
+      peers: () => this.network?.transport.peers() ?? [],
+      request: (to, callback) => this.router?.routes.callNode(to, rpcKinds.clock, callback),
     });
-    const ticker = new Ticker(effects.timers, config.raft.heartbeatMs);
-    for (const shardDirectory of directory?.shards ?? []) {
-      const replica = await openReplica(
-        {
-          config,
-          effects,
-          files,
-          engine,
-          peers: network?.link ?? null,
-          localShards: directory?.shards.length ?? 0,
-          calendar: this.calendar,
-          ticker,
-          suspension: () => network?.splitBrain?.suspension() ?? "",
-          joinerClocks: () => clocks.aheadOf(network?.splitBrain?.joiners() ?? []),
-          latestQueueMs: () =>
-            Math.max(...this.shards.map((shard) => shard?.state.counters.timeMs ?? 0)),
-          levels:
-            network?.levels ?? standaloneLevels(this.nodeId, localLevels(config.featureLevelMax)),
-          onFatal: (error) => this.fatal(error),
-          replaced: (shard) => {
-            this.shards[shardDirectory.shard] = shard;
-          },
-        },
-        shardDirectory,
-        start,
-      );
-      this.replicas.push(replica);
-      if (!network) checkStandalone(config, replica);
-      this.shards[shardDirectory.shard] = replica.shard;
-    }
-    if (!router || this.stopped) return;
-    const listener = network?.listener(router) ?? router;
-    for (const replica of this.replicas) replica.start(listener);
+    const common = {
+      config,
+      effects,
+      files,
+      engine,
+      calendar,
+      localShards: found.length,
+      ticker: new Ticker(effects.timers, config.raft.heartbeatMs),
+      pacer: new SnapshotPacer(effects, config.placement.bytesPerSecond),
+      suspension: () => this.network?.splitBrain?.suspension() ?? "",
+      joinerClocks: () => clocks.aheadOf(this.network?.splitBrain?.joiners() ?? []),
+      latestQueueMs: () => Math.max(...shards.map((shard) => shard?.state.counters.timeMs ?? 0)),
+      onFatal: (error: unknown) => this.fatal(error),
+    };
+    const ownLevels = standaloneLevels(this.nodeId, localLevels(config.featureLevelMax));
+    const disk = { files, openStore: engine.open };
+    return new ReplicaHost({
+      ...effects,
+      shards,
+      storeId: identity.storeId,
+      runs: (shard) => (this.role?.shard ?? shard) === shard,
+      directories: replicaDirectories(disk, config.storage.path, identity),
+      open: async (directory, start, changed) => {
+        const { link: peers = null, levels = ownLevels } = this.network ?? {};
+        const replica = await openReplica({ ...common, peers, levels, changed }, directory, start);
+        if (!this.network) checkStandalone(config, replica);
+        return replica;
+      },
+      listener: () => {
+        const router = present(this.router, "a router");
+        return this.network?.listener(router) ?? router;
+      },
+      fatal: common.onFatal,
+    });
   }
 
   private openDirectory(): Promise<DataDirectory> {
@@ -336,7 +345,6 @@ export class QueueNode implements ManagedNode {
       { files, random: effects.random, openStore: engine.open },
       {
         root: config.storage.path,
-        shards: localShardsOf(config).map(toShardId),
         expect: expectedIdentityOf(config),
         create: true,
         standalone: !config.raft.enabled,
@@ -510,7 +518,7 @@ export class QueueNode implements ManagedNode {
       this.leaderHealth = new LeaderHealth({ ...deps, cpuMs });
       this.peerHandlers.set(rpcKinds.warnings, this.leaderHealth);
     }
-    const replicaOf = (shard: number) => this.replicas.find(({ id }) => id === shard) ?? null;
+    const replicaOf = (shard: number) => this.replicas?.replicaOf(shard) ?? null;
     this.copies = new ShardCopies({ ...deps, replicaOf });
     this.peerHandlers.set(rpcKinds.copy, this.copies);
     return { overview, holders, workers, copies: this.copies };
@@ -541,8 +549,7 @@ export class QueueNode implements ManagedNode {
     this.spaceWatch?.cancel();
     this.leaderHealth?.stop();
     this.copies?.stop();
-    await this.opening;
-    for (const replica of this.replicas) await replica.close();
+    await this.replicas?.close();
     await this.network?.stop();
     await this.directory?.release();
     for (const job of this.jobs) if (job.runsDuringDrain) await job.stop();

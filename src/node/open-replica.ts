@@ -13,7 +13,8 @@ import type { LogStart } from "../shard/replication/log-store.ts";
 import type { PeerLink } from "../shard/replication/peer-link.ts";
 import { Replica } from "../shard/replication/replica.ts";
 import { createReplicaStores } from "../shard/replication/replica-stores.ts";
-import type { Shard, ShardDeps, ShardOptions } from "../shard/shard-port.ts";
+import type { SnapshotPacer } from "../shard/replication/snapshot-sender.ts";
+import type { ShardDeps, ShardOptions } from "../shard/shard-port.ts";
 import type { StorageEngine } from "../storage/engine.ts";
 import type { Files } from "../storage/files.ts";
 import { sampleFreeSpace } from "../storage/free-space.ts";
@@ -43,7 +44,9 @@ export interface OpenReplicaDeps {
   readonly joinerClocks?: ShardDeps["joinerClocks"];
   readonly ignoresWallClock?: ShardDeps["ignoresWallClock"];
   readonly onFatal: (error: unknown) => void;
-  readonly replaced: (shard: Shard) => void;
+  readonly isPlaced?: ShardDeps["isPlaced"];
+  readonly pacer?: SnapshotPacer;
+  readonly changed?: () => void;
 }
 
 /**
@@ -114,7 +117,7 @@ function journalOptions({ config, effects, localShards }: OpenReplicaDeps): Jour
 
 function shardOptions(
   config: Config,
-  { shard, identity }: ShardDirectory,
+  { shard, identity, tombstone }: ShardDirectory,
   bootstrap: LogStart | null,
 ): ShardOptions {
   const { storage, raft, tenants } = config;
@@ -122,6 +125,7 @@ function shardOptions(
     shard,
     shardCount: identity.shardCount,
     storeId: identity.storeId,
+    tombstone,
     settings: settingsOf(config),
     tenants,
     durability:

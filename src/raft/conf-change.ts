@@ -246,3 +246,8 @@ function symmetricDifference(before: readonly StoreId[], after: ReadonlySet<Stor
   for (const id of before) if (after.has(id)) common++;
   return before.length + after.size - 2 * common;
 }
+
+/** Returns whether the group has no second member of any kind. */
+export function isSingleMember({ voters, votersOutgoing, learners }: ConfState): boolean {
+  return voters.length <= 1 && votersOutgoing.length + learners.length === 0;
+}

@@ -147,7 +147,14 @@ export class RaftCore {
   /** Returns whether this replica may campaign: it is a voter and is not installing a snapshot. */
   isPromotable(): boolean {
     const own = this.progress.get(this.id);
-    return own !== undefined && !own.isLearner && this.log.unstable.snapshot === null;
+    if (own === undefined || own.isLearner || this.log.unstable.snapshot !== null) return false;
+    return this.coversInherited(this.log.lastIndex(), this.log.lastTerm());
+  }
+
+  /** Returns whether a log with this last entry is at least as up to date as `config.inherited`. */
+  coversInherited(index: number, term: number): boolean {
+    const { inherited: last } = this.config;
+    return !last || term > last.term || (term === last.term && index >= last.index);
   }
 
   /** Sends a message. Votes and acknowledgements wait until the state they promise is on disk. */

@@ -105,7 +105,10 @@ export function handleVoteRequest(core: RaftCore, message: VoteRequest): void {
     (core.vote === NO_ONE && core.leaderId === NO_ONE) ||
     (isPreVote && term > core.term);
   // Learners vote, too: the candidate may have applied their promotion before they have (B10).
-  const isGranted = canVote && core.log.isUpToDate(lastIndex, lastTerm);
+  const isGranted =
+    canVote &&
+    core.log.isUpToDate(lastIndex, lastTerm) &&
+    core.coversInherited(lastIndex, lastTerm);
   core.send({
     kind: isPreVote ? "preVoteResponse" : "voteResponse",
     from: core.id,

@@ -68,6 +68,11 @@ export function markActive(core: RaftCore, progress: Progress): void {
 }
 
 function handleReject(core: RaftCore, progress: Progress, message: AppendResponse): void {
+  if (message.index === 0 && progress.match > 0) {
+    // The replica was deleted and created again; see `handleHeartbeat`.
+    progress.restart(core.log.lastIndex() + 1, 0);
+    return;
+  }
   let { hintIndex } = message;
   if (message.hintTerm > 0) {
     // The follower cannot have any entry whose term is above its hint, so skip those.

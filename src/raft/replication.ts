@@ -147,6 +147,14 @@ export function handleAppend(core: RaftCore, message: AppendMessage): void {
 }
 
 export function handleHeartbeat(core: RaftCore, message: HeartbeatMessage): void {
+  if (core.config.inherited && message.commit > core.log.lastIndex()) {
+    // The leader still counts what the deleted replica acknowledged. No append is ever rejected at
+    // index 0, so this response asks it to start over.
+    const [index, hintIndex, hintTerm] = [0 as LogIndex, 0 as LogIndex, 0 as Term];
+    const header = { from: core.id, to: message.from, term: core.term };
+    core.send({ kind: "appendResponse", ...header, index, reject: true, hintIndex, hintTerm });
+    return;
+  }
   core.log.commitTo(message.commit);
   core.send({
     kind: "heartbeatResponse",

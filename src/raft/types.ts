@@ -322,6 +322,11 @@ export interface RaftConfig {
    * followers that do not know of the change yet may need the old leader, whose log may be longer.
    */
   readonly stepDownOnRemoval?: boolean;
+  /**
+   * The last entry of a deleted replica that had the same id. That replica may have acknowledged it,
+   * so this one votes as if it had the entry, and does not campaign until its log is as up to date.
+   */
+  readonly inherited?: { readonly index: number; readonly term: number } | undefined;
   /** Receives debug messages about rare events. */
   readonly logger?: (text: string) => void;
 }

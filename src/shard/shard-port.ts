@@ -17,10 +17,11 @@ import type { MissingLimit } from "../queue/limiters.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { Activities } from "../queue/state/activity.ts";
 import type { State } from "../queue/state/state.ts";
-import type { RaftNodeStatus, RaftRole } from "../raft/types.ts";
+import type { MemberChange, RaftNodeStatus, RaftRole } from "../raft/types.ts";
 import type { FenceFile } from "../storage/fence-file.ts";
 import type { GroupCommit } from "../storage/group-commit.ts";
 import type { Kv } from "../storage/kv.ts";
+import type { Tombstone } from "../storage/replica-file.ts";
 import type { VoteFile } from "../storage/vote-file.ts";
 import type { FeatureLevelSource } from "./feature-level-manager.ts";
 import type { JobTicket } from "./job-scheduler.ts";
@@ -149,10 +150,24 @@ export interface ShardGroup {
    */
   removeMember(id: StoreId): Promise<void>;
   /**
+   * Leader only. Makes several changes at once, by joint consensus if necessary.
+   * @param addresses - of the members that are added
+   * @throws QueueError invalid_argument, and those of `addMember`
+   */
+  changeMembers(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void>;
+  /** Leader only. The snapshot that is being sent to a member; null if none is. */
+  readonly outgoingSnapshot: SnapshotProgress | null;
+  /**
    * Leader only. Resolves once the current membership is durable on a quorum.
    * @throws QueueError no_leader
    */
   waitUntilFinal(): Promise<void>;
+}
+
+export interface SnapshotProgress {
+  readonly to: StoreId;
+  readonly sentBytes: number;
+  readonly totalBytes: number;
 }
 
 /** A grant, or a promise of one that resolves with null if the tasks were removed meanwhile. */
@@ -179,6 +194,10 @@ export interface ShardDeps extends Pick<Effects, "clock" | "timers" | "random" |
    * `Consensus.snapshotSent` when it is done.
    */
   readonly sendSnapshot?: (to: StoreId) => boolean;
+  /** Called after each membership change, before the listener. */
+  readonly membersChanged?: () => void;
+  /** Returns whether a placement table decides who votes. If not, learners are promoted as they catch up. */
+  readonly isPlaced?: (() => boolean) | undefined;
   /** The process's ticker, whose period is `ShardOptions.tickMs`. Defaults to one for this replica. */
   readonly ticker?: Ticker | undefined;
   /** Returns why the replica must neither serve nor read, or "". Polled at every full tick. */
@@ -208,6 +227,8 @@ export interface ShardOptions {
    * the replica waits to be added to a group.
    */
   readonly bootstrap?: LogStart;
+  /** Of the previous replica of this shard with the same store id, if there was one. */
+  readonly tombstone?: Tombstone | null;
   readonly settings: Settings;
   readonly durability: Durability;
   /** The length of a tick, which is the Raft heartbeat interval, in ms. */

@@ -159,6 +159,7 @@ export class LiveShard implements Shard, ShardData {
         appliedIndex: () => this.applier.applied.index,
         isServing: () => this.serving && !this.closed,
         isIdle: () => this.serving && this.isIdle,
+        isPlaced: deps.isPlaced,
         writer: this.writer,
         apply: (message) => this.apply(message),
         roleChanged: (soft) => this.roleChanged(soft),
@@ -167,6 +168,7 @@ export class LiveShard implements Shard, ShardData {
         onTick: () => this.onTick(),
         membersChanged: () => {
           this.checkpointer.request();
+          deps.membersChanged?.();
           this.listener?.members?.(this);
         },
       },
@@ -335,11 +337,11 @@ export class LiveShard implements Shard, ShardData {
       commit: deps.commit,
       vote: deps.vote,
       timers: deps.timers,
-      durability: options.durability,
+      durability: log.isShared(options.storeId) ? { kind: "always" } : options.durability,
       maybeCheckpoint: (batch) => this.checkpointer.maybePut(batch),
       deliver: (responses, last) => {
         if (this.closed) return;
-        if (last && this.options.durability.kind === "always") this.fence.synced(last);
+        if (last) this.fence.synced(last);
         for (const response of responses) this.consensus.loop.deliver(response);
       },
       delivered: () => {
@@ -705,7 +707,7 @@ export class LiveShard implements Shard, ShardData {
       part.stop();
   }
 
-  /** Stops as in a crash, without acknowledging anything, because a snapshot replaces the store. */
+  /** Stops as in a crash, without acknowledging anything, because the store is replaced or deleted. */
   async abandon(): Promise<void> {
     if (this.closed) return;
     this.stopServing();

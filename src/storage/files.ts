@@ -40,6 +40,8 @@ export interface Files {
   makeDirectorySync(path: string): void;
   /** Removes a file or a directory tree, if it exists. */
   removeSync(path: string): void;
+  /** Like `removeSync`, but off the event loop, for a large tree. */
+  remove(path: string): Promise<void>;
   /** Returns the size of a file, bytes. */
   sizeSync(path: string): number;
   /** Up to `size` bytes of a file from `at`. */

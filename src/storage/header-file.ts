@@ -17,7 +17,7 @@ export interface StoreIdentity {
   readonly clusterId: string;
   /** The node's name. */
   readonly nodeId: string;
-  /** The replica's Raft id: random, created with the directory, and never reused. */
+  /** The replica's Raft id: random, created with the directory, and unique to it. */
   readonly storeId: StoreId;
   /** The number of shards in the task id space, 1..256. */
   readonly shardCount: number;
@@ -39,30 +39,25 @@ export function writeHeader(files: Files, directory: string, header: ShardHeader
  */
 export function readHeader(files: Files, directory: string): ShardHeader {
   const content = readSealedFile(files, directory, "header", formatVersion);
-  const header = parseHeader(content);
-  if (header === undefined) {
+  const identity = parseIdentity(content);
+  const shard = identity && (content as { readonly shard?: unknown }).shard;
+  if (!identity || !isCount(shard, constants.shards - 1)) {
     throw new StorageError("corrupt", `${directory}/header: a field is missing or malformed`);
   }
-  return header;
+  return { ...identity, shard: toShardId(shard) };
 }
 
-function parseHeader(content: unknown): ShardHeader | undefined {
+/** Returns the identity in the content of a file; undefined if it is malformed. */
+export function parseIdentity(content: unknown): StoreIdentity | undefined {
   if (typeof content !== "object" || content === null) return undefined;
   const fields = content as Readonly<Record<string, unknown>>;
-  const { clusterId, nodeId, storeId, shardCount, clusterNodes, shard } = fields;
+  const { clusterId, nodeId, storeId, shardCount, clusterNodes } = fields;
   if (typeof clusterId !== "string" || typeof nodeId !== "string") return undefined;
   if (!isCount(storeId, Number.MAX_SAFE_INTEGER) || !isCount(shardCount, constants.shards)) {
     return undefined;
   }
-  if (!isCount(shard, constants.shards - 1) || !isStringList(clusterNodes)) return undefined;
-  return {
-    clusterId,
-    nodeId,
-    storeId: toStoreId(storeId),
-    shardCount,
-    clusterNodes,
-    shard: toShardId(shard),
-  };
+  if (!isStringList(clusterNodes)) return undefined;
+  return { clusterId, nodeId, storeId: toStoreId(storeId), shardCount, clusterNodes };
 }
 
 function isCount(value: unknown, max: number): value is number {

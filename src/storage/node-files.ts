@@ -16,7 +16,7 @@ import {
   write as writeFd,
   writeSync as writeFdSync,
 } from "node:fs";
-import { readdir, stat } from "node:fs/promises";
+import { readdir, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { Files, FilesystemStats, SlotFileHandle } from "./files.ts";
 import { StorageError } from "./kv.ts";
@@ -30,6 +30,10 @@ export function createNodeFiles(): Files {
     listSync: (path) => attempt(path, () => readdirSync(path).sort()),
     makeDirectorySync: (path) => attempt(path, () => makeDirectory(path)),
     removeSync: (path) => attempt(path, () => rmSync(path, { recursive: true, force: true })),
+    remove: (path) =>
+      rm(path, { recursive: true, force: true }).catch((error: unknown) => {
+        throw storageError(path, error);
+      }),
     sizeSync: (path) => attempt(path, () => statSync(path).size),
     readSync: (path, at, size) =>
       attempt(path, () => withFile(path, "r", (fd) => readFully(fd, at, size))),

@@ -23,7 +23,7 @@ export function writeSealedFile(
   content: unknown,
 ): void {
   const text = JSON.stringify(content);
-  const title = `quorumq-${name} ${version}`;
+  const title = `quorumq-${kindOf(name)} ${version}`;
   const bytes = Buffer.from(`${title} ${checksum(title, text)}\n${text}\n`);
   replaceFileSync(files, directory, name, bytes);
 }
@@ -44,7 +44,7 @@ export function readSealedFile(
   const match = /^(quorumq-([a-z]+) (\d{1,6})) ([0-9a-f]{8})\n([^\n]*)\n$/.exec(file);
   if (match === null) throw new StorageError("corrupt", `${path} is not a file of QuorumQ`);
   const [, title = "", kind, found = "", sum, text = ""] = match;
-  if (kind !== name || checksum(title, text) !== sum) {
+  if (kind !== kindOf(name) || checksum(title, text) !== sum) {
     throw new StorageError("corrupt", `${path} fails its checksum`);
   }
   if (Number(found) > version) {
@@ -52,6 +52,11 @@ export function readSealedFile(
     throw new StorageError("newer_format", text);
   }
   return JSON.parse(text) as unknown;
+}
+
+/** Files that differ only by a number, like `replica-3`, are of one kind. */
+function kindOf(name: string): string {
+  return name.replace(/-\d+$/, "");
 }
 
 function checksum(title: string, text: string): string {

@@ -2,6 +2,7 @@
  * A node's data directory:
  *
  *     <root>/lock/                 held open by the running process
+ *     <root>/node, replica-<n>     which shards it holds, if not all (replica-file.ts)
  *     <root>/shard-<n>/header      the owner's identity, written once
  *                      vote fence  rewritten in place
  *                      current     names the current generation
@@ -11,8 +12,11 @@
  * all of them are synced. A crash thus leaves either no shard (start over), or some renamed and the
  * rest complete (finish renaming). A shard that is missing in any other way was lost and is never
  * recreated.
+ *
+ * A replica that is created or dropped later exists, or does not, from the moment that its record is
+ * written. The next start finishes the renaming or the removal.
  */
-import { type ShardId, toStoreId } from "../base/brand.ts";
+import { type ShardId, toShardId, toStoreId } from "../base/brand.ts";
 import type { Random } from "../base/effects.ts";
 import { generationPath, readCurrent, writeCurrent } from "./current-file.ts";
 import { initFenceFile } from "./fence-file.ts";
@@ -20,22 +24,31 @@ import type { Files } from "./files.ts";
 import { type FilesystemSupport, filesystemKind } from "./filesystem-kind.ts";
 import { readHeader, type ShardHeader, type StoreIdentity, writeHeader } from "./header-file.ts";
 import { type Kv, StorageError } from "./kv.ts";
+import {
+  heldShards,
+  readReplicaRecord,
+  recordedIdentities,
+  type Tombstone,
+  writeNodeFile,
+  writeReplicaFile,
+} from "./replica-file.ts";
 import { initVoteFile } from "./vote-file.ts";
 
 /** The configured identity. A directory that does not match it is rejected. */
 export interface DirectoryExpectation {
   readonly nodeId: string;
   readonly shardCount: number;
-  /** hashRouting.nodes of the hash-routed mode, else empty. */
+  /** hashRouting.nodes of the hash-routed mode, else empty. See also `standalone`. */
   readonly clusterNodes: readonly string[];
 }
 
 export interface DataDirectoryOptions {
   readonly root: string;
-  /** The shards on this node: all of them, or its own one in the hash-routed mode. */
-  readonly shards: readonly ShardId[];
   readonly expect: DirectoryExpectation;
-  /** Whether a new directory gets its own cluster id (the default), or waits to join a cluster. */
+  /**
+   * Whether a new directory gets its own cluster id and its shards (the default), or waits to join a
+   * cluster. If false, a directory of the hash-routed mode is accepted too.
+   */
   readonly standalone?: boolean;
   /** Whether to initialize the directory if it is empty. */
   readonly create: boolean;
@@ -55,7 +68,7 @@ export interface DataDirectory {
   /** Whether this call created it. */
   readonly isNew: boolean;
   readonly filesystem: FilesystemSupport;
-  /** In the order of `options.shards`. */
+  /** The shards that it held when it was opened, in ascending order. */
   readonly shards: readonly ShardDirectory[];
   /** Releases the lock. All stores in the directory must be closed. */
   release(): Promise<void>;
@@ -70,6 +83,19 @@ export interface ShardDirectory {
   readonly generation: number;
   /** The path of the current store. It exists, so open it without `createIfMissing`. */
   readonly kvPath: string;
+  /** Of the shard's previous replica in this directory; null if there was none. */
+  readonly tombstone: Tombstone | null;
+}
+
+/** The replicas in an open data directory. Methods throw StorageError. */
+export interface ReplicaDirectories {
+  /** Returns null if the directory does not hold the shard. */
+  find(shard: ShardId): ShardDirectory | null;
+  tombstoneOf(shard: ShardId): Tombstone | null;
+  /** Creates an empty replica of a shard that is not held. */
+  create(shard: ShardId): Promise<ShardDirectory>;
+  /** Deletes a closed replica. */
+  remove(shard: ShardId, tombstone: Tombstone): Promise<void>;
 }
 
 /**
@@ -94,8 +120,10 @@ export async function openDataDirectory(
     // Another process may have created it before this one got the lock.
     const found = readIdentity(files, options);
     const identity = found ?? (await createShards(deps, options));
-    finishRenames(files, options, identity);
-    const shards = options.shards.map((shard) => openShardDirectory(files, root, shard, identity));
+    const held = heldShards(files, root, identity);
+    finishRenames(files, root, held, identity);
+    removeLeftovers(files, root, held, identity);
+    const shards = held.map((shard) => openShardDirectory(files, root, shard, identity));
     return {
       identity,
       isNew: found === undefined,
@@ -126,7 +154,40 @@ export function openShardDirectory(
   const generation = readCurrent(files, path);
   const kvPath = generationPath(path, generation);
   if (!files.existsSync(kvPath)) throw new StorageError("missing", `${kvPath} is gone`);
-  return { shard, identity, path, generation, kvPath };
+  const { tombstone } = readReplicaRecord(files, root, identity, shard);
+  return { shard, identity, path, generation, kvPath, tombstone };
+}
+
+/** Returns access to the replicas of a directory that this node has opened. */
+export function replicaDirectories(
+  deps: Pick<DataDirectoryDeps, "files" | "openStore">,
+  root: string,
+  identity: StoreIdentity,
+): ReplicaDirectories {
+  const { files } = deps;
+  const recordOf = (shard: ShardId) => readReplicaRecord(files, root, identity, shard);
+  return {
+    find: (shard) =>
+      recordOf(shard).isHeld ? openShardDirectory(files, root, shard, identity) : null,
+    tombstoneOf: (shard) => recordOf(shard).tombstone,
+    async create(shard) {
+      const { tombstone } = recordOf(shard);
+      await createShardDirectory(
+        deps,
+        newShardPath(root, shard),
+        { ...identity, shard },
+        tombstone,
+      );
+      writeReplicaFile(files, root, shard, { ...identity, isHeld: true, tombstone });
+      finishRenames(files, root, [shard], identity);
+      return openShardDirectory(files, root, shard, identity);
+    },
+    async remove(shard, tombstone) {
+      writeReplicaFile(files, root, shard, { ...identity, isHeld: false, tombstone });
+      await files.remove(shardPath(root, shard));
+      files.syncDirectorySync(root);
+    },
+  };
 }
 
 export function shardPath(root: string, shard: ShardId): string {
@@ -180,36 +241,43 @@ export async function lockDirectory(
   return deps.openStore(`${root}/lock`, { createIfMissing: true });
 }
 
-/** Returns the identity shared by all existing headers; undefined if there is no shard. */
+/** Returns the identity shared by all existing headers, or else recorded; undefined if none is. */
 function readIdentity(files: Files, options: DataDirectoryOptions): StoreIdentity | undefined {
-  const { root, expect } = options;
+  const { root } = options;
   if (!files.existsSync(root)) return undefined;
+  const [recorded] = recordedIdentities(files, root).values();
   let identity: StoreIdentity | undefined;
   for (const name of files.listSync(root)) {
     const digits = /^shard-(\d{1,3})$/.exec(name)?.[1];
     if (digits === undefined) continue;
     const path = `${root}/${name}`;
+    const shard = toShardId(Number(digits));
+    // An interrupted removal may have left any part of a replica.
+    const record = recorded && readReplicaRecord(files, root, recorded, shard);
+    if (record?.tombstone && !record.isHeld && !files.existsSync(`${path}/header`)) continue;
     const header = readHeader(files, path);
-    checkExpected(path, header, expect);
-    const wanted = options.shards.find((shard) => shard === Number(digits));
-    if (wanted === undefined) {
-      throw new StorageError("foreign", `${path}: this node keeps no shard ${digits}`);
-    }
-    checkShard(path, header, wanted);
+    checkExpected(path, header, options);
+    checkShard(path, header, shard);
     if (identity === undefined) identity = identityOf(header);
     else checkSame(path, header, identity);
+    const { isHeld, tombstone } = readReplicaRecord(files, root, identity, shard);
+    if (!isHeld && !tombstone) {
+      throw new StorageError("foreign", `${path}: this node keeps no shard ${digits}`);
+    }
   }
-  return identity;
+  if (recorded && !identity) checkExpected(root, recorded, options);
+  return identity ?? recorded;
 }
 
 async function createShards(
   deps: DataDirectoryDeps,
-  options: DataDirectoryOptions,
+  { root, expect, standalone = true }: DataDirectoryOptions,
 ): Promise<StoreIdentity> {
-  const created = createIdentity(deps.random, options.expect);
-  const identity = options.standalone === false ? { ...created, clusterId: "" } : created;
-  for (const shard of options.shards) {
-    await createShardDirectory(deps, newShardPath(options.root, shard), { ...identity, shard });
+  const created = createIdentity(deps.random, expect);
+  const identity = standalone ? created : { ...created, clusterId: "" };
+  if (!standalone) writeNodeFile(deps.files, root, identity);
+  for (const shard of heldShards(deps.files, root, identity)) {
+    await createShardDirectory(deps, newShardPath(root, shard), { ...identity, shard });
   }
   return identity;
 }
@@ -219,6 +287,7 @@ export async function createShardDirectory(
   deps: Pick<DataDirectoryDeps, "files" | "openStore">,
   path: string,
   header: ShardHeader,
+  tombstone: Tombstone | null = null,
 ): Promise<void> {
   const { files } = deps;
   files.removeSync(path);
@@ -229,21 +298,42 @@ export async function createShardDirectory(
   await store.close();
   // LevelDB does not sync the names of its files.
   files.syncDirectorySync(kvPath);
-  initVoteFile(files, path);
+  initVoteFile(files, path, tombstone?.term, tombstone?.vote);
   initFenceFile(files, path);
   writeHeader(files, path, header);
   writeCurrent(files, path, 1);
 }
 
-function finishRenames(files: Files, options: DataDirectoryOptions, identity: StoreIdentity): void {
-  const { root } = options;
-  for (const shard of options.shards) {
+function finishRenames(
+  files: Files,
+  root: string,
+  shards: readonly ShardId[],
+  identity: StoreIdentity,
+): void {
+  for (const shard of shards) {
     const path = shardPath(root, shard);
     if (files.existsSync(path)) continue;
     const built = newShardPath(root, shard);
     if (!files.existsSync(built)) throw new StorageError("missing", `${path} is gone`);
     checkSame(built, readHeader(files, built), identity);
     files.renameSync(built, path);
+  }
+  files.syncDirectorySync(root);
+}
+
+/** Removes the remains of interrupted creations and removals, and the records of a former store. */
+function removeLeftovers(
+  files: Files,
+  root: string,
+  held: readonly number[],
+  { storeId }: StoreIdentity,
+): void {
+  const recorded = recordedIdentities(files, root);
+  for (const name of files.listSync(root)) {
+    const digits = /^shard-(\d{1,3})(\.new)?$/.exec(name)?.[1];
+    const isUnheld = digits !== undefined && !held.includes(Number(digits));
+    const isFormer = (recorded.get(name)?.storeId ?? storeId) !== storeId;
+    if (isUnheld || isFormer) files.removeSync(`${root}/${name}`);
   }
   files.syncDirectorySync(root);
 }
@@ -269,10 +359,11 @@ export function identityOf(header: ShardHeader): StoreIdentity {
   return identity;
 }
 
-function checkExpected(path: string, header: ShardHeader, expect: DirectoryExpectation): void {
-  checkField(path, "node", header.nodeId, expect.nodeId);
-  checkField(path, "shard count", header.shardCount, expect.shardCount);
-  checkField(path, "hashRouting.nodes", header.clusterNodes, expect.clusterNodes);
+function checkExpected(path: string, found: StoreIdentity, options: DataDirectoryOptions): void {
+  const { expect, standalone = true } = options;
+  checkField(path, "node", found.nodeId, expect.nodeId);
+  checkField(path, "shard count", found.shardCount, expect.shardCount);
+  if (standalone) checkField(path, "hashRouting.nodes", found.clusterNodes, expect.clusterNodes);
 }
 
 function checkShard(path: string, header: ShardHeader, shard: ShardId): void {

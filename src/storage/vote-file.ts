@@ -33,11 +33,13 @@ export interface VoteFile {
 }
 
 /**
- * Creates the vote file of a new shard directory, without a vote. Sync the directory afterwards.
- * @param term - the last known term, when replacing the lost vote file of a sole voter
+ * Creates the vote file of a new shard directory. Sync the directory afterwards.
+ * @param term - the last known term, when replacing the lost vote file of a sole voter or succeeding
+ *   a dropped replica
+ * @param vote - the dropped replica's vote in that term
  */
-export function initVoteFile(files: Files, directory: string, term = 0): void {
-  createSlotFile(files, votePath(directory), format, [term, 0]);
+export function initVoteFile(files: Files, directory: string, term = 0, vote = 0): void {
+  createSlotFile(files, votePath(directory), format, [term, vote]);
 }
 
 /**

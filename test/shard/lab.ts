@@ -91,7 +91,6 @@ export class LabNode {
       { files, random, openStore },
       {
         root: "/data",
-        shards: lab.shardIds,
         expect: { nodeId: this.name, shardCount: lab.shardIds.length, clusterNodes: [] },
         create: true,
         allowUnsafeFilesystem: true,

@@ -31,6 +31,10 @@ class MemoryFiles implements Files {
     directory.durable.set(name, created);
   }
 
+  async remove(path: string): Promise<void> {
+    this.removeSync(path);
+  }
+
   removeSync(path: string): void {
     if (this.existsSync(path)) {
       const { directory, name } = this.#disk.parent(path);

@@ -152,7 +152,6 @@ export class SimNode {
       { files, random, openStore },
       {
         root,
-        shards: [shardId],
         expect: { nodeId: "n1", shardCount: 1, clusterNodes: [] },
         create: true,
         allowUnsafeFilesystem: false,

@@ -6,4 +6,10 @@ export const placementConstants = {
   movesPerNode: 2,
   /** Attempts of an edit of the table that loses the race against other changes. */
   placementEditAttempts: 20,
+  /** How often a shard's leader compares its group with the assignment. */
+  reconcileMs: 200,
+  /** How long the store of a dropped replica stays open for the reads in progress. */
+  dropDelayMs: 1_000,
+  /** The pause after a replica could not be created, as on a full disk. */
+  createRetryMs: 2_000,
 } as const;

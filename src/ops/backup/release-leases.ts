@@ -51,7 +51,6 @@ export async function releaseLeases(
       calendar: undefined,
       peers: null,
       onFatal: (error) => fatal?.(error),
-      replaced: () => undefined,
     },
     directory,
     null,

@@ -2,10 +2,9 @@
  * Offline recovery of a data directory: verifies all files, reports what would be lost, and repairs
  * them if `--yes` is given.
  */
-import { toShardId } from "../../base/brand.ts";
 import type { Clock, Random } from "../../base/effects.ts";
 import { logStartOf } from "../../cluster/cluster.ts";
-import { expectedIdentityOf, localShardsOf } from "../../cluster/hash-layout.ts";
+import { expectedIdentityOf } from "../../cluster/hash-layout.ts";
 import { type Config, ConfigError } from "../../config/config.ts";
 import { formatAddress } from "../../config/value-types.ts";
 import type { ModuleRegistry } from "../../queue/registry.ts";
@@ -23,13 +22,13 @@ import type { StorageEngine } from "../../storage/engine.ts";
 import type { Files } from "../../storage/files.ts";
 import { readHeader, type StoreIdentity } from "../../storage/header-file.ts";
 import { StorageError } from "../../storage/kv.ts";
+import { heldShards, recordedIdentities } from "../../storage/replica-file.ts";
 import {
   createIdentity,
   damagedName,
   identityOf,
   lockDirectory,
   recoveringName,
-  shardPath,
 } from "../../storage/store-directory.ts";
 import { damageText, resumeNode, ShardRecovery } from "./recover-shard.ts";
 import { describePlan, type RecoverOptions, type RecoverPlan } from "./report.ts";
@@ -154,19 +153,15 @@ class Recovery {
   private readIdentity(): StoreIdentity {
     const { deps, config, root } = this;
     const expect = expectedIdentityOf(config);
-    const unreadable: string[] = [];
-    for (const shard of localShardsOf(this.config)) {
-      try {
-        const identity = identityOf(readHeader(deps.files, shardPath(root, toShardId(shard))));
-        rejectForeignStore(root, identity, expect);
-        return identity;
-      } catch (error) {
-        unreadable.push(damageText(error));
-      }
+    try {
+      const identity = readAnyIdentity(deps.files, root);
+      // The raft settings are the way out of the hash-routed mode.
+      const { clusterNodes } = config.raft.enabled ? identity : expect;
+      rejectForeignStore(root, identity, { ...expect, clusterNodes });
+      return identity;
+    } catch (error) {
+      this.damages.push(damageText(error));
     }
-    const holdsAny = deps.files.listSync(root).some((name) => name.startsWith("shard-"));
-    if (!holdsAny) throw new ConfigError([`storage.path: ${root} contains no store`]);
-    this.damages.push(...unreadable);
     return createIdentity(deps.random, expect);
   }
 
@@ -190,8 +185,8 @@ class Recovery {
       first: initialLogStart(identity, cluster),
     };
     const shards: ShardRecovery[] = [];
-    for (const number of localShardsOf(this.config)) {
-      const shard = new ShardRecovery(deps, toShardId(number));
+    for (const number of heldShards(deps.files, this.root, identity)) {
+      const shard = new ShardRecovery(deps, number);
       await shard.check();
       shards.push(shard);
     }
@@ -265,6 +260,25 @@ class Recovery {
     const peer = this.config.raft.peers.find(({ id }) => id === nodeId);
     return { storeId, nodeId, raft: peer ? formatAddress(peer) : "", http: "", grpc: "" };
   }
+}
+
+/**
+ * Returns the identity from the first readable header, or else from the records of the replicas.
+ * @throws StorageError if none is readable; ConfigError if the directory contains no store
+ */
+export function readAnyIdentity(files: Files, root: string): StoreIdentity {
+  let failure: Error = new ConfigError([`storage.path: ${root} contains no store`]);
+  for (const name of files.listSync(root).filter((one) => one.startsWith("shard-"))) {
+    try {
+      return identityOf(readHeader(files, `${root}/${name}`));
+    } catch (error) {
+      if (!(error instanceof StorageError) || error.code === "newer_format") throw error;
+      failure = error;
+    }
+  }
+  const [recorded] = recordedIdentities(files, root).values();
+  if (!recorded) throw failure;
+  return recorded;
 }
 
 /** Returns the log start of a store that has never been written to (cluster/cluster.ts). */

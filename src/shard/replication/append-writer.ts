@@ -1,7 +1,8 @@
 /**
  * Executes Raft's storage writes and delivers their responses in order, each once its entries and
  * vote are durable. With durability `interval`, entries are buffered and written together, and Raft
- * gets their responses immediately.
+ * gets their responses immediately. That is safe only in a group of one, because other members would
+ * keep entries that the leader has lost. So it ends with the first membership change.
  */
 import type { LogIndex } from "../../base/brand.ts";
 import type { TimerHandle, Timers } from "../../base/effects.ts";
@@ -23,7 +24,7 @@ export interface AppendWriterDeps {
   readonly durability: Durability;
   /** Adds a checkpoint to the batch if one is due. Returns a callback for when it is durable. */
   readonly maybeCheckpoint: (batch: KvBatch) => (() => void) | null;
-  /** Receives the responses of durable writes in order; `last` is the write's last entry. */
+  /** Receives the responses of durable writes in order; `last` is their last synced entry. */
   readonly deliver: (responses: readonly RaftMessage[], last: Entry | null) => void;
   /** Called after deliveries and after a batch without new entries, so waiting work can resume. */
   readonly delivered: () => void;
@@ -35,6 +36,7 @@ interface PendingWrite {
   voteDone: boolean;
   readonly responses: readonly RaftMessage[];
   readonly last: Entry | null;
+  isBuffered?: boolean;
 }
 
 export class AppendWriter {
@@ -43,11 +45,13 @@ export class AppendWriter {
   private buffered = new BufferedOps();
   private flushTimer: TimerHandle | null = null;
   private commit: LogIndex;
+  private durability: Durability;
   /** Settles when the last vote write has succeeded or failed. */
   private votes: Promise<void> = Promise.resolve();
 
   constructor(deps: AppendWriterDeps) {
     this.deps = deps;
+    this.durability = deps.durability;
     this.commit = deps.log.initialState().hardState.commit;
   }
 
@@ -80,10 +84,16 @@ export class AppendWriter {
   }
 
   private write(entries: readonly Entry[], pending: PendingWrite): void {
-    const { durability, timers, log } = this.deps;
+    if (this.durability.kind === "interval" && entries.some(({ type }) => type !== "normal")) {
+      this.flushBuffered();
+      this.durability = { kind: "always" };
+    }
+    const { durability } = this;
+    const { timers, log } = this.deps;
     if (durability.kind === "interval") {
       // The entries are readable immediately and reach the disk later in one batch.
       log.append(this.buffered, entries, this.commit);
+      pending.isBuffered = true;
       this.flushTimer ??= timers.after(durability.ms, () => this.flushBuffered());
       timers.soon(() => {
         pending.entriesDone = true;
@@ -141,7 +151,7 @@ export class AppendWriter {
     if (!first?.entriesDone || !first.voteDone) return;
     while (first?.entriesDone && first.voteDone) {
       this.pending.shift();
-      this.deps.deliver(first.responses, first.last);
+      this.deps.deliver(first.responses, first.isBuffered ? null : first.last);
       first = this.pending[0];
     }
     this.deps.delivered();

@@ -11,10 +11,17 @@
 import type { LogIndex, StoreId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Logger, TimerHandle } from "../../base/effects.ts";
-import { memberIds, reportedMembers } from "../../raft/conf-change.ts";
-import type { Entry, ProgressStatus, RaftNode, RaftNodeStatus } from "../../raft/types.ts";
+import { isSingleMember, memberIds, reportedMembers } from "../../raft/conf-change.ts";
+import type {
+  Entry,
+  MemberChange,
+  ProgressStatus,
+  RaftNode,
+  RaftNodeStatus,
+} from "../../raft/types.ts";
+import type { Tombstone } from "../../storage/replica-file.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
-import type { ShardGroup, ShardOptions } from "../shard-port.ts";
+import type { ShardGroup, ShardOptions, SnapshotProgress } from "../shard-port.ts";
 import type { AppendWriter } from "./append-writer.ts";
 import { DiskStallDetector, mostUpToDateVoter } from "./disk-stall.ts";
 import type { LogStore } from "./log-store.ts";
@@ -40,6 +47,7 @@ export interface ConsensusDeps extends LoopDeps {
   readonly isIdle: () => boolean;
   /** Starts sending a snapshot to a member. Returns false if it cannot. */
   readonly sendSnapshot: (to: StoreId) => boolean;
+  readonly isPlaced?: (() => boolean) | undefined;
   readonly membersChanged: () => void;
   readonly monotonicMs: () => number;
   /** Called after each full tick. */
@@ -51,6 +59,7 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
   readonly loop: RaftLoop;
   readonly reads: ReadBarrier;
   readonly membership: MembershipProposer;
+  outgoingSnapshot: SnapshotProgress | null = null;
   private readonly deps: ConsensusDeps;
   private readonly options: ShardOptions;
   private tickTimer: TimerHandle | null = null;
@@ -99,6 +108,7 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
       raft,
       members: () => log.members,
       isServing: deps.isServing,
+      isPlaced: deps.isPlaced,
       proposed: () => this.loop.pump(),
     });
   }
@@ -161,7 +171,7 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
       this.lastContactMs.clear();
       this.snapshots.clear();
     }
-    if (raft.role !== "leader" || raft.membership.voters.length === 1) return;
+    if (raft.role !== "leader" || isSingleMember(raft.membership)) return;
     const now = this.deps.monotonicMs();
     const { progress, commitIndex } = raft.status();
     this.snapshots.tick(progress);
@@ -248,11 +258,18 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
   /** Records that a snapshot of the last durable checkpoint is being sent to a member. */
   snapshotOffered(to: StoreId, bytes: number): void {
     this.snapshots.offered(to, bytes);
+    this.outgoingSnapshot = { to, sentBytes: 0, totalBytes: bytes };
+  }
+
+  snapshotChunkSent(bytes: number): void {
+    const { outgoingSnapshot: known } = this;
+    this.outgoingSnapshot = known && { ...known, sentBytes: known.sentBytes + bytes };
   }
 
   /** Reports the outcome of a snapshot transfer to Raft. */
   snapshotSent(to: StoreId, ok: boolean): void {
     if (this.stopped) return;
+    this.outgoingSnapshot = null;
     if (!ok) this.snapshots.failed(to);
     this.raft.reportSnapshot(to, ok);
     this.loop.pump();
@@ -305,6 +322,10 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
     return this.membership.remove(id);
   }
 
+  changeMembers(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void> {
+    return this.membership.propose(changes, addresses);
+  }
+
   waitUntilFinal(): Promise<void> {
     return this.membership.waitUntilFinal();
   }
@@ -333,6 +354,16 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
     return this.deps.log.snapshotMeta();
   }
 
+  /** Returns what this replica has promised to its group. Call it after `stop`. */
+  tombstone(): Tombstone {
+    const { term, vote } = this.raft.status();
+    const index = this.deps.log.lastIndex();
+    const own = { index, term: this.deps.log.term(index) };
+    const inherited = this.options.tombstone?.last ?? own;
+    const isBehind = (inherited.term - own.term || inherited.index - own.index) > 0;
+    return { term, vote, last: isBehind ? inherited : own };
+  }
+
   /** Returns whether the log contains this entry, which makes a snapshot at it redundant. */
   hasEntry({ index, term }: AppliedPoint): boolean {
     const { log } = this.deps;
@@ -343,9 +374,7 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
   /** Returns the first index that may still have to be sent to another replica. */
   neededFrom(): number {
     const { raft } = this;
-    if (raft.membership.voters.length <= 1 && raft.membership.learners.length === 0) {
-      return Number.POSITIVE_INFINITY;
-    }
+    if (isSingleMember(raft.membership)) return Number.POSITIVE_INFINITY;
     if (raft.role !== "leader") return this.loop.leaderFirstIndex;
     const since = this.deps.monotonicMs() - constants.logKeepMs;
     let from = Number.POSITIVE_INFINITY;

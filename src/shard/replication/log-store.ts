@@ -10,6 +10,7 @@ import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { keyBytes, prefixes, u64String } from "../../queue/state/keys.ts";
+import { isSingleMember } from "../../raft/conf-change.ts";
 import { readMembership, writeMembership } from "../../raft/conf-change-codec.ts";
 import {
   type ConfState,
@@ -159,6 +160,14 @@ export class LogStore implements LogReader {
       found.push(entry);
     }
     return found;
+  }
+
+  /** Returns whether the group may have another member than this one, once the log is applied. */
+  isShared(self: number): boolean {
+    const { membership, saved } = this;
+    if (!isSingleMember(membership) || membership.voters[0] !== self) return true;
+    const applied = saved?.index ?? 0;
+    return this.entriesInMemory.some(({ index, type }) => index > applied && type !== "normal");
   }
 
   snapshotMeta(): SnapshotMeta | null {

@@ -3,8 +3,8 @@
  * caller:
  * - No change before the leader has committed an entry of its term (the thesis errata, B35).
  * - One change at a time (B36).
- * - New members start as learners and are promoted together when that makes the number of voters
- *   odd, so growing from one voter to three never passes through two.
+ * - New members start as learners. Without a placement table they are promoted together when that
+ *   makes the number of voters odd, so growing from one voter to three never passes through two.
  *
  * A change is *final* once no restart can undo it; see `confirmationIndex`.
  */
@@ -26,6 +26,8 @@ export interface MembershipDeps {
   readonly members: () => GroupMembers;
   /** Whether this replica is the leader and has committed an entry of its term. */
   readonly isServing: () => boolean;
+  /** See `ShardDeps.isPlaced`. */
+  readonly isPlaced?: (() => boolean) | undefined;
   /** Called after each proposal. */
   readonly proposed: () => void;
 }
@@ -136,6 +138,7 @@ export class MembershipProposer {
     const { raft, isServing } = this.deps;
     this.confirm();
     if (raft.membership.learners.length === 0 || !isServing() || this.isBusy()) return;
+    if (this.deps.isPlaced?.()) return;
     const { voters } = raft.membership;
     const caughtUp = raft
       .status()
@@ -160,7 +163,8 @@ export class MembershipProposer {
     return this.waiting.size > 0 || isJoint || !this.isFinal;
   }
 
-  private propose(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void> {
+  /** Proposes changes, and resolves when they are final. @throws as `add`; invalid_argument */
+  propose(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void> {
     const { raft, isServing, proposed } = this.deps;
     if (!isServing()) {
       return Promise.reject(notLeaderError());

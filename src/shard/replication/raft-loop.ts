@@ -176,6 +176,7 @@ export function createShardRaft(
     electionTicks: options.electionTicks,
     electionTicksMax: constants.electionGrowth * options.electionTicks,
     heartbeatTicks: 1,
+    inherited: options.tombstone?.last,
     random: (n) => Math.floor(deps.random.unit() * n),
     asyncStorageWrites: true,
     preVote: true,

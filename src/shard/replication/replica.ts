@@ -14,6 +14,7 @@ import type { ModuleRegistry } from "../../queue/registry.ts";
 import type { FenceFile } from "../../storage/fence-file.ts";
 import type { GroupCommit } from "../../storage/group-commit.ts";
 import type { Kv } from "../../storage/kv.ts";
+import type { Tombstone } from "../../storage/replica-file.ts";
 import type { StoreCopier, StoreCopy } from "../../storage/store-copy.ts";
 import type { VoteFile } from "../../storage/vote-file.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
@@ -25,7 +26,7 @@ import { prepareStore } from "./prepare-store.ts";
 import { type ReplicaMessage, shardFrames } from "./replica-frames.ts";
 import { decodeChunk, decodeOffer, decodeSnapshotResponse } from "./snapshot-frames.ts";
 import { SnapshotReceiver } from "./snapshot-receiver.ts";
-import { SnapshotSender } from "./snapshot-sender.ts";
+import { type SnapshotPacer, SnapshotSender } from "./snapshot-sender.ts";
 
 /** The open files of a shard's directory. */
 export interface ReplicaStore {
@@ -57,6 +58,8 @@ export interface ReplicaDeps extends Pick<Effects, "clock" | "timers" | "random"
   readonly levels?: FeatureLevelSource;
   readonly ticker?: ShardDeps["ticker"];
   readonly suspension?: ShardDeps["suspension"];
+  readonly isPlaced?: ShardDeps["isPlaced"];
+  readonly pacer?: SnapshotPacer;
   readonly calendar?: Calendar | undefined;
   readonly collector?: GarbageCollector | undefined;
   readonly hooks?: readonly ShardHooks[] | undefined;
@@ -67,7 +70,9 @@ export interface ReplicaDeps extends Pick<Effects, "clock" | "timers" | "random"
   readonly peers: PeerLink | null;
   readonly onFatal: (error: unknown) => void;
   /** Called with the new shard object after a snapshot has been installed. */
-  readonly replaced: (shard: Shard) => void;
+  readonly replaced?: (shard: Shard) => void;
+  /** Called when the membership has changed, by a log entry or by a snapshot. */
+  readonly changed?: () => void;
 }
 
 /** The snapshot sender and receiver of a replicated shard. */
@@ -130,6 +135,8 @@ export class Replica implements GroupReceiver {
         hooks: deps.hooks,
         ticker: deps.ticker,
         suspension: deps.suspension,
+        isPlaced: deps.isPlaced,
+        membersChanged: () => deps.changed?.(),
         latestQueueMs: deps.latestQueueMs,
         joinerClocks: deps.joinerClocks,
         ignoresWallClock: deps.ignoresWallClock,
@@ -159,6 +166,8 @@ export class Replica implements GroupReceiver {
       storePath: store.path,
       savedPoint: () => consensus.savedPoint,
       offered: (to, bytes) => consensus.snapshotOffered(to, bytes),
+      chunkSent: (bytes) => consensus.snapshotChunkSent(bytes),
+      pacer: this.deps.pacer,
       finished: (to, ok) => consensus.snapshotSent(to, ok),
     });
     const receiver = new SnapshotReceiver({
@@ -233,12 +242,10 @@ export class Replica implements GroupReceiver {
     await current.shard.abandon();
     await current.store.kv.close();
     deps.stores.switchToNext();
-    if (this.closed) {
-      this.current = null;
-      return;
-    }
+    if (this.closed) return;
     await this.openShard();
-    deps.replaced(this.shard);
+    deps.replaced?.(this.shard);
+    deps.changed?.();
     this.startShard(listener);
   }
 
@@ -269,13 +276,28 @@ export class Replica implements GroupReceiver {
     this.snapshots?.receiver.peerDisconnected(storeId);
   }
 
-  /** Shuts down cleanly: writes a final checkpoint and closes all files. */
-  async close(): Promise<void> {
+  private async disconnect(): Promise<void> {
     this.closed = true;
     this.deps.peers?.detach(this.id, this);
     this.snapshots?.sender.stop();
     await this.snapshots?.receiver.stop();
     await this.replacing;
+  }
+
+  /**
+   * Stops a replica that is going to be deleted. Waiting commands and reads fail with retryable
+   * errors. Reads in progress can finish until `close`.
+   */
+  async abandon(): Promise<Tombstone> {
+    await this.disconnect();
+    assert(this.current !== null, "an open replica", this.id);
+    await this.current.shard.abandon();
+    return this.current.shard.consensus.tombstone();
+  }
+
+  /** Shuts down cleanly: writes a final checkpoint and closes all files. */
+  async close(): Promise<void> {
+    await this.disconnect();
     if (!this.current) return;
     await this.current.shard.close();
     await this.current.store.kv.close();

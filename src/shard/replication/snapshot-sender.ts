@@ -23,7 +23,38 @@ export interface SnapshotSenderDeps extends Pick<Effects, "timers" | "random" | 
   /** Returns the log position of the last durable checkpoint. */
   readonly savedPoint: () => AppliedPoint | null;
   readonly offered: (to: StoreId, bytes: number) => void;
+  readonly chunkSent?: (bytes: number) => void;
+  /** If absent, the rate is unlimited. */
+  readonly pacer?: SnapshotPacer | undefined;
   readonly finished: (to: StoreId, ok: boolean) => void;
+}
+
+/** Limits the rate of all snapshots that a process sends. */
+export class SnapshotPacer {
+  private readonly deps: Pick<Effects, "clock" | "timers">;
+  private readonly bytesPerSecond: number;
+  /** The monotonic time at which the next chunk may be sent, ms. */
+  private nextMs = 0;
+
+  /** @param bytesPerSecond - 0 means unlimited */
+  constructor(deps: SnapshotPacer["deps"], bytesPerSecond: number) {
+    this.deps = deps;
+    this.bytesPerSecond = bytesPerSecond || Number.POSITIVE_INFINITY;
+  }
+
+  /** The size of a chunk, bytes. At a low rate it is small, so that no transfer times out. */
+  get chunkBytes(): number {
+    return Math.min(constants.snapshotChunkBytes, Math.ceil(this.bytesPerSecond / 4));
+  }
+
+  /** Calls back when it is the turn of a chunk of this size. */
+  schedule(bytes: number, send: () => void): void {
+    const now = this.deps.clock.monotonicMs();
+    const waitMs = this.nextMs - now;
+    this.nextMs = Math.max(now, this.nextMs) + (1000 * bytes) / this.bytesPerSecond;
+    if (waitMs < 1) send();
+    else this.deps.timers.after(waitMs, send);
+  }
 }
 
 interface Transfer {
@@ -120,9 +151,13 @@ export class SnapshotSender {
     }
     if (!file) return;
     transfer.reading = true;
+    const { pacer } = this.deps;
     copy
-      .read(file, transfer.at, constants.snapshotChunkBytes)
-      .then((bytes) => this.sendChunk(transfer, bytes))
+      .read(file, transfer.at, pacer?.chunkBytes ?? constants.snapshotChunkBytes)
+      .then((bytes) => {
+        if (pacer) pacer.schedule(bytes.length, () => this.sendChunk(transfer, bytes));
+        else this.sendChunk(transfer, bytes);
+      })
       .catch((error: unknown) => {
         if (this.transfer === transfer) this.finish(false, String(error));
       });
@@ -140,6 +175,7 @@ export class SnapshotSender {
     }
     transfer.at += bytes.length;
     transfer.sent++;
+    this.deps.chunkSent?.(bytes.length);
     this.sendMore(transfer);
   }
 

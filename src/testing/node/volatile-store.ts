@@ -33,6 +33,10 @@ export class VolatileFiles implements Files {
     if (!this.entries.has(path)) this.entries.set(path, new SortedRows());
   }
 
+  async remove(path: string): Promise<void> {
+    this.removeSync(path);
+  }
+
   removeSync(path: string): void {
     for (const [inner] of this.treeOf(path)) this.entries.delete(inner);
   }

@@ -1,6 +1,6 @@
 /** Process-level helpers of a simulated node: logging, shutdown and opening stores. */
 import type { Logger, Random } from "../../../src/base/effects.ts";
-import type { Replica } from "../../../src/shard/replication/replica.ts";
+import type { ReplicaHost } from "../../../src/cluster/placement/replica-host.ts";
 import { withFilter } from "../../../src/storage/filtered-kv.ts";
 import { InlineWrites } from "../../../src/storage/inline-writes.ts";
 import { replayJournal } from "../../../src/storage/journal.ts";
@@ -32,17 +32,16 @@ export async function transferLeadership({
   replicas,
 }: {
   readonly proc: ProcessTime;
-  readonly replicas: readonly Replica[];
+  readonly replicas: ReplicaHost;
 }): Promise<void> {
-  for (const { shard } of replicas) {
-    const { group } = shard;
+  for (const { group } of replicas.all()) {
     const others = group
       .status()
       .progress.filter(({ id, isLearner }) => id !== group.selfId && !isLearner);
     const next = others.sort((a, b) => b.match - a.match)[0];
     if (next) group.transferLeadership(next.id);
   }
-  if (replicas.some(({ shard }) => shard.leads)) {
+  if (replicas.all().some((shard) => shard.leads)) {
     await new Promise<void>((resolve) => proc.after(200, resolve));
   }
 }

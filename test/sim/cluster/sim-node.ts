@@ -13,6 +13,7 @@ import { ClusterMembership } from "../../../src/cluster/cluster.ts";
 import { memberLevels } from "../../../src/cluster/feature-levels.ts";
 import { startLeaderBalance } from "../../../src/cluster/leader-balance.ts";
 import { MemberService } from "../../../src/cluster/member-service.ts";
+import { ReplicaHost } from "../../../src/cluster/placement/replica-host.ts";
 import { startRejoin } from "../../../src/cluster/rejoin.ts";
 import { startBatchCoordinator } from "../../../src/features/batches/jobs.ts";
 import { startBreakerCoordinator } from "../../../src/features/breakers/jobs.ts";
@@ -30,7 +31,7 @@ import { Replica } from "../../../src/shard/replication/replica.ts";
 import { createReplicaStores } from "../../../src/shard/replication/replica-stores.ts";
 import { Ticker } from "../../../src/shard/replication/ticker.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
-import type { Shard } from "../../../src/shard/shard-port.ts";
+import type { Shard, ShardListener } from "../../../src/shard/shard-port.ts";
 import { readClusterFile, writeClusterFile } from "../../../src/storage/cluster-file.ts";
 import { generationPath, readCurrent } from "../../../src/storage/current-file.ts";
 import { createGroupCommit } from "../../../src/storage/group-commit.ts";
@@ -38,7 +39,9 @@ import { type Kv, StorageError } from "../../../src/storage/kv.ts";
 import { checkStoreLog } from "../../../src/storage/level/store-log.ts";
 import {
   type DataDirectory,
+  type DataDirectoryDeps,
   openDataDirectory,
+  replicaDirectories,
   type ShardDirectory,
 } from "../../../src/storage/store-directory.ts";
 import type { NodeAddress } from "../../../src/transport/transport.ts";
@@ -66,9 +69,7 @@ interface Running {
   readonly router: ShardRouter;
   readonly members: MemberService;
   readonly shards: (LiveShard | null)[];
-  readonly replicas: Replica[];
-  /** Resolves when the replicas are open, after the node has joined a cluster. */
-  opening: Promise<void>;
+  readonly replicas: ReplicaHost;
 }
 
 export class SimNode {
@@ -192,17 +193,18 @@ export class SimNode {
     const { disk, sim, name, address } = this;
     const files = createMemoryFiles(disk);
     const random = this.random.source;
-    const directory = await openDataDirectory(
-      { files, random, openStore: (path, options) => openAlive(proc, disk, path, options) },
-      {
-        root,
-        shards: sim.shardIds,
-        expect: { nodeId: name, shardCount: sim.shardIds.length, clusterNodes: [] },
-        create: true,
-        standalone: false,
-        allowUnsafeFilesystem: true,
-      },
-    );
+    const access: DataDirectoryDeps = {
+      files,
+      random,
+      openStore: (path, options) => openAlive(proc, disk, path, options),
+    };
+    const directory = await openDataDirectory(access, {
+      root,
+      expect: { nodeId: name, shardCount: sim.shardIds.length, clusterNodes: [] },
+      create: true,
+      standalone: false,
+      allowUnsafeFilesystem: true,
+    });
     const stored = readClusterFile(files, root);
     const { storeId } = directory.identity;
     const { levels } = this;
@@ -225,8 +227,7 @@ export class SimNode {
         shards,
         save: (file) => writeClusterFile(files, root, file),
         onJoined: (start) => {
-          running.opening = this.openReplicas(running, start);
-          running.opening.catch((error: unknown) => this.died(proc, error));
+          replicas.open(() => start).catch((error: unknown) => this.died(proc, error));
         },
         fatal: (error) => this.died(proc, error),
       },
@@ -249,11 +250,20 @@ export class SimNode {
       otherRequests: (request) => members.handleRequest(request),
     });
     const members = new MemberService({ cluster, view, shards, clock: proc, timers: proc });
-    const replicas: Replica[] = [];
+    const replicas: ReplicaHost = new ReplicaHost({
+      storeId,
+      shards,
+      timers: proc,
+      logger: quiet,
+      directories: replicaDirectories(access, root, directory.identity),
+      open: (at, start, changed) => this.openReplica(running, at, start, changed),
+      listener: () => this.listenerOf(running),
+      fatal: (error) => this.died(proc, error),
+    });
     const parts = { proc, directory, transport, link, cluster, router, members };
-    const running: Running = { ...parts, shards, replicas, opening: Promise.resolve() };
+    const running: Running = { ...parts, shards, replicas };
     this.running = running;
-    if (cluster.start) await this.openReplicas(running, cluster.start);
+    if (cluster.start) await replicas.open(() => cluster.start);
     await transport.start(link);
     cluster.run();
     if (this.rejoins) startRejoin({ cluster, calls, timers: proc, logger: quiet });
@@ -266,14 +276,8 @@ export class SimNode {
     startLeaderBalance({ cluster, shards, clock: proc, timers: proc, logger: quiet });
   }
 
-  private async openReplicas(running: Running, start: LogStart): Promise<void> {
-    const { directory, shards, replicas, router, cluster } = running;
-    for (const shardDirectory of directory.shards) {
-      const replica = await this.openReplica(running, shardDirectory, start);
-      replicas.push(replica);
-      shards[shardDirectory.shard] = liveShard(replica.shard);
-    }
-    const listener = {
+  private listenerOf({ router, cluster }: Running): ShardListener {
+    return {
       openTicket: router.openTicket,
       inSteps: router.inSteps.bind(router),
       ready: router.ready.bind(router),
@@ -291,13 +295,13 @@ export class SimNode {
         cluster.membersChanged();
       },
     };
-    for (const replica of replicas) replica.start(listener);
   }
 
   private openReplica(
-    { proc, link, shards, directory, cluster, transport }: Running,
-    { shard, path }: ShardDirectory,
+    { proc, link, directory, cluster, transport }: Running,
+    { shard, path, tombstone }: ShardDirectory,
     bootstrap: LogStart,
+    changed: () => void,
   ): Promise<Replica> {
     const { disk, sim } = this;
     const { settings, readAhead } = sim.scenario;
@@ -325,9 +329,9 @@ export class SimNode {
         calendar: simCalendar(),
         hooks: shardHooks,
         levels: memberLevels(cluster, transport.identity.levels),
+        changed,
         replaced: (replacement) => {
           if (!proc.alive) return;
-          shards[shard] = liveShard(replacement);
           sim.counts.snapshots++;
           sim.trace(`${this.name}/${shard} goes on from ${replacement.stats().applied}`);
         },
@@ -337,6 +341,7 @@ export class SimNode {
         shardCount: sim.shardIds.length,
         storeId: directory.identity.storeId,
         bootstrap,
+        tombstone,
         settings,
         readAhead,
         logKeepBytes,
@@ -415,8 +420,7 @@ export class SimNode {
     const { router, replicas, transport, directory, cluster } = running;
     router.drain();
     await transferLeadership(running);
-    await running.opening;
-    for (const replica of replicas) await replica.close();
+    await replicas.close();
     cluster.stop();
     await transport.close();
     await directory.release();

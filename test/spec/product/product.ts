@@ -4,7 +4,6 @@
  * all that follows from it happen at one instant.
  */
 import { present } from "../../../src/base/assert.ts";
-import { toShardId } from "../../../src/base/brand.ts";
 import type { Effects } from "../../../src/base/effects.ts";
 import { localLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { standaloneLevels } from "../../../src/cluster/feature-levels.ts";
@@ -89,7 +88,6 @@ export class Product {
       { ...effects, files, openStore: (path, options) => createMemoryKv(disk, path, options) },
       {
         root: "/data",
-        shards: Array.from({ length: shardCount }, (_, i) => toShardId(i)),
         expect: { nodeId: self.id, shardCount, clusterNodes: [] },
         create: true,
         allowUnsafeFilesystem: true,

@@ -1,6 +1,5 @@
 /** Real shards, router and admin router on a simulated disk, with real time. */
 
-import { toShardId } from "../../../src/base/brand.ts";
 import type { QueueError } from "../../../src/base/errors.ts";
 import { firstLevels } from "../../../src/base/feature-level.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
@@ -90,7 +89,6 @@ export class Shards {
       { files, random: parts.random, openStore },
       {
         root: "/data",
-        shards: Array.from({ length: count }, (_, i) => toShardId(i)),
         expect: { nodeId: "n1", shardCount: count, clusterNodes: [] },
         create: true,
         allowUnsafeFilesystem: false,

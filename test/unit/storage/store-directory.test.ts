@@ -1,7 +1,6 @@
 /** A data directory is created completely or not at all, and is never opened as another one. */
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
-import { toShardId } from "../../../src/base/brand.ts";
 import { createFenceFile } from "../../../src/storage/fence-file.ts";
 import { readHeader, writeHeader } from "../../../src/storage/header-file.ts";
 import { type Kv, StorageError } from "../../../src/storage/kv.ts";
@@ -21,7 +20,6 @@ const expect = { nodeId: "n1", shardCount: 3, clusterNodes: [] };
 
 const options: DataDirectoryOptions = {
   root: "/data",
-  shards: [0, 1, 2].map(toShardId),
   expect,
   create: true,
   allowUnsafeFilesystem: false,
@@ -124,7 +122,6 @@ describe("data directory", () => {
       "5.4-11 is refused as foreign under another list of nodes",
       { expect: { ...expect, clusterNodes: ["n1=a:1"] } },
     ],
-    ["5.4-11 is refused as foreign under fewer shards", { shards: [toShardId(0), toShardId(1)] }],
   ];
   for (const [what, change] of others) {
     it(`${what}, before anything is written`, async () => {
