@@ -64,6 +64,7 @@ import { OverviewRouter } from "../router/admin/overview.ts";
 import { LoadSampler } from "../router/admin/samples.ts";
 import { ConnectionTable } from "../router/connection-table.ts";
 import type { Job } from "../router/periodic-job.ts";
+import { activityTopics } from "../router/remote/activity.ts";
 import { broadcast } from "../router/remote/broadcast.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
@@ -430,9 +431,9 @@ export class QueueNode implements ManagedNode {
     };
     const { copies, ...handlers } = this.startPeerHandlers(router, ports.admin, warnings);
     const { routes } = router;
-    const otherWork = others?.work.bind(others);
+    const isQuiet = () => router.activity.isQuiet(activityTopics.log);
     const totals = (tenant: string) => handlers.overview.totals(tenant, null);
-    const history = new LoadSampler({ routes, clock, timers, otherWork, totals });
+    const history = new LoadSampler({ routes, clock, timers, isQuiet, totals });
     const ownId = this.directory?.identity.clusterId ?? "";
     const node = nodeInfoOf({ nodeId: this.nodeId, network, ownId, router, admin: ports.admin });
     const grpc = this.host.createGrpcServer?.(

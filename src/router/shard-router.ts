@@ -32,6 +32,7 @@ import { anyQueue, type WorkSource } from "./claims/work-source.ts";
 import { CreateBatchBuilder } from "./create-batch.ts";
 import { DeferredSends } from "./deferred-sends.ts";
 import { IdempotentIds } from "./idempotent-ids.ts";
+import { activityTopics, ClusterActivity } from "./remote/activity.ts";
 import {
   QueryServer,
   readRemoteTask,
@@ -109,6 +110,7 @@ export class ShardRouter implements Router, ShardListener {
   readonly nodeBudget: NodeBudget;
   readonly isLowOnMemory = () => this.admission.isLowOnMemory;
   readonly watches: TopicWatches;
+  readonly activity: ClusterActivity;
   /** The writes of the request that this view serves (`trackingRouter`), or null. */
   readonly writes: WriteTracker | null = null;
   private readonly queryServer: QueryServer;
@@ -123,7 +125,8 @@ export class ShardRouter implements Router, ShardListener {
   private readonly leadershipListeners = new Set<() => void>();
   private readonly readyListeners = new Map<string, (shard: Shard, queue: QueueState) => void>();
   private readonly caughtUp = new CatchUpTracker();
-  private readonly knownReplicas = new WeakSet<Shard>();
+  /** By shard number, the replicas on which reads and watches wait. */
+  private readonly knownReplicas: (Shard | null)[] = [];
   /** Runs while no shard has a known leader, and then sets `isCutOff`. */
   private leaderlessTimer: TimerHandle | null = null;
   private isCutOff = false;
@@ -153,6 +156,7 @@ export class ShardRouter implements Router, ShardListener {
       shards: deps.shards,
       cluster: deps.cluster ?? null,
     });
+    this.activity = new ClusterActivity(this.routes, clock);
     this.idempotentIds = new IdempotentIds(this.routes, timers);
     this.deferredSends = new DeferredSends(this.scheduler);
     this.watches = new TopicWatches(clock, timers, buffers.watchedElections, this.isLowOnMemory);
@@ -425,11 +429,12 @@ export class ShardRouter implements Router, ShardListener {
     if (request.kind === rpcKinds.read) {
       serveTaskRead(request, (args) => reads.servePeer(args));
     } else if (request.kind === rpcKinds.query) {
-      const shard = routes.replica(request.shard);
-      if (!shard) throw routes.notLeader(request.shard);
-      this.queryServer.serve(shard.reads, request);
+      if (!routes.replica(request.shard)) throw routes.notLeader(request.shard);
+      this.queryServer.serve(routes.reads(request.shard), request);
     } else if (request.kind === rpcKinds.demand) {
       this.demand.serve(request);
+    } else if (request.kind === rpcKinds.activity) {
+      this.activity.serve(request);
     } else if (request.kind === rpcKinds.usage && this.usageExchange) {
       this.usageExchange.serve(request);
     } else if (deps.otherRequests && nodeRpcKinds.includes(request.kind)) {
@@ -441,8 +446,10 @@ export class ShardRouter implements Router, ShardListener {
 
   readonly openTicket = (shard: Shard): JobTicket => this.admission.openTicket(shard);
 
-  readonly beforeEntry = (shard: Shard, pendingTasksOf: PendingTasksOf): void =>
+  readonly beforeEntry = (shard: Shard, pendingTasksOf: PendingTasksOf): void => {
+    this.activity.record(activityTopics.log);
     this.waiters.claimPending(shard, pendingTasksOf);
+  };
 
   ready(shard: Shard, queues: Iterable<QueueState>): void {
     if (!shard.leads && !this.routes.shouldForward([], "ifLeading")) return;
@@ -497,9 +504,12 @@ export class ShardRouter implements Router, ShardListener {
     this.watchLeaderless();
     if (this.claimable().length === 0) this.waiters.failAll(this.routes.notLeader(shard.id));
     this.waiters.leaderChanged(shard);
-    if (this.knownReplicas.has(shard)) return;
-    // A replica that restarts from a snapshot reports none of the changes that the snapshot holds.
-    this.knownReplicas.add(shard);
+    // A new leader has missed the notices, and its predecessor may have left work undone.
+    if (shard.leads) for (const topic of Object.values(activityTopics)) this.activity.record(topic);
+    const replica = this.routes.replica(shard.id);
+    if (this.knownReplicas[shard.id] === replica) return;
+    // A replica reports neither the changes in its snapshot, nor any after it was dropped.
+    this.knownReplicas[shard.id] = replica;
     this.reads.wakeAll();
     this.watches.wakeAll();
   }

@@ -1,8 +1,9 @@
 /**
  * Counts each tenant's tasks and queue names for its quotas: those in the local replicas, those of
- * the commands that this node has admitted and not yet applied, and those that the owners of other
- * shards have reported (usage-exchange.ts).
+ * the commands that this node has admitted and not yet applied, and those that the leaders of other
+ * shards have reported (usage-exchange.ts). A shard counts once: by its replica if there is one.
  */
+import type { StoreId } from "../base/brand.ts";
 import { systemTenant } from "../base/webhooks.ts";
 import type { Shard } from "../shard/shard-port.ts";
 
@@ -36,22 +37,48 @@ interface NameCount {
   count: number;
 }
 
-/** A tenant's usage in a shard that has no local replica. */
-export interface ReportedUsage {
+interface ReportedUsage {
   readonly tasks: number;
-  readonly queues: ReadonlySet<string>;
-  /** The monotonic time of the report, in ms. */
-  readonly atMs: number;
+  readonly queues: ReadonlySet<string> | undefined;
+}
+
+/** What a shard's leader has reported. */
+interface ReportedShard {
+  readonly from: StoreId;
+  readonly tenants: Map<string, ReportedUsage>;
+  /** The monotonic time at which the shard was last known to have a remote leader, in ms. */
+  seenMs: number;
+}
+
+const noReports: readonly ReportedShard[] = [];
+
+/** Returns the tenant's unfinished tasks and dead letters in a shard, including its webhook calls. */
+export function tasksIn({ state }: Shard, tenant: string): number {
+  const calls = state.findQueue(systemTenant, tenant)?.storedTasks ?? 0;
+  return (state.tenants.get(tenant)?.tasks ?? 0) + calls;
+}
+
+/** Returns the sets of queue names that the tenant uses in a shard. */
+export function namesIn({ state }: Shard, tenant: string) {
+  const parts = [state.tenants.get(tenant)?.names, state.batches.heldQueues.get(tenant)];
+  return parts.filter((names) => names !== undefined);
+}
+
+/** Returns the tenants that have queues or webhook calls in a shard, possibly with repeats. */
+export function tenantsIn({ state: { tenants, batches } }: Shard): string[] {
+  const callers = tenants.get(systemTenant)?.queues.keys() ?? [];
+  const names = [...tenants.keys(), ...batches.heldQueues.keys(), ...callers];
+  return names.filter((name) => name !== systemTenant);
 }
 
 export class TenantUsage {
-  /** By tenant and shard. */
-  readonly reported = new Map<string, Map<number, ReportedUsage>>();
-  /** Called after a command has reserved tasks, and perhaps queue names. */
+  /** By shard number. It includes shards with a local replica, which may be dropped at any time. */
+  readonly reported = new Map<number, ReportedShard>();
+  readonly reserved = new Map<string, Reserved>();
+  /** Called after a command has reserved or released tasks, and perhaps queue names. */
   onReserved: ((tenant: string, hasQueues: boolean) => void) | null = null;
   /** By shard number, with null where this node has no replica. */
   private readonly shards: readonly (Shard | null)[];
-  private readonly reserved = new Map<string, Reserved>();
   /** The counts of the tenants that have come near their quota, by their first part. */
   private readonly nameCounts = new WeakMap<ShardNames, NameCount>();
 
@@ -61,41 +88,29 @@ export class TenantUsage {
 
   /** Returns the tenant's unfinished tasks and dead letters, including its webhook calls. */
   tasks(tenant: string): number {
-    let tasks = this.localTasks(tenant) + (this.reserved.get(tenant)?.forwardedTasks ?? 0);
-    for (const usage of this.reported.get(tenant)?.values() ?? []) tasks += usage.tasks;
+    const reserved = this.reserved.get(tenant);
+    let tasks = (reserved?.tasks ?? 0) + (reserved?.forwardedTasks ?? 0);
+    for (const shard of this.shards) if (shard) tasks += tasksIn(shard, tenant);
+    for (const { tenants } of this.remoteShards()) tasks += tenants.get(tenant)?.tasks ?? 0;
     return tasks;
   }
 
-  /** Like `tasks`, for the shards that have a local replica. */
-  localTasks(tenant: string): number {
-    let tasks = this.reserved.get(tenant)?.tasks ?? 0;
-    for (const shard of this.shards) {
-      if (shard === null) continue;
-      tasks += shard.state.tenants.get(tenant)?.tasks ?? 0;
-      tasks += shard.state.findQueue(systemTenant, tenant)?.storedTasks ?? 0;
-    }
-    return tasks;
-  }
-
-  /** Returns the names that the tenant uses in the local replicas, or has reserved. */
-  localQueues(tenant: string): Set<string> {
-    const names = new Set(this.reserved.get(tenant)?.queues.keys());
-    for (const part of this.localParts(tenant)) part.forEach((name) => void names.add(name));
-    return names;
+  /** Returns the reports that count. Only a leader gets any, so those of other nodes are outdated. */
+  private remoteShards(): readonly ReportedShard[] {
+    const { shards, reported } = this;
+    if (reported.size === 0 || !shards.some((shard) => shard?.leads)) return noReports;
+    const remote: ReportedShard[] = [];
+    for (const [shard, report] of reported) if (!shards[shard]) remote.push(report);
+    return remote;
   }
 
   /** Returns the tenants that have queues or webhook calls. */
   tenants(): Set<string> {
-    const names = new Set(this.reported.keys());
-    for (const shard of this.shards) {
-      for (const name of shard?.state.tenants.keys() ?? []) names.add(name);
-      for (const name of shard?.state.batches.heldQueues.keys() ?? []) names.add(name);
-      for (const name of shard?.state.tenants.get(systemTenant)?.queues.keys() ?? []) {
-        names.add(name);
-      }
-    }
-    names.delete(systemTenant);
-    return names;
+    return new Set([
+      ...this.reserved.keys(),
+      ...this.remoteShards().flatMap(({ tenants }) => [...tenants.keys()]),
+      ...this.shards.flatMap((shard) => (shard ? tenantsIn(shard) : [])),
+    ]);
   }
 
   /** Returns whether the tenant uses the name in any shard. */
@@ -104,10 +119,7 @@ export class TenantUsage {
       if (shard?.state.tenants.get(tenant)?.names.has(name)) return true;
       if (shard?.state.batches.heldQueues.get(tenant)?.has(name)) return true;
     }
-    for (const { queues } of this.reported.get(tenant)?.values() ?? []) {
-      if (queues.has(name)) return true;
-    }
-    return false;
+    return this.remoteShards().some(({ tenants }) => tenants.get(tenant)?.queues?.has(name));
   }
 
   /** Returns whether the tenant would use more than `max` names with these new ones. */
@@ -115,21 +127,14 @@ export class TenantUsage {
     const reserved = this.reserved.get(tenant)?.queues;
     const added = new Set(names.filter((name) => !reserved?.has(name))).size;
     if (added === 0) return false;
-    const parts: ShardNames[] = this.localParts(tenant);
-    for (const { queues } of this.reported.get(tenant)?.values() ?? []) parts.push(queues);
+    const parts: ShardNames[] = [
+      ...this.shards.flatMap((shard) => (shard ? namesIn(shard, tenant) : [])),
+      ...this.remoteShards().flatMap(({ tenants }) => tenants.get(tenant)?.queues ?? []),
+    ];
     const exceeds = (used: number) => used + (reserved?.size ?? 0) + added > max;
     // A name may be in several shards, so the sum is an upper bound.
     const sum = parts.reduce((total, { size }) => total + size, 0);
     return exceeds(sum) && exceeds(this.distinctNames(tenant, parts));
-  }
-
-  private localParts(tenant: string): ShardNames[] {
-    return this.shards
-      .flatMap((shard) => [
-        shard?.state.tenants.get(tenant)?.names,
-        shard?.state.batches.heldQueues.get(tenant),
-      ])
-      .filter((names) => names !== undefined);
   }
 
   /** Counts the names once, and then follows their changes until one of the parts is replaced. */
@@ -181,9 +186,9 @@ export class TenantUsage {
         else own.queues.delete(name);
       }
       if (own.commands === 0) this.reserved.delete(tenant);
+      if (!isForwarded) this.onReserved?.(tenant, queues.length > 0);
     };
     add(1);
-    if (!isForwarded) this.onReserved?.(tenant, queues.length > 0);
     return { release: () => add(-1) };
   }
 }

@@ -1,46 +1,61 @@
 /**
- * Lets quotas hold across unreplicated shards, as with hash routing or one process per shard. Each
- * owner reports its tenants' usage to the others: at once when it admits something, so that the
- * report usually arrives before the client's next request, and periodically for all other changes.
+ * Lets quotas hold on nodes that lack some shards. Each leader reports its shards' usage to the other
+ * leaders: at once when it admits something, so that the report usually arrives before the client's
+ * next request, and periodically for all other changes.
+ *
+ * A leader begins with a report that replaces all earlier ones, and then sends only changes. A node
+ * that has not seen that beginning rejects a change, and the leader begins again.
  */
+import type { StoreId } from "../base/brand.ts";
 import { DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import type { TenantQuotas } from "../base/constants/tenancy.ts";
 import type { Effects, TimerHandle } from "../base/effects.ts";
+import { featureLevels } from "../base/feature-level.ts";
+import type { Shard } from "../shard/shard-port.ts";
 import { type Job, startPeriodicJob } from "./periodic-job.ts";
 import type { PeerRequest } from "./remote/rpc-client.ts";
 import { rpcKinds } from "./remote/rpc-codec.ts";
-import type { ShardRoutes } from "./shard-routes.ts";
-import type { ReportedUsage, TenantUsage } from "./tenant-usage.ts";
+import { noLeader, type ShardRoutes } from "./shard-routes.ts";
+import { namesIn, type TenantUsage, tasksIn, tenantsIn } from "./tenant-usage.ts";
 
 export interface UsageExchangeDeps extends Pick<Effects, "clock" | "timers"> {
-  readonly routes: Pick<ShardRoutes, "any" | "remote" | "replica" | "shardCount">;
+  readonly routes: Pick<ShardRoutes, "replicas" | "remote" | "observers" | "featureLevel">;
   readonly usage: TenantUsage;
   readonly quotas: TenantQuotas;
 }
 
-/** The JSON body of a request. A tenant's queue names are omitted unless they may have changed. */
-interface UsageReport {
+/** A tenant's queue names are omitted unless they may have changed. */
+interface ShardReport {
   readonly shard: number;
   readonly tenants: (readonly [tenant: string, tasks: number, queues?: string[]])[];
 }
 
-/** The owner of another shard. */
-interface Recipient {
-  readonly shard: number;
-  /** The tenants to report, each with whether to include its queue names. */
-  readonly unsent: Map<string, boolean>;
-  isCalling: boolean;
+/** The JSON body of a request. Older nodes have one shard, and neither send nor read the rest. */
+interface UsageReport extends ShardReport {
+  readonly others?: readonly ShardReport[];
+  readonly isFirst?: boolean;
 }
 
-const noNames: ReadonlySet<string> = new Set();
+/** Another node that leads a shard. */
+interface Recipient {
+  /** A shard by which it is reached. */
+  shard: number;
+  /** The tenants to report, each with whether to include its queue names. */
+  readonly unsent: Map<string, boolean>;
+  isFirst: boolean;
+  isCalling: boolean;
+}
 
 export class UsageExchange {
   private readonly deps: UsageExchangeDeps;
   private readonly sharesQueues: boolean;
-  private recipients: readonly Recipient[] = [];
-  /** The counts that the last scan found, by tenant. */
-  private scanned = new Map<string, { readonly tasks: number; readonly queues: number }>();
+  private readonly recipients = new Map<StoreId, Recipient>();
+  private led: readonly Shard[] = [];
+  /** The sum of the applied indexes of `led` at the last scan. */
+  private applied = -1;
+  /** Version tags of what the last scan found, by tenant. */
+  private scanned = new Map<string, { readonly tasks: string; readonly queues: string }>();
   private repeatAtMs = 0;
   private sentAtMs = Number.NEGATIVE_INFINITY;
   private timer: TimerHandle | null = null;
@@ -61,121 +76,145 @@ export class UsageExchange {
     this.timer?.cancel();
   }
 
-  /** Handles another owner's report. @throws DecodeError */
+  /** Handles another leader's report. @throws DecodeError; QueueError if it must begin again */
   serve(request: PeerRequest): void {
-    const { usage, clock } = this.deps;
-    const atMs = clock.monotonicMs();
+    const { reported } = this.deps.usage;
+    const { from } = request;
+    let isComplete = true;
     try {
-      const { shard, tenants } = JSON.parse(request.body.toString()) as UsageReport;
-      for (const [tenant, tasks, names] of this.job ? tenants : []) {
-        const byShard = usage.reported.get(tenant) ?? new Map<number, ReportedUsage>();
-        const queues = names ? new Set(names) : (byShard.get(shard)?.queues ?? noNames);
-        usage.reported.set(tenant, byShard.set(shard, { tasks, queues, atMs }));
+      const { others = [], isFirst, ...own } = JSON.parse(`${request.body}`) as UsageReport;
+      for (const { shard, tenants: rows } of this.job ? [own, ...others] : []) {
+        if (isFirst ?? reported.get(shard)?.from !== from) {
+          reported.set(shard, { from, tenants: new Map(), seenMs: this.deps.clock.monotonicMs() });
+        }
+        const known = reported.get(shard);
+        isComplete &&= known?.from === from;
+        for (const [tenant, tasks, names] of known?.from === from ? rows : []) {
+          const queues = names ? new Set(names) : known?.tenants.get(tenant)?.queues;
+          if (tasks === 0 && !queues?.size) known?.tenants.delete(tenant);
+          else known?.tenants.set(tenant, { tasks, queues });
+        }
       }
     } catch {
       throw new DecodeError("not a usage report");
     }
-    request.reply([]);
+    if (isComplete) request.reply([]);
+    else request.reject(noLeader());
   }
 
-  /** Finds the tenants whose usage has changed, and repeats all for owners that have restarted. */
   private scan(): boolean {
     const { usage, clock, routes } = this.deps;
     const nowMs = clock.monotonicMs();
-    const repeatsAll = nowMs >= this.repeatAtMs;
-    if (repeatsAll) {
-      this.repeatAtMs = nowMs + constants.usageRepeatMs;
-      this.forgetBefore(nowMs - constants.usageExpiryMs);
-      // This bounds the backlog of an owner that is down. Whatever is still in use is added again.
-      for (const { shard, unsent } of this.recipients) if (!routes.remote(shard)) unsent.clear();
+    // The tasks of a shard that stays down cannot finish, so they must not use up the quota.
+    for (const [shard, report] of usage.reported) {
+      if (routes.remote(shard)) report.seenMs = nowMs;
+      else if (nowMs - report.seenMs > constants.usageExpiryMs) usage.reported.delete(shard);
     }
-    const before = this.scanned;
-    this.scanned = new Map();
-    for (const tenant of usage.tenants()) {
-      const tasks = usage.localTasks(tenant);
-      const queues = routes.any()?.state.tenants.get(tenant)?.names.size ?? 0;
-      const last = before.get(tenant);
-      before.delete(tenant);
-      if (tasks + queues > 0) this.scanned.set(tenant, { tasks, queues });
-      else if (!last) continue;
-      const hasQueues = repeatsAll || queues !== last?.queues;
-      if (hasQueues || tasks !== last?.tasks) this.markChanged(tenant, hasQueues);
+    const led = routes.replicas().filter(({ leads }) => leads);
+    const observers = led.length > 0 ? routes.observers() : new Map<StoreId, number>();
+    if (observers.size === 0) led.length = 0;
+    if (led.length !== this.led.length || led.some((shard, i) => shard !== this.led[i])) {
+      this.recipients.clear();
+      this.applied = -1;
     }
-    for (const tenant of before.keys()) this.markChanged(tenant, true);
+    this.led = led;
+    this.findChanges();
+    // Older nodes drop a report that is not repeated.
+    const repeats = routes.featureLevel < featureLevels.placement && nowMs >= this.repeatAtMs;
+    if (repeats) this.repeatAtMs = nowMs + constants.usageRepeatMs;
+    for (const tenant of repeats ? this.scanned.keys() : []) this.markChanged(tenant, true);
+    for (const id of this.recipients.keys()) if (!observers.has(id)) this.recipients.delete(id);
+    for (const [id, shard] of observers) {
+      const known = this.recipients.get(id);
+      if (known) known.shard = shard;
+      else {
+        const unsent = new Map([...usage.tenants()].map((tenant) => [tenant, true]));
+        this.recipients.set(id, { shard, unsent, isFirst: true, isCalling: false });
+        this.scheduleSend();
+      }
+    }
     return false;
   }
 
-  /** Drops the reports of owners that are down. */
-  private forgetBefore(timeMs: number): void {
-    const { reported } = this.deps.usage;
-    for (const [tenant, byShard] of reported) {
-      for (const [shard, { atMs }] of byShard) if (atMs < timeMs) byShard.delete(shard);
-      if (byShard.size === 0) reported.delete(tenant);
+  /** Marks the tenants whose usage has changed since the last scan. */
+  private findChanges(): void {
+    const { led, scanned: before } = this;
+    const applied = led.reduce((sum, shard) => sum + shard.stats().applied, 0);
+    if (applied === this.applied) return;
+    this.applied = applied;
+    this.scanned = new Map();
+    for (const tenant of new Set(led.flatMap(tenantsIn))) {
+      const tasks = led.map((shard) => tasksIn(shard, tenant)).join();
+      const queues = led
+        .flatMap((shard) => namesIn(shard, tenant).map((one) => one.version))
+        .join();
+      const last = before.get(tenant);
+      before.delete(tenant);
+      this.scanned.set(tenant, { tasks, queues });
+      const hasQueues = queues !== last?.queues;
+      if (hasQueues || tasks !== last?.tasks) this.markChanged(tenant, hasQueues);
     }
+    for (const tenant of before.keys()) this.markChanged(tenant, true);
   }
 
   private markChanged(tenant: string, hasQueues: boolean): void {
-    if (this.recipients.length === 0) this.recipients = this.findRecipients();
-    for (const { unsent } of this.recipients) {
+    for (const { unsent } of this.recipients.values()) {
       unsent.set(tenant, hasQueues || unsent.get(tenant) === true);
+      this.scheduleSend();
     }
-    this.scheduleSend();
-  }
-
-  private findRecipients(): Recipient[] {
-    const { routes } = this.deps;
-    return Array.from({ length: routes.shardCount }, (_, shard) => shard)
-      .filter((shard) => routes.replica(shard) === null)
-      .map((shard) => ({ shard, unsent: new Map(), isCalling: false }));
   }
 
   private scheduleSend(): void {
     if (this.timer || !this.job) return;
     const { clock, timers } = this.deps;
-    const waitMs = Math.max(0, this.sentAtMs + constants.usageReportMs - clock.monotonicMs());
-    this.timer = timers.after(waitMs, () => {
+    const pauseMs = constants.usageReportMs * Math.ceil(this.recipients.size / 4);
+    this.timer = timers.after(Math.max(0, this.sentAtMs + pauseMs - clock.monotonicMs()), () => {
       this.timer = null;
       this.sentAtMs = clock.monotonicMs();
-      for (const recipient of this.recipients) this.send(recipient);
+      for (const [id, recipient] of this.recipients) this.send(id, recipient);
     });
   }
 
-  /** What cannot be sent now goes with the next report. */
-  private send(recipient: Recipient): void {
-    const { routes } = this.deps;
-    const { unsent } = recipient;
-    if (recipient.isCalling || unsent.size === 0) return;
-    const [own, remote] = [routes.any(), routes.remote(recipient.shard)];
-    if (!own || !remote) return;
-    const report: UsageReport = { shard: own.id, tenants: this.takeRows(unsent) };
+  private send(id: StoreId, recipient: Recipient): void {
+    const { unsent, isFirst } = recipient;
+    if (recipient.isCalling || (unsent.size === 0 && !isFirst)) return;
+    // The next scan adds the recipient again, if it still is one.
+    const failed = () => void this.recipients.delete(id);
+    const remote = this.deps.routes.remote(recipient.shard);
+    if (remote?.to !== id) {
+      failed();
+      return;
+    }
+    const [own, ...others] = this.takeRows(unsent);
     const done = () => {
       recipient.isCalling = false;
       if (unsent.size > 0) this.scheduleSend();
     };
-    const failed = () => {
-      recipient.isCalling = false;
-      for (const [tenant] of report.tenants) unsent.set(tenant, true);
-    };
     recipient.isCalling = true;
-    remote
-      .request(rpcKinds.usage, Buffer.from(JSON.stringify(report)), () => null)
-      .then(done, failed);
+    recipient.isFirst = false;
+    const body = Buffer.from(JSON.stringify({ ...own, others, isFirst }));
+    remote.request(rpcKinds.usage, body, () => null).then(done, failed);
   }
 
-  private takeRows(unsent: Map<string, boolean>): UsageReport["tenants"] {
-    const { usage } = this.deps;
-    const rows: UsageReport["tenants"] = [];
+  private takeRows(unsent: Map<string, boolean>): ShardReport[] {
+    const reports = this.led.map(({ id }): ShardReport => ({ shard: id, tenants: [] }));
     let items = 0;
     for (const [tenant, hasQueues] of unsent) {
       unsent.delete(tenant);
-      const tasks = usage.localTasks(tenant);
-      const queues = hasQueues && this.sharesQueues ? usage.localQueues(tenant) : null;
-      // A tenant may have more names than its quota, if that was lowered.
-      const names = queues && [...queues].slice(0, constants.usageReportQueues);
-      rows.push(names ? [tenant, tasks, names] : [tenant, tasks]);
-      items += 1 + (names?.length ?? 0);
+      for (const [i, shard] of this.led.entries()) {
+        // Commands in flight are not counted by shard, so they go with the first.
+        const reserved = i === 0 ? this.deps.usage.reserved.get(tenant) : undefined;
+        const tasks = tasksIn(shard, tenant) + (reserved?.tasks ?? 0);
+        const queues = hasQueues && this.sharesQueues ? new Set(reserved?.queues.keys()) : null;
+        for (const part of queues ? namesIn(shard, tenant) : [])
+          part.forEach((name) => void queues?.add(name));
+        // A tenant may have more names than its quota, if that was lowered.
+        const names = queues && [...queues].slice(0, constants.usageReportQueues);
+        reports[i]?.tenants.push(names ? [tenant, tasks, names] : [tenant, tasks]);
+        items += 1 + (names?.length ?? 0);
+      }
       if (items >= constants.usageReportQueues) break;
     }
-    return rows;
+    return reports;
   }
 }

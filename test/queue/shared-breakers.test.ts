@@ -32,6 +32,7 @@ class BreakerEnv extends MultiShardEnv {
       routes: {
         shardCount: shards.length,
         leads: (shard: number) => !this.unreachable.has(shard),
+        leaderOf: () => null,
         reads: (shard: number) => ({
           barrier: async () => this.lagging.delete(shard),
           query: async (_: unknown, { which }: BreakersArgs) => this.view(shard, which),

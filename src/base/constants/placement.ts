@@ -12,4 +12,8 @@ export const placementConstants = {
   dropDelayMs: 1_000,
   /** The pause after a replica could not be created, as on a full disk. */
   createRetryMs: 2_000,
+  /** The minimum interval between a node's notices that something happens in its shards. */
+  activityNoticeMs: 1_000,
+  /** The time without a notice after which jobs stop polling. It exceeds the longest job interval. */
+  activityQuietMs: 15_000,
 } as const;

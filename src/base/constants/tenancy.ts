@@ -106,16 +106,16 @@ export const tenancyConstants = {
   smallTenantPoolBytes: 1 * MiB,
   /** The leases from which a tenant's claims are rejected under memory pressure. Each takes up to 1 KiB. */
   pressureLeases: 10_000,
-  /** The minimum interval between reports of usage to the owners of unreplicated shards. */
+  /** The minimum interval between reports of usage, for each four nodes that get them. */
   usageReportMs: 5,
-  /** How often an owner finds changed usage, and how often it repeats all of it. */
+  /** How often a leader finds changed usage, and how often it repeats all of it for older nodes. */
   usageScanMs: 200,
   usageRepeatMs: 2000,
-  /** The age at which a report is dropped, because its sender is down. */
+  /** The time without a leader after which a shard's report is dropped. */
   usageExpiryMs: 30_000,
   /**
-   * The largest `tenants.queues` for which owners report queue names. A larger quota applies to each
-   * owner separately. Also the number of tenants and names after which a report ends.
+   * The largest `tenants.queues` for which leaders report queue names. A larger quota applies to each
+   * node separately. Also the number of tenants and names after which a report ends.
    */
   usageReportQueues: 2000,
   /** Concurrent list requests per tenant. Each may scan 20,000 rows. */

@@ -44,22 +44,23 @@ class BatchCoordinator implements Job {
       }),
     ];
     this.checkLeadership();
-    if (shards.routes.replicas().length === shards.ids.length) return;
     const timing = { busyMs: constants.batchAuditMs, idleMs: constants.batchAuditMs };
     const audit = startPeriodicJob(deps, timing, async () => {
-      for (const shard of shards.routes.replicas()) this.addAll(shard);
+      for (const shard of shards.routes.holdsAll ? [] : shards.routes.replicas()) {
+        if (shard.leads && shard.group.reportedMembers().voters.length === 1) this.addAll(shard);
+      }
       return false;
     });
     this.stops.push(audit.stop);
   }
 
   private checkLeadership(): void {
-    for (const shard of this.deps.shards.routes.replicas()) {
-      if (!shard.leads) this.led.delete(shard.id);
-      else if (!this.led.has(shard.id)) {
-        this.led.add(shard.id);
-        this.addAll(shard);
-      }
+    const { routes } = this.deps.shards;
+    for (const shard of this.led) if (!routes.leads(shard)) this.led.delete(shard);
+    for (const shard of routes.replicas()) {
+      if (!shard.leads || this.led.has(shard.id)) continue;
+      this.led.add(shard.id);
+      this.addAll(shard);
     }
   }
 

@@ -6,7 +6,7 @@
  *      ▲                                                │ the probe succeeds
  *      └──── held shards are closed ◄── no shard is open or half-open
  *
- * The coordinator is the node that leads the first reachable shard. It keeps no state about a
+ * The coordinator is the node that leads the first shard with a leader. It keeps no state about a
  * breaker, so another node can take over after any command. The phases have wire names: `working`
  * is closed, `resting` is open, and `trying` is half-open.
  */
@@ -18,7 +18,9 @@ import {
   type JobDeps,
   startCrossShardJob,
 } from "../../router/periodic-job.ts";
+import { activityTopics } from "../../router/remote/activity.ts";
 import { ignoreQueueError, type ShardClient } from "../../router/shard-client.ts";
+import type { ShardRouter } from "../../router/shard-router.ts";
 import type { MoveBreakerCommand } from "./commands.ts";
 import { type BreakersArgs, type BreakerView, breakersQuery } from "./queries.ts";
 
@@ -34,16 +36,20 @@ interface Step extends Pick<MoveBreakerCommand, "to" | "forMs"> {
 /** A shard's response, or null if it did not respond. */
 type ShardViews = readonly (BreakerView | null)[] | null;
 
-export function startBreakerCoordinator(deps: JobDeps): Job {
-  const coordinator = new BreakerCoordinator(deps.shards);
+export function startBreakerCoordinator(deps: JobDeps & { readonly router: ShardRouter }): Job {
+  const isQuiet = () => deps.router.activity.isQuiet(activityTopics.log);
+  const coordinator = new BreakerCoordinator(deps.shards, isQuiet);
   return startCrossShardJob(deps, (awaitIo) => coordinator.round(awaitIo));
 }
 
 export class BreakerCoordinator {
   private readonly shards: ShardClient;
+  private readonly isQuiet: () => boolean;
   private page = 0;
 
-  constructor(shards: ShardClient) {
+  /** @param isQuiet - whether no shard has changed lately */
+  constructor(shards: ShardClient, isQuiet = () => false) {
+    this.isQuiet = isQuiet;
     this.shards = shards;
   }
 
@@ -58,15 +64,16 @@ export class BreakerCoordinator {
     const page = (await this.read(own, this.page++)) ?? [];
     const names = page.flatMap((view) => (view ? { tenant: view.tenant, queue: view.queue } : []));
     if (names.length === 0) return false;
-    for (let shard = 0; shard < own; shard++) if (await this.read(shard, [])) return false;
+    for (let shard = 0; shard < own; shard++) if (routes.leaderOf(shard)) return false;
+    // A breaker that is closed here and open elsewhere would have been held by an earlier round.
+    if (this.isQuiet() && page.every((view) => view?.phase === "working")) return false;
     const seen = await awaitIo(Promise.all(shards.map((shard) => this.read(shard, names))));
     const due = names.filter((_, i) => plan(partsOf(seen, i)).length > 0);
     if (due.length === 0) return false;
     // A lagging replica may still show the open shard as held, which would close the breaker.
-    await awaitIo(Promise.all(shards.map((shard) => seen[shard] && routes.reads(shard).barrier())));
-    const fresh = await Promise.all(
-      shards.map((shard) => (seen[shard] ? this.read(shard, due) : null)),
-    );
+    const readFresh = (shard: number) =>
+      seen[shard] ? this.shards.query(shard, breakersQuery, { which: due }) : null;
+    const fresh = await awaitIo(Promise.all(shards.map(readFresh)));
     await awaitIo(Promise.all(due.map((_, i) => this.execute(plan(partsOf(fresh, i))))));
     return true;
   }

@@ -19,7 +19,11 @@ export const limitsFeature: Feature<LimitService> = {
   createService: ({ shards }) => new LimitService(shards),
   routes: limitRoutes,
   startJobs: (context) => [
-    startAllocator({ ...context, demandOf: context.router.demand.of }),
+    startAllocator({
+      ...context,
+      demandOf: context.router.demand.of,
+      activity: context.router.activity,
+    }),
     startDemandJob(context),
   ],
   registerMetrics: registerLimitMetrics,

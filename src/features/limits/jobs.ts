@@ -14,6 +14,7 @@ import {
   type JobDeps,
   startCrossShardJob,
 } from "../../router/periodic-job.ts";
+import { activityTopics, type ClusterActivity } from "../../router/remote/activity.ts";
 import { ignoreQueueError } from "../../router/shard-client.ts";
 import type { Shard } from "../../shard/shard-port.ts";
 import { planKeyAllocations } from "./allocation/key-allocator.ts";
@@ -38,6 +39,8 @@ type IsFull = (tenant: string, limit: string) => boolean;
 
 export interface AllocatorDeps extends JobDeps {
   readonly demandOf: DemandOf;
+  /** If absent, every round reads all shards. */
+  readonly activity?: ClusterActivity;
 }
 
 export function startAllocator(deps: AllocatorDeps): Job {
@@ -47,6 +50,8 @@ export function startAllocator(deps: AllocatorDeps): Job {
 
 export class Allocator {
   private readonly deps: AllocatorDeps;
+  /** A version tag of the limits in the shards that this node leads. */
+  private tag = 0;
 
   constructor(deps: AllocatorDeps) {
     this.deps = deps;
@@ -59,7 +64,7 @@ export class Allocator {
     if (!routes.replicas().some(hasLimits)) return false;
     const led = ids.filter((shard) => routes.leads(shard));
     const own = await Promise.all(led.map((shard) => this.read(shard)));
-    if (own.every((seen) => !seen?.size)) return false;
+    if (this.isQuiet(own) || own.every((seen) => !seen?.size)) return false;
     const all = await awaitIo(Promise.all(ids.map((i) => own[led.indexOf(i)] ?? this.read(i))));
     const isFull = isFullIn(all);
     const changes: Promise<void>[] = [];
@@ -80,7 +85,23 @@ export class Allocator {
       await this.deps.shards.inSteps("", planning);
     }
     await awaitIo(Promise.all([...changes, ...routine]));
+    if (changes.length > 0) this.deps.activity?.record(activityTopics.limits);
     return changes.length > 0;
+  }
+
+  /** Reports any use or change of this node's allocations, and returns whether no node has one. */
+  private isQuiet(own: readonly ShardAllocations[]): boolean {
+    const { activity } = this.deps;
+    let [tag, isUsed] = [0, false];
+    for (const seen of own) {
+      for (const { share, waiting, used, keys } of seen?.values() ?? []) {
+        tag += 1 + share.id;
+        isUsed ||= waiting + used.tasks + keys.parts.length + keys.ledgers.length > 0;
+      }
+    }
+    if (isUsed || tag !== this.tag) activity?.record(activityTopics.limits);
+    this.tag = tag;
+    return activity?.isQuiet(activityTopics.limits) === true;
   }
 
   private async read(shard: number): Promise<ShardAllocations> {

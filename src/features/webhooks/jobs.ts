@@ -6,6 +6,7 @@ import { addressRulesOf } from "../../config/rules.ts";
 import { createOutbound } from "../../platform/outbound.ts";
 import { createAddressFilter } from "../../platform/webhook-addresses.ts";
 import type { Job } from "../../router/periodic-job.ts";
+import { activityTopics } from "../../router/remote/activity.ts";
 import type { FeatureContext } from "../feature.ts";
 import { WebhookDispatcher } from "./delivery/dispatcher.ts";
 import { WebhookFailures } from "./delivery/failures.ts";
@@ -34,8 +35,9 @@ export function startWebhookJobs(context: FeatureContext): Job[] {
     { router, replicas, sender, failures, clock, timers, logger },
     { nodeId: self.id, calls: sockets(constants.webhookSocketShare), bytes: budget.outboundBytes },
   );
+  const isQuiet = () => router.activity.isQuiet(activityTopics.log);
   const notifier = new Notifier(
-    { replicas, admin, sender, clock, timers, logger },
+    { replicas, admin, isQuiet, sender, clock, timers, logger },
     sockets(constants.notifierSocketShare),
   );
   caller.start();

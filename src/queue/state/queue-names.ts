@@ -8,6 +8,8 @@ import { copyTargetOf, type QueueSettings } from "../../base/task/queue-settings
 export class QueueNames {
   /** Called after a name came into use (1) or out of use (-1). Not part of the state. */
   observer: ((name: string, change: 1 | -1) => void) | null = null;
+  /** Increases with every change. Not part of the state. */
+  version = 0;
   private readonly queues: ReadonlyMap<string, unknown>;
   /** How often each target is named; null until there is one. */
   private targets: Map<string, number> | null = null;
@@ -33,6 +35,7 @@ export class QueueNames {
 
   /** Call it after a queue was added or dropped. */
   queueChanged(name: string, change: 1 | -1): void {
+    this.version++;
     if (!this.targets?.has(name)) this.observer?.(name, change);
   }
 
@@ -44,6 +47,7 @@ export class QueueNames {
 
   /** Counts a reference to a queue that need not exist yet. */
   countTarget(name: string, change: 1 | -1): void {
+    this.version++;
     const wasUsed = this.has(name);
     this.targets ??= new Map();
     const count = (this.targets.get(name) ?? 0) + change;

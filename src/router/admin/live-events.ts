@@ -8,6 +8,7 @@
 import { constants } from "../../base/constants/index.ts";
 import type { Effects } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
+import { activityTopics, type ClusterActivity } from "../remote/activity.ts";
 import type { Router, TaskView } from "../router.ts";
 import { TenantShares } from "../tenant-shares.ts";
 import type { Admin, QueueView } from "./admin.ts";
@@ -41,8 +42,9 @@ export interface LiveListener {
 export type LiveEvents = Pick<LiveEventPoller, "listen">;
 
 export interface LiveDeps extends FeedDeps, Pick<Effects, "clock" | "timers"> {
-  readonly router: Pick<Router, "task" | "nodeBudget"> & FeedDeps["router"];
-  readonly admin: Pick<Admin, "queue" | "queues">;
+  readonly router: Pick<Router, "task" | "nodeBudget"> &
+    FeedDeps["router"] & { readonly activity?: ClusterActivity };
+  readonly admin: Pick<Admin, "queue">;
   readonly histories: TaskHistories;
 }
 
@@ -127,14 +129,14 @@ export class LiveEventPoller {
   }
 
   private async poll(tenant: string, own: TenantListeners): Promise<void> {
-    const { clock, routes } = this.deps;
+    const { clock, routes, router } = this.deps;
     const replicas = routes.replicas();
     const committed = replicas.reduce((sum, { group }) => sum + group.commitIndex, 0);
     if (committed !== own.committed) own.pollsLeft = pollsAfterCommit;
     own.committed = committed;
-    const hasRemoteShards = replicas.length < routes.shardCount;
+    const pollsRemote = !routes.holdsAll && !router.activity?.isQuiet(activityTopics.log);
     const isDue = clock.monotonicMs() - own.queuesAtMs >= own.queuesPauseMs;
-    if (own.pollsLeft === 0 && !(hasRemoteShards && isDue)) return;
+    if (own.pollsLeft === 0 && !(pollsRemote && isDue)) return;
     if (own.pollsLeft > 0) own.pollsLeft--;
     for (const subscriber of own.all) if (subscriber.listener.task) await this.sendTask(subscriber);
     if (!isDue) return;

@@ -36,6 +36,7 @@ import { rpcKinds } from "../remote/rpc-codec.ts";
 import type { RouterHealth } from "../router.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import type { Admin, ClusterNodesView, ClusterNodeView, RaftGroupView } from "./admin.ts";
+import { readRemoteLoads } from "./queue-feed.ts";
 
 export type { TenantTotals, Workers, WorkerTasks };
 
@@ -161,23 +162,33 @@ export class OverviewRouter {
     const all = await Promise.all(this.readers().map((reader) => reader.query(totalsQuery, args)));
     const [only] = all;
     if (all.length === 1 && only) return only;
-    const totals = joinTotals(all, await this.countQueues(tenant, allowed));
+    const { names, busy } = await this.findQueues(tenant, allowed);
+    const totals = joinTotals(all, names.size);
     // A queue's workers may all be busy with tasks of other shards.
-    const isBusy = ({ queue }: WaitingQueue) =>
-      this.deps.routes.replicas().some((shard) => shard.tenant(tenant)?.queues.get(queue)?.leased);
-    return { ...totals, unserved: totals.unserved.filter((queue) => !isBusy(queue)) };
+    return { ...totals, unserved: totals.unserved.filter(({ queue }) => !busy.has(queue)) };
   }
 
-  /** Counts distinct names, because a queue exists in every shard that has had its tasks. */
-  private async countQueues(tenant: string, allowed: AllowedQueues): Promise<number> {
-    const names = new Set<string>();
-    for (const shard of this.deps.routes.replicas()) {
-      const counting = scanInSteps(shard.tenant(tenant)?.queues.keys() ?? [], (name) => {
-        if (allowed?.has(name) !== false) names.add(name);
-      });
-      await shard.inSteps(tenant, counting);
+  /**
+   * Finds the distinct names, because a queue exists in every shard that has had its tasks, and
+   * those with leased tasks.
+   */
+  private async findQueues(tenant: string, allowed: AllowedQueues) {
+    const { routes } = this.deps;
+    const [names, busy] = [new Set<string>(), new Set<string>()];
+    const add = (name: string, leased: number) => {
+      if (allowed?.has(name) !== false) names.add(name);
+      if (leased > 0) busy.add(name);
+    };
+    for (const shard of routes.replicas()) {
+      const queues = shard.tenant(tenant)?.queues.values() ?? [];
+      await shard.inSteps(
+        tenant,
+        scanInSteps(queues, ({ name, leased }) => add(name, leased)),
+      );
     }
-    return names.size;
+    for (const { queue, leased } of (await readRemoteLoads(routes, tenant)).flat())
+      add(queue, leased);
+    return { names, busy };
   }
 
   private readers() {
@@ -247,7 +258,7 @@ function joinWorkers(a: WorkerTasks, b: WorkerTasks): WorkerTasks {
   return { ...a, tasks: a.tasks + b.tasks, oldest: longestHeld([...a.oldest, ...b.oldest]) };
 }
 
-/** @param queues - the number of queues in the local replicas, a lower bound */
+/** @param queues - the number of distinct names, which lacks those that only older nodes have */
 function joinTotals(all: readonly TenantTotals[], queues: number): TenantTotals {
   const sum = (value: (one: TenantTotals) => number) =>
     all.reduce((total, one) => total + value(one), 0);

@@ -5,15 +5,15 @@
 
 import { constants } from "../../base/constants/index.ts";
 import type { Random } from "../../base/effects.ts";
+import { QueueError } from "../../base/errors.ts";
 import { type Steps, scanInSteps } from "../../base/fair-scheduler.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import type { ShardData } from "../../shard/queries/query.ts";
-import type { QueueState } from "../../shard/queries/queue-counts.ts";
+import { digestOf, type QueueLoad, queueLoadsQuery } from "../../shard/queries/queue-loads.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
-import type { Admin, QueueView } from "./admin.ts";
 
 export interface FeedDeps {
   readonly routes: ShardRoutes;
-  readonly admin: Pick<Admin, "queues">;
   readonly random: Random;
   readonly router: Pick<ShardData, "inSteps">;
 }
@@ -108,41 +108,38 @@ export class QueueFeed {
   }
 
   private async digests(): Promise<Map<string, number>> {
-    const { routes, admin } = this.deps;
-    const replicas = routes.replicas();
+    const { routes } = this.deps;
     const digests = new Map<string, number>();
-    if (replicas.length < routes.shardCount) {
-      // Some shards have no local replica.
-      const page = { after: "", limit: constants.listPage, consistency: "stale" } as const;
-      const { queues } = await admin.queues(this.tenant, page);
-      for (const view of queues) digests.set(view.queue, digestOfView(view));
-      return digests;
+    const add = (name: string, digest: number) =>
+      digests.set(name, (digests.get(name) ?? 0) + digest);
+    for (const shard of routes.replicas()) {
+      const queues = shard.tenant(this.tenant)?.queues.values() ?? [];
+      await this.visit(queues, (queue) => add(queue.name, digestOf(queue)));
     }
-    for (const shard of replicas) {
-      await this.visit(shard.tenant(this.tenant)?.queues.values() ?? [], (queue) => {
-        digests.set(queue.name, (digests.get(queue.name) ?? 0) + digestOf(queue));
-      });
+    for (const loads of await readRemoteLoads(routes, this.tenant)) {
+      await this.visit(loads, ({ queue, digest }) => add(queue, digest));
     }
     return digests;
   }
 }
 
-function digestOf(queue: QueueState): number {
-  const { readyTotal, openTotal, delayed, leased, dead, completed, failed, paused } = queue;
-  return mixed([readyTotal, openTotal, delayed, leased, dead, completed, failed, paused ? 1 : 0]);
-}
-
-function digestOfView(view: QueueView): number {
-  const { ready, delayed, leased, dead, completed, failed, paused, closed } = view;
-  return mixed([ready, delayed, leased, dead, completed, failed, paused ? 1 : 0, closed ? 1 : 0]);
-}
-
-/** Hashes the counts with FNV-1a. */
-function mixed(counts: readonly number[]): number {
-  let digest = 0x811c9dc5;
-  for (const count of counts) {
-    digest = Math.imul(digest ^ (count & 0xffff), 0x01000193);
-    digest = Math.imul(digest ^ (count >>> 16), 0x01000193);
+/**
+ * Reads the queues of each shard that has no local replica. The shards of older nodes have none.
+ * @param tenant - "" for the busiest queues of all tenants
+ * @throws QueueError no_leader
+ */
+export async function readRemoteLoads(routes: ShardRoutes, tenant: string) {
+  const reads: Promise<readonly QueueLoad[]>[] = [];
+  // An even older node treats an unknown query as a protocol error.
+  const shards = routes.featureLevel < featureLevels.admission ? 0 : routes.shardCount;
+  const read = async (shard: number) => routes.reads(shard).query(queueLoadsQuery, { tenant });
+  for (let shard = 0; shard < shards; shard++) {
+    if (!routes.replica(shard)) reads.push(read(shard).catch(ifUpgrading));
   }
-  return digest >>> 0;
+  return Promise.all(reads);
+}
+
+function ifUpgrading(error: unknown): readonly QueueLoad[] {
+  if (error instanceof QueueError && error.code === "upgrading") return [];
+  throw error;
 }

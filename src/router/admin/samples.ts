@@ -6,9 +6,12 @@
 import { constants } from "../../base/constants/index.ts";
 import type { Effects, TimerHandle } from "../../base/effects.ts";
 import { systemTenant } from "../../base/webhooks.ts";
+import type { QueueLoad } from "../../shard/queries/queue-loads.ts";
 import type { QueueActivity } from "../../shard/shard-port.ts";
+import { ignoreQueueError } from "../shard-client.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import type { TenantTotals } from "./overview.ts";
+import { readRemoteLoads } from "./queue-feed.ts";
 
 /** The values of a sample, in order. For a single queue, `dead` and the age are always 0. */
 export const historyNumbers = [
@@ -60,10 +63,10 @@ export interface QueueWork {
 }
 
 export interface LoadSamplerDeps extends Pick<Effects, "clock" | "timers"> {
-  readonly routes: Pick<ShardRoutes, "replicas">;
+  readonly routes: ShardRoutes;
   readonly totals: (tenant: string) => Promise<TenantTotals>;
-  /** Calls `collectWork` in the node's other processes. */
-  readonly otherWork?: (() => Promise<readonly QueueWork[]>) | undefined;
+  /** Returns whether no shard has changed lately, so that remote ones need not be read. */
+  readonly isQuiet?: () => boolean;
 }
 
 export class LoadSampler {
@@ -76,6 +79,8 @@ export class LoadSampler {
     QueueActivity,
     Record<"created" | "settled" | "completed" | "failed", number>
   >();
+  /** The busiest queues of the shards without a local replica, when they were last read. */
+  private remoteLoads: readonly QueueLoad[] = [];
   private step = 0;
   /** Monotonic, because setting back the wall clock would cause a spike. */
   private lastMs = 0;
@@ -126,10 +131,13 @@ export class LoadSampler {
     const [step, atMs, nowMs] = [this.step, clock.wallMs(), clock.monotonicMs()];
     const sinceMs = step === 0 ? stepMs : nowMs - this.lastMs;
     this.lastMs = nowMs;
-    const work = await this.collectWork();
+    const work = await this.collectWork(sinceMs);
     const perSecond = (count: number) => (count * 1_000) / Math.max(1, sinceMs);
     const ofTenants = new Map<string, readonly number[]>();
     for (const tenant of this.tenantsOf(work)) {
+      const last = this.deps.isQuiet?.() ? this.read(tenant, null).at(-1)?.values : undefined;
+      if (last?.every((value) => value === 0)) ofTenants.set(tenant, last);
+      if (ofTenants.has(tenant)) continue;
       const totals = await this.deps.totals(tenant).catch(() => null);
       if (totals) ofTenants.set(tenant, numbersOf(totals));
     }
@@ -161,11 +169,19 @@ export class LoadSampler {
   }
 
   /** Returns the activity of the queues since the previous call. */
-  async collectWork(): Promise<readonly QueueWork[]> {
+  async collectWork(sinceMs = stepMs): Promise<readonly QueueWork[]> {
     const found = new Map<string, QueueWork>();
-    for (const work of (await this.deps.otherWork?.()) ?? []) addWork(found, work);
+    const { routes, isQuiet } = this.deps;
+    const remote = isQuiet?.() ? null : await readRemoteLoads(routes, "").catch(ignoreQueueError);
+    this.remoteLoads = remote?.flat() ?? this.remoteLoads;
+    for (const { tenant, queue, ready, leased, rates } of this.remoteLoads) {
+      const count = (perSecond = 0) => (remote ? (perSecond * sinceMs) / 1_000 : 0);
+      const [created, settled] = [count(rates?.createdPerSecond), count(rates?.settledPerSecond)];
+      const [completed, failed] = [count(rates?.completedPerSecond), count(rates?.failedPerSecond)];
+      addWork(found, { tenant, queue, created, settled, completed, failed, ready, leased });
+    }
     let visited = 0;
-    for (const shard of this.deps.routes.replicas()) {
+    for (const shard of routes.replicas()) {
       for (const activity of shard.stats().activities.all()) {
         const { name: queue, tenant, readyTotal, leased } = activity.queue;
         if (tenant.name === systemTenant) continue;

@@ -44,7 +44,7 @@ export interface RemoteOptions {
 export class RemoteShard implements ShardTarget {
   readonly id: ShardId;
   private readonly calls: RpcClient;
-  private readonly to: StoreId;
+  readonly to: StoreId;
   private readonly options: RemoteOptions;
 
   constructor(id: ShardId, calls: RpcClient, to: StoreId, options: RemoteOptions) {

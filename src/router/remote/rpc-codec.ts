@@ -29,12 +29,14 @@ export const rpcKinds = {
   holder: 12,
   /** The demand of the node's claims for limited queues (router/claims/demand.ts). */
   demand: 13,
-  /** The tenants' usage of an unreplicated shard (router/usage-exchange.ts). */
+  /** The tenants' usage of the shards that the node leads (router/usage-exchange.ts). */
   usage: 14,
   /** The workers that are connected to the node (router/admin/connected-workers.ts). */
   workers: 15,
   /** The node is low on memory (monitoring/memory-monitor.ts). */
   memory: 34,
+  /** Something happens in the shards that the node leads (router/remote/activity.ts). */
+  activity: 45,
   /** Part of a backup of a shard (ops/backup/shard-copies.ts). */
   copy: 55,
 } as const;

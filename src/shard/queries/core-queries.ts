@@ -30,6 +30,7 @@ import {
   type QueueSuspension,
   summarizeQueue,
 } from "./queue-counts.ts";
+import { queueLoadsQuery } from "./queue-loads.ts";
 import { findRetained, type Retained, type RetainedArgs } from "./retained.ts";
 import {
   readTaskHistory,
@@ -376,4 +377,5 @@ export const coreQueries: readonly Query[] = [
   errorGroupsQuery,
   recentDeadQuery,
   compactionQuery,
+  queueLoadsQuery,
 ];

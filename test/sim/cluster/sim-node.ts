@@ -269,9 +269,9 @@ export class SimNode {
     if (this.rejoins) startRejoin({ cluster, calls, timers: proc, logger: quiet });
     const jobDeps = { shards: new ShardClient(router), clock: proc, timers: proc };
     startSettingsDelivery(jobDeps);
-    startAllocator({ ...jobDeps, demandOf: router.demand.of });
+    startAllocator({ ...jobDeps, demandOf: router.demand.of, activity: router.activity });
     startDemandJob({ ...jobDeps, router });
-    startBreakerCoordinator(jobDeps);
+    startBreakerCoordinator({ ...jobDeps, router });
     startBatchCoordinator({ ...jobDeps, router });
     startLeaderBalance({ cluster, shards, clock: proc, timers: proc, logger: quiet });
   }

@@ -20,6 +20,8 @@ export interface NotifierDeps extends Pick<Effects, "clock" | "timers" | "logger
   /** Returns the local replicas. */
   readonly replicas: () => readonly Pick<Shard, "leads" | "reads">[];
   readonly admin: Pick<Admin, "queue">;
+  /** Returns whether no shard has changed lately. */
+  readonly isQuiet?: () => boolean;
   readonly sender: Pick<WebhookSender, "send">;
 }
 
@@ -67,6 +69,8 @@ export class Notifier {
   private readonly slots: Shares;
   /** The number of running calls by tenant and origin. */
   private readonly receivers = new Map<string, number>();
+  /** The queues that were found empty while the cluster is quiet, by tenant and name. */
+  private readonly empty = new Set<string>();
   private isStopped = false;
 
   /** @param callsMax - the maximum number of concurrent calls */
@@ -89,6 +93,7 @@ export class Notifier {
   /** Makes the calls that are due, and returns whether this node has any subscriptions to serve. */
   private async poll(awaitIo: AwaitIo): Promise<boolean> {
     const { clock, timers, replicas } = this.deps;
+    if (!this.deps.isQuiet?.()) this.empty.clear();
     const byTenant = new Map<string, Subscription[]>();
     for (const shard of replicas()) {
       for (const one of shard.leads ? await shard.reads.query(subscriptionsQuery, null) : []) {
@@ -200,7 +205,10 @@ export class Notifier {
 
   /** Returns the number of tasks that workers can claim now. */
   private async depthOf(tenant: string, name: string): Promise<number> {
+    const key = `${tenant}\0${name}`;
+    if (this.empty.has(key)) return 0;
     const { ready, paused, suspension } = await this.deps.admin.queue(tenant, name, "stale");
+    if (ready === 0 && this.deps.isQuiet?.()) this.empty.add(key);
     return paused ? 0 : ready - (suspension?.restingTasks ?? 0);
   }
 
