@@ -35,6 +35,9 @@ interface Bucket {
   bytesMs: number;
 }
 
+/** The time that traffic takes to pay off, by bucket. */
+type Charges = readonly (readonly [key: string, cost: Bucket])[];
+
 function isSet({ requests, bytes }: RateRule): boolean {
   return requests > 0 || bytes > 0;
 }
@@ -43,6 +46,9 @@ export class ClientRateLimiter {
   private readonly clock: Clock;
   private readonly rules: { readonly tenant: RateRule; readonly address: RateRule };
   private readonly buckets = new Map<string, Bucket>();
+  private readonly charges = new Map<string, Bucket>();
+  /** If set, charges are kept for `takeCharges`, and this is called at the first of them. */
+  onCharged: (() => void) | null = null;
   /** Requests rejected or delayed since startup. */
   readonly rejected: Record<RateLimitScope, number> = { token: 0, tenant: 0, address: 0 };
 
@@ -80,9 +86,20 @@ export class ClientRateLimiter {
     );
   }
 
+  /** Returns the charges since the last call, for the limiters of the node's other processes. */
+  takeCharges(): Charges {
+    const taken = [...this.charges];
+    this.charges.clear();
+    return taken;
+  }
+
+  addCharges(charges: Charges): void {
+    for (const [key, { requestsMs, bytesMs }] of charges) this.add(key, requestsMs, bytesMs);
+  }
+
   private admit(scope: RateLimitScope, name: string, rule: RateRule, bytes: number): void {
     if (!isSet(rule)) return;
-    const waitMs = this.delayOf(this.bucketOf(scope, name));
+    const waitMs = this.delayOf(this.bucketOf(`${scope} ${name}`));
     if (waitMs === 0) {
       this.charge(scope, name, rule, bytes);
       return;
@@ -100,12 +117,25 @@ export class ClientRateLimiter {
   /** @returns the delay until the next request is allowed, in ms */
   private charge(scope: RateLimitScope, name: string, rule: RateRule, sent: number): number {
     if (!isSet(rule)) return 0;
-    const { requests, bytes } = rule;
+    const key = `${scope} ${name}`;
+    const requestsMs = rule.requests > 0 ? 1000 / rule.requests : 0;
+    const bytesMs = rule.bytes > 0 ? (1000 * sent) / rule.bytes : 0;
+    if (this.onCharged && this.charges.size < constants.rateLimitedClients) {
+      if (this.charges.size === 0) this.onCharged();
+      const cost = this.charges.get(key) ?? { requestsMs: 0, bytesMs: 0 };
+      cost.requestsMs += requestsMs;
+      cost.bytesMs += bytesMs;
+      this.charges.set(key, cost);
+    }
+    return this.delayOf(this.add(key, requestsMs, bytesMs));
+  }
+
+  private add(key: string, requestsMs: number, bytesMs: number): Bucket {
     const nowMs = this.clock.monotonicMs();
-    const bucket = this.bucketOf(scope, name);
-    if (requests > 0) bucket.requestsMs = Math.max(bucket.requestsMs, nowMs) + 1000 / requests;
-    if (bytes > 0) bucket.bytesMs = Math.max(bucket.bytesMs, nowMs) + (1000 * sent) / bytes;
-    return this.delayOf(bucket);
+    const bucket = this.bucketOf(key);
+    bucket.requestsMs = Math.max(bucket.requestsMs, nowMs) + requestsMs;
+    bucket.bytesMs = Math.max(bucket.bytesMs, nowMs) + bytesMs;
+    return bucket;
   }
 
   private delayOf({ requestsMs, bytesMs }: Bucket): number {
@@ -113,8 +143,7 @@ export class ClientRateLimiter {
     return aheadMs <= burstMs ? 0 : aheadMs - burstMs;
   }
 
-  private bucketOf(scope: RateLimitScope, name: string): Bucket {
-    const key = `${scope} ${name}`;
+  private bucketOf(key: string): Bucket {
     const known = this.buckets.get(key);
     if (known) return known;
     if (this.buckets.size >= constants.rateLimitedClients) this.evict();

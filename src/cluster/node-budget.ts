@@ -7,15 +7,15 @@ import {
 } from "../base/constants/budget.ts";
 import type { Config } from "../config/config.ts";
 import { localShardsOf } from "./hash-layout.ts";
-import { hasShardProcesses } from "./processes/process-role.ts";
+import { processCountOf } from "./processes/process-role.ts";
 
 export function budgetOf(config: Config, machine: MachineLimits = largeMachine): NodeBudget {
   const { raft, hashRouting } = config;
   const shards = localShardsOf(config).length;
-  const processes = hasShardProcesses(config) ? shards : 1;
+  const processes = processCountOf(config);
   let peers = processes - 1;
   if (hashRouting.enabled) peers = hashRouting.nodes.length - 1;
   // A cluster of one can grow while it runs.
-  else if (raft.enabled) peers = Math.max(raft.peers.length - 1, 1);
+  else if (raft.enabled) peers += Math.max(raft.peers.length - 1, 1);
   return computeBudget(machine, { shards, processes, peers, poolBytes: config.limits.poolBytes });
 }

@@ -41,9 +41,9 @@ export class ShardProcessError extends Error {
   readonly exitCode: number;
 
   /** @param end - the exit code, or the signal that killed the process */
-  constructor(shard: number, end: number | string | null) {
+  constructor(process: number, end: number | string | null) {
     const isExit = typeof end === "number";
-    super(`the process of shard ${shard} ${isExit ? "exited with code" : "was killed by"} ${end}`);
+    super(`shard process ${process} ${isExit ? "exited with code" : "was killed by"} ${end}`);
     this.exitCode = isExit && end !== exitCodes.ok ? end : exitCodes.software;
   }
 }

@@ -25,6 +25,7 @@ import {
   origins,
   peers,
   peerUrls,
+  processCount,
   replicaCount,
   seconds,
   strings,
@@ -137,9 +138,9 @@ export const configKeys = {
     "write the journal on the main thread while the disk is fast; false: always use the thread pool",
   ),
   processes: key(
-    choice("one", "auto", "shards"),
+    processCount(),
     "one",
-    "one: a single process; shards: one process per shard (standalone nodes only); auto: shards if each gets a core",
+    "processes that run the shards: one, a number, shards (one per shard, up to the cores), or auto (shards on a standalone node with a core for each)",
   ),
   "raft.enabled": key(boolean(), false, "replicate the shards across raft.peers", {
     aliases: ["RAFT_ENABLED"],

@@ -75,7 +75,7 @@ function modeRules(config: Config): readonly string[] {
   if (storage.durability === "interval" && raft.enabled && raft.peers.length > 1) {
     problems.push("storage.durability: interval is only for a group of one voter");
   }
-  if (config.processes === "shards" && (raft.enabled || hashRouting.enabled)) {
+  if (![1, "one", "auto"].includes(config.processes) && (raft.enabled || hashRouting.enabled)) {
     problems.push("processes: shards is only for a standalone node; set one or auto");
   }
   if (config.rejoin && !raft.enabled && !hashRouting.enabled) {

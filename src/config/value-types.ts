@@ -175,6 +175,17 @@ export function replicaCount(): ValueType<1 | 3 | 5 | "all" | "auto"> {
   return valueType(rule, parse, { fromYaml: parse });
 }
 
+export function processCount(): ValueType<"one" | "auto" | "shards" | number> {
+  const rule = "one of one, auto, shards, or an integer from 1 to 256";
+  const parse = (input: unknown) => {
+    const named = (["one", "auto", "shards"] as const).find((name) => name === input);
+    if (named) return named;
+    if (!/^[1-9]\d*$/.test(String(input)) || Number(input) > 256) throw new ValueError(rule);
+    return Number(input);
+  };
+  return valueType(rule, parse, { fromYaml: parse });
+}
+
 export function hostName(): ValueType<string> {
   const rule = "a host name or an IP address without a port";
   return valueType(rule, (input) => parseHost(input, rule));

@@ -1,6 +1,6 @@
 /**
- * Wires one node from its configuration and effects: store → shards → router → edges. With one
- * process per shard (cluster/processes/process-role.ts), each process wires its own part.
+ * Wires one node from its configuration and effects: store → shards → router → edges. With
+ * several processes (cluster/processes/process-role.ts), each process wires its own part.
  *
  * Start: open the directory and the stores, replay, elect, listen. Stop: reject new work, respond
  * to waiting callers, close the edges, close the shards with a final checkpoint, release the
@@ -26,7 +26,11 @@ import { describeNode } from "../cluster/node-description.ts";
 import { nodeInfoOf } from "../cluster/node-info.ts";
 import { PeerClocks, replyWithClock } from "../cluster/peer-clocks.ts";
 import { ReplicaHost } from "../cluster/placement/replica-host.ts";
-import type { ProcessRole, ShardStatus } from "../cluster/processes/process-role.ts";
+import {
+  type ProcessRole,
+  processCountOf,
+  type ShardStatus,
+} from "../cluster/processes/process-role.ts";
 import { moveDamagedStoreAside, recordDamage } from "../cluster/rejoin.ts";
 import { type Config, ConfigError } from "../config/config.ts";
 import type { ManagedNode, NodeEffects } from "../config/node-environment.ts";
@@ -90,7 +94,7 @@ import {
   replicaDirectories,
   shardPath,
 } from "../storage/store-directory.ts";
-import { createRateLimiter } from "./client-rate-limits.ts";
+import { createRateLimiter, shareRates } from "./client-rate-limits.ts";
 import { featureQueries, features, moduleRegistry } from "./features.ts";
 import type { HttpListeners } from "./http-edge.ts";
 import { createJsonReader, readJsonFile } from "./json-reader.ts";
@@ -213,7 +217,10 @@ export class QueueNode implements ManagedNode {
     const self = describeNode(this.config, this.calendar.rules);
     this.replicas = this.createReplicaHost(this.directory);
     this.network = this.createNetwork(this.directory, self);
-    const cluster = (this.network ?? this.role?.link)?.view;
+    const { role, directory } = this;
+    const cluster =
+      this.network?.view ?? role?.link.standaloneView(directory.identity.storeId, role.owners);
+    const { tenants } = config;
     this.router = new ShardRouter({
       registry: moduleRegistry,
       shards: this.shards,
@@ -221,7 +228,8 @@ export class QueueNode implements ManagedNode {
       timers,
       nodeId: this.nodeId,
       metrics: createRouterMetrics(effects.metrics, effects.tracer),
-      tenants: this.config.tenants,
+      // A process holds its part of a tenant's objects.
+      tenants: { ...tenants, poolBytes: Math.ceil(tenants.poolBytes / processCountOf(config)) },
       nodeBudget: this.budget,
       queries: featureQueries,
       ...(cluster && { cluster }),
@@ -323,7 +331,7 @@ export class QueueNode implements ManagedNode {
       ...effects,
       shards,
       storeId: identity.storeId,
-      runs: (shard) => (this.role?.shard ?? shard) === shard,
+      runs: (shard) => this.role?.owners[shard] === this.role?.link.process,
       directories: replicaDirectories(disk, config.storage.path, identity),
       open: async (directory, start, changed) => {
         const { link: peers = null, levels = ownLevels } = this.network ?? {};
@@ -421,6 +429,7 @@ export class QueueNode implements ManagedNode {
     const warnings = () =>
       mergeWarnings([this.sampler ?? { findings: [] }, ...this.otherStatuses()]);
     const rates = createRateLimiter(config, effects, router);
+    if (part) this.peerHandlers.set(rpcKinds.rates, shareRates(rates, part.link, router, timers));
     const common = {
       authenticator,
       connectionTable: this.connectionTable,
@@ -509,7 +518,7 @@ export class QueueNode implements ManagedNode {
       disk: () => this.disk,
     });
     const ofStream = (lease: Lease) => this.grpc?.originOf(lease) ?? null;
-    const ofProcesses = { ...deps, peers: () => this.role?.link.peers() ?? peers() };
+    const ofProcesses = { ...deps, peers: () => this.role?.link.siblings() ?? peers() };
     const holders = new LeaseHolders({ ...ofProcesses, ofStream });
     const streams = (tenant: string) => this.grpc?.workersOf(tenant) ?? [];
     const workers = new ConnectedWorkers({ ...ofProcesses, streams });

@@ -3,7 +3,7 @@
 import { resolve } from "node:path";
 import { budgetOf } from "../cluster/node-budget.ts";
 import { PrimaryProcess } from "../cluster/processes/primary.ts";
-import { hasShardProcesses } from "../cluster/processes/process-role.ts";
+import { processCountOf } from "../cluster/processes/process-role.ts";
 import { type Config, ConfigError, parseConfig } from "../config/config.ts";
 import { reportError } from "../config/exit-code.ts";
 import { describeKeys } from "../config/print.ts";
@@ -67,11 +67,10 @@ export async function serve(
   if (machine.errors.length > 0) throw new ConfigError(machine.errors);
   const own = { ...createNodeEffects(config), readConfig };
   for (const warning of [...notices, ...machine.warnings]) own.logger.warn(warning);
-  const primary = hasShardProcesses(config) ? new PrimaryProcess(config, own) : null;
-  if (config.processes !== "one") {
-    const count = primary === null ? 1 : config.storage.numShards;
+  const count = processCountOf(config);
+  const primary = count > 1 ? new PrimaryProcess(config, own) : null;
+  if (config.processes !== "one")
     own.logger.info("processes chosen", { processes: config.processes, count });
-  }
   const effects = { ...own, metrics: primary?.metrics ?? own.metrics };
   const telemetry = await openTelemetry(config, effects);
   const host = { ...createSystemHost(), releasePorts: () => ports.release() };

@@ -1,11 +1,11 @@
-/** A shard process (process-role.ts): runs one shard and the gRPC connections dispatched to it. */
+/** A shard process (process-role.ts): runs some shards and the gRPC connections dispatched to it. */
 import { present } from "../base/assert.ts";
 import { QueueError } from "../base/errors.ts";
 import {
   IpcChannel,
   type IpcEndpoint,
   type PrimaryApi,
-  type ShardAssignment,
+  type ProcessParameters,
   type ShardProcessApi,
 } from "../cluster/processes/channel.ts";
 import { ProcessLink } from "../cluster/processes/link.ts";
@@ -24,7 +24,7 @@ import { createSystemHost } from "./system-host.ts";
  */
 export function runShardProcess(): void {
   if (process.send === undefined) {
-    console.error('quorumq: only "quorumq serve" starts the process of a shard');
+    console.error('quorumq: only "quorumq serve" starts a shard process');
     process.exit(exitCodes.usage);
   }
   // Service managers may signal all processes at once. The primary shuts them down in order.
@@ -66,14 +66,13 @@ class ShardProcess implements ShardProcessApi {
     return present(this.joined, "the primary sends requests only to a serving process");
   }
 
-  async open(assignment: ShardAssignment): Promise<number> {
-    const { config, directory } = assignment;
-    const { shard } = present(directory.shards[0], "a process has a shard");
+  async open(parameters: ProcessParameters): Promise<number> {
+    const { config } = parameters;
     const plain = createNodeEffects(config);
-    const effects = { ...plain, logger: plain.logger.child({ process: shard }) };
+    const effects = { ...plain, logger: plain.logger.child({ process: parameters.process }) };
     this.effects = effects;
     const telemetry = await openTelemetry(withoutMetricReports(config), effects);
-    const role = this.createRole(assignment, shard, effects);
+    const role = this.createRole(parameters, effects);
     const tracer = telemetry?.tracer ?? null;
     const node = new QueueNode(config, { ...effects, tracer }, createSystemHost(), role);
     this.node = withTelemetry(node, telemetry);
@@ -81,16 +80,12 @@ class ShardProcess implements ShardProcessApi {
     return this.steps.listening.promise;
   }
 
-  private createRole(
-    assignment: ShardAssignment,
-    shard: number,
-    effects: NodeEffects,
-  ): ProcessRole {
+  private createRole(parameters: ProcessParameters, effects: NodeEffects): ProcessRole {
     const { steps, channel } = this;
-    const link = new ProcessLink(effects, assignment.config, shard, assignment.key);
-    const directory: DataDirectory = { ...assignment.directory, release: () => Promise.resolve() };
+    const link = new ProcessLink(effects, parameters.config, parameters.process, parameters.key);
+    const directory: DataDirectory = { ...parameters.directory, release: () => Promise.resolve() };
     return {
-      shard,
+      owners: parameters.owners,
       link,
       others: null,
       openDirectory: () => Promise.resolve(directory),

@@ -180,7 +180,7 @@ test("a worker gets the tasks of all processes once, within a limit, and is noti
   assert.equal(new Set(seen).size, seen.length);
   assert.ok(max <= 2, `${max} at a time`);
 
-  // Tasks of the primary process and of shard 2, claimed through the process of shard 1.
+  // Tasks of the primary process and of shard 2, claimed through shard process 1.
   const signals = new Map<string, AbortSignal>();
   await work(node.endpoints[0], {
     queues: ["long"],
@@ -261,7 +261,7 @@ test("the whole node exits, whichever process is killed or stopped, and loses no
     for (const pid of pids()) process.kill(pid, signal);
     const ended = await node.ended;
     assert.equal(ended.code, code, ended.stdout);
-    if (code === 70) assert.match(ended.stdout, /the process of shard 2 was killed by SIGKILL/);
+    if (code === 70) assert.match(ended.stdout, /shard process 2 was killed by SIGKILL/);
     await until("no process is left", () => !children.some(runs));
     node = await node.again();
   }
@@ -287,9 +287,7 @@ test("a hung process makes the node unready and gets no connections until it res
   await metrics();
   process.kill(hanging, "SIGSTOP");
   try {
-    await until("unready", async () =>
-      /the process of shard 1 is not responding/.test(await readiness()),
-    );
+    await until("unready", async () => /shard process 1 is not responding/.test(await readiness()));
     assert.equal((await fetch(`${node.url}/livez`)).status, 503);
     assert.match(await metrics(), /^quorumq_tasks_total\{op="create"\} 3$/m, "no counter falls");
     const producer = createProducer({
@@ -317,6 +315,22 @@ test("a process that hangs does not outlive its node", async () => {
     for (const pid of children.filter(runs)) process.kill(pid, "SIGKILL");
   }
 });
+
+test(
+  "a stopped process dies with a primary that is killed",
+  requires(program("setpriv")),
+  async () => {
+    node = await startMultiProcess(`${directory.path}/data`);
+    const children = childrenOf(node);
+    process.kill(children[0] as number, "SIGSTOP");
+    node.signal("SIGKILL");
+    try {
+      await until("no process is left", () => !children.some(runs));
+    } finally {
+      for (const pid of children.filter(runs)) process.kill(pid, "SIGKILL");
+    }
+  },
+);
 
 test(
   "a process that temporarily ran out of file descriptors gets connections again",
@@ -348,7 +362,7 @@ test("a damaged store of another process stops the start, with that process's re
   writeFileSync(`${path}/shard-2/vote`, "damaged");
   const { code, stderr } = await (await launchServer(path, withProcesses)).ended;
   assert.equal(code, 74);
-  assert.match(stderr, /shard-2\/vote[\s\S]*the process of shard 2 exited with code 74/);
+  assert.match(stderr, /shard-2\/vote[\s\S]*shard process 2 exited with code 74/);
 });
 
 test("every process uses TLS, and reloads tokens on SIGHUP", async () => {
@@ -432,4 +446,18 @@ test("a tenant's quotas hold for all processes together", async () => {
   };
   await assert.rejects(errorsOf("third"), /tenants\.queues/);
   assert.equal((await errorsOf("second")).length, 13);
+});
+
+test("a tenant's rate limit holds for all processes together", async () => {
+  node = await startMultiProcess(`${directory.path}/data`, {
+    QUORUMQ_TENANTS_BYTES_PER_SECOND: "1000",
+  });
+  // The first connection goes to a shard process, and the primary serves HTTP.
+  const producer = createProducer({ endpoints: node.endpoints[0] });
+  closers.push(() => producer.close());
+  await producer.enqueue("large", "x".repeat(100_000));
+  await until("the primary has charged the bytes", async () => {
+    const response = await fetch(`${node.url}/v1/queues/large/stats`);
+    return response.status === 429;
+  });
 });

@@ -6,7 +6,7 @@ import { type Env, freePort, freePorts, type Server, startServer } from "./proce
 
 export const shards = 3;
 export const withProcesses = {
-  QUORUMQ_PROCESSES: "shards",
+  QUORUMQ_PROCESSES: String(shards),
   QUORUMQ_STORAGE_NUM_SHARDS: String(shards),
 } as const;
 const timeoutMs = 20_000;

@@ -16,4 +16,10 @@ export const placementConstants = {
   activityNoticeMs: 1_000,
   /** The time without a notice after which jobs stop polling. It exceeds the longest job interval. */
   activityQuietMs: 15_000,
+  /** Bytes from other nodes that may wait for a shard process: two full append channels. */
+  relayWaitingBytes: 64 * 1024 * 1024,
+  /** Relayed bytes for which a shard process gets credit at a time. */
+  relayCreditBytes: 64 * 1024,
+  /** How often the processes of a node tell each other what they have charged to rate limits. */
+  rateExchangeMs: 50,
 } as const;

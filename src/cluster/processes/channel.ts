@@ -11,18 +11,22 @@ import type { LinkKey } from "./link.ts";
 import type { ShardStatus } from "./process-role.ts";
 
 /** The start-up parameters of a shard process. */
-export interface ShardAssignment {
+export interface ProcessParameters {
   readonly config: Config;
   readonly key: LinkKey;
-  /** The data directory, listing only this process's shard. */
+  /** The number of this process, from 1 up. */
+  readonly process: number;
+  /** The process of each shard, by shard number. */
+  readonly owners: readonly number[];
+  /** The data directory, listing only this process's shards. */
   readonly directory: Omit<DataDirectory, "release">;
 }
 
 /** Requests from the primary to a shard process. */
 export interface ShardProcessApi {
-  /** Opens the shard. Returns the port on which the process listens for the other processes. */
-  open(assignment: ShardAssignment): Promise<number>;
-  /** Resolves when the process is serving. `ports` lists all processes by shard. */
+  /** Opens its shards. Returns the port on which the process listens for the other processes. */
+  open(parameters: ProcessParameters): Promise<number>;
+  /** Resolves when the process is serving. `ports` lists all processes by number. */
   serve(ports: readonly number[]): Promise<void>;
   status(): ShardStatus;
   work(): Promise<readonly QueueWork[]>;
@@ -34,7 +38,7 @@ export interface ShardProcessApi {
   reload(): Promise<void>;
   /** Resolves when the process has no more clients. */
   drain(): Promise<void>;
-  /** Closes the shard and exits. */
+  /** Closes its shards and exits. */
   close(): void;
 }
 

@@ -1,20 +1,18 @@
 /**
- * Forwards commands and reads between the processes of one node. They connect over loopback like
- * the nodes of an unreplicated cluster. Clients know only one address, so requests are always
- * forwarded and never redirected.
+ * Connects the routers of one node's processes with each other, over loopback. Clients know only one
+ * address of the node, so requests are always forwarded and never redirected.
  */
-import { toStoreId } from "../../base/brand.ts";
-import type { Effects, Logger, Random } from "../../base/effects.ts";
+import { type StoreId, toStoreId } from "../../base/brand.ts";
+import type { Effects, Random } from "../../base/effects.ts";
 import { localLevels } from "../../base/feature-level.ts";
 import type { Config } from "../../config/config.ts";
 import { packageVersion } from "../../platform/package-version.ts";
-import type { ShardPlacement } from "../../router/admin/cluster-status.ts";
-import { RpcClient } from "../../router/remote/rpc-client.ts";
 import type { ClusterView } from "../../router/shard-routes.ts";
 import { PeerLink } from "../../shard/replication/peer-link.ts";
 import { createTcpTransport } from "../../transport/tcp-transport.ts";
-import type { PeerState } from "../../transport/transport.ts";
-import { ShardOwners } from "../hash-network.ts";
+import { type NodeAddress, nodeGroup } from "../../transport/transport.ts";
+import { nodeIdOf } from "../hash-layout.ts";
+import { ProcessPeers, type ProcessPeersDeps, type Siblings } from "./peers.ts";
 
 const host = "127.0.0.1";
 /** Inactivity timeout, ms. Longer than between nodes, since the likely cause is a busy machine. */
@@ -33,51 +31,85 @@ export function createLinkKey(random: Random): LinkKey {
   return { id: bytes.toString("hex", 0, 16), secret: bytes.toString("hex", 16) };
 }
 
-function placementOf(shard: number, port = 0): ShardPlacement {
-  return { shard, nodeId: `shard-${shard}`, raft: `${host}:${port}`, http: "", grpc: "" };
+function addressOf(process: number, port = 0): NodeAddress {
+  return { nodeId: `process-${process}`, raft: `${host}:${port}`, http: "", grpc: "" };
 }
 
-export class ProcessLink {
-  readonly view: ClusterView;
-  private readonly shard: number;
+/** On its transport, a process has its number plus one in place of a store id. */
+export class ProcessLink implements Siblings {
+  readonly process: number;
+  private readonly effects: Effects;
+  private readonly config: Config;
   private readonly transport: ReturnType<typeof createTcpTransport>;
-  private readonly calls: RpcClient;
-  private readonly owners: ShardOwners;
   private readonly link: PeerLink;
+  private peers: ProcessPeers | null = null;
+  private onConnected: () => void = () => undefined;
 
-  constructor(effects: Effects, config: Config, shard: number, key: LinkKey) {
-    const { timers, random } = effects;
-    // These connections are internal, so they are logged at debug level.
-    const logger: Logger = Object.create(effects.logger, { info: { value: effects.logger.debug } });
-    const transport = createTcpTransport(effects, {
-      identity: {
-        ...placementOf(shard),
-        storeId: toStoreId(shard + 1),
-        clusterId: key.id,
-        version: packageVersion(),
-        levels: localLevels(config.featureLevelMax),
-      },
+  constructor(effects: Effects, config: Config, process: number, key: LinkKey) {
+    this.effects = effects;
+    this.config = config;
+    this.process = process;
+    const identity = {
+      ...addressOf(process),
+      storeId: toStoreId(process + 1),
+      clusterId: key.id,
+      version: packageVersion(),
+      levels: localLevels(config.featureLevelMax),
+    };
+    this.transport = createTcpTransport(effects, {
+      identity,
       listen: { host, port: 0 },
       secrets: () => [key.secret],
       idleMs: silenceMs,
     });
-    const placements = Array.from({ length: config.storage.numShards }, (_, i) => placementOf(i));
-    this.shard = shard;
-    this.transport = transport;
-    this.calls = new RpcClient({ transport, timers, random });
-    this.owners = new ShardOwners({ transport, calls: this.calls, logger }, placements, shard);
-    this.link = new PeerLink({ transport, timers });
-    this.link.setNode(this.owners);
-    this.view = this.owners.view(true, toStoreId(shard + 1));
+    this.link = new PeerLink({ transport: this.transport, timers: effects.timers });
   }
 
   /** Whether all requests forwarded by this process have completed. */
   get isIdle(): boolean {
-    return this.calls.waiting === 0;
+    return !this.peers?.calls.waiting;
   }
 
-  peers(): readonly PeerState[] {
-    return this.transport.peers();
+  /** Returns the other processes of this node that are connected. */
+  siblings(): ReturnType<ProcessPeers["list"]> {
+    return this.peers?.list(true) ?? [];
+  }
+
+  /** Creates the router's connections to this node's other processes, and to other nodes. */
+  createPeers(self: StoreId, transport: ProcessPeersDeps["transport"]): ProcessPeers {
+    const peers = new ProcessPeers({ ...this.effects, self, transport, siblings: this });
+    this.peers = peers;
+    this.link.setNode({
+      frame: (from, type, body) => peers.frame(self, type, body, from - 1),
+      peerConnected: ({ storeId, levels }) => {
+        peers.connected({ storeId: self, levels }, storeId - 1);
+        this.onConnected();
+      },
+      peerDisconnected: (from) => peers.disconnected(self, from - 1),
+      rejected: () => undefined,
+    });
+    return peers;
+  }
+
+  /** Returns the view of a standalone node. @param owners - the process of each shard */
+  standaloneView(self: StoreId, owners: readonly number[]): ClusterView {
+    const peers = this.createPeers(self, null);
+    peers.setOwners(owners);
+    const hint = { term: 0, leaderId: nodeIdOf(this.config), leaderHttp: "", leaderGrpc: "" };
+    return {
+      calls: peers.calls,
+      peers,
+      forward: true,
+      onRoutes: (listener) => peers.onChange(listener),
+      leaderOf(shard) {
+        const storeId = peers.addressOf(self, shard);
+        return storeId === null ? null : { storeId, hint: { ...hint, shard } };
+      },
+    };
+  }
+
+  send(process: number, type: number, parts: readonly Uint8Array[]): boolean {
+    return this.transport.send(toStoreId(process + 1), "bulk", nodeGroup, type, parts);
   }
 
   /** Starts listening and returns the port. */
@@ -86,21 +118,19 @@ export class ProcessLink {
     return this.transport.port;
   }
 
-  /** Resolves when all other processes are connected. `ports` lists all processes by shard. */
+  /** Resolves when all other processes are connected. `ports` lists all processes by number. */
   connect(ports: readonly number[]): Promise<void> {
-    const others = ports.map((port, i) => placementOf(i, port)).toSpliced(this.shard, 1);
+    const others = ports.map((port, i) => addressOf(i, port)).toSpliced(this.process, 1);
     return new Promise((resolve) => {
-      const stop = this.owners.onPeers(() => {
-        if (others.some(({ shard }) => this.view.leaderOf(shard) === null)) return;
-        stop();
-        resolve();
-      });
+      this.onConnected = () => {
+        if (this.siblings().length === others.length) resolve();
+      };
       this.transport.setPeers(others);
     });
   }
 
   stop(): Promise<void> {
-    this.calls.stop();
+    this.peers?.calls.stop();
     return this.transport.close();
   }
 }

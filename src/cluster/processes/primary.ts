@@ -1,5 +1,5 @@
 /**
- * The primary process of a node that runs one process per shard (process-role.ts).
+ * The primary process of a node that runs several processes (process-role.ts).
  *
  *   start: lock the directory → all open their shards → all connect → the primary listens
  *   stop:  all drain their clients → all close their shards → unlock the directory
@@ -17,7 +17,14 @@ import type { LeaseCancellation } from "../../router/router.ts";
 import type { DataDirectory } from "../../storage/store-directory.ts";
 import { budgetOf } from "../node-budget.ts";
 import { createLinkKey, type LinkKey, ProcessLink } from "./link.ts";
-import type { LocalShard, ProcessRole, ShardProcesses, ShardStatus } from "./process-role.ts";
+import {
+  type LocalShard,
+  type ProcessRole,
+  processCountOf,
+  type ShardProcesses,
+  type ShardStatus,
+  standaloneOwners,
+} from "./process-role.ts";
 import { ShardChild } from "./shard-child.ts";
 
 const statusEveryMs = 1_000;
@@ -39,10 +46,10 @@ const summedGauges: ReadonlySet<string> = new Set([
 ]);
 
 export class PrimaryProcess implements ProcessRole, ShardProcesses {
-  readonly shard = 0;
+  readonly owners: readonly number[];
   readonly link: ProcessLink;
   readonly others = this;
-  readonly shards: ShardChild[] = [];
+  private readonly children: ShardChild[] = [];
   /** Renders the metrics of all processes as those of one node. */
   readonly metrics: MetricsRegistry;
   private readonly config: Config;
@@ -62,7 +69,8 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
     this.effects = effects;
     this.handovers = budgetOf(config, effects.machine).handovers;
     this.key = createLinkKey(effects.random);
-    this.link = new ProcessLink(effects, config, this.shard, this.key);
+    this.link = new ProcessLink(effects, config, 0, this.key);
+    this.owners = standaloneOwners(config.storage.numShards, processCountOf(config));
     this.metrics = Object.create(effects.metrics, { render: { value: () => this.render() } });
   }
 
@@ -72,10 +80,10 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
       start: () => node.start(),
       reloadTokens: async () => {
         await node.reloadTokens();
-        await Promise.all(this.shards.map(({ channel }) => channel.request("reload")));
+        await Promise.all(this.children.map(({ channel }) => channel.request("reload")));
       },
       stop: () => {
-        this.drained = Promise.all(this.shards.map(({ channel }) => channel.request("drain")));
+        this.drained = Promise.all(this.children.map(({ channel }) => channel.request("drain")));
         return node.stop();
       },
     };
@@ -83,27 +91,27 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
 
   async openDirectory(open: () => Promise<DataDirectory>): Promise<DataDirectory> {
     const { release, shards, ...directory } = await open();
-    const { config, key } = this;
-    const opening = shards.slice(1).map((entry) => {
-      const child: ShardChild = new ShardChild(entry.shard, this.effects.clock, {
+    const { config, key, owners } = this;
+    const shardsOf = (process: number) => shards.filter(({ shard }) => owners[shard] === process);
+    for (let process = 1; process < processCountOf(config); process++) {
+      const child: ShardChild = new ShardChild(process, this.effects.clock, {
         canceled: (notice) => this.broadcastCancel(notice, child),
       });
-      this.shards.push(child);
-      return child.channel.request("open", {
-        config,
-        key,
-        directory: { ...directory, shards: [entry] },
-      });
+      this.children.push(child);
+    }
+    const opening = this.children.map(({ id: process, channel }) => {
+      const own = { ...directory, shards: shardsOf(process) };
+      return channel.request("open", { config, key, process, owners, directory: own });
     });
     this.ports = Promise.all(opening);
-    return { ...directory, shards: shards.slice(0, 1), release };
+    return { ...directory, shards: shardsOf(0), release };
   }
 
   async join(local: LocalShard): Promise<void> {
     this.local = local;
     local.router.onCancel((notice) => this.broadcastCancel(notice, null));
     const ports = [await this.link.listen(), ...(await this.ports)];
-    const serving = this.shards.map(({ channel }) => channel.request("serve", ports));
+    const serving = this.children.map(({ channel }) => channel.request("serve", ports));
     await Promise.all([this.link.connect(ports), ...serving]);
     await this.refreshStatuses();
   }
@@ -113,15 +121,15 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
     this.timer?.cancel();
     // For the final OTLP export.
     await this.refreshMetrics();
-    await Promise.all([this.link.stop(), ...this.shards.map((child) => child.close())]);
+    await Promise.all([this.link.stop(), ...this.children.map((child) => child.close())]);
   }
 
   statuses(): readonly ShardStatus[] {
-    return this.shards.map(({ status }) => status);
+    return this.children.map(({ status }) => status);
   }
 
   get areAlive(): boolean {
-    return !this.shards.some(({ isUnresponsive }) => isUnresponsive);
+    return !this.children.some(({ isUnresponsive }) => isUnresponsive);
   }
 
   async work(): Promise<readonly QueueWork[]> {
@@ -130,24 +138,24 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
 
   dispatch(socket: Socket): boolean {
     // The primary is last in the round robin, because it also serves HTTP.
-    const child = this.shards[this.dispatched++ % (this.shards.length + 1)];
+    const child = this.children[this.dispatched++ % (this.children.length + 1)];
     return this.drained === null && child?.offer(socket, this.handovers) === true;
   }
 
   private refreshStatuses(): Promise<unknown> {
     this.timer = this.effects.timers.after(statusEveryMs, () => void this.refreshStatuses());
-    for (const child of this.shards) this.logUnresponsive(child);
-    return Promise.all(this.shards.map((child) => child.refreshStatus()));
+    for (const child of this.children) this.logUnresponsive(child);
+    return Promise.all(this.children.map((child) => child.refreshStatus()));
   }
 
   private logUnresponsive(child: ShardChild): void {
     const { logger } = this.effects;
     if (!child.isUnresponsive) {
       if (this.unresponsive.delete(child))
-        logger.info("shard process is responding again", { shard: child.id });
+        logger.info("shard process is responding again", { process: child.id });
     } else if (!this.unresponsive.has(child)) {
       this.unresponsive.add(child);
-      logger.warn(child.status.reason, { shard: child.id });
+      logger.warn(child.status.reason, { process: child.id });
     }
   }
 
@@ -157,27 +165,27 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
    */
   private broadcastCancel(notice: LeaseCancellation, from: ShardChild | null): void {
     if (from !== null) this.local?.grpc.notifyCancel(notice);
-    for (const child of this.shards) {
+    for (const child of this.children) {
       if (child !== from && child.isReachable) child.channel.notify("canceled", notice);
     }
   }
 
   private async render(): Promise<string> {
     const [local] = await Promise.all([this.effects.metrics.render(), this.refreshMetrics()]);
-    return mergeExpositions([local, ...this.shards.map(({ metrics }) => metrics)], summedGauges);
+    return mergeExpositions([local, ...this.children.map(({ metrics }) => metrics)], summedGauges);
   }
 
   private refreshMetrics(): Promise<unknown> {
     return this.requestAll((child) => child.refreshMetrics());
   }
 
-  /** Returns the responses that arrive within `constants.nodeReportMs`, in shard order. */
+  /** Returns the responses that arrive within `constants.nodeReportMs`, in process order. */
   private async requestAll<T>(request: (child: ShardChild) => Promise<T>): Promise<T[]> {
     let timer: TimerHandle | undefined;
     const timeout = new Promise<null>((resolve) => {
       timer = this.effects.timers.after(constants.nodeReportMs, () => resolve(null));
     });
-    const reachable = this.shards.filter(({ isReachable }) => isReachable);
+    const reachable = this.children.filter(({ isReachable }) => isReachable);
     const responses = await Promise.all(
       reachable.map((child) => Promise.race([request(child), timeout])),
     );

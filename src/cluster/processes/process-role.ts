@@ -1,8 +1,8 @@
 /**
- * A node can run each shard in a separate process (the `processes` setting). The *primary* is the
- * process that the operator started. It runs shard 0, locks the data directory, listens on all
- * ports and serves HTTP. Each *shard process* runs one of the other shards. gRPC connections are
- * dispatched round robin over all processes.
+ * A node can run its shards in several processes (the `processes` setting). The *primary* is the
+ * process that the operator started, and has the number 0. It locks the data directory, listens on
+ * all ports and serves HTTP. It and the *shard processes* each run a part of the shards, and a
+ * router. gRPC connections are dispatched round robin over all processes.
  *
  * This file defines the interfaces between this folder and the wiring of a process (node/node.ts).
  */
@@ -17,27 +17,35 @@ import type { Router, RouterHealth } from "../../router/router.ts";
 import type { DataDirectory } from "../../storage/store-directory.ts";
 import type { ProcessLink } from "./link.ts";
 
-/** Returns whether a node with this configuration runs one process per shard. */
-export function hasShardProcesses(
-  { processes, storage, raft }: Pick<Config, "processes" | "storage" | "raft">,
+/** Returns the number of processes of a node with this configuration. */
+export function processCountOf(
+  { processes, storage, raft, hashRouting }: Config,
   cores = availableParallelism(),
-): boolean {
-  if (processes === "one" || storage.numShards === 1 || raft.enabled) return false;
-  return processes === "shards" || storage.numShards <= cores;
+): number {
+  const { numShards } = storage;
+  if (processes === "one") return 1;
+  if (processes === "auto")
+    return raft.enabled || hashRouting.enabled || numShards > cores ? 1 : numShards;
+  return Math.min(numShards, processes === "shards" ? Math.max(cores, 2) : processes);
 }
 
-/** The state of one process's shard. */
+/** Returns the process of each shard of a standalone node. */
+export function standaloneOwners(shardCount: number, processCount: number): number[] {
+  return Array.from({ length: shardCount }, (_, shard) => shard % processCount);
+}
+
+/** The state of one process's shards. */
 export interface ShardStatus extends Pick<RouterHealth, "reason" | "shards"> {
   readonly groups: readonly RaftGroupView[];
   readonly findings: readonly HealthWarning[];
 }
 
-/** The components of one process, available once its shard is open. */
+/** The components of one process, available once its shards are open. */
 export interface LocalShard {
   readonly router: Pick<Router, "onCancel">;
   readonly grpc: Pick<GrpcServer, "adopt" | "notifyCancel">;
   status(): ShardStatus;
-  /** Returns the activity of the shard's queues since the last call. */
+  /** Returns the activity of the shards' queues since the last call. */
   work(): Promise<readonly QueueWork[]>;
 }
 
@@ -58,17 +66,18 @@ export interface ShardProcesses {
 
 /** The role of a process within its node: primary or shard process. */
 export interface ProcessRole {
-  readonly shard: number;
   readonly link: ProcessLink;
+  /** The process of each shard, by shard number. */
+  readonly owners: readonly number[];
   /** null in a shard process. */
   readonly others: ShardProcesses | null;
   /**
-   * Returns the data directory, listing only this process's shard.
+   * Returns the data directory, listing only this process's shards.
    * @param open - opens and locks the whole directory; only the primary calls it
    */
   openDirectory(open: () => Promise<DataDirectory>): Promise<DataDirectory>;
   /** Resolves when all processes are connected and, in the primary, when all are serving. */
   join(own: LocalShard): Promise<void>;
-  /** Called after draining clients. Resolves when no other process needs this shard any more. */
+  /** Called after draining clients. Resolves when no other process needs these shards any more. */
   leave(): Promise<void>;
 }

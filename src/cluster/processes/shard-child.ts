@@ -1,7 +1,6 @@
 /** The primary's handle to one shard process. */
-import { fork } from "node:child_process";
+import { type ForkOptions, fork, spawnSync } from "node:child_process";
 import type { Socket } from "node:net";
-import type { ShardId } from "../../base/brand.ts";
 import type { Clock } from "../../base/effects.ts";
 import { ShardProcessError } from "../../config/exit-code.ts";
 import { IpcChannel, type PrimaryApi, type ShardProcessApi } from "./channel.ts";
@@ -15,7 +14,7 @@ const unresponsiveMs = 3_000;
 const backlogMax = 256;
 
 export class ShardChild {
-  readonly id: ShardId;
+  readonly id: number;
   readonly channel: IpcChannel<ShardProcessApi, PrimaryApi>;
   /** The last scraped metrics. Reused while the process is unresponsive, so counters never drop. */
   metrics = "";
@@ -29,9 +28,10 @@ export class ShardChild {
   /**
    * Starts the process. If it exits unexpectedly, an uncaught ShardProcessError stops the primary.
    */
-  constructor(id: ShardId, clock: Clock, handlers: PrimaryApi) {
-    // The shard number only labels the process in `ps`.
+  constructor(id: number, clock: Clock, handlers: PrimaryApi) {
+    // The number only labels the process in `ps`.
     const child = fork(process.argv[1] as string, [command, String(id)], {
+      ...withParentDeathSignal(),
       serialization: "advanced",
       stdio: ["ignore", "inherit", "inherit", "ipc"],
       // Ctrl-C would kill a process that has not loaded its handlers yet.
@@ -51,7 +51,7 @@ export class ShardChild {
   }
 
   get status(): ShardStatus {
-    const reason = `the process of shard ${this.id} is not responding`;
+    const reason = `shard process ${this.id} is not responding`;
     return this.isUnresponsive ? { ...this.last, reason } : this.last;
   }
 
@@ -89,10 +89,20 @@ export class ShardChild {
     return true;
   }
 
-  /** Resolves when the process has closed its shard and exited. */
+  /** Resolves when the process has closed its shards and exited. */
   close(): Promise<void> {
     this.isClosing = true;
     this.channel.notify("close");
     return this.exited;
   }
+}
+
+/**
+ * Returns the options with which Linux kills a process when its parent dies, even if it is stopped or
+ * in an endless loop. Without util-linux, only a responsive process notices, and exits by itself.
+ */
+function withParentDeathSignal(): ForkOptions {
+  const signal = ["--pdeathsig", "KILL"];
+  if (spawnSync("setpriv", [...signal, "true"]).status !== 0) return {};
+  return { execPath: "setpriv", execArgv: [...signal, process.execPath, ...process.execArgv] };
 }

@@ -7,7 +7,7 @@ import { catchDecodeError } from "./remote-shard.ts";
 
 export interface BroadcastDeps {
   readonly routes: Pick<ShardRoutes, "callNode">;
-  readonly peers: () => readonly PeerState[];
+  readonly peers: () => readonly Pick<PeerState, "storeId" | "connected">[];
   readonly timers: Timers;
 }
 
@@ -22,7 +22,7 @@ export async function broadcast<Reply>(
   request?: object,
 ): Promise<readonly Reply[]> {
   const body = request === undefined ? [] : [encodeJson(request)];
-  const send = ({ storeId }: PeerState) =>
+  const send = ({ storeId }: Pick<PeerState, "storeId">) =>
     new Promise<Reply | null>((resolve) => {
       const late = timers.after(constants.nodeReportMs, () => resolve(null));
       const done = (reply: Reply | null) => {

@@ -40,7 +40,7 @@ interface Call {
 }
 
 export interface RpcClientDeps extends Pick<Effects, "timers" | "random"> {
-  readonly transport: Transport;
+  readonly transport: Pick<Transport, "send">;
 }
 
 const headBytes = 11;

@@ -39,6 +39,8 @@ export const rpcKinds = {
   activity: 45,
   /** Part of a backup of a shard (ops/backup/shard-copies.ts). */
   copy: 55,
+  /** What another process of this node has charged to rate limits (node/client-rate-limits.ts). */
+  rates: 50,
 } as const;
 
 /** The kinds of request that concern the node or the cluster membership instead of a shard. */
@@ -50,6 +52,7 @@ export const nodeRpcKinds: readonly number[] = [
   rpcKinds.holder,
   rpcKinds.workers,
   rpcKinds.memory,
+  rpcKinds.rates,
   rpcKinds.copy,
 ];
 

@@ -40,6 +40,9 @@ export const nodeFrames = {
   keepaliveAccepted: 11,
   /** The groups that need a heartbeat instead. */
   keepaliveRejected: 12,
+  /** Between nodes with several processes (cluster/processes/peers.ts), from level `placement` on. */
+  addressed: 13,
+  processes: 14,
 } as const;
 
 export interface ReplicaMessage {

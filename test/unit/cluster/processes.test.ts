@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { hasShardProcesses } from "../../../src/cluster/processes/process-role.ts";
+import { processCountOf } from "../../../src/cluster/processes/process-role.ts";
 import { ConfigError, parseConfig } from "../../../src/config/config.ts";
 import { createSystemFiles } from "../../../src/config/system-files.ts";
 import { mergeExpositions } from "../../../src/platform/merge-expositions.ts";
@@ -12,18 +12,21 @@ function configOf(flags: string) {
   return parseConfig({ argv: flags.split(" "), env: {}, files: createSystemFiles() }).config;
 }
 
-test("auto uses a process per shard only on a standalone node with a core per shard", () => {
+test("the processes are bounded by the shards and the cores, and auto leaves a cluster alone", () => {
   const cases = [
-    ["--storage.numShards 4", 8, false],
-    ["--processes auto --storage.numShards 4", 4, true],
-    ["--processes auto --storage.numShards 4", 3, false],
-    ["--processes auto --storage.numShards 2", 1, false],
-    ["--processes auto", 8, false],
-    [`--processes auto --storage.numShards 4 ${withRaft}`, 8, false],
-    ["--processes shards --storage.numShards 4", 1, true],
+    ["--storage.numShards 4", 8, 1],
+    ["--processes auto --storage.numShards 4", 4, 4],
+    ["--processes auto --storage.numShards 4", 3, 1],
+    ["--processes auto", 8, 1],
+    [`--processes auto --storage.numShards 4 ${withRaft}`, 8, 1],
+    ["--processes shards --storage.numShards 4", 8, 4],
+    ["--processes shards --storage.numShards 64", 8, 8],
+    ["--processes shards --storage.numShards 4", 1, 2],
+    ["--processes 3 --storage.numShards 64", 2, 3],
+    ["--processes 8 --storage.numShards 2", 8, 2],
   ] as const;
   for (const [flags, cores, expected] of cases) {
-    assert.equal(hasShardProcesses(configOf(flags), cores), expected, `${flags} on ${cores}`);
+    assert.equal(processCountOf(configOf(flags), cores), expected, `${flags} on ${cores}`);
   }
 });
 
