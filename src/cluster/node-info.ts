@@ -17,19 +17,26 @@ export interface NodeInfoDeps {
 }
 
 export function nodeInfoOf({ nodeId, network, ownId, router, admin }: NodeInfoDeps): NodeInfo {
+  const nodes: NodeInfo["nodes"] = () =>
+    admin.clusterNodes().nodes.map(({ id, grpc: grpcAddr, http: httpAddr, shardsLed }) => {
+      // Clients generate ids for the shards listed here. A shard of another process would cost
+      // their tasks an extra hop.
+      const isDirect = (shard: number) => id !== nodeId || router.routes.replica(shard) !== null;
+      return { id, grpcAddr, httpAddr, shardsLed: shardsLed.filter(isDirect) };
+    });
   return {
     nodeId,
     clusterId: () => publicId(network?.clusterId() ?? ownId),
-    nodes: () =>
-      admin.clusterNodes().nodes.map(({ id, grpc: grpcAddr, http: httpAddr, shardsLed }) => {
-        // Clients generate ids for the shards listed here. A shard of another process would cost
-        // their tasks an extra hop.
-        const isLocal = (shard: number) =>
-          network !== null || router.routes.replica(shard) !== null;
-        return { id, grpcAddr, httpAddr, shardsLed: shardsLed.filter(isLocal) };
-      }),
+    nodes,
     onChange(listener) {
-      const stops = [router.onLeadership(listener), network?.onPeers(listener)];
+      // The listener writes to every stream, and most events change nothing that clients see.
+      let last = "";
+      const check = () => {
+        const current = JSON.stringify(nodes());
+        if (current !== last) listener();
+        last = current;
+      };
+      const stops = [router.onLeadership(check), network?.onPeers(check)];
       return () => {
         for (const stop of stops) stop?.();
       };

@@ -28,7 +28,7 @@ import { Admission } from "./admission.ts";
 import type { ClaimDemand } from "./claims/demand.ts";
 import { Waiters } from "./claims/waiters.ts";
 import { WorkExchange } from "./claims/work-exchange.ts";
-import { anyQueue, type WorkSource } from "./claims/work-source.ts";
+import { anyQueue, ReportedShard, WorkIndex, type WorkSource } from "./claims/work-source.ts";
 import { CreateBatchBuilder } from "./create-batch.ts";
 import { DeferredSends } from "./deferred-sends.ts";
 import { IdempotentIds } from "./idempotent-ids.ts";
@@ -125,8 +125,10 @@ export class ShardRouter implements Router, ShardListener {
   private readonly leadershipListeners = new Set<() => void>();
   private readonly readyListeners = new Map<string, (shard: Shard, queue: QueueState) => void>();
   private readonly caughtUp = new CatchUpTracker();
-  /** By shard number, the replicas on which reads and watches wait. */
-  private readonly knownReplicas: (Shard | null)[] = [];
+  private readonly index = new WorkIndex((shard) => this.sourceOf(shard));
+  /** The result of `sourceOf` for each shard at the last change of the routes. */
+  private readonly knownSources: (WorkSource | null)[] = [];
+  private nextRedirect = 0;
   /** Runs while no shard has a known leader, and then sets `isCutOff`. */
   private leaderlessTimer: TimerHandle | null = null;
   private isCutOff = false;
@@ -183,41 +185,42 @@ export class ShardRouter implements Router, ShardListener {
       metrics: this.metrics.claim,
       traces: this.metrics.traces,
       nowMs: () => clock.monotonicMs(),
-      sources: () => this.sources(),
-      notLeader: (request) => this.routes.notLeader(this.shardWithWork(request)),
+      sources: (tenant) => this.sources(tenant),
+      serves: (source) =>
+        this.sourceOf(source.id) === source && (source.leads || this.forwardsClaims),
+      notLeader: (request) => this.redirect(request),
       remote: (source) => this.routes.remote(source.id),
       release: (grants) => this.release(grants),
       hasLimits: (tenant, queue) =>
         queue === anyQueue
           ? this.routes.any()?.tenant(tenant)?.hasSettings === true
           : this.queueSettings(tenant, queue)?.limits !== undefined,
-      ...(this.exchange && { remoteWork: this.exchange }),
+      remoteWork: () => (this.exchange?.routes.lacksShards ? this.exchange.subscriber : null),
+      reportSurplus: (shard, queue) => this.exchange?.reportSurplus(shard, queue),
     });
     deps.cluster?.calls.handle((request) => this.handleRequest(request));
+    deps.cluster?.onRoutes?.(() => this.routesChanged());
+    if (this.exchange) deps.cluster?.peers?.handle(this.exchange);
   }
 
-  /** Creates the exchange through which the owners of unreplicated shards report ready tasks. */
   private createExchange(peers: PeerFrames): WorkExchange {
-    const { clock, timers } = this.deps;
-    const exchange = new WorkExchange({
-      link: peers,
+    const { clock, timers, shards, cluster } = this.deps;
+    return new WorkExchange({
       clock,
       timers,
-      wake: (source, queue) => this.waiters.wake(source, queue),
-      available: (queue) => this.waiters.availableRemotely(this.routes.any() as Shard, queue),
-      shard: () => this.routes.replicas()[0] ?? null,
-    });
-    peers.handle({
-      connected: (storeId) => {
-        for (let shard = 0; shard < this.shardCount; shard++) {
-          const isLeader = this.deps.cluster?.leaderOf(shard)?.storeId === storeId;
-          if (isLeader && !this.routes.replica(shard)) exchange.found(shard, storeId);
-        }
+      shards,
+      self: peers.self,
+      send: (to, type, parts) => peers.send(to, type, parts),
+      leaderOf: (shard) => cluster?.leaderOf(shard)?.storeId,
+      available: (shard, queue) => this.waiters.availableRemotely(shard, queue),
+      wake: (source, queue) => {
+        if (this.sourceOf(source.id) !== source) return;
+        this.index.add(source, queue);
+        this.waiters.wake(source, queue);
       },
-      disconnected: (storeId) => exchange.disconnected(storeId),
-      frame: (from, type, body) => exchange.frame(from, type, body),
+      canceled: (notice) => this.notifyCancel(notice),
+      peersChanged: () => this.updateSources(),
     });
-    return exchange;
   }
 
   private readRemote(shard: number, args: TaskReadArgs): Promise<TaskRead> {
@@ -275,21 +278,27 @@ export class ShardRouter implements Router, ShardListener {
 
   // Claims
 
-  /** Returns the replicas from which claims on this node may be served. */
-  private claimable(): readonly Shard[] {
-    const { routes } = this;
-    const all = !this.isCutOff && routes.shouldForward([], "ifLeading");
-    return routes.replicas().filter((shard) => shard.leads || all);
+  /** Returns a shard's local replica, or else its leader's reports. */
+  private sourceOf(shard: number): WorkSource | null {
+    return this.deps.shards[shard] ?? this.exchange?.subscriber.sourceOf(shard) ?? null;
   }
 
-  private sources(): readonly WorkSource[] {
-    const here = this.claimable();
-    const { exchange } = this;
-    return exchange && here.length > 0 ? [...here, ...exchange.sources] : here;
+  /** Whether claims on this node are served from shards that it does not lead. */
+  private get forwardsClaims(): boolean {
+    return !this.isCutOff && this.routes.shouldForward([], "ifLeading");
+  }
+
+  private get servesClaims(): boolean {
+    return this.routes.leadsAny || (this.forwardsClaims && this.routes.any() !== null);
+  }
+
+  private sources(tenant: string): readonly WorkSource[] {
+    const found = this.index.of(tenant);
+    return this.forwardsClaims ? found : found.filter(({ leads }) => leads);
   }
 
   claim(request: ClaimRequest, done: (outcome: ClaimOutcome) => void): ClaimHandle {
-    const error = this.checkClaim(request);
+    const error = this.admission.checkClaim(request.tenant) ?? this.redirect(request);
     if (error) {
       this.soon(() => done({ kind: "failed", error }));
       return { cancel: () => undefined };
@@ -298,21 +307,25 @@ export class ShardRouter implements Router, ShardListener {
     return this.waiters.claim(request, done);
   }
 
-  private checkClaim(request: ClaimRequest): QueueError | null {
-    const error = this.admission.checkClaim(request.tenant);
-    if (error || this.claimable().length > 0) return error;
-    return this.routes.notLeader(this.shardWithWork(request));
+  /**
+   * Returns null if this node serves claims. Otherwise it redirects to a shard that has work, as far
+   * as the local replicas show, and spreads workers over the leaders by round robin.
+   */
+  private redirect({ tenant, queues }: ClaimRequest): QueueError | null {
+    if (this.servesClaims) return null;
+    const withWork = this.index.of(tenant).filter((source) => {
+      const known = source.tenant(tenant)?.queues;
+      return queues?.some((name) => known?.get(name)?.openTotal) ?? true;
+    });
+    return this.nextLeader(withWork.map(({ id }) => id)) ?? this.nextLeader() ?? noLeader();
   }
 
-  /** Returns a shard that probably has work for a claim that must be redirected. */
-  private shardWithWork({ tenant, queues }: ClaimRequest): number {
-    for (const shard of this.routes.replicas()) {
-      for (const queue of shard.tenant(tenant)?.queues.values() ?? []) {
-        const isAsked = queues === null || queues.includes(queue.name);
-        if (isAsked && !queue.paused && queue.openTotal > 0) return shard.id;
-      }
-    }
-    return 0;
+  private nextLeader(shards = [...this.deps.shards.keys()]): QueueError | null {
+    const led = shards.filter((shard) => this.deps.cluster?.leaderOf(shard));
+    const shard = led[this.nextRedirect % led.length];
+    if (shard === undefined) return null;
+    this.nextRedirect++;
+    return this.routes.notLeader(shard);
   }
 
   pausedQueues(tenant: string, queues: readonly string[] | null): readonly string[] {
@@ -339,11 +352,17 @@ export class ShardRouter implements Router, ShardListener {
     const { cluster, shards, nodeId } = this.deps;
     if (!cluster) return;
     const queues = yield* findQueues;
-    const leaders = new Set(shards.flatMap((_, shard) => cluster.leaderOf(shard)?.storeId ?? []));
+    const hub = this.exchange?.routes.directoryOf("");
+    const all = hub ? [hub] : shards.flatMap((_, shard) => cluster.leaderOf(shard)?.storeId ?? []);
+    const leaders = new Set(all.filter((one) => one !== cluster.peers?.self));
     // The processes of one node have the same node id, and different shards.
     const sender = `${nodeId} ${this.routes.any()?.id}`;
-    yield* this.demand.publish(sender, queues, leaders, (to, body, callback) =>
-      this.routes.callNode(to, rpcKinds.demand, callback, [body]),
+    yield* this.demand.publish(
+      sender,
+      queues,
+      leaders,
+      (to, body, callback) => this.routes.callNode(to, rpcKinds.demand, callback, [body]),
+      hub !== undefined && queues.size > 0,
     );
   }
 
@@ -417,7 +436,7 @@ export class ShardRouter implements Router, ShardListener {
         registry: this.deps.registry,
         admission: this.admission,
         release: (grants) => this.release(grants),
-        claimed: (from, command) => this.exchange?.claimed(from, command),
+        claimed: (from, command) => this.exchange?.publisher.claimed(from, command),
         other: (other) => this.otherRequest(other),
       },
       request,
@@ -452,8 +471,10 @@ export class ShardRouter implements Router, ShardListener {
   };
 
   ready(shard: Shard, queues: Iterable<QueueState>): void {
-    if (!shard.leads && !this.routes.shouldForward([], "ifLeading")) return;
+    const isServed = shard.leads || this.routes.shouldForward([], "ifLeading");
     for (const queue of queues) {
+      this.index.add(shard, queue);
+      if (!isServed || this.deps.shards[shard.id] !== shard) continue;
       this.waiters.wake(shard, queue);
       this.readyListeners.get(queue.tenant.name)?.(shard, queue);
     }
@@ -491,27 +512,56 @@ export class ShardRouter implements Router, ShardListener {
     leaseToken: number,
     workerId: string,
   ): void {
-    if (this.cancelListeners.size === 0) return;
     const id = Buffer.alloc(16);
     writeTaskId(Buffer.from(blockKey, "latin1"), offset, shard.id, this.shardCount, id);
     const event = { tenant: queue.tenant.name, taskId: formatTaskId(id), leaseToken, workerId };
+    this.notifyCancel(event);
+    if (shard.leads) this.exchange?.leaseCanceled(shard, event);
+  }
+
+  private notifyCancel(event: LeaseCancellation): void {
     for (const listener of this.cancelListeners) listener(event);
   }
 
   leadership(shard: Shard): void {
-    for (const listener of this.leadershipListeners) listener();
     if (leaderName(this.deps, shard) !== "") this.caughtUp.has(shard);
-    this.watchLeaderless();
-    if (this.claimable().length === 0) this.waiters.failAll(this.routes.notLeader(shard.id));
-    this.waiters.leaderChanged(shard);
+    this.routesChanged();
+    this.offerAll(shard);
     // A new leader has missed the notices, and its predecessor may have left work undone.
     if (shard.leads) for (const topic of Object.values(activityTopics)) this.activity.record(topic);
-    const replica = this.routes.replica(shard.id);
-    if (this.knownReplicas[shard.id] === replica) return;
+  }
+
+  private routesChanged(): void {
+    for (const listener of this.leadershipListeners) listener();
+    this.updateSources();
+  }
+
+  /** Lets claims follow the leaders and the local replicas. */
+  private updateSources(): void {
+    const { exchange, knownSources, waiters } = this;
+    const lackedShards = exchange?.routes.lacksShards;
+    exchange?.update();
+    this.watchLeaderless();
+    if (!this.servesClaims) waiters.failAll(() => this.nextLeader() ?? noLeader());
+    let hasOtherReplicas = false;
+    for (let id = 0; id < this.shardCount; id++) {
+      const [last = null, source] = [knownSources[id], this.sourceOf(id)];
+      if (source === last) continue;
+      knownSources[id] = source;
+      hasOtherReplicas ||= [last, source].some((one) => one && !(one instanceof ReportedShard));
+      if (source) this.offerAll(source);
+    }
+    if (!lackedShards && exchange?.routes.lacksShards) waiters.restart();
+    if (!hasOtherReplicas) return;
     // A replica reports neither the changes in its snapshot, nor any after it was dropped.
-    this.knownReplicas[shard.id] = replica;
     this.reads.wakeAll();
     this.watches.wakeAll();
+  }
+
+  /** Offers claims the tasks that were ready before a shard got its leader or its local replica. */
+  private offerAll(source: WorkSource): void {
+    for (const queue of source.queues()) if (queue.openTotal > 0) this.index.add(source, queue);
+    this.waiters.leaderChanged(source);
   }
 
   /**
@@ -519,21 +569,22 @@ export class ShardRouter implements Router, ShardListener {
    * cluster, it must end them, so that their workers go to a node that learns of new tasks.
    */
   private watchLeaderless(): void {
-    if (this.routes.replicas().some(({ group }) => group.leaderId !== 0)) {
+    const { shards, cluster } = this.deps;
+    if (shards.some((shard, id) => (shard ? shard.group.leaderId !== 0 : cluster?.leaderOf(id)))) {
       this.leaderlessTimer?.cancel();
       this.leaderlessTimer = null;
       this.isCutOff = false;
     } else if (!this.routes.redirects && !this.admission.isDraining) {
       this.leaderlessTimer ??= this.deps.timers.after(constants.leaderlessClaimMs, () => {
         this.isCutOff = true;
-        this.waiters.failAll(noLeader());
+        this.waiters.failAll(noLeader);
       });
     }
   }
 
   /**
-   * Subscribes to leadership changes of the local replicas, and returns a function that
-   * unsubscribes.
+   * Subscribes to changes of any shard's leader and of the local replicas, and returns a function
+   * that unsubscribes.
    */
   onLeadership(listener: () => void): () => void {
     this.leadershipListeners.add(listener);

@@ -505,6 +505,19 @@ export const constants = {
   watchIdleMs: 5_000,
   /** How long a non-blocking claim queries other nodes for ready tasks. */
   workQueryMs: 500,
+  /** When watches, reports and offers are sent again after a connection was congested. */
+  workRetryMs: 20,
+  /** How long a surplus is left to a local worker that has claimed within the same time. */
+  surplusDelayMs: 10,
+  /** Up to this many leaders all watch each other. With more, queues have directories. */
+  directWatchNodes: 16,
+  /** The leaders to which a directory refers one subscriber at a time. */
+  referrals: 4,
+  /** The subscribers that learn of a new offer at once. The others do with the next rotation. */
+  offerFanOut: 2,
+  /** How often a directory rotates its referrals, and for how many queues at a time. */
+  referralMs: 100,
+  referralQueues: 256,
   /** How long a node with `routing: forward` holds claims while it knows no leader of any shard. */
   leaderlessClaimMs: 5_000,
   /**

@@ -2,6 +2,7 @@
  * Where workers claim, for the queues that are subject to limits. Permits follow this demand: among
  * queues (turns.ts) and among shards (features/limits/allocation/). It is only advice, so it is not
  * replicated. Each node sends its own to the shards' leaders, which respond with that of the others.
+ * In a large cluster, all nodes exchange it with one leader instead.
  */
 import type { StoreId } from "../../base/brand.ts";
 import { DecodeError } from "../../base/bytes.ts";
@@ -148,12 +149,14 @@ export class ClaimDemand {
   /**
    * Sends this node's demand to other nodes, unless it has none. Call it periodically.
    * @param queues - the queues that are subject to limits, by tenant
+   * @param asks - whether to send even an empty report, to get the demand of the others
    */
   *publish(
     node: string,
     queues: ReadonlyMap<string, ReadonlySet<string>>,
     peers: Iterable<StoreId>,
     send: SendReport,
+    asks = false,
   ): Steps<void> {
     const found: [string, number, number][] = [];
     yield* scanInSteps(namesOf(queues), ([tenant, name]) => {
@@ -163,7 +166,7 @@ export class ClaimDemand {
     const wasEmpty = !this.own?.queues.length;
     found.sort((a, b) => a[2] - b[2]);
     this.own = { node, ageMs: 0, queues: found.slice(0, reportQueuesMax) };
-    if (wasEmpty && found.length === 0) return;
+    if (wasEmpty && found.length === 0 && !asks) return;
     const body = Buffer.from(JSON.stringify([this.own]));
     for (const peer of peers) {
       if (this.calling.has(peer)) continue;

@@ -5,7 +5,7 @@ import type { CommandResult } from "../../queue/registry.ts";
 import type { CommandCallback } from "../../shard/proposer.ts";
 import type { ClaimHandle, ClaimOutcome, ClaimRequest } from "../router.ts";
 import type { WaitList } from "./wait-lists.ts";
-import type { WorkQueue, WorkSource } from "./work-source.ts";
+import type { RemoteWork, WorkQueue, WorkSource } from "./work-source.ts";
 
 /** Receives the events of a claim. */
 export interface WaiterOwner {
@@ -30,6 +30,8 @@ export class Waiter implements ClaimHandle {
   /** How many times it has looked for work again since it may not wait. */
   retries = 0;
   canceled = false;
+  /** Where it watches its queues while it waits. */
+  watched: RemoteWork | null = null;
   source: WorkSource | null = null;
   queue: WorkQueue | null = null;
   /** The number of tasks that its command requests. */

@@ -36,10 +36,12 @@ export interface WaiterDeps {
   readonly traces: RouterMetrics["traces"];
   /** Returns monotonic time in ms. */
   nowMs(): number;
-  /** Returns the shards in which claims on this node may find work. */
-  sources(): readonly WorkSource[];
-  /** Returns the error that sends a claim to another node, once this one has no sources. */
-  notLeader(request: ClaimRequest): QueueError;
+  /** Returns the shards in which claims on this node may find work of a tenant. */
+  sources(tenant: string): readonly WorkSource[];
+  /** Returns false if the source has been replaced, or no longer serves claims. */
+  serves(source: WorkSource): boolean;
+  /** Returns the error that sends a claim to another node, or null if this one serves claims. */
+  notLeader(request: ClaimRequest): QueueError | null;
   /** Returns a proxy for a shard's remote leader, or null if none is known. */
   remote(source: WorkSource): RemoteShard | null;
   /** Releases tasks that cannot be delivered. */
@@ -49,8 +51,10 @@ export interface WaiterDeps {
   /** Defaults to those of `defaultBudget`. */
   readonly bounds?: BufferBudget;
   readonly isLowOnMemory?: () => boolean;
-  /** Absent if every shard has a local replica. */
-  readonly remoteWork?: RemoteWork;
+  /** Returns null while every shard has a local replica. */
+  remoteWork(): RemoteWork | null;
+  /** Reports a queue with ready tasks that no local claim wants. */
+  reportSurplus(shard: Shard, queue: WorkQueue): void;
 }
 
 /** If both local and remote shards have work, one in this many claims goes to a remote one. */
@@ -80,7 +84,8 @@ export class Waiters implements WaiterOwner {
   /** The error for claims that would have to wait, once the node is stopping. */
   private stopped: QueueError | null = null;
   private order = 0;
-  private nextSource = 0;
+  /** The positions of the round robins over the shards of other leaders, and of this node. */
+  private readonly nextShard = [0, 0];
   /** Counts the claims that had both a local and a remote candidate. */
   private choices = 0;
   /** The position of the next claim among all keys, in [0, 1). */
@@ -95,7 +100,7 @@ export class Waiters implements WaiterOwner {
       ...deps,
       wanted: (queue) =>
         this.demand.waitingNow(queue.tenant.name, queue.name) + (this.reserved.get(queue) ?? 0),
-      wake: (source, queue) => this.serves(source) && this.wake(source, queue),
+      wake: (source, queue) => this.deps.serves(source) && this.wake(source, queue),
     });
   }
 
@@ -110,26 +115,36 @@ export class Waiters implements WaiterOwner {
     waiter.lastTry = request.waitMs <= 0;
     this.demand.record(request, "arrived");
     // Without fresh reports, the claim would prefer any local task to a more urgent remote one.
-    const isStale = this.deps.remoteWork?.keepWatching(request.tenant, request.queues) === false;
+    const isStale = this.deps.remoteWork()?.keepWatching(request.tenant, request.queues) === false;
     if (isStale && request.shard === undefined) this.pollRemote(waiter);
     else this.serve(waiter, waiter.sinceMs);
     return waiter;
   }
 
-  /** Returns false if the replica has been replaced, or no longer serves claims. */
-  private serves(source: WorkSource): boolean {
-    return this.deps.sources().includes(source);
+  /** Serves the waiting claims again, so that they watch the shards that are no longer local. */
+  restart(): void {
+    const all: Waiter[] = [];
+    for (const waiter of this.lists.drained()) {
+      this.leaveLists(waiter);
+      all.push(waiter);
+    }
+    for (const waiter of all.sort((a, b) => a.order - b.order)) this.retry(waiter);
   }
 
   /** Serves the claim once the other nodes have reported their work. */
   private pollRemote(waiter: Waiter): void {
-    const { tenant, queues } = waiter.request;
+    const { tenant, queues, shard } = waiter.request;
     waiter.state = "claiming";
     waiter.polls++;
-    this.deps.remoteWork?.poll(tenant, queues, () => {
+    const done = () => {
+      const error = this.deps.notLeader(waiter.request);
       if (waiter.canceled) waiter.state = "over";
+      else if (error) this.finish(waiter, { kind: "failed", error });
       else this.serve(waiter, this.deps.nowMs());
-    });
+    };
+    const remoteWork = this.deps.remoteWork();
+    if (remoteWork) remoteWork.poll(tenant, queues, done, shard);
+    else this.deps.timers.soon(done);
   }
 
   private serve(waiter: Waiter, nowMs: number): void {
@@ -138,7 +153,7 @@ export class Waiters implements WaiterOwner {
     if (found) {
       this.send(waiter, found, nowMs);
     } else if (waiter.lastTry) {
-      if (remoteWork && waiter.polls === 0) this.pollRemote(waiter);
+      if (waiter.polls === 0 && remoteWork()) this.pollRemote(waiter);
       else timers.soon(() => this.finish(waiter, { kind: "empty" }));
     } else if (!this.lists.hasCapacity(waiter)) {
       const error = new QueueError("overloaded", "too many claims are waiting");
@@ -166,12 +181,10 @@ export class Waiters implements WaiterOwner {
    * Ties go to shards that this node leads, and then by round robin.
    */
   private findWork(request: ClaimRequest, evenIfReserved: boolean): Candidate | null {
-    const sources = this.deps.sources();
     let local: Candidate | null = null;
     let remote: Candidate | null = null;
     let keyed: Candidate[] | null = null;
-    for (let i = 0; i < sources.length; i++) {
-      const source = sources[(this.nextSource + i) % sources.length] as WorkSource;
+    for (const source of this.deps.sources(request.tenant)) {
       if (request.shard !== undefined && request.shard !== source.id) continue;
       if (!evenIfReserved && this.backoffs.has(source)) continue;
       const best: Candidate | null = source.leads ? local : remote;
@@ -181,14 +194,21 @@ export class Waiters implements WaiterOwner {
         keyed ??= [];
         keyed.push(found);
       }
-      if (best && found.priority <= best.priority) continue;
+      if (best && !this.precedes(found, best)) continue;
       if (source.leads) local = found;
       else remote = found;
     }
     const first = local && remote ? this.choose(local, remote) : (local ?? remote);
     if (!first) return null;
-    this.nextSource = (sources.indexOf(first.source) + 1) % sources.length;
+    this.nextShard[Number(first.source.leads)] = first.source.id + 1;
     return keyed ? this.chooseByKeys(first, keyed) : first;
+  }
+
+  private precedes(a: Candidate, b: Candidate): boolean {
+    if (a.priority !== b.priority) return a.priority > b.priority;
+    const next = this.nextShard[Number(a.source.leads)] as number;
+    const turnOf = ({ id }: WorkSource) => (id < next ? id + constants.shards : id);
+    return turnOf(a.source) < turnOf(b.source);
   }
 
   /**
@@ -215,9 +235,8 @@ export class Waiters implements WaiterOwner {
     // Tasks without a key count as one key.
     if (!first.queue.keyCount) equal.push(first);
     if (equal.length < 2) return first;
-    // The search starts at another shard each time, but the spread is even only over a fixed order.
-    const sources = this.deps.sources();
-    equal.sort((a, b) => sources.indexOf(a.source) - sources.indexOf(b.source));
+    // The spread is even only over a fixed order.
+    equal.sort((a, b) => a.source.id - b.source.id);
     const sum = equal.reduce((all, { queue }) => all + (queue.keyCount || 1), 0);
     this.keyPosition = (this.keyPosition + goldenRatio) % 1;
     let left = this.keyPosition * sum;
@@ -271,7 +290,7 @@ export class Waiters implements WaiterOwner {
     if (!this.deps.hasLimits(name, anyQueue)) return false;
     const isWaiting = (queue: WorkQueue | undefined) =>
       queue?.isLimited === true && this.available(queue) > 0;
-    return this.deps.sources().some((source) => {
+    return this.deps.sources(name).some((source) => {
       const tenant = source.tenant(name);
       if (!tenant) return false;
       if (queues !== null) return queues.some((queue) => isWaiting(tenant.queues.get(queue)));
@@ -307,7 +326,8 @@ export class Waiters implements WaiterOwner {
     }
     waiter.state = "waiting";
     this.lists.add(waiter);
-    this.deps.remoteWork?.watch(tenant, queues);
+    waiter.watched = this.deps.remoteWork();
+    waiter.watched?.watch(tenant, queues);
     // Start the timer here: a claim that first found work waits only after losing a race.
     if (!waiter.timer && Number.isFinite(waiter.request.waitMs)) this.setTimer(waiter);
   }
@@ -316,19 +336,18 @@ export class Waiters implements WaiterOwner {
     const { tenant, queues } = waiter.request;
     waiter.state = "over";
     this.lists.remove(waiter);
-    this.deps.remoteWork?.unwatch(tenant, queues);
+    waiter.watched?.unwatch(tenant, queues);
   }
 
   /** Submits waiting claims for a queue that has ready tasks. */
   wake(source: WorkSource, queue: WorkQueue): void {
-    const { remoteWork } = this.deps;
     // A remote node reports named queues and "any queue" separately, so a report about a named
     // queue wakes only claims that name it.
     const named = queue.isReported === true && queue.name !== anyQueue;
     while (this.available(queue) > 0 && !this.backoffs.has(source)) {
       const waiter = this.lists.first(queue.tenant.name, queue.name, named);
       if (!waiter) {
-        if (!queue.isReported) remoteWork?.reportSurplus(queue);
+        if (source.leads) this.deps.reportSurplus(source, queue);
         return;
       }
       const { request } = waiter;
@@ -345,7 +364,7 @@ export class Waiters implements WaiterOwner {
   private wakeAll(source: WorkSource): void {
     this.backoffs.get(source)?.cancel();
     this.backoffs.delete(source);
-    if (this.serves(source)) for (const queue of source.queues()) this.wake(source, queue);
+    if (this.deps.serves(source)) for (const queue of source.queues()) this.wake(source, queue);
   }
 
   private backOff(source: WorkSource): void {
@@ -358,7 +377,7 @@ export class Waiters implements WaiterOwner {
    * Handles a change of a shard's leader. Claims in flight to a leader that hangs return only when
    * they time out, so their reservations end now.
    */
-  leaderChanged(shard: Shard): void {
+  leaderChanged(shard: WorkSource): void {
     for (const queue of shard.queues()) this.reserved.delete(queue);
     this.wakeAll(shard);
   }
@@ -442,15 +461,13 @@ export class Waiters implements WaiterOwner {
     // Until this replica has applied the claim, its tasks would still count as ready here.
     const seen = () => {
       this.unreserve(queue, count);
-      this.offerRest(source, queue);
+      if (this.deps.serves(source)) this.offerRest(source, queue);
     };
     source.whenApplied(outcome.index, seen);
     if (outcome.grants.length > 0) this.deliver(waiter, outcome.grants);
     else if (outcome.suspectQueue !== undefined) this.metSuspect(waiter, outcome.suspectQueue);
-    // No report follows when the owner's own workers take its tasks, and other shards may have
-    // work.
-    else if (queue.isReported && (!waiter.lastTry || waiter.polls < maxPolls))
-      this.pollRemote(waiter);
+    // No report follows when a leader's own workers take its tasks, and other shards may have work.
+    else if (queue.isReported && waiter.lastTry && waiter.polls < maxPolls) this.pollRemote(waiter);
     else this.retry(waiter);
   }
 
@@ -501,9 +518,12 @@ export class Waiters implements WaiterOwner {
     if (found) this.send(waiter, found);
     else if (canceled) waiter.state = "over";
     else if (lastTry) this.finish(waiter, outcome);
-    else if (this.deps.sources().length > 0) this.wait(waiter);
-    // The node has lost its last shard while the command was in flight, so nothing would wake it.
-    else this.finish(waiter, { kind: "failed", error: this.deps.notLeader(request) });
+    else {
+      // If the node has lost its last shard while the command was in flight, nothing would wake it.
+      const error = this.deps.notLeader(request);
+      if (error) this.finish(waiter, { kind: "failed", error });
+      else this.wait(waiter);
+    }
   }
 
   private collect(waiter: Waiter, shard: Shard, claimed: readonly ClaimedTasks[]): void {
@@ -561,7 +581,7 @@ export class Waiters implements WaiterOwner {
       return;
     }
     this.finish(waiter, { kind: "failed", error });
-    if (this.serves(source)) this.offerRest(source, queue);
+    if (this.deps.serves(source)) this.offerRest(source, queue);
   }
 
   private finish(waiter: Waiter, outcome: ClaimOutcome): void {
@@ -583,16 +603,16 @@ export class Waiters implements WaiterOwner {
   /** Fails every waiting claim, and every claim in flight that returns without tasks. */
   stop(error: QueueError): void {
     this.stopped = error;
-    this.failAll(error);
+    this.failAll(() => error);
   }
 
   /** Fails every waiting claim. */
-  failAll(error: QueueError): void {
+  failAll(errorOf: () => QueueError): void {
     for (const timer of this.backoffs.values()) timer.cancel();
     this.backoffs.clear();
     for (const waiter of this.lists.drained()) {
       this.leaveLists(waiter);
-      this.finish(waiter, { kind: "failed", error });
+      this.finish(waiter, { kind: "failed", error: errorOf() });
     }
   }
 }

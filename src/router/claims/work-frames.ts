@@ -1,29 +1,30 @@
 /**
- * The frames between work-subscriber.ts and work-publisher.ts. They use the bulk channel, so they
- * stay in order with the responses to claims.
+ * The frames of work-exchange.ts. They use the bulk channel, so they stay in order with the
+ * responses to claims.
  *
- *   watch   varint poll number (0: none), added queues, dropped queues
- *   work    answered poll numbers; for each queue its name and ten counts of ready tasks; then
- *           for each queue its number of active keys, which older nodes neither send nor read;
- *           then, likewise, the position of each queue that is limited
+ *   watch      varint poll number (0: none), added queues, dropped queues
+ *   shardWork  answered poll numbers; for each queue its name, the shards to which the directory
+ *              refers, and for each shard with work its number, ten counts of ready tasks, the
+ *              number of active keys, and whether it is limited
+ *   offers     for each queue its name, a shard of the sender, and its top priority + 1 (0: no work)
+ *   canceled   the JSON `[[shard, LeaseCancellation]]`
+ *   work       like shardWork, for a node below level 11, which leads one shard: answered poll
+ *              numbers; for each queue its name and ten counts; then optionally for each queue its
+ *              number of active keys, and the position of each queue that is limited
  *
  * A queue is a tenant and a name, with "" for any queue. Each list starts with its length as a
  * varint.
  */
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
-import type { WorkReport } from "./work-source.ts";
+import type { ShardWork, WatchedQueue } from "./work-source.ts";
 
 /** Frame types. They share their number space with router/remote/rpc-client.ts. */
-export const workFrames = { watch: 18, work: 19 } as const;
+export const workFrames = { watch: 18, work: 19, shardWork: 40, offers: 41, canceled: 42 } as const;
+
+const frameTypes: readonly number[] = Object.values(workFrames);
 
 export function isWorkFrame(type: number): boolean {
-  return type === workFrames.watch || type === workFrames.work;
-}
-
-export interface WatchedQueue {
-  readonly tenant: string;
-  /** A name, or `anyQueue`. */
-  readonly queue: string;
+  return frameTypes.includes(type);
 }
 
 export interface WatchFrame {
@@ -33,75 +34,141 @@ export interface WatchFrame {
   readonly dropped: readonly WatchedQueue[];
 }
 
+/** A node's report about one queue. It replaces the previous one. */
+export interface WorkReport extends WatchedQueue {
+  /** The sender's shards that have work. */
+  readonly shards: readonly ShardWork[];
+  /** Shards whose leaders offer work, if the sender is the queue's directory. */
+  readonly referrals: readonly number[];
+}
+
 export interface WorkFrame {
   readonly answered: readonly number[];
   readonly reports: readonly WorkReport[];
 }
 
-const priorities = 10;
+export interface WorkOffer extends WatchedQueue {
+  /** Names the sender, since the address of a process is valid only on the node that uses it. */
+  readonly shard: number;
+  /** The highest priority of its surplus; -1 withdraws the offer. */
+  readonly priority: number;
+}
 
-export function encodeWatch({ poll: ask, added, dropped }: WatchFrame): Buffer {
+const noWork = { ready: new Array<number>(10).fill(0), keyCount: 0 };
+
+export function encodeWatch({ poll, added, dropped }: WatchFrame): Buffer {
   const out = new ByteWriter(32 * (added.length + dropped.length) + 16);
-  out.varint(ask);
-  for (const list of [added, dropped]) {
-    out.varint(list.length);
-    for (const { tenant, queue } of list) {
-      out.latin1(tenant);
-      out.latin1(queue);
-    }
-  }
+  out.varint(poll);
+  writeQueues(out, added);
+  writeQueues(out, dropped);
   return out.finish();
 }
 
 /** @throws DecodeError */
 export function decodeWatch(body: Buffer): WatchFrame {
   const input = new ByteReader(body);
-  const poll = input.varint();
-  const added = readList(input, 2, () => readQueue(input));
-  const dropped = readList(input, 2, () => readQueue(input));
-  return { poll, added, dropped };
-}
-
-function readQueue(input: ByteReader): WatchedQueue {
-  return { tenant: input.latin1(), queue: input.latin1() };
+  const read = () => readList(input, () => readQueue(input));
+  return { poll: input.varint(), added: read(), dropped: read() };
 }
 
 export function encodeWork({ answered, reports }: WorkFrame): Buffer {
-  const out = new ByteWriter(48 * reports.length + 8 * answered.length + 16);
-  out.varint(answered.length);
-  for (const poll of answered) out.varint(poll);
-  out.varint(reports.length);
-  for (const { tenant, queue, ready } of reports) {
-    out.latin1(tenant);
-    out.latin1(queue);
-    for (const count of ready) out.varint(count);
-  }
-  for (const { keyCount = 0 } of reports) out.varint(keyCount);
-  for (const [i, { isLimited }] of reports.entries()) if (isLimited) out.varint(i);
+  const out = new ByteWriter(64 * reports.length + 16);
+  writeNumbers(out, answered);
+  writeQueues(out, reports, ({ referrals, shards }) => {
+    writeNumbers(out, referrals);
+    out.varint(shards.length);
+    for (const { shard, ready, keyCount, isLimited } of shards) {
+      for (const value of [shard, ...ready, keyCount, Number(isLimited)]) out.varint(value);
+    }
+  });
   return out.finish();
 }
 
 /** @throws DecodeError */
 export function decodeWork(body: Buffer): WorkFrame {
   const input = new ByteReader(body);
-  const answered = readList(input, 1, () => input.varint());
-  const reports = readList(input, 2 + priorities, () => {
-    const { tenant, queue } = readQueue(input);
-    return { tenant, queue, ready: Array.from({ length: priorities }, () => input.varint()) };
-  });
-  if (input.left === 0) return { answered, reports };
-  const counted: WorkReport[] = reports.map((work) => ({ ...work, keyCount: input.varint() }));
-  while (input.left > 0) {
-    const at = input.varint();
-    const work = counted[at];
-    if (work) counted[at] = { ...work, isLimited: true };
-  }
-  return { answered, reports: counted };
+  const next = () => input.varint();
+  const readShard = (): ShardWork => {
+    const [shard, ready] = [next(), noWork.ready.map(next)];
+    return { shard, ready, keyCount: next(), isLimited: next() > 0 };
+  };
+  const answered = readList(input, next);
+  const reports = readList(input, () => ({
+    ...readQueue(input),
+    referrals: readList(input, next),
+    shards: readList(input, readShard),
+  }));
+  return { answered, reports };
 }
 
-/** @param bytes - the minimum size of an item */
-function readList<T>(input: ByteReader, bytes: number, read: () => T): T[] {
+export function encodeLegacyWork({ answered, reports }: WorkFrame): Buffer {
+  const out = new ByteWriter(48 * reports.length + 16);
+  writeNumbers(out, answered);
+  writeQueues(out, reports, ({ shards }) => {
+    for (const count of (shards[0] ?? noWork).ready) out.varint(count);
+  });
+  for (const { shards } of reports) out.varint((shards[0] ?? noWork).keyCount);
+  for (const [i, { shards }] of reports.entries()) if (shards[0]?.isLimited) out.varint(i);
+  return out.finish();
+}
+
+/** @param shard - the sender's shard @throws DecodeError */
+export function decodeLegacyWork(body: Buffer, shard: number): WorkFrame {
+  const input = new ByteReader(body);
+  const next = () => input.varint();
+  const answered = readList(input, next);
+  const rows = readList(input, () => ({ ...readQueue(input), ready: noWork.ready.map(next) }));
+  const keyCounts = input.left > 0 ? rows.map(next) : [];
+  const limited = new Set<number>();
+  while (input.left > 0) limited.add(next());
+  const reports = rows.map(({ tenant, queue, ready }, i) => {
+    const work = { shard, ready, keyCount: keyCounts[i] ?? 0, isLimited: limited.has(i) };
+    return { tenant, queue, referrals: [], shards: ready.some(Boolean) ? [work] : [] };
+  });
+  return { answered, reports };
+}
+
+export function encodeOffers(offers: readonly WorkOffer[]): Buffer {
+  const out = new ByteWriter(32 * offers.length + 8);
+  writeQueues(out, offers, ({ shard, priority }) => {
+    out.varint(shard);
+    out.varint(priority + 1);
+  });
+  return out.finish();
+}
+
+/** @throws DecodeError */
+export function decodeOffers(body: Buffer): WorkOffer[] {
+  const input = new ByteReader(body);
+  return readList(input, () => {
+    return { ...readQueue(input), shard: input.varint(), priority: input.varint() - 1 };
+  });
+}
+
+function writeNumbers(out: ByteWriter, values: readonly number[]): void {
+  out.varint(values.length);
+  for (const value of values) out.varint(value);
+}
+
+function writeQueues<T extends WatchedQueue>(
+  out: ByteWriter,
+  items: readonly T[],
+  writeRest?: (item: T) => void,
+): void {
+  out.varint(items.length);
+  for (const item of items) {
+    out.latin1(item.tenant);
+    out.latin1(item.queue);
+    writeRest?.(item);
+  }
+}
+
+function readQueue(input: ByteReader): WatchedQueue {
+  return { tenant: input.latin1(), queue: input.latin1() };
+}
+
+function readList<T>(input: ByteReader, read: () => T): T[] {
   const count = input.varint();
-  if (count * bytes > input.left) throw new DecodeError(`${count} items`);
+  if (count > input.left) throw new DecodeError(`${count} items`);
   return Array.from({ length: count }, read);
 }

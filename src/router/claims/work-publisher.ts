@@ -1,5 +1,5 @@
 /**
- * Reports the local shard's ready tasks to nodes with waiting claims (work-subscriber.ts). A report
+ * Reports the ready tasks of the shards that this node leads to nodes with waiting claims. A report
  * is sent when their claims start to wait, when tasks become ready that no local claim wants, and
  * after each remote claim. The changes of one event-loop iteration share one frame per node.
  */
@@ -9,17 +9,19 @@ import { oncePerIteration, type Timers } from "../../base/effects.ts";
 import type { ClaimCommand } from "../../queue/command.ts";
 import type { TenantQueues } from "../../shard/queries/queue-counts.ts";
 import type { Shard } from "../../shard/shard-port.ts";
-import { decodeWatch, encodeWork, type WatchedQueue, workFrames } from "./work-frames.ts";
-import { anyQueue, type WorkQueue, type WorkReport } from "./work-source.ts";
-import type { OwnerLink } from "./work-subscriber.ts";
+import type { PeerFrames } from "../shard-routes.ts";
+import { WorkDirectory } from "./work-directory.ts";
+import { decodeWatch, encodeLegacyWork, encodeWork, workFrames } from "./work-frames.ts";
+import { WorkOffers } from "./work-offers.ts";
+import type { WorkRoutes } from "./work-routes.ts";
+import { anyQueue, type ShardWork, type WatchedQueue, type WorkQueue } from "./work-source.ts";
 
 export interface WorkPublisherDeps {
-  readonly link: OwnerLink;
+  readonly link: Pick<PeerFrames, "send">;
   readonly timers: Timers;
-  /** Returns this node's shard, or null until it is open. */
-  readonly shard: () => Shard | null;
+  readonly routes: WorkRoutes;
   /** Returns the number of a queue's ready tasks that no local claim has requested. */
-  readonly available: (queue: WorkQueue) => number;
+  readonly available: (shard: Shard, queue: WorkQueue) => number;
 }
 
 interface Listener {
@@ -36,10 +38,11 @@ interface Listener {
 
 /** The maximum number of queues or tasks counted for "any queue", where an estimate is enough. */
 const anyMax = constants.claimTasks;
-const retryMs = 20;
 const priorities = 10;
 
 export class WorkPublisher {
+  readonly offers: WorkOffers;
+  readonly directory: WorkDirectory;
   private readonly deps: WorkPublisherDeps;
   private readonly listeners = new Map<StoreId, Listener>();
   /** The subscribers by tenant and queue. */
@@ -49,6 +52,16 @@ export class WorkPublisher {
   constructor(deps: WorkPublisherDeps) {
     this.deps = deps;
     this.schedule = oncePerIteration(deps.timers, () => this.flush());
+    this.offers = new WorkOffers({ ...deps, workOf: (queue) => this.workOf(queue) });
+    this.directory = new WorkDirectory({
+      timers: deps.timers,
+      subscribersOf: ({ tenant, queue }) =>
+        [...(this.watchers.get(tenant)?.get(queue) ?? [])].map(({ storeId }) => storeId),
+      changed: (subscriber, { tenant, queue }) => {
+        markDirty(this.listenerOf(subscriber), tenant, queue);
+        this.schedule();
+      },
+    });
   }
 
   /**
@@ -85,6 +98,7 @@ export class WorkPublisher {
       queues.set(queue, (queues.get(queue) ?? new Set()).add(listener));
     }
     markDirty(listener, tenant, queue);
+    this.directory.subscribed(listener.storeId, { tenant, queue });
   }
 
   private remove(listener: Listener, { tenant, queue }: WatchedQueue): void {
@@ -100,22 +114,23 @@ export class WorkPublisher {
     if (queues?.size === 0) this.watchers.delete(tenant);
   }
 
-  ownerGone(storeId: StoreId): void {
-    const listener = this.listeners.get(storeId);
-    if (!listener) return;
+  disconnected(storeId: StoreId): void {
+    const listener = this.listenerOf(storeId);
     for (const [tenant, names] of [...listener.watched]) {
       for (const queue of [...names]) this.remove(listener, { tenant, queue });
     }
     this.listeners.delete(storeId);
+    this.offers.disconnected(storeId);
+    this.directory.disconnected(storeId);
   }
 
   /** Reports a queue with ready tasks that no local claim wants. */
-  reportSurplus(queue: WorkQueue): void {
-    const tenant = queue.tenant.name;
+  reportSurplus({ tenant: { name: tenant }, name }: WorkQueue): void {
     const queues = this.watchers.get(tenant);
-    if (!queues) return;
-    for (const name of [queue.name, anyQueue]) {
-      for (const listener of queues.get(name) ?? []) markDirty(listener, tenant, name);
+    if (!queues && !this.offers.isActive) return;
+    for (const queue of [name, anyQueue]) {
+      for (const listener of queues?.get(queue) ?? []) markDirty(listener, tenant, queue);
+      this.offers.check({ tenant, queue });
     }
     this.schedule();
   }
@@ -123,7 +138,7 @@ export class WorkPublisher {
   /** Reports the remaining work after another node's claim. */
   claimed(from: StoreId, { tenant, queues }: ClaimCommand): void {
     const listener = this.listeners.get(from);
-    if (!listener) return;
+    if (!listener?.count) return;
     const names = listener.watched.get(tenant);
     for (const queue of queues ?? [anyQueue])
       if (names?.has(queue)) markDirty(listener, tenant, queue);
@@ -134,17 +149,26 @@ export class WorkPublisher {
   private flush(): void {
     let isLeft = false;
     for (const listener of this.listeners.values()) if (!this.publish(listener)) isLeft = true;
-    if (isLeft) this.deps.timers.after(retryMs, this.schedule);
+    if (isLeft) this.deps.timers.after(constants.workRetryMs, this.schedule);
   }
 
   /** Sends the pending reports. Returns false if some must be retried. */
   private publish(listener: Listener): boolean {
+    const { link, routes } = this.deps;
+    const isLegacy = routes.isLegacy.get(listener.storeId);
+    const type = isLegacy ? workFrames.work : workFrames.shardWork;
+    const encode = isLegacy ? encodeLegacyWork : encodeWork;
+    const limit = Math.ceil(constants.watchFrameQueues / (routes.led.length || 1));
     while (listener.dirty.size > 0 || listener.polls.length > 0 || listener.isDue) {
-      const some = [...queuesOf(listener.dirty, constants.watchFrameQueues)];
-      const reports = some.map(({ tenant, queue }) => this.reportOf(tenant, queue));
-      const isLast = reports.length < constants.watchFrameQueues;
-      const body = encodeWork({ answered: isLast ? listener.polls : [], reports });
-      if (!this.deps.link.send(listener.storeId, workFrames.work, [body])) return false;
+      const some = [...queuesOf(listener.dirty, limit)];
+      const reports = some.map((queue) => {
+        const referrals = this.directory.referralsOf(listener.storeId, queue);
+        this.offers.check(queue);
+        return { ...queue, referrals, shards: this.workOf(queue) };
+      });
+      const isLast = reports.length < limit;
+      const body = encode({ answered: isLast ? listener.polls : [], reports });
+      if (!link.send(listener.storeId, type, [body])) return false;
       for (const { tenant, queue } of some) forget(listener.dirty, tenant, queue);
       if (!isLast) continue;
       listener.polls = [];
@@ -153,25 +177,29 @@ export class WorkPublisher {
     return true;
   }
 
-  private reportOf(tenantName: string, queue: string): WorkReport {
-    const ready = new Array<number>(priorities).fill(0);
-    const shard = this.deps.shard();
-    const tenant = shard?.leads ? shard.tenant(tenantName) : undefined;
-    const named = tenant?.queues.get(queue);
-    let isLimited = named?.isLimited === true;
-    if (named) this.addReady(ready, named);
-    else if (tenant && queue === anyQueue) isLimited = this.addAny(ready, tenant);
-    return { tenant: tenantName, queue, ready, keyCount: named?.keyCount ?? 0, isLimited };
+  private workOf({ tenant: tenantName, queue }: WatchedQueue): ShardWork[] {
+    const found: ShardWork[] = [];
+    for (const shard of this.deps.routes.led) {
+      const tenant = shard.tenant(tenantName);
+      const named = tenant?.queues.get(queue);
+      if (!tenant || (queue !== anyQueue && !named?.openTotal)) continue;
+      const ready = new Array<number>(priorities).fill(0);
+      if (named) this.addReady(ready, shard, named);
+      const isLimited = named ? named.isLimited : this.addAny(ready, shard, tenant);
+      const keyCount = named?.keyCount ?? 0;
+      if (ready.some(Boolean)) found.push({ shard: shard.id, ready, keyCount, isLimited });
+    }
+    return found;
   }
 
   /** Returns whether any of the counted queues is limited. */
-  private addAny(ready: number[], tenant: TenantQueues): boolean {
+  private addAny(ready: number[], shard: Shard, tenant: TenantQueues): boolean {
     let isLimited = false;
     let left = anyMax;
     for (let priority = priorities - 1; priority >= 0; priority--) {
       for (const queue of tenant.claimable[priority] ?? []) {
         // A queue with several priorities is counted at each, which is accurate enough.
-        const count = Math.min(this.deps.available(queue), queue.open[priority] ?? 0);
+        const count = Math.min(this.deps.available(shard, queue), queue.open[priority] ?? 0);
         ready[priority] = (ready[priority] ?? 0) + Math.max(0, count);
         isLimited ||= queue.isLimited;
         if (--left === 0 || (ready[priority] ?? 0) > anyMax) return isLimited;
@@ -181,8 +209,8 @@ export class WorkPublisher {
   }
 
   /** Counts the tasks left after local claims, which take the highest priorities first. */
-  private addReady(ready: number[], queue: WorkQueue): void {
-    const available = this.deps.available(queue);
+  private addReady(ready: number[], shard: Shard, queue: WorkQueue): void {
+    const available = this.deps.available(shard, queue);
     if (available <= 0) return;
     let taken = queue.openTotal - available;
     for (let priority = priorities - 1; priority >= 0; priority--) {

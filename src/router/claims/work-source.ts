@@ -1,6 +1,6 @@
 /**
- * The sources of work for claims on this node: local replicas, and the reports of the nodes that
- * own the other shards (work-subscriber.ts).
+ * The sources of work for claims on this node: local replicas, and the reports of the leaders of
+ * the other shards (work-subscriber.ts).
  */
 import type { ShardId } from "../../base/brand.ts";
 import type { Shard } from "../../shard/shard-port.ts";
@@ -42,23 +42,28 @@ export interface RemoteWork {
   unwatch(tenant: string, queues: readonly string[] | null): void;
   /** Keeps the watches of these queues alive, and returns false if one is not watched. */
   keepWatching(tenant: string, queues: readonly string[] | null): boolean;
-  /** Requests fresh reports, and calls back asynchronously once the sources are up to date. */
-  poll(tenant: string, queues: readonly string[] | null, done: () => void): void;
-  /** Reports a local queue with ready tasks that no local claim wants. */
-  reportSurplus(queue: WorkQueue): void;
+  /**
+   * Requests fresh reports, and calls back asynchronously once the sources are up to date.
+   * @param shard - a shard whose leader must be among those that are asked
+   */
+  poll(tenant: string, queues: readonly string[] | null, done: () => void, shard?: number): void;
 }
 
-/** A report about one queue. */
-export interface WorkReport {
+export interface WatchedQueue {
   readonly tenant: string;
   /** A name, or `anyQueue`. */
   readonly queue: string;
+}
+
+export function watchKey({ tenant, queue }: WatchedQueue): string {
+  return `${tenant}\0${queue}`;
+}
+
+/** A queue's surplus in one shard. */
+export interface ShardWork extends Required<Pick<WorkQueue, "keyCount" | "isLimited">> {
+  readonly shard: number;
   /** The number of ready tasks at each of the ten priorities. */
   readonly ready: readonly number[];
-  /** See `WorkQueue.keyCount`. */
-  readonly keyCount?: number;
-  /** See `WorkQueue.isLimited`. */
-  readonly isLimited?: boolean;
 }
 
 class ReportedQueue implements WorkQueue {
@@ -88,12 +93,12 @@ class ReportedTenant {
   }
 }
 
-/** A shard without a local replica, as reported by its owner. */
+/** A shard as one node has reported it. It has only the queues with work. */
 export class ReportedShard {
   readonly id: ShardId;
   readonly leads = false;
   private readonly tenants = new Map<string, ReportedTenant>();
-  private waiting: (() => void)[] = [];
+  private readonly waiting: (() => void)[] = [];
 
   constructor(id: ShardId) {
     this.id = id;
@@ -107,57 +112,70 @@ export class ReportedShard {
     for (const { queues } of this.tenants.values()) yield* queues.values();
   }
 
-  /** Applies reports, and returns the reported queues that have work. */
-  applyReports(reports: readonly WorkReport[]): readonly WorkQueue[] {
-    const found: WorkQueue[] = [];
-    for (const work of reports) {
-      const queue = this.applyReport(work);
-      if (queue.openTotal > 0) found.push(queue);
+  /** Replaces a queue's work, and returns the queue if it has any. */
+  set({ tenant: tenantName, queue: name }: WatchedQueue, work?: ShardWork): WorkQueue | null {
+    const { tenants } = this;
+    if (!work && !tenants.get(tenantName)?.queues.has(name)) return null;
+    const tenant = tenants.get(tenantName) ?? new ReportedTenant(tenantName);
+    const queue = tenant.queues.get(name) ?? new ReportedQueue(tenant, name);
+    // Claims in flight may still refer to a queue that is dropped.
+    queue.open = work?.ready ?? [];
+    queue.keyCount = work?.keyCount ?? 0;
+    queue.isLimited = work?.isLimited ?? false;
+    queue.openTotal = queue.open.reduce((sum, count) => sum + count, 0);
+    for (const [priority, list] of name === anyQueue ? tenant.claimable.entries() : []) {
+      list.length = 0;
+      if (queue.open[priority]) list.push(queue);
     }
+    if (work) tenant.queues.set(name, queue);
+    else tenant.queues.delete(name);
+    if (tenant.queues.size > 0) tenants.set(tenantName, tenant);
+    else tenants.delete(tenantName);
+    return work ? queue : null;
+  }
+
+  /** Calls back at the node's next report, which follows the response to each claim. */
+  whenApplied(_index: number, callback: () => void): void {
+    if (this.tenants.size === 0) callback();
+    else this.waiting.push(callback);
+  }
+
+  /** Ends the waits for a report, because it has arrived or may never arrive. */
+  release(): void {
     for (const callback of this.waiting.splice(0)) callback();
+  }
+}
+
+/** The shards that may have work, by tenant, so that a claim does not visit every shard. */
+export class WorkIndex {
+  private readonly shards = new Map<string, Set<number>>();
+  private readonly sourceOf: (shard: number) => WorkSource | null;
+
+  constructor(sourceOf: (shard: number) => WorkSource | null) {
+    this.sourceOf = sourceOf;
+  }
+
+  add({ id }: WorkSource, { tenant: { name } }: WorkQueue): void {
+    const known = this.shards.get(name);
+    if (known) known.add(id);
+    else this.shards.set(name, new Set([id]));
+  }
+
+  /** Returns the shards with work, and forgets the others. */
+  of(tenant: string): WorkSource[] {
+    const found: WorkSource[] = [];
+    const known = this.shards.get(tenant);
+    for (const id of known ?? []) {
+      const source = this.sourceOf(id);
+      const queues = source?.tenant(tenant);
+      const hasWork = queues instanceof ReportedTenant || queues?.claimable.some(isFilled);
+      if (source && hasWork) found.push(source);
+      else known?.delete(id);
+    }
     return found;
   }
+}
 
-  private applyReport({
-    tenant: tenantName,
-    queue: name,
-    ready,
-    keyCount = 0,
-    isLimited = false,
-  }: WorkReport): WorkQueue {
-    const { tenants } = this;
-    const tenant = tenants.get(tenantName) ?? new ReportedTenant(tenantName);
-    tenants.set(tenantName, tenant);
-    const queue = tenant.queues.get(name) ?? new ReportedQueue(tenant, name);
-    tenant.queues.set(name, queue);
-    queue.open = ready;
-    queue.keyCount = keyCount;
-    queue.isLimited = isLimited;
-    queue.openTotal = ready.reduce((sum, count) => sum + count, 0);
-    if (name !== anyQueue) return queue;
-    for (const [priority, list] of tenant.claimable.entries()) {
-      list.length = 0;
-      if ((ready[priority] ?? 0) > 0) list.push(queue);
-    }
-    return queue;
-  }
-
-  /** Calls back at the owner's next report, which follows the response to each claim. */
-  whenApplied(_index: number, callback: () => void): void {
-    this.waiting.push(callback);
-  }
-
-  /** Drops a queue that is no longer watched. */
-  drop(tenantName: string, name: string): void {
-    const tenant = this.tenants.get(tenantName);
-    if (!tenant?.queues.delete(name)) return;
-    if (name === anyQueue) for (const list of tenant.claimable) list.length = 0;
-    if (tenant.queues.size === 0) this.tenants.delete(tenantName);
-  }
-
-  /** Discards all reports, because the owner is unreachable. */
-  forget(): void {
-    this.tenants.clear();
-    for (const callback of this.waiting.splice(0)) callback();
-  }
+function isFilled(list: readonly unknown[]): boolean {
+  return list.length > 0;
 }

@@ -1,22 +1,27 @@
 /**
- * Subscribes to reports of ready tasks from the owners of the other shards, for the queues that are
+ * Subscribes to reports of ready tasks from the leaders of the other shards, for the queues that are
  * claimed on this node. A queue stays watched for a while after its last claim, so that a polling
  * worker finds a current report.
  */
-import type { StoreId } from "../../base/brand.ts";
+import { type StoreId, toShardId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
 import { type Effects, oncePerIteration, type TimerHandle } from "../../base/effects.ts";
-import { decodeWork, encodeWatch, type WatchedQueue, workFrames } from "./work-frames.ts";
-import { anyQueue, type ReportedShard, type WorkQueue, type WorkSource } from "./work-source.ts";
-
-/** Sends frames to the owners of the other shards. */
-export interface OwnerLink {
-  /** Returns false if the frame was certainly not sent. */
-  send(to: StoreId, type: number, parts: readonly Uint8Array[]): boolean;
-}
+import type { PeerFrames } from "../shard-routes.ts";
+import { encodeWatch, type WorkFrame, workFrames } from "./work-frames.ts";
+import type { WorkRoutes } from "./work-routes.ts";
+import {
+  anyQueue,
+  type RemoteWork,
+  ReportedShard,
+  type WatchedQueue,
+  type WorkQueue,
+  type WorkSource,
+  watchKey,
+} from "./work-source.ts";
 
 export interface WorkSubscriberDeps extends Pick<Effects, "clock" | "timers"> {
-  readonly link: OwnerLink;
+  readonly link: Pick<PeerFrames, "send">;
+  readonly routes: WorkRoutes;
   /** Called when a source has work. */
   readonly wake: (source: WorkSource, queue: WorkQueue) => void;
 }
@@ -25,29 +30,35 @@ interface Watch extends WatchedQueue {
   /** The number of claims waiting for the queue. */
   waits: number;
   idleSinceMs: number;
+  /** The nodes that report the queue. */
+  peers: readonly StoreId[];
+  /** The shards to which the directory has referred this node, and the last one that a claim named. */
+  referrals: readonly number[];
+  named?: number;
+  directory?: StoreId | undefined;
 }
 
-interface Owner {
-  readonly shard: ReportedShard;
-  /** The changes to the watches that have not been sent to the owner yet, by key. */
-  readonly added: Map<string, WatchedQueue>;
-  readonly dropped: Map<string, WatchedQueue>;
+interface Peer {
+  /** What it has reported, by shard number. */
+  readonly shards: Map<number, ReportedShard>;
+  /** The changes to the watches that have not been sent to it yet. */
+  readonly added: Set<Watch>;
+  readonly dropped: Map<string, Watch>;
 }
 
 interface Poll {
-  readonly watched: Map<string, WatchedQueue>;
+  readonly watched: Set<Watch>;
   readonly callbacks: (() => void)[];
-  readonly owners: Set<StoreId>;
+  /** The nodes that were asked, each with whether its response is outstanding. */
+  readonly asked: Map<StoreId, boolean>;
   timer: TimerHandle | null;
 }
 
-const retryMs = 20;
-
-export class WorkSubscriber {
+export class WorkSubscriber implements RemoteWork {
   private readonly deps: WorkSubscriberDeps;
+  /** By `watchKey`. */
   private readonly watches = new Map<string, Watch>();
-  private readonly owners = new Map<StoreId, Owner>();
-  private list: readonly ReportedShard[] = [];
+  private readonly peers = new Map<StoreId, Peer>();
   /** The polls in flight, by number. */
   private readonly polls = new Map<number, Poll>();
   /** The poll that all claims of this event-loop iteration share. */
@@ -55,30 +66,92 @@ export class WorkSubscriber {
   private lastPoll = 0;
   private readonly schedule: () => void;
   private sweepTimer: TimerHandle | null = null;
+  private sweeps = 0;
 
   constructor(deps: WorkSubscriberDeps) {
     this.deps = deps;
     this.schedule = oncePerIteration(deps.timers, () => this.flush());
   }
 
-  /** The reachable shards. */
-  get sources(): readonly ReportedShard[] {
-    return this.list;
+  /** Returns a shard as its current leader has reported it, or null if none is reachable. */
+  sourceOf(shard: number): ReportedShard | null {
+    const leader = this.deps.routes.leaders[shard];
+    return leader ? this.reported(leader, shard) : null;
   }
 
-  ownerFound(shard: ReportedShard, storeId: StoreId): void {
-    this.owners.set(storeId, { shard, added: new Map(this.watches), dropped: new Map() });
-    this.list = [...this.owners.values()].map((owner) => owner.shard);
-    this.schedule();
+  /** Reports are kept by node, because one may arrive before the news that its sender leads. */
+  private reported(storeId: StoreId, id: number): ReportedShard {
+    const { shards } = this.peerOf(storeId);
+    if (!shards.has(id)) shards.set(id, new ReportedShard(toShardId(id)));
+    return shards.get(id) as ReportedShard;
   }
 
-  ownerGone(storeId: StoreId): void {
-    const owner = this.owners.get(storeId);
-    if (!owner) return;
-    this.owners.delete(storeId);
-    this.list = [...this.owners.values()].map((one) => one.shard);
-    owner.shard.forget();
+  private peerOf(storeId: StoreId): Peer {
+    let peer = this.peers.get(storeId);
+    if (!peer) {
+      peer = { shards: new Map(), added: new Set(), dropped: new Map() };
+      this.peers.set(storeId, peer);
+    }
+    return peer;
+  }
+
+  /** Follows a change of the routes. */
+  reassign(): void {
+    for (const watch of [...this.watches.values()]) this.assign(watch);
+    if (this.watches.size > 0) this.sweepLater();
+  }
+
+  /**
+   * Returns the nodes that should report a queue. In a large cluster they include one leader after
+   * the other, because nodes that do not reach the same peers may disagree about the directory.
+   */
+  private peersFor(watch: Watch): readonly StoreId[] {
+    const { routes } = this.deps;
+    const { direct, leaders, remoteLeaders } = routes;
+    if (!routes.isLarge || !routes.lacksShards) return direct;
+    const referred = [...watch.referrals, watch.named ?? -1].map((shard) => leaders[shard]);
+    const visited = remoteLeaders[(this.sweeps + (routes.led[0]?.id ?? 0)) % remoteLeaders.length];
+    const all = [...direct, routes.directoryOf(watchKey(watch)), ...referred, visited];
+    return [...new Set(all)].filter((one) => one !== undefined);
+  }
+
+  private assign(watch: Watch, next = this.peersFor(watch)): void {
+    const { peers: last, directory } = watch;
+    watch.peers = next;
+    watch.directory = this.deps.routes.directoryOf(watchKey(watch));
+    for (const storeId of next) {
+      // A node that has become the directory must repeat its referrals.
+      const isPromoted = storeId === watch.directory && storeId !== directory;
+      if (last.includes(storeId) && !isPromoted) continue;
+      this.peerOf(storeId).dropped.delete(watchKey(watch));
+      this.peerOf(storeId).added.add(watch);
+      this.schedule();
+    }
+    for (const storeId of last) {
+      if (next.includes(storeId)) continue;
+      const { shards, added, dropped } = this.peerOf(storeId);
+      added.delete(watch);
+      dropped.set(watchKey(watch), watch);
+      for (const shard of shards.values()) shard.set(watch);
+      this.schedule();
+    }
+  }
+
+  /** Call it after `reassign`, which has dropped the peer's reports. */
+  disconnected(storeId: StoreId): void {
+    const { shards } = this.peerOf(storeId);
+    this.peers.delete(storeId);
+    for (const shard of shards.values()) shard.release();
     for (const number of [...this.polls.keys()]) this.completePoll(number, storeId);
+  }
+
+  /** Returns whether a claim for the queue has arrived or stopped waiting a moment ago. */
+  wasJustClaimed({ tenant: { name: tenant }, name }: WorkQueue): boolean {
+    if (this.watches.size === 0) return false;
+    const sinceMs = this.deps.clock.monotonicMs() - constants.surplusDelayMs;
+    return [name, anyQueue].some((queue) => {
+      return (this.watches.get(watchKey({ tenant, queue }))?.idleSinceMs ?? sinceMs) > sinceMs;
+    });
   }
 
   watch(tenant: string, queues: readonly string[] | null): void {
@@ -90,7 +163,7 @@ export class WorkSubscriber {
 
   unwatch(tenant: string, queues: readonly string[] | null): void {
     for (const queue of queues ?? [anyQueue]) {
-      const watch = this.watches.get(keyOf(tenant, queue));
+      const watch = this.watches.get(watchKey({ tenant, queue }));
       // Some queues are not watched when the table is full.
       if (!watch || watch.waits === 0) continue;
       watch.waits--;
@@ -102,7 +175,7 @@ export class WorkSubscriber {
   keepWatching(tenant: string, queues: readonly string[] | null): boolean {
     const nowMs = this.deps.clock.monotonicMs();
     for (const queue of queues ?? [anyQueue]) {
-      const watch = this.watches.get(keyOf(tenant, queue));
+      const watch = this.watches.get(watchKey({ tenant, queue }));
       if (watch) watch.idleSinceMs = nowMs;
       else if (this.watches.size < constants.watchedQueues) return false;
     }
@@ -111,26 +184,26 @@ export class WorkSubscriber {
 
   /** Returns the queue's watch, creating it if necessary. Returns null if there are too many. */
   private obtain(tenant: string, queue: string): Watch | null {
-    const key = keyOf(tenant, queue);
+    const key = watchKey({ tenant, queue });
     const known = this.watches.get(key);
     if (known) return known;
     if (this.watches.size >= constants.watchedQueues) return null;
     const idleSinceMs = this.deps.clock.monotonicMs();
-    const watch = { tenant, queue, waits: 0, idleSinceMs };
+    const watch = { tenant, queue, waits: 0, idleSinceMs, peers: [], referrals: [] };
     this.watches.set(key, watch);
-    for (const owner of this.owners.values()) {
-      if (!owner.dropped.delete(key)) owner.added.set(key, watch);
-    }
-    this.schedule();
+    this.assign(watch);
     this.sweepLater();
     return watch;
   }
 
-  poll(tenant: string, queues: readonly string[] | null, done: () => void): void {
-    this.nextPoll ??= { watched: new Map(), callbacks: [], owners: new Set(), timer: null };
+  poll(tenant: string, queues: readonly string[] | null, done: () => void, shard?: number): void {
+    this.nextPoll ??= { watched: new Set(), callbacks: [], asked: new Map(), timer: null };
     for (const queue of queues ?? [anyQueue]) {
-      if (this.obtain(tenant, queue))
-        this.nextPoll.watched.set(keyOf(tenant, queue), { tenant, queue });
+      const watch = this.obtain(tenant, queue);
+      if (watch) this.nextPoll.watched.add(watch);
+      if (!watch || shard === undefined) continue;
+      watch.named = shard;
+      this.assign(watch);
     }
     this.nextPoll.callbacks.push(done);
     this.schedule();
@@ -138,43 +211,54 @@ export class WorkSubscriber {
 
   private flush(): void {
     let isLeft = false;
-    for (const [storeId, owner] of this.owners) {
-      if (!this.sendChanges(storeId, owner)) isLeft = true;
+    for (const [storeId, peer] of this.peers) {
+      // A node that has nothing to report any longer may not follow up on a claim.
+      if (peer.dropped.size > 0) for (const shard of peer.shards.values()) shard.release();
+      if (!this.sendChanges(storeId, peer)) isLeft = true;
     }
-    this.sendPoll();
-    if (isLeft) this.deps.timers.after(retryMs, this.schedule);
-  }
-
-  /** Sends the pending changes. Returns false if some must be retried. */
-  private sendChanges(storeId: StoreId, { added, dropped }: Owner): boolean {
-    while (added.size + dropped.size > 0) {
-      const some = [...added].slice(0, constants.watchFrameQueues);
-      const gone = [...dropped].slice(0, constants.watchFrameQueues);
-      const body = encodeWatch({ poll: 0, added: valuesOf(some), dropped: valuesOf(gone) });
-      if (!this.deps.link.send(storeId, workFrames.watch, [body])) return false;
-      for (const [key] of some) added.delete(key);
-      for (const [key] of gone) dropped.delete(key);
-    }
-    return true;
-  }
-
-  private sendPoll(): void {
+    if (isLeft) this.deps.timers.after(constants.workRetryMs, this.schedule);
     const poll = this.nextPoll;
     if (!poll) return;
     this.nextPoll = null;
     const number = ++this.lastPoll;
-    const body = encodeWatch({ poll: number, added: [...poll.watched.values()], dropped: [] });
-    for (const storeId of this.owners.keys()) {
-      if (this.deps.link.send(storeId, workFrames.watch, [body])) poll.owners.add(storeId);
-    }
     this.polls.set(number, poll);
     poll.timer = this.deps.timers.after(constants.workQueryMs, () => this.end(number));
-    if (poll.owners.size === 0) this.end(number);
+    this.ask(number, poll);
+  }
+
+  /** Sends the pending changes. Returns false if some must be retried. */
+  private sendChanges(storeId: StoreId, { added, dropped }: Peer): boolean {
+    while (added.size + dropped.size > 0) {
+      const some = [...added].slice(0, constants.watchFrameQueues);
+      const gone = [...dropped.values()].slice(0, constants.watchFrameQueues);
+      const body = encodeWatch({ poll: 0, added: some, dropped: gone });
+      if (!this.deps.link.send(storeId, workFrames.watch, [body])) return false;
+      for (const watch of some) added.delete(watch);
+      for (const watch of gone) dropped.delete(watchKey(watch));
+    }
+    return true;
+  }
+
+  /** Sends a poll to the nodes that have not had it, such as those that a directory has just named. */
+  private ask(number: number, { watched, asked }: Poll): void {
+    const due = new Map<StoreId, Watch[]>();
+    for (const watch of watched) {
+      for (const storeId of watch.peers.filter((one) => !asked.has(one))) {
+        if (!due.get(storeId)?.push(watch)) due.set(storeId, [watch]);
+      }
+    }
+    for (const [storeId, added] of due) {
+      const body = encodeWatch({ poll: number, added, dropped: [] });
+      asked.set(storeId, this.deps.link.send(storeId, workFrames.watch, [body]));
+    }
+    if (![...asked.values()].includes(true)) this.end(number);
   }
 
   private completePoll(number: number, storeId: StoreId): void {
     const poll = this.polls.get(number);
-    if (poll?.owners.delete(storeId) && poll.owners.size === 0) this.end(number);
+    if (!poll?.asked.get(storeId)) return;
+    poll.asked.set(storeId, false);
+    if (![...poll.asked.values()].includes(true)) this.ask(number, poll);
   }
 
   private end(number: number): void {
@@ -185,17 +269,29 @@ export class WorkSubscriber {
     for (const callback of poll.callbacks) callback();
   }
 
-  /**
-   * Handles a work frame.
-   * @throws DecodeError
-   */
-  handleReport(from: StoreId, body: Buffer): void {
-    const { answered, reports } = decodeWork(body);
-    const owner = this.owners.get(from);
-    if (!owner) return;
-    // A report about a queue that is no longer watched would never be dropped.
-    const wanted = reports.filter(({ tenant, queue }) => this.watches.has(keyOf(tenant, queue)));
-    for (const queue of owner.shard.applyReports(wanted)) this.deps.wake(owner.shard, queue);
+  handleReport(from: StoreId, { answered, reports }: WorkFrame): void {
+    const { routes, wake } = this.deps;
+    const { shards } = this.peerOf(from);
+    const found: [ReportedShard, WorkQueue][] = [];
+    for (const report of reports) {
+      const watch = this.watches.get(watchKey(report));
+      // A report about a queue that is no longer watched would never be dropped.
+      if (!watch?.peers.includes(from)) continue;
+      for (const { shard } of report.shards)
+        if (shard in routes.leaders) this.reported(from, shard);
+      for (const [id, shard] of shards) {
+        const queue = shard.set(
+          watch,
+          report.shards.find((work) => work.shard === id),
+        );
+        if (queue) found.push([shard, queue]);
+      }
+      if (from !== watch.directory) continue;
+      watch.referrals = report.referrals;
+      this.assign(watch);
+    }
+    for (const shard of shards.values()) shard.release();
+    for (const [shard, queue] of found) wake(shard, queue);
     for (const number of answered) this.completePoll(number, from);
   }
 
@@ -208,32 +304,20 @@ export class WorkSubscriber {
 
   private sweep(): void {
     const before = this.deps.clock.monotonicMs() - constants.watchIdleMs;
-    let idle = 0;
+    const { isLarge } = this.deps.routes;
+    let isNeeded = false;
+    this.sweeps++;
     for (const [key, watch] of this.watches) {
-      if (watch.waits > 0) continue;
-      idle++;
-      if (watch.idleSinceMs > before) continue;
-      this.watches.delete(key);
-      for (const owner of this.owners.values()) {
-        owner.shard.drop(watch.tenant, watch.queue);
-        if (!owner.added.delete(key)) owner.dropped.set(key, watch);
-      }
+      const isExpired = watch.waits === 0 && watch.idleSinceMs <= before;
+      if (isExpired) this.watches.delete(key);
+      else isNeeded ||= isLarge || watch.waits === 0;
+      this.assign(watch, isExpired ? [] : undefined);
     }
-    if (idle === 0) return;
-    this.schedule();
-    this.sweepLater();
+    if (isNeeded) this.sweepLater();
   }
 
   stop(): void {
     this.sweepTimer?.cancel();
     for (const number of [...this.polls.keys()]) this.end(number);
   }
-}
-
-function keyOf(tenant: string, queue: string): string {
-  return `${tenant}\0${queue}`;
-}
-
-function valuesOf(entries: readonly (readonly [string, WatchedQueue])[]): WatchedQueue[] {
-  return entries.map(([, watched]) => watched);
 }

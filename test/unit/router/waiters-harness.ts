@@ -136,7 +136,13 @@ export class WaitersHarness {
     nowMs: () => this.effects.nowMs,
     sources: () =>
       this.shards.filter(({ leads }) => leads || this.passesOn).map(({ asShard }) => asShard),
-    notLeader: () => new QueueError("no_leader", "this node leads no shard"),
+    serves: ({ leads }) => leads || this.passesOn,
+    notLeader: () =>
+      this.passesOn || this.shards.some(({ leads }) => leads)
+        ? null
+        : new QueueError("no_leader", "this node leads no shard"),
+    remoteWork: () => null,
+    reportSurplus: () => undefined,
     remote: (source) => (this.passesOn ? this.remote(source.id) : null),
     hasLimits: () => true,
     release: (grants) => this.released.push(...grants),

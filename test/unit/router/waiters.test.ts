@@ -10,7 +10,7 @@ beforeEach(() => {
 });
 // No test may leave a waiting claim or a timer behind.
 afterEach(() => {
-  h.waiters.failAll(new QueueError("draining", "over"));
+  h.waiters.failAll(() => new QueueError("draining", "over"));
   assert.equal(h.waiters.waiting, 0);
   assert.equal(h.effects.pending, 0);
 });
@@ -176,7 +176,7 @@ describe("waiting claims", () => {
 
   test("all fail with the error of a stopping node", () => {
     const claims = [h.claim(), h.claim({ queues: null }), h.claim({ queues: ["a", "b"] })];
-    h.waiters.failAll(new QueueError("draining", "over"));
+    h.waiters.failAll(() => new QueueError("draining", "over"));
     for (const { outcome } of claims) {
       assert.equal(outcome?.kind === "failed" && outcome.error.code, "draining");
     }

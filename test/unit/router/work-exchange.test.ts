@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { beforeEach, describe, test } from "node:test";
 import { type StoreId, toStoreId } from "../../../src/base/brand.ts";
 import { constants } from "../../../src/base/constants/index.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import type { ClaimCommand } from "../../../src/queue/command.ts";
 import { WorkExchange } from "../../../src/router/claims/work-exchange.ts";
 import { decodeWork, encodeWatch, workFrames } from "../../../src/router/claims/work-frames.ts";
@@ -33,14 +34,16 @@ class Side {
     this.exchange = new WorkExchange({
       clock: effects.clock,
       timers: effects.timers,
-      link: {
-        send: (_, type, parts) => {
-          if (!this.lineIsFull) this.sent.push({ type, body: Buffer.concat(parts) });
-          return !this.lineIsFull;
-        },
+      self: this.storeId,
+      shards: [0, 1].map((id) => (id === number ? this.shard.asShard : null)),
+      leaderOf: (shard) => toStoreId(100 + shard),
+      send: (_, type, parts) => {
+        if (!this.lineIsFull) this.sent.push({ type, body: Buffer.concat(parts) });
+        return !this.lineIsFull;
       },
-      shard: () => this.shard.asShard,
-      available: (queue) =>
+      canceled: () => undefined,
+      peersChanged: () => this.exchange.update(),
+      available: (_, queue) =>
         queue.paused ? 0 : queue.openTotal - (this.asked.get(queue.name) ?? 0),
       wake: (source: WorkSource, queue: WorkQueue) => {
         this.woken.push([source.id, queue.name, queue.openTotal]);
@@ -49,18 +52,19 @@ class Side {
   }
 
   get reported(): WorkSource | undefined {
-    return this.exchange.sources[0];
+    return this.exchange.subscriber.sourceOf(1 - this.shard.id) ?? undefined;
   }
 }
 
+const levels = localLevels(0);
 let a: Side;
 let b: Side;
 
 beforeEach(() => {
   a = new Side(0);
   b = new Side(1);
-  a.exchange.found(1, b.storeId);
-  b.exchange.found(0, a.storeId);
+  a.exchange.connected(b.storeId, levels);
+  b.exchange.connected(a.storeId, levels);
 });
 
 /** Delivers all messages and their responses. */
@@ -73,7 +77,7 @@ async function talk(): Promise<void> {
 }
 
 function spare(side: Side, name: string, count: number, priority = 0): void {
-  side.exchange.reportSurplus(side.shard.create(name, count, priority));
+  side.exchange.publisher.reportSurplus(side.shard.create(name, count, priority));
 }
 
 function claimOf(queues: readonly string[] | null): ClaimCommand {
@@ -84,7 +88,7 @@ function claimOf(queues: readonly string[] | null): ClaimCommand {
 describe("a node reports", () => {
   test("the current work when a claim begins to wait, and new work later", async () => {
     b.shard.create("q", 2, 3);
-    a.exchange.watch("t", ["q"]);
+    a.exchange.subscriber.watch("t", ["q"]);
     await talk();
     assert.deepEqual(a.woken.splice(0), [[1, "q", 2]]);
     assert.deepEqual(a.reported?.tenant("t")?.queues.get("q")?.open[3], 2);
@@ -94,8 +98,8 @@ describe("a node reports", () => {
   });
 
   test("nothing about queues or tenants without waiting claims", async () => {
-    a.exchange.watch("t", ["other"]);
-    a.exchange.watch("u", ["q"]);
+    a.exchange.subscriber.watch("t", ["other"]);
+    a.exchange.subscriber.watch("u", ["q"]);
     await talk();
     spare(b, "q", 1);
     await talk();
@@ -104,7 +108,7 @@ describe("a node reports", () => {
 
   test("the sum of all queues by priority, for a claim on any queue", async () => {
     b.shard.create("p", 1, 7);
-    a.exchange.watch("t", null);
+    a.exchange.subscriber.watch("t", null);
     await talk();
     assert.deepEqual(a.woken.splice(0), [[1, anyQueue, 1]]);
     spare(b, "q", 2);
@@ -120,7 +124,7 @@ describe("a node reports", () => {
   test("only tasks that no claim of its own node requests, the highest priority first", async () => {
     b.shard.create("q", 2, 9);
     b.asked.set("q", 3);
-    a.exchange.watch("t", ["q"]);
+    a.exchange.subscriber.watch("t", ["q"]);
     await talk();
     assert.deepEqual(a.woken, []);
     spare(b, "q", 4, 1);
@@ -131,7 +135,7 @@ describe("a node reports", () => {
 
   test("the tasks that a claim left, after its response, even if nothing else has changed", async () => {
     b.shard.create("q", 1);
-    a.exchange.watch("t", ["q"]);
+    a.exchange.subscriber.watch("t", ["q"]);
     await talk();
     let seen = 0;
     const { reported } = a;
@@ -140,26 +144,31 @@ describe("a node reports", () => {
     await talk();
     assert.equal(seen, 0);
     b.asked.set("q", 1);
-    b.exchange.claimed(a.storeId, claimOf(["q"]));
+    b.exchange.publisher.claimed(a.storeId, claimOf(["q"]));
     await talk();
     assert.equal(seen, 1);
-    assert.equal(reported.tenant("t")?.queues.get("q")?.openTotal, 0);
+    assert.equal(reported.tenant("t"), undefined);
     // A claim for a queue that is no longer watched is followed by a report, too.
+    spare(b, "q", 1);
+    await talk();
     reported.whenApplied(0, () => seen++);
-    b.exchange.claimed(a.storeId, claimOf(["else"]));
+    assert.equal(seen, 1);
+    b.exchange.publisher.claimed(a.storeId, claimOf(["else"]));
     await talk();
     assert.equal(seen, 2);
   });
 
   test("later, and completely, if the connection is congested", async () => {
     const names = Array.from({ length: constants.watchFrameQueues + 5 }, (_, i) => `q${i}`);
+    for (const name of names.slice(1)) b.shard.create(name, 1);
     a.lineIsFull = true;
-    a.exchange.watch("t", names);
+    a.exchange.subscriber.watch("t", names);
     await talk();
     a.lineIsFull = false;
     effects.advance(20);
     await talk();
-    assert.equal(a.reported?.tenant("t")?.queues.size, names.length);
+    assert.equal(a.reported?.tenant("t")?.queues.size, names.length - 1);
+    a.woken.length = 0;
     b.lineIsFull = true;
     spare(b, "q0", 1);
     await talk();
@@ -171,10 +180,38 @@ describe("a node reports", () => {
   });
 });
 
+test("a node below level 11 sends and receives reports without shard numbers", async () => {
+  a.exchange.connected(b.storeId, { reads: 10, allows: 10 });
+  b.exchange.connected(a.storeId, { reads: 10, allows: 10 });
+  b.shard.create("q", 2, 3);
+  a.exchange.subscriber.watch("t", ["q"]);
+  await talk();
+  assert.deepEqual(a.woken, [[1, "q", 2]]);
+  spare(b, "q", 1);
+  await new Promise((resolve) => setImmediate(resolve));
+  const body = Buffer.from("0001017401710100000200000000000000", "hex");
+  assert.deepEqual(b.sent, [{ type: workFrames.work, body }]);
+});
+
+test("a surplus is left for a moment to a local worker that has just claimed", async () => {
+  a.exchange.subscriber.watch("t", ["q"]);
+  b.exchange.subscriber.watch("t", ["q"]);
+  await talk();
+  b.exchange.reportSurplus(b.shard.asShard, b.shard.create("q", 1));
+  await talk();
+  assert.deepEqual(a.woken.splice(0), []);
+  effects.advance(constants.surplusDelayMs);
+  await talk();
+  assert.deepEqual(a.woken.splice(0), [[1, "q", 1]]);
+  b.exchange.reportSurplus(b.shard.asShard, b.shard.create("q", 1));
+  await talk();
+  assert.deepEqual(a.woken, [[1, "q", 2]]);
+});
+
 describe("a queue", () => {
   test("is watched for a while after the last claim that waited for it", async () => {
-    a.exchange.watch("t", ["q"]);
-    a.exchange.unwatch("t", ["q"]);
+    a.exchange.subscriber.watch("t", ["q"]);
+    a.exchange.subscriber.unwatch("t", ["q"]);
     await talk();
     spare(b, "q", 1);
     await talk();
@@ -189,9 +226,9 @@ describe("a queue", () => {
   });
 
   test("stays watched while a claim waits for it", async () => {
-    a.exchange.watch("t", ["q"]);
-    a.exchange.watch("t", ["q"]);
-    a.exchange.unwatch("t", ["q"]);
+    a.exchange.subscriber.watch("t", ["q"]);
+    a.exchange.subscriber.watch("t", ["q"]);
+    a.exchange.subscriber.unwatch("t", ["q"]);
     effects.advance(3 * constants.watchIdleMs);
     await talk();
     spare(b, "q", 1);
@@ -204,11 +241,11 @@ describe("a claim that does not wait", () => {
   test("gets a current report before it completes", async () => {
     b.shard.create("q", 1);
     let done = 0;
-    a.exchange.poll("t", ["q"], () => {
+    a.exchange.subscriber.poll("t", ["q"], () => {
       done++;
       assert.equal(a.reported?.tenant("t")?.queues.get("q")?.openTotal, 1);
     });
-    a.exchange.poll("t", null, () => done++);
+    a.exchange.subscriber.poll("t", null, () => done++);
     assert.equal(done, 0);
     await talk();
     assert.equal(done, 2);
@@ -216,15 +253,15 @@ describe("a claim that does not wait", () => {
 
   test("does not wait for a node that is silent for long, disconnected, or missing", async () => {
     let done = 0;
-    a.exchange.poll("t", ["q"], () => done++);
+    a.exchange.subscriber.poll("t", ["q"], () => done++);
     await new Promise((resolve) => setImmediate(resolve));
     effects.advance(constants.workQueryMs);
     assert.equal(done, 1);
-    a.exchange.poll("t", ["q"], () => done++);
+    a.exchange.subscriber.poll("t", ["q"], () => done++);
     await new Promise((resolve) => setImmediate(resolve));
     a.exchange.disconnected(b.storeId);
     assert.equal(done, 2);
-    a.exchange.poll("t", ["q"], () => done++);
+    a.exchange.subscriber.poll("t", ["q"], () => done++);
     await new Promise((resolve) => setImmediate(resolve));
     assert.equal(done, 3);
   });
@@ -233,7 +270,7 @@ describe("a claim that does not wait", () => {
 describe("a node that reconnects", () => {
   test("receives the watched queues again, and is forgotten while disconnected", async () => {
     b.shard.create("q", 1);
-    a.exchange.watch("t", ["q"]);
+    a.exchange.subscriber.watch("t", ["q"]);
     await talk();
     let seen = 0;
     const { reported } = a;
@@ -244,13 +281,13 @@ describe("a node that reconnects", () => {
     assert.equal(seen, 1);
     assert.deepEqual([a.reported, reported.tenant("t")], [undefined, undefined]);
     a.woken.length = 0;
-    a.exchange.found(1, b.storeId);
+    a.exchange.connected(b.storeId, levels);
     await talk();
     assert.deepEqual(a.woken, [[1, "q", 1]]);
   });
 
   test("leaves no list behind: a disconnected node gets no reports", async () => {
-    a.exchange.watch("t", ["q"]);
+    a.exchange.subscriber.watch("t", ["q"]);
     await talk();
     b.exchange.disconnected(a.storeId);
     spare(b, "q", 1);
