@@ -1,13 +1,16 @@
 /** A data directory is created completely or not at all, and is never opened as another one. */
 import assert from "node:assert/strict";
 import { describe, it } from "node:test";
+import { toShardId } from "../../../src/base/brand.ts";
 import { createFenceFile } from "../../../src/storage/fence-file.ts";
 import { readHeader, writeHeader } from "../../../src/storage/header-file.ts";
 import { type Kv, StorageError } from "../../../src/storage/kv.ts";
 import {
   type DataDirectory,
   type DataDirectoryOptions,
+  type DataDirectoryDeps,
   openDataDirectory,
+  replicaDirectories,
 } from "../../../src/storage/store-directory.ts";
 import { createVoteFile } from "../../../src/storage/vote-file.ts";
 import { code } from "../../contract/kv-suite.ts";
@@ -41,6 +44,10 @@ async function open(
   change: Partial<DataDirectoryOptions> = {},
   hooks: Hooks = {},
 ): Promise<DataDirectory> {
+  return openDataDirectory(depsOf(disk, hooks), { ...options, ...change });
+}
+
+function depsOf(disk: VirtualDisk, hooks: Hooks = {}): DataDirectoryDeps {
   const files = createMemoryFiles(disk);
   const step = hooks.step ?? (() => undefined);
   const stepped = new Proxy(files, {
@@ -52,7 +59,7 @@ async function open(
       };
     },
   });
-  const deps = {
+  return {
     files: stepped,
     random: createSeededRandom(hooks.seed ?? 7),
     openStore: (path: string, ask: { readonly createIfMissing: boolean }): Promise<Kv> => {
@@ -60,7 +67,6 @@ async function open(
       return createMemoryKv(disk, path, ask);
     },
   };
-  return openDataDirectory(deps, { ...options, ...change });
 }
 
 async function made(disk: VirtualDisk): Promise<DataDirectory> {
@@ -241,6 +247,101 @@ describe("data directory", () => {
       }
     }
     assert.ok(resumed > 0, "some crash came between the renames");
+  });
+});
+
+describe("a data directory whose shards come and go", () => {
+  const member = { standalone: false };
+  const one = toShardId(1);
+  const tombstone = { term: 7, vote: 42, last: { index: 90, term: 6 } };
+  const replicasOf = (disk: VirtualDisk, { identity }: DataDirectory, hooks: Hooks = {}) =>
+    replicaDirectories(depsOf(disk, hooks), "/data", identity);
+
+  async function reopen(disk: VirtualDisk, change: Partial<DataDirectoryOptions> = member) {
+    disk.crash("power");
+    const directory = await open(disk, change, { seed: 99 });
+    return { ...directory, numbers: directory.shards.map(({ shard }) => shard) };
+  }
+
+  it("keeps its identity without any shard, from the start or later", async () => {
+    for (const change of [member, {}]) {
+      const disk = createDisk();
+      const first = await open(disk, change);
+      for (const { shard } of first.shards) await replicasOf(disk, first).remove(shard, tombstone);
+      const { identity, numbers, isNew } = await reopen(disk);
+      assert.deepEqual([identity, numbers, isNew], [first.identity, [], false]);
+    }
+  });
+
+  it("is refused as foreign under another node, even without any shard", async () => {
+    const disk = createDisk();
+    await open(disk, member);
+    const other = { ...member, expect: { ...expect, nodeId: "n2" } };
+    await assert.rejects(reopen(disk, other), code("foreign"));
+  });
+
+  it("detects the loss of a replica that was created later", async () => {
+    const disk = createDisk();
+    await replicasOf(disk, await open(disk, member)).create(one);
+    const files = createMemoryFiles(disk);
+    files.removeSync("/data/shard-1");
+    files.syncDirectorySync("/data");
+    await assert.rejects(reopen(disk), code("missing"));
+  });
+
+  it("passes the term, vote and log position of a dropped replica to the next one", async () => {
+    const disk = createDisk();
+    await replicasOf(disk, await open(disk)).remove(one, tombstone);
+    await replicasOf(disk, await reopen(disk)).create(one);
+    assert.deepEqual((await reopen(disk)).shards[1]?.tombstone, tombstone);
+    const vote = createVoteFile(createMemoryFiles(disk), "/data/shard-1").load();
+    assert.deepEqual(vote, { term: 7, vote: 42 });
+  });
+
+  it("finishes a removal that left a part of the replica", async () => {
+    for (const gone of ["header", "db-1"]) {
+      const disk = createDisk();
+      const files = createMemoryFiles(disk);
+      const { identity } = await open(disk);
+      files.remove = async (path) => files.removeSync(`${path}/${gone}`);
+      await replicaDirectories({ ...depsOf(disk), files }, "/data", identity).remove(one, tombstone);
+      files.syncDirectorySync("/data/shard-1");
+      assert.deepEqual((await reopen(disk)).numbers, [0, 2]);
+      assert.equal(files.existsSync("/data/shard-1"), false);
+    }
+  });
+
+  it("has a whole replica or none after a crash at any step of a removal and a creation", async () => {
+    const outcomes = new Set<string>();
+    for (let at = 1, isFinished = false; !isFinished; at++) {
+      for (const kind of ["kill", "power"] as const) {
+        const disk = createDisk(at);
+        let left = at;
+        const step = () => {
+          if (--left > 0) return;
+          if (left === 0) disk.crash(kind);
+          throw new Error("crashed");
+        };
+        const replicas = replicasOf(disk, await open(disk), { step });
+        const done = replicas.remove(one, tombstone).then(() => replicas.create(one));
+        isFinished = (await done.catch(() => null)) !== null;
+        if (isFinished) break;
+        const after = await open(disk);
+        const hasTombstone = replicasOf(disk, after).tombstoneOf(one) !== null;
+        outcomes.add(`${after.shards.length} shards, tombstone ${hasTombstone}`);
+      }
+    }
+    const expected = ["2 shards, tombstone true", "3 shards, tombstone false", "3 shards, tombstone true"];
+    assert.deepEqual([...outcomes].sort(), expected);
+  });
+
+  it("of the hash-routed mode takes other shards, and opens as a member of a Raft cluster", async () => {
+    const disk = createDisk();
+    const hashed = { expect: { ...expect, clusterNodes: ["n0=a:1", "n00=b:1", "n1=c:1"] } };
+    await replicasOf(disk, await open(disk, hashed)).create(one);
+    assert.deepEqual((await reopen(disk, hashed)).numbers, [1, 2]);
+    assert.deepEqual((await reopen(disk)).numbers, [1, 2]);
+    await assert.rejects(reopen(disk, {}), code("foreign"));
   });
 });
 
