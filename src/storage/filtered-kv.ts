@@ -95,6 +95,7 @@ class FilteredKv implements Kv {
   };
 
   close(): Promise<void> {
+    this.#metrics.bytes.set(0);
     return this.#store.close();
   }
 }

@@ -9,6 +9,7 @@ import { createRaftView } from "../../src/router/raft-view.ts";
 import { RpcClient } from "../../src/router/remote/rpc-client.ts";
 import { ShardRouter } from "../../src/router/shard-router.ts";
 import { bootstrapLogStart, emptyLogStart } from "../../src/shard/recovery.ts";
+import type { Durability } from "../../src/shard/replication/append-writer.ts";
 import type { GroupMembers } from "../../src/shard/replication/members.ts";
 import { PeerLink } from "../../src/shard/replication/peer-link.ts";
 import { Replica } from "../../src/shard/replication/replica.ts";
@@ -147,7 +148,7 @@ export class LabNode {
           bootstrap: founding,
           tickMs: 50,
           electionTicks: 6,
-          durability: { kind: "always" },
+          durability: lab.durability,
         },
       );
       this.replicas.push(replica);
@@ -177,6 +178,7 @@ export class LabNode {
 export interface LabOptions {
   readonly shards?: number;
   readonly forward?: boolean;
+  readonly durability?: Durability;
 }
 
 export class Lab {
@@ -187,10 +189,12 @@ export class Lab {
   readonly nodeFrames: number[] = [];
   readonly shardIds: readonly ShardId[];
   readonly forward: boolean;
+  readonly durability: Durability;
 
-  constructor({ shards = 1, forward = false }: LabOptions = {}) {
+  constructor({ shards = 1, forward = false, durability = { kind: "always" } }: LabOptions = {}) {
     this.shardIds = Array.from({ length: shards }, (_, i) => toShardId(i));
     this.forward = forward;
+    this.durability = durability;
   }
 
   private readonly up = new Set<LabNode>();

@@ -12,7 +12,10 @@ test("a successor votes only for a log that has what its predecessor acknowledge
     member.node.step(voteFor(1, 2, request));
     return flush(member).some((message) => message.kind === "voteResponse" && !message.reject);
   };
-  assert.deepEqual([grants(2, 2), grants(9, 1), grants(3, 2), grants(2, 3)], [false, false, true, true]);
+  assert.deepEqual(
+    [grants(2, 2), grants(9, 1), grants(3, 2), grants(2, 3)],
+    [false, false, true, true],
+  );
 });
 
 test("a successor does not campaign until its own log is as up to date", () => {

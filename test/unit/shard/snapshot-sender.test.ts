@@ -5,7 +5,7 @@ import { toStoreId } from "../../../src/base/brand.ts";
 import { constants } from "../../../src/base/constants/index.ts";
 import { shardFrames } from "../../../src/shard/replication/replica-frames.ts";
 import { decodeOffer, type SnapshotOffer } from "../../../src/shard/replication/snapshot-frames.ts";
-import { SnapshotSender } from "../../../src/shard/replication/snapshot-sender.ts";
+import { SnapshotPacer, SnapshotSender } from "../../../src/shard/replication/snapshot-sender.ts";
 import { ManualEffects } from "../client/manual-effects.ts";
 import { quietLogger } from "../transport/tcp-environment.ts";
 
@@ -69,4 +69,16 @@ test("an accepted transfer is canceled only after a long timeout", () => {
   assert.deepEqual(ended, []);
   effects.advance(1);
   assert.deepEqual(ended, [false]);
+});
+
+test("the chunks of all transfers share one rate, and an idle period earns no burst", () => {
+  const pacer = new SnapshotPacer(effects, 1_000);
+  effects.advance(10_000);
+  let sent = 0;
+  for (let i = 0; i < 3; i++) pacer.schedule(500, () => sent++);
+  const counts = [0, 499, 1, 500].map((ms) => {
+    effects.advance(ms);
+    return sent;
+  });
+  assert.deepEqual(counts, [1, 1, 2, 3]);
 });

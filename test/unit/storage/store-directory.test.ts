@@ -7,8 +7,8 @@ import { readHeader, writeHeader } from "../../../src/storage/header-file.ts";
 import { type Kv, StorageError } from "../../../src/storage/kv.ts";
 import {
   type DataDirectory,
-  type DataDirectoryOptions,
   type DataDirectoryDeps,
+  type DataDirectoryOptions,
   openDataDirectory,
   replicaDirectories,
 } from "../../../src/storage/store-directory.ts";
@@ -304,7 +304,10 @@ describe("a data directory whose shards come and go", () => {
       const files = createMemoryFiles(disk);
       const { identity } = await open(disk);
       files.remove = async (path) => files.removeSync(`${path}/${gone}`);
-      await replicaDirectories({ ...depsOf(disk), files }, "/data", identity).remove(one, tombstone);
+      await replicaDirectories({ ...depsOf(disk), files }, "/data", identity).remove(
+        one,
+        tombstone,
+      );
       files.syncDirectorySync("/data/shard-1");
       assert.deepEqual((await reopen(disk)).numbers, [0, 2]);
       assert.equal(files.existsSync("/data/shard-1"), false);
@@ -331,7 +334,11 @@ describe("a data directory whose shards come and go", () => {
         outcomes.add(`${after.shards.length} shards, tombstone ${hasTombstone}`);
       }
     }
-    const expected = ["2 shards, tombstone true", "3 shards, tombstone false", "3 shards, tombstone true"];
+    const expected = [
+      "2 shards, tombstone true",
+      "3 shards, tombstone false",
+      "3 shards, tombstone true",
+    ];
     assert.deepEqual([...outcomes].sort(), expected);
   });
 
