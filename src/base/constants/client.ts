@@ -93,6 +93,8 @@ export const clientConstants = {
   clientSuspectMs: 700,
   clientLeaderCheckMs: 1_000,
   clientLeaderCheckNodes: 4,
+  /** In a cluster with more nodes, clients that discover it spread over the shards' leaders. */
+  clientSpreadNodes: 5,
   /**
    * Interval between checks for received bytes. A silent connection is closed up to this much
    * later.

@@ -15,6 +15,9 @@ import type { GrpcDiscovery } from "./verified-opener.ts";
 /** Trusts the CAs bundled with Node. Clients that share this object share their connections. */
 const defaultTls: TlsSource = {};
 
+/** The clients of one process take consecutive slots, from a random start. */
+let lastSlot: number | null = null;
+
 /** @throws QuorumQError invalid_argument */
 export function createGrpcFinder(
   settings: ClusterSettings,
@@ -49,6 +52,10 @@ class PortDiscovery implements GrpcDiscovery {
   private readonly tls: TlsLoader | undefined;
   /** The address that `findAny` has just verified, so that the first stream need not. */
   private found = { endpoint: "", untilMs: 0 };
+  /** Selects a shard, whose leader serves this client in a large cluster. */
+  private slot: number | null = null;
+  /** One above the highest shard that has been seen to have a leader. */
+  private shardCount = 0;
 
   constructor(http: HttpRequester, urls: readonly string[], tls: TlsLoader | undefined) {
     this.http = http;
@@ -66,9 +73,31 @@ class PortDiscovery implements GrpcDiscovery {
       .slice(0, constants.shards);
   }
 
+  /** Following a shard spreads the clients as the leaders are spread, also when nodes change. */
+  homeOf<Node extends { readonly shardsLed: readonly number[] }>(
+    nodes: readonly Node[],
+  ): Node | undefined {
+    if (nodes.length <= constants.clientSpreadNodes) return undefined;
+    if (this.slot === null) {
+      lastSlot = (lastSlot ?? Math.floor(this.http.effects.random.unit() * 2 ** 30)) + 1;
+      this.slot = lastSlot;
+    }
+    for (const { shardsLed } of nodes) {
+      for (const shard of shardsLed) this.shardCount = Math.max(this.shardCount, shard + 1);
+    }
+    const shard = this.slot % this.shardCount;
+    return nodes.find(({ shardsLed }) => shardsLed.includes(shard));
+  }
+
   /** @throws Error with the reason for each address */
   async findAny(): Promise<string> {
-    const addresses = this.addresses();
+    const all = this.addresses();
+    const home = this.homeOf(this.http.directory.view?.nodes ?? [])?.grpc ?? "";
+    if (!all.includes(home)) return this.findAmong(all);
+    return this.findAmong([home]).catch(() => this.findAmong(all));
+  }
+
+  private async findAmong(addresses: readonly string[]): Promise<string> {
     if (addresses.length === 0) throw new Error("the server lists none");
     const attempts = addresses.map((endpoint) => ({ endpoint, abort: new AbortController() }));
     const checks = attempts.map(({ endpoint, abort }) => this.check(endpoint, abort.signal));

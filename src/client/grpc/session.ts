@@ -77,6 +77,8 @@ export class GrpcSession {
   private renewal: TimerHandle | null = null;
   /** Called when the stream that `close` is ending has closed. */
   private closed: (() => void) | null = null;
+  /** The node that discovery last chose, and whether the session has yet to move there. */
+  private home: { readonly node: WireNode; isDue: boolean } | null = null;
 
   constructor(given: GrpcSessionDeps, events: GrpcSessionEvents) {
     const { open, discovery } = given;
@@ -129,6 +131,38 @@ export class GrpcSession {
     this.scheduleReconnect(sinceMs, isLeaderKnown);
     this.deps.logger.debug({ code: reason.code }, `switching to another node: ${reason.message}`);
     this.events.lost(reason);
+  }
+
+  /**
+   * Moves to the node that discovery has chosen, if that has changed, and returns whether it does.
+   * Call it when no response is outstanding that a move could lose.
+   */
+  moveHome(): boolean {
+    const { home, state } = this;
+    if (!home?.isDue || state.kind !== "open") return false;
+    home.isDue = false;
+    const { id: leaderId, grpcAddr: leaderGrpc, httpAddr: leaderHttp, shardsLed } = home.node;
+    if (leaderId === state.nodeId) return false;
+    const leader = { shard: shardsLed[0] ?? 0, term: 0, leaderId, leaderGrpc, leaderHttp };
+    this.move(
+      new QuorumQError("not_leader", `moving to ${leaderId} to spread the load`, { leader }),
+    );
+    return true;
+  }
+
+  /** A working stream is given up only for a node that this client can reach. */
+  private learn(nodes: readonly WireNode[]): void {
+    const { discovery, endpoints } = this.deps;
+    endpoints.learn(nodes);
+    const node = discovery?.homeOf(nodes);
+    if (!node || node.id === this.home?.node.id) return;
+    const home = { node, isDue: false };
+    this.home = home;
+    if (this.state.kind === "open" && this.state.nodeId === node.id) return;
+    const reached = () => {
+      home.isDue = true;
+    };
+    discovery?.verify(node.grpcAddr).then(reached, () => undefined);
   }
 
   /** Shortens the current backoff and all later ones. */
@@ -271,7 +305,7 @@ export class GrpcSession {
         this.onHelloAck(event);
         return;
       case "cluster":
-        this.deps.endpoints.learn(event.nodes);
+        this.learn(event.nodes);
         this.events.cluster(event.nodes);
         return;
       case "error":
@@ -309,7 +343,7 @@ export class GrpcSession {
     this.state = { kind: "open", stream, endpoint, sinceMs, nodeId: cluster.nodeId };
     this.outage.opened();
     this.deps.endpoints.reached(cluster.nodeId);
-    this.deps.endpoints.learn(cluster.nodes);
+    this.learn(cluster.nodes);
     this.renewLater();
     this.deps.logger.debug({ nodeId: cluster.nodeId }, "connected");
     this.events.opened(cluster);

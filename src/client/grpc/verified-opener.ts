@@ -10,6 +10,10 @@ export interface GrpcDiscovery {
   addresses(): readonly string[];
   /** @throws Error with the reason unless the address leads to the client's cluster */
   verify(endpoint: string): Promise<void>;
+  /** Returns the node that the client's streams should use, or undefined if any will do. */
+  homeOf<Node extends { readonly shardsLed: readonly number[] }>(
+    nodes: readonly Node[],
+  ): Node | undefined;
 }
 
 export function verifiedOpener(open: StreamOpener, discovery: GrpcDiscovery): StreamOpener {

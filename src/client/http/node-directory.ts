@@ -14,7 +14,11 @@ import { jsonField, optionalString } from "./decode.ts";
 export interface AdvertisedCluster {
   readonly clusterId: string;
   /** The addresses that the nodes advertise; "" if unknown. */
-  readonly nodes: readonly { readonly http: string; readonly grpc: string }[];
+  readonly nodes: readonly {
+    readonly http: string;
+    readonly grpc: string;
+    readonly shardsLed: readonly number[];
+  }[];
 }
 
 /** Requests the list of nodes, and returns undefined if no node has responded. */
@@ -104,6 +108,7 @@ export class NodeDirectory {
     const nodes = listed.slice(0, constants.shards).map((node) => ({
       http: optionalString(node, "http") ?? "",
       grpc: optionalString(node, "grpc") ?? "",
+      shardsLed: [jsonField(node, "shards_led")].flat().filter((one) => typeof one === "number"),
     }));
     this.view = { clusterId, nodes };
     const urls = nodes.map(({ http }) => http).filter((url) => /^https?:/u.test(url) && isUrl(url));

@@ -386,6 +386,7 @@ class RawProducerStream implements ProducerStream {
       else this.retryLater();
     }
     if (moveFor !== null) this.session.move(moveFor);
+    else if (this.frames.size === 0) this.session.moveHome();
   }
 
   /** Resends the frames that got a retryable error, after a backoff. */

@@ -123,8 +123,11 @@ export function createWorkerStream(
       return session.isOpen;
     },
     connect: () => session.connect(),
-    ready: (count, freeSlots) =>
-      session.write(encodeReady({ queues, leaseSeconds, count, freeSlots })),
+    ready(count, freeSlots) {
+      // This is the moment at which no delivery is on its way.
+      if (!session.moveHome())
+        session.write(encodeReady({ queues, leaseSeconds, count, freeSlots }));
+    },
     receipt: () => session.write(encodeReceipt()),
     results: (results) => session.write(encodeResultBatch(results)),
     complete: (tasks) => session.write(encodeCompletions(tasks)),

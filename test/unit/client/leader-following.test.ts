@@ -5,6 +5,7 @@ import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { afterEach, beforeEach, describe, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
 import { parseTaskId, shardOfTaskId } from "../../../src/base/task/id.ts";
+import type { GrpcDiscovery } from "../../../src/client/grpc/verified-opener.ts";
 import {
   createProducer,
   createWorker,
@@ -338,3 +339,45 @@ function shardOf(id: string, shards: number): number {
   assert.ok(parseTaskId(id, bytes));
   return shardOfTaskId(bytes, 0, shards);
 }
+
+describe("in a large cluster", () => {
+  /** Chooses the leader of shard 0, and counts its checks of addresses. */
+  function connection(unreachable = "") {
+    const checked: string[] = [];
+    const discovery: GrpcDiscovery = {
+      addresses: () => endpoints,
+      homeOf: (nodes) => nodes.find(({ shardsLed }) => shardsLed.includes(0)),
+      async verify(endpoint) {
+        checked.push(endpoint);
+        if (endpoint === unreachable) throw new Error("unreachable");
+      },
+    };
+    first.nodes = first.nodes.map((node, i) => ({ ...node, shards_led: [1 - i] }));
+    second.nodes = first.nodes;
+    return { checked, options: { endpoints: endpoints.slice(0, 1), discovery } };
+  }
+
+  test("a producer moves to the node that discovery chooses, between two frames", async () => {
+    const producer = createProducer(connection().options);
+    open.push(producer);
+    await producer.enqueue("q", 1);
+    await producer.enqueue("q", 2);
+    assert.deepEqual([first.frames.length, second.frames.length], [1, 1]);
+  });
+
+  test("a worker moves there instead of asking for tasks", async () => {
+    const worker = createWorker(connection().options, { handler: () => 1 });
+    open.push({ close: () => worker.stop({ graceSeconds: 0 }) });
+    await worker.start();
+    await second.until(() => second.readys.length === 1);
+    assert.equal(first.readys.length, 0);
+  });
+
+  test("a producer keeps its stream if that node cannot be reached", async () => {
+    const { checked, options } = connection(endpoints[1]);
+    const producer = createProducer(options);
+    open.push(producer);
+    for (let i = 0; i < 3; i++) await producer.enqueue("q", i);
+    assert.deepEqual([first.hellos.length, checked], [1, endpoints]);
+  });
+});
