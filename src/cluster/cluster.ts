@@ -1,18 +1,21 @@
 /**
- * This node's view of a Raft cluster: how it joins, which nodes it stays connected to, and how it
+ * This node's view of its cluster: how it joins, which nodes it stays connected to, and how it
  * welcomes new nodes.
  *
  * A node with an empty store serves nothing until it has a cluster id. It gets one by bootstrapping
- * the cluster (`raft.bootstrap`), or from a member that lists it as an initial or added member.
+ * the cluster (`raft.bootstrap`), or from a member that lists it as an initial or added member. A
+ * hash-routed node derives the id from its node list (see `maybeFoundShard`).
  */
 
 import { type StoreId, toStoreId } from "../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
-import { featureLevels } from "../base/feature-level.ts";
+import { featureLevels, type NodeLevels } from "../base/feature-level.ts";
 import { ConfigError } from "../config/config.ts";
+import { isWorkFrame } from "../router/claims/work-frames.ts";
 import type { RpcClient } from "../router/remote/rpc-client.ts";
+import type { PeerReceiver } from "../router/shard-routes.ts";
 import { bootstrapLogStart, emptyLogStart } from "../shard/recovery.ts";
 import type { LogStart } from "../shard/replication/log-store.ts";
 import {
@@ -33,30 +36,52 @@ import {
   type Transport,
   type UnreachablePeer,
 } from "../transport/transport.ts";
+import type { HashLayout } from "./hash-layout.ts";
 import { type Eligibility, eligibilities, mayTakeOver } from "./leader-eligibility.ts";
+import { PeerMap, type PeerMapDeps, readsPlacement } from "./placement/peer-map.ts";
+import { initialTable } from "./placement/planner.ts";
+import {
+  holdersOf,
+  isListed,
+  isSoleHolder,
+  type PlacementTable,
+  type ReplicaCount,
+} from "./placement/table.ts";
+import { decodeTable, encodeTable } from "./placement/table-codec.ts";
+import { tableOfGroups, tableOfOwners } from "./placement/version-zero.ts";
 import { SplitBrainGuard } from "./split-brain.ts";
 
 export interface ClusterDeps extends Pick<Effects, "timers" | "random" | "logger"> {
   readonly transport: Transport;
   readonly link: PeerLink;
   readonly calls: RpcClient;
-  /** The local replicas by shard; null until they are open. */
+  /** The local replicas by shard; null where there is none. */
   readonly shards: readonly (Shard | null)[];
   /** Persists the cluster id and the initial members. */
   readonly save: (file: ClusterFile) => void;
+  readonly saveTable: PeerMapDeps["save"];
+  readonly status: PeerMapDeps["status"];
   /** Called once this node has joined a cluster. */
-  readonly onJoined: (start: LogStart) => void;
+  readonly onJoined: () => void;
+  /** Called at every member poll. */
+  readonly onTick: () => void;
   readonly fatal: (error: unknown) => void;
 }
 
 export interface ClusterOptions {
   readonly self: GroupMember;
-  /** raft.peers without this node. */
+  readonly levels: NodeLevels;
+  /** The configured nodes without this one. */
   readonly peers: readonly NodeAddress[];
   /** Whether this node bootstraps the cluster. */
   readonly bootstrap: boolean;
   /** The cluster recorded in the data directory; null if there is none. */
   readonly stored: ClusterFile | null;
+  readonly storedTable: PlacementTable | null;
+  /** The replicas per shard with which the placement table starts. */
+  readonly replicas: ReplicaCount;
+  /** Null unless the store belongs to a hash-routed node. */
+  readonly hash: HashLayout | null;
   /** Whether a node with an empty store asks an existing cluster to add it again (rejoin.ts). */
   readonly rejoin: boolean;
 }
@@ -64,11 +89,17 @@ export interface ClusterOptions {
 export class ClusterMembership implements NodeReceiver {
   readonly self: GroupMember;
   readonly splitBrain: SplitBrainGuard;
+  readonly map: PeerMap;
+  /** Connected peers by store id. */
+  readonly connected = new Map<StoreId, NodeIdentity>();
   private readonly deps: ClusterDeps;
   private readonly options: ClusterOptions;
   private file: ClusterFile | null;
-  /** Connected peers by store id. */
-  private readonly connected = new Map<StoreId, NodeIdentity>();
+  private receiver: PeerReceiver | null = null;
+  /** The store that was last seen to lead the shard of each hash-routed node, by node id. */
+  private readonly owners = new Map<string, StoreId>();
+  /** Unlisted nodes that have asked to connect, by node id (`raft.autoJoin`). */
+  private readonly candidates = new Map<string, { node: NodeAddress; pollsLeft: number }>();
   /** The leader eligibility that each peer has announced; absent means eligible. */
   private readonly peerEligibility = new Map<StoreId, number>();
   private eligibility: Eligibility = eligibilities.eligible;
@@ -92,6 +123,15 @@ export class ClusterMembership implements NodeReceiver {
     this.options = options;
     this.self = options.self;
     this.file = options.stored;
+    this.map = new PeerMap({
+      ...deps,
+      selfId: options.self.storeId,
+      levels: options.levels,
+      stored: options.storedTable,
+      save: deps.saveTable,
+      clusterId: () => options.hash?.clusterId ?? this.clusterId,
+      derive: () => this.deriveTable(),
+    });
     this.splitBrain = new SplitBrainGuard({
       ...deps,
       nodeId: options.self.nodeId,
@@ -102,6 +142,9 @@ export class ClusterMembership implements NodeReceiver {
         this.file = file;
       },
       members: () => this.members().map(({ nodeId }) => nodeId),
+      isSpread: () =>
+        this.map.version > 0 &&
+        this.map.table?.shards.some((one) => !holdersOf(one).includes(this.self.storeId)) === true,
     });
     deps.link.setNode(this);
   }
@@ -117,9 +160,59 @@ export class ClusterMembership implements NodeReceiver {
     );
   }
 
-  /** The initial log state of this node's replicas; null until it has joined a cluster. */
-  get start(): LogStart | null {
-    return this.file && logStartOf(this.file);
+  /**
+   * Whether the groups' memberships define the cluster: every node holds every shard, and there is
+   * no stored table yet.
+   */
+  get isLegacy(): boolean {
+    return this.map.version === 0 && !this.options.hash && this.file?.table === undefined;
+  }
+
+  /** Returns the initial log state of a replica that this node starts with; otherwise null. */
+  startOf(shard: number): LogStart | null {
+    const { file, options } = this;
+    if (!file) return null;
+    if (file.founders.length === 0) return this.isLegacy ? emptyLogStart : null;
+    if (options.hash && shard !== options.hash.own) return null;
+    const start = logStartOf(file, shard);
+    const { voters, learners } = start.membership;
+    return [...voters, ...learners].includes(this.self.storeId) ? start : null;
+  }
+
+  /** The hash-routed shard that this store has created or restored by itself; otherwise null. */
+  get foundedShard(): number | null {
+    return this.file?.founders.length ? (this.options.hash?.own ?? null) : null;
+  }
+
+  /** Whether this is an empty hash-routed node whose shard, as far as it knows, no other holds. */
+  get mayFoundShard(): boolean {
+    const { hash } = this.options;
+    const { table, version } = this.map;
+    if (!hash || !table || this.file) return false;
+    if (version > 0) return isSoleHolder(table, hash.own, this.self.nodeId);
+    return this.deps.transport.unlistedAt().size === 0;
+  }
+
+  private deriveTable(): PlacementTable | null {
+    const { file, self, clusterId } = this;
+    const { hash, replicas } = this.options;
+    if (hash) return tableOfOwners(hash.clusterId, this.hashOwners(hash));
+    if (!file) return null;
+    if (file.table !== undefined) return this.map.table ?? decodeTable(Buffer.from(file.table));
+    return tableOfGroups(clusterId, [self, ...this.members()], this.deps.shards, replicas);
+  }
+
+  /** Returns the hash-routed nodes. One that was not seen with its shard yet has the store id 0. */
+  private hashOwners({ nodes, own }: HashLayout): GroupMembers {
+    return nodes.map((node, shard) => {
+      if (shard === own) return this.self;
+      const peer = [...this.connected.values()].find(({ nodeId }) => nodeId === node.nodeId);
+      const led = peer && this.map.announcementOf(peer.storeId)?.led;
+      if (peer && (!readsPlacement(peer.levels) || led?.some((one) => one.shard === shard))) {
+        this.owners.set(node.nodeId, peer.storeId);
+      }
+      return { ...(peer ?? node), storeId: this.owners.get(node.nodeId) ?? toStoreId(0) };
+    });
   }
 
   get clusterId(): string {
@@ -128,9 +221,17 @@ export class ClusterMembership implements NodeReceiver {
 
   /** Starts dialing and the periodic tick. Call it after the transport has started. */
   run(): void {
-    this.dial();
-    this.maybeBootstrap();
+    this.map.onChange(() => this.mapChanged());
+    this.map.update(true);
+    this.maybeFoundShard(0);
     this.scheduleTick();
+  }
+
+  private mapChanged(): void {
+    if (this.stopped) return;
+    this.maybeBootstrap();
+    this.membersChanged();
+    this.checkFoundedShard();
   }
 
   private scheduleTick(): void {
@@ -142,8 +243,13 @@ export class ClusterMembership implements NodeReceiver {
       else
         for (const { storeId } of this.joinedPeers())
           this.sendControl(storeId, nodeFrames.membersRequest, []);
+      for (const [name, candidate] of this.candidates) {
+        if (candidate.pollsLeft-- === 0) this.candidates.delete(name);
+      }
+      this.map.tick();
       this.dial();
       this.updateAddresses();
+      this.deps.onTick();
       this.scheduleTick();
     });
   }
@@ -167,9 +273,9 @@ export class ClusterMembership implements NodeReceiver {
 
   private hasLeaders(): boolean {
     return this.deps.shards.every((shard) => {
-      if (!shard) return true;
-      const { leaderId, members } = shard.group;
-      return members.some(({ storeId }) => storeId === leaderId);
+      if (!shard) return this.connected.size > 0;
+      const { leaderId, selfId, members } = shard.group;
+      return leaderId === selfId || members.some(({ storeId }) => storeId === leaderId);
     });
   }
 
@@ -179,18 +285,25 @@ export class ClusterMembership implements NodeReceiver {
 
   // Peer connections
 
-  /** Returns the members of all shards, excluding this node. */
+  /**
+   * Returns the other members: the nodes of the table, and those of the local groups, which may be
+   * ahead of it or behind.
+   */
   members(): GroupMembers {
-    const found = new Map<StoreId, GroupMember>();
+    const found = new Map<StoreId | string, GroupMember>();
     for (const shard of this.deps.shards) {
       for (const member of shard?.group.members ?? []) found.set(member.storeId, member);
     }
+    const nodes = this.isLegacy ? [] : (this.map.table?.nodes ?? []);
+    for (const node of nodes) found.set(node.storeId || node.nodeId, node);
     found.delete(this.self.storeId);
     return [...found.values()];
   }
 
-  /** Whether this node has joined, is known to all its shards, and has replaced its former store. */
-  get hasJoinedAllShards(): boolean {
+  /** Whether the cluster has accepted this store in place of any former one. */
+  get isAdmitted(): boolean {
+    const { table } = this.map;
+    if (!this.isLegacy) return table !== null && isListed(table, this.self.storeId);
     const isKnown = (shard: Shard | null) =>
       (shard?.group.reportedMembers().voters.length ?? 0) > 0;
     const hasFormerStore = this.members().some(({ nodeId }) => nodeId === this.self.nodeId);
@@ -202,9 +315,8 @@ export class ClusterMembership implements NodeReceiver {
    * the state after a restore or a recovery, until the other nodes have joined.
    */
   expectedPeers(): readonly NodeAddress[] {
-    const isLone = (shard: Shard | null) =>
-      (shard?.group.reportedMembers().voters.length ?? 0) <= 1;
-    return this.deps.shards.some(isLone) ? this.splitBrain.awaited() : [];
+    const awaited = this.splitBrain.awaited();
+    return awaited.length > 0 && this.splitBrain.isOnlyVoter() ? awaited : [];
   }
 
   /**
@@ -215,7 +327,14 @@ export class ClusterMembership implements NodeReceiver {
   private dial(): void {
     const members = this.members();
     const isAlone = members.length === 0 || this.isLeaderless;
+    // A removed node stays connected until it has the table that says so.
+    const outdated = [...this.connected.values()].filter(({ storeId }) => {
+      const version = this.map.announcementOf(storeId)?.tableVersion ?? 0;
+      return version > 0 && version < this.map.version;
+    });
     const known: NodeAddress[] = [
+      ...outdated,
+      ...[...this.candidates.values()].map(({ node }) => node),
       ...(isAlone ? this.options.peers : this.splitBrain.awaited()),
       ...members,
       ...this.discovered.values(),
@@ -260,6 +379,17 @@ export class ClusterMembership implements NodeReceiver {
     this.dial();
   }
 
+  /**
+   * Dials an unlisted node for a while if exactly one of the two has an empty store, so that it can
+   * ask the other to join.
+   */
+  considerCandidate(node: NodeIdentity): void {
+    const isBounded = this.candidates.size < constants.peers;
+    if (this.stopped || !isBounded || (node.clusterId === "") === (this.file === null)) return;
+    this.candidates.set(node.nodeId, { node, pollsLeft: constants.candidatePolls });
+    this.dial();
+  }
+
   uninvite(nodeId: string): void {
     this.joining.delete(nodeId);
     this.dial();
@@ -272,7 +402,7 @@ export class ClusterMembership implements NodeReceiver {
    */
   peer(nodeId: string, sinceMs = 0): NodeIdentity | null {
     for (const peer of this.connected.values()) {
-      if (peer.nodeId === nodeId && this.contactMs(peer) >= sinceMs) return peer;
+      if (peer.nodeId === nodeId && (sinceMs === 0 || this.contactMs(peer) >= sinceMs)) return peer;
     }
     return null;
   }
@@ -292,10 +422,13 @@ export class ClusterMembership implements NodeReceiver {
     return states.find((state) => state.storeId === storeId)?.lastContactMs ?? 0;
   }
 
-  /** Whether a majority of the other members reject this node as a non-member. */
+  /** Whether the table omits this node, or a majority of the other members reject it. */
   get isRemoved(): boolean {
-    const others = this.members();
+    const isNamed = this.map.table?.nodes.some(({ nodeId }) => nodeId === this.self.nodeId);
+    if (this.file && isNamed === false) return true;
     const unlistedAt = this.deps.transport.unlistedAt();
+    if (unlistedAt.size === 0) return false;
+    const others = this.members();
     const rejecting = others.filter(({ nodeId }) => unlistedAt.has(nodeId));
     return rejecting.length > others.length / 2;
   }
@@ -326,6 +459,12 @@ export class ClusterMembership implements NodeReceiver {
     return this.connected.has(storeId) && mayTakeOver(other, this.eligibility);
   }
 
+  /** See `PeerFrames.handle`. */
+  setReceiver(receiver: PeerReceiver): void {
+    this.receiver = receiver;
+    for (const { storeId, levels } of this.connected.values()) receiver.connected(storeId, levels);
+  }
+
   /** Subscribes to peers connecting and disconnecting. Returns a function that unsubscribes. */
   onPeers(listener: () => void): () => void {
     this.listeners.add(listener);
@@ -337,6 +476,7 @@ export class ClusterMembership implements NodeReceiver {
    * member was reached, and to the ones that it announces for clients.
    */
   private updateAddresses(): void {
+    if (this.options.hash && this.map.version === 0) return;
     for (const shard of this.deps.shards) {
       if (!shard?.leads || shard.group.isChanging()) continue;
       const stale = this.staleMember(shard);
@@ -354,10 +494,28 @@ export class ClusterMembership implements NodeReceiver {
       const known = members.find(({ storeId }) => storeId === node.storeId);
       // Only other nodes can tell where this one is reachable, and its own setting may be stale.
       const isSelfAmongOthers = node === this.self && ids.size > 1;
-      const current = memberOf({ ...node, raft: (isSelfAmongOthers && known?.raft) || node.raft });
+      const listed = isSelfAmongOthers ? (this.listedSelf ?? known) : undefined;
+      const current = memberOf({ ...node, raft: listed?.raft || node.raft });
       if (!known || JSON.stringify(known) !== JSON.stringify(current)) return current;
     }
     return null;
+  }
+
+  private get listedSelf(): GroupMember | undefined {
+    const nodes = this.map.version > 0 ? this.map.table?.nodes : undefined;
+    return nodes?.find(({ storeId }) => storeId === this.self.storeId);
+  }
+
+  /** Returns the current addresses of a node whose entry in the stored table is out of date. */
+  staleNode(): GroupMember | undefined {
+    const { self, connected, map } = this;
+    for (const listed of map.version > 0 ? (map.table?.nodes ?? []) : []) {
+      const own = { ...self, raft: map.table?.nodes.length === 1 ? self.raft : listed.raft };
+      const node = listed.storeId === self.storeId ? own : connected.get(listed.storeId);
+      const differs = (key: "raft" | "http" | "grpc") => node?.[key] !== listed[key];
+      if (node && (differs("raft") || differs("http") || differs("grpc"))) return memberOf(node);
+    }
+    return undefined;
   }
 
   // Bootstrapping and joining
@@ -365,9 +523,7 @@ export class ClusterMembership implements NodeReceiver {
   private maybeBootstrap(): void {
     const { options, deps } = this;
     if (this.file || !options.bootstrap) return;
-    const peers = options.peers.map(({ nodeId }) => this.peer(nodeId));
-    for (const peer of peers) {
-      if (!peer || peer.clusterId === "") continue;
+    for (const peer of this.joinedPeers()) {
       // This node was wiped in order to rejoin the peer's cluster.
       if (options.rejoin) return;
       deps.fatal(
@@ -377,23 +533,72 @@ export class ClusterMembership implements NodeReceiver {
       );
       return;
     }
-    if (peers.some((peer) => peer === null)) return;
-    const initialMembers: GroupMember[] = [options.self];
-    for (const peer of peers) if (peer) initialMembers.push(memberOf(peer));
+    const peers = options.peers.flatMap(({ nodeId }) => this.peer(nodeId) ?? []);
+    if (peers.length < options.peers.length) return;
+    const founders = [options.self, ...peers.map(memberOf)];
+    const zones = founders.map(({ storeId }) => this.map.announcementOf(storeId)?.zone);
+    const isPlaced = options.replicas !== "all";
+    const old = isPlaced && peers.find(({ levels }) => !readsPlacement(levels));
+    if (old) {
+      deps.fatal(new ConfigError([`replicas: ${old.nodeId} runs an older release; upgrade it`]));
+    }
+    if (isPlaced && zones.includes(undefined)) return;
     const id = Buffer.alloc(16);
     deps.random.fill(id);
-    deps.logger.info("bootstrapping the cluster", { nodes: initialMembers.length });
-    this.join({ clusterId: id.toString("hex"), founders: initialMembers });
-    for (const peer of peers) if (peer) this.sendWelcome(peer);
+    const clusterId = id.toString("hex");
+    deps.logger.info("bootstrapping the cluster", { nodes: founders.length });
+    if (!isPlaced) this.join({ clusterId, founders });
+    else {
+      const nodes = founders.map((member, i) => ({ ...member, zone: zones[i] ?? "" }));
+      this.join(fileOf(initialTable(nodes, deps.shards.length, options.replicas, clusterId)));
+    }
+  }
+
+  /**
+   * Lets an empty hash-routed node create its shard, unless other nodes hold that shard by now.
+   * Only a peer can know that, so the node first waits for each peer to respond or to prove
+   * unreachable. If none responds, it cannot tell a lost disk from its first start, and serves.
+   */
+  private maybeFoundShard(waitedMs: number): void {
+    const { hash, peers } = this.options;
+    const { transport, timers } = this.deps;
+    if (!hash || this.file || this.stopped) return;
+    const { clusterId } = hash;
+    const contacts = transport.contacts();
+    const isSettled = ({ nodeId }: NodeAddress) => {
+      const peer = this.peer(nodeId);
+      if (!peer) return contacts.get(nodeId) === "down" || waitedMs >= constants.foundingWaitMs;
+      if (!readsPlacement(peer.levels) || ![clusterId, ""].includes(peer.clusterId)) return true;
+      return (this.map.announcementOf(peer.storeId)?.tableVersion ?? Infinity) <= this.map.version;
+    };
+    if (peers.every(isSettled)) {
+      if (this.mayFoundShard) this.join({ clusterId, founders: [this.self] });
+      else if (this.map.version > 0 && this.isAdmitted) this.join({ clusterId, founders: [] });
+      else this.warnNotMember();
+    }
+    const { foundingPollMs } = constants;
+    timers.after(foundingPollMs, () => this.maybeFoundShard(waitedMs + foundingPollMs));
+  }
+
+  /** Stops a hash-routed node that has created or restored a shard that other nodes hold. */
+  private checkFoundedShard(): void {
+    const { foundedShard: shard } = this;
+    const { table } = this.map;
+    if (shard === null || !table || this.isAdmitted || this.isRemoved) return;
+    if (isSoleHolder(table, shard, this.self.nodeId)) return;
+    this.deps.fatal(
+      new ConfigError([
+        `hashRouting.selfId: this store was created or restored apart from the cluster, in which other nodes hold shard ${shard}; move its data directory aside, and start it with --rejoin`,
+      ]),
+    );
   }
 
   /** Logs advice once: a member with a wiped disk waits forever unless the operator acts. */
-  private warnIfNotMember(peer: NodeIdentity): void {
-    if (this.file || peer.clusterId === "" || this.options.rejoin || this.warnedNotMember) return;
+  private warnNotMember(): void {
+    if (this.file || this.options.rejoin || this.warnedNotMember) return;
     this.warnedNotMember = true;
     this.deps.logger.warn(
       "this node's store is empty, and others belong to a cluster: add it as a member, or start it with --rejoin",
-      { node: peer.nodeId },
     );
   }
 
@@ -401,16 +606,27 @@ export class ClusterMembership implements NodeReceiver {
     this.deps.save(file);
     this.file = file;
     this.deps.transport.setClusterId(file.clusterId);
-    this.deps.onJoined(this.start ?? emptyLogStart);
+    this.map.update(true);
+    this.deps.onJoined();
   }
 
   /** Sends the cluster id to a peer with an empty store, if that peer is a member. */
   private sendWelcome(peer: NodeIdentity): void {
     const { file } = this;
-    if (!file || peer.clusterId !== "") return;
+    if (!file || peer.clusterId !== "" || this.map.announcementOf(peer.storeId)?.tableVersion)
+      return;
     const isInitial = file.founders.some(({ storeId }) => storeId === peer.storeId);
-    const isMember = this.members().some(({ storeId }) => storeId === peer.storeId);
-    if (!isInitial && !isMember) return;
+    if (isInitial && file.table !== undefined) {
+      this.sendControl(peer.storeId, nodeFrames.tableWelcome, [Buffer.from(file.table)]);
+      return;
+    }
+    if (!isInitial && !this.isLegacy) {
+      const { table, version } = this.map;
+      if (!table || version === 0 || !isListed(table, peer.storeId)) return;
+      this.sendControl(peer.storeId, nodeFrames.tableWelcome, [encodeTable(table)]);
+      return;
+    }
+    if (!isInitial && !this.members().some(({ storeId }) => storeId === peer.storeId)) return;
 
     const out = new ByteWriter(256);
     out.latin1(file.clusterId);
@@ -431,21 +647,28 @@ export class ClusterMembership implements NodeReceiver {
     const clusterId = input.latin1();
     const shardCount = input.u16();
     const initialMembers = decodeMembers(input.bytes(input.left));
-    if (this.file) return;
-    if (!/^[0-9a-f]{32}$/.test(clusterId)) throw new DecodeError("invalid cluster id");
-    const { shards, logger, fatal } = this.deps;
-    if (shardCount !== shards.length) {
-      fatal(
-        new ConfigError([
-          `storage.numShards: the cluster has ${shardCount} shards, this node ${shards.length}`,
-        ]),
-      );
-      return;
-    }
     const isNamed = initialMembers.some(({ storeId }) => storeId === this.self.storeId);
-    if (initialMembers.length > 0 && !isNamed) return;
-    logger.info("joined the cluster", { from, founders: initialMembers.length });
+    if (!this.mayJoin(clusterId, shardCount) || (initialMembers.length > 0 && !isNamed)) return;
+    this.deps.logger.info("joined the cluster", { from, founders: initialMembers.length });
     this.join({ clusterId, founders: initialMembers });
+  }
+
+  private onTableWelcome(from: StoreId, table: PlacementTable): void {
+    const { clusterId, version, shards } = table;
+    if (!this.mayJoin(clusterId, shards.length) || !isListed(table, this.self.storeId)) return;
+    this.deps.logger.info("joined the cluster", { from, tableVersion: version });
+    this.map.adopt(table, clusterId);
+    this.join(version === 0 ? fileOf(table) : { clusterId, founders: [] });
+  }
+
+  private mayJoin(clusterId: string, shardCount: number): boolean {
+    if (this.file || this.options.hash) return false;
+    if (!/^[0-9a-f]{32}$/.test(clusterId)) throw new DecodeError("invalid cluster id");
+    const own = this.deps.shards.length;
+    if (shardCount === own) return true;
+    const problem = `storage.numShards: the cluster has ${shardCount} shards, this node ${own}`;
+    this.deps.fatal(new ConfigError([problem]));
+    return false;
   }
 
   // Member discovery. An unknown member may be the leader, and is rejected until it is discovered.
@@ -465,25 +688,34 @@ export class ClusterMembership implements NodeReceiver {
   }
 
   private sendControl(to: StoreId, type: number, parts: readonly Uint8Array[]): void {
+    // A hash-routed node of the previous release knows none of these frames.
+    const levels = this.connected.get(to)?.levels;
+    if (this.options.hash && levels && !readsPlacement(levels)) return;
     this.deps.transport.send(to, "control", nodeGroup, type, parts);
   }
 
   // Transport events
 
   frame(from: StoreId, type: number, body: Buffer): void {
-    if (type === nodeFrames.welcome) this.onWelcome(from, body);
+    if (isWorkFrame(type)) this.receiver?.frame(from, type, body);
+    else if (type === nodeFrames.welcome) this.onWelcome(from, body);
+    else if (type === nodeFrames.tableWelcome) this.onTableWelcome(from, decodeTable(body));
     else if (type === nodeFrames.membersRequest) this.onMembersRequest(from);
     else if (type === nodeFrames.members) this.onMembers(from, body);
     else if (type === nodeFrames.eligibility) this.onEligibility(from, body);
-    else this.deps.calls.frame(from, type, body);
+    else if (!this.map.frame(from, type, body)) this.deps.calls.frame(from, type, body);
   }
 
-  peerConnected(peer: NodeIdentity): void {
+  peerConnected(announced: NodeIdentity): void {
+    // The settings of a hash-routed node say where its clients reach the other nodes.
+    const listed = this.options.hash?.nodes.find(({ nodeId }) => nodeId === announced.nodeId);
+    const { http, grpc } = announced;
+    const peer = { ...announced, http: listed?.http || http, grpc: listed?.grpc || grpc };
     this.connected.set(peer.storeId, peer);
     this.deps.logger.info("connected", { node: peer.nodeId, address: peer.raft });
-    this.warnIfNotMember(peer);
-    this.maybeBootstrap();
-    this.sendWelcome(peer);
+    if (peer.clusterId !== "" && !this.options.hash) this.warnNotMember();
+    this.receiver?.connected(peer.storeId, peer.levels);
+    this.map.connected(peer);
     if (this.eligibility !== eligibilities.eligible) this.sendEligibility(peer);
     for (const listener of this.listeners) listener();
   }
@@ -492,7 +724,10 @@ export class ClusterMembership implements NodeReceiver {
     const peer = this.connected.get(storeId);
     this.connected.delete(storeId);
     this.peerEligibility.delete(storeId);
+    // Callers that retry at once must not be routed to this peer again.
+    this.map.disconnected(storeId);
     this.deps.calls.peerGone(storeId);
+    this.receiver?.disconnected(storeId);
     if (peer) this.deps.logger.info("disconnected", { node: peer.nodeId });
     for (const listener of this.listeners) listener();
   }
@@ -510,9 +745,20 @@ function initialMembersOf(file: ClusterFile): GroupMembers {
   return file.founders.map((member) => ({ ...member, storeId: toStoreId(member.storeId) }));
 }
 
-/** Returns the initial log state of a member's replicas. It is empty if the node was added later. */
-export function logStartOf(file: ClusterFile): LogStart {
-  const members = initialMembersOf(file);
-  const voters = members.map(({ storeId }) => storeId);
-  return members.length === 0 ? emptyLogStart : bootstrapLogStart(voters, members);
+/** Returns the cluster file of the initial members of a table. */
+function fileOf(table: PlacementTable): ClusterFile {
+  const founders = table.nodes.map(memberOf);
+  return { clusterId: table.clusterId, founders, table: encodeTable(table).toString() };
+}
+
+/** Returns the initial log state of a shard. It is empty if the node was added later. */
+export function logStartOf(file: ClusterFile, shard = 0): LogStart {
+  const founders = initialMembersOf(file);
+  if (founders.length === 0) return emptyLogStart;
+  const table = file.table === undefined ? undefined : decodeTable(Buffer.from(file.table));
+  const { voters = founders.map(({ storeId }) => storeId), learners = [] } =
+    table?.shards[shard] ?? {};
+  const members = founders.filter(({ storeId }) => [...voters, ...learners].includes(storeId));
+  const start = bootstrapLogStart(voters, members);
+  return { ...start, membership: { ...start.membership, learners } };
 }

@@ -9,20 +9,26 @@ export function standaloneLevels(nodeId: string, own: NodeLevels): FeatureLevelS
 }
 
 /**
- * Returns the source for a Raft node. A membership change reaches one shard after another, so the
- * members of all shards count as readers of each. So do the nodes that are expected to join.
+ * Returns the source for a node of a cluster. Every node forwards commands to every shard, so all
+ * members count as readers of each. So do the nodes that are expected to join.
  */
 export function memberLevels(cluster: ClusterMembership, own: NodeLevels): FeatureLevelSource {
   const { self } = cluster;
   return {
     own,
     readers(ids) {
-      const members = cluster.members();
-      const storeIds = new Set([...ids, ...members.map(({ storeId }) => storeId)]);
-      const current = [...storeIds].map((id) => {
-        if (id === self.storeId) return { nodeId: self.nodeId, levels: own };
-        const nodeId = members.find(({ storeId }) => storeId === id)?.nodeId ?? String(id);
-        return { nodeId, levels: cluster.peerOf(id)?.levels ?? null };
+      const members = [self, ...cluster.members()];
+      const unnamed = ids
+        .filter((id) => !members.some(({ storeId }) => storeId === id))
+        .map((storeId) => ({ storeId, nodeId: String(storeId) }));
+      const current = [...members, ...unnamed].map(({ storeId, nodeId }) => {
+        // The table cannot name the new store of a hash-routed node before shard 0 has its level.
+        const isByName = !cluster.isLegacy && !ids.includes(storeId);
+        if (isByName ? nodeId === self.nodeId : storeId === self.storeId) {
+          return { nodeId, levels: own };
+        }
+        const peer = isByName ? cluster.peer(nodeId) : cluster.peerOf(storeId);
+        return { nodeId, levels: peer?.levels ?? null };
       });
       const expected = cluster.expectedPeers().map(({ nodeId }) => {
         return {

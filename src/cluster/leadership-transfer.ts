@@ -69,7 +69,9 @@ export class EligibilityManager {
     cluster.setEligibility(eligibility);
     if (eligibility === eligibilities.eligible) this.stop();
     else this.transfer ??= startLeadershipTransfer({ ...this.deps, eligibleOnly: true });
-    return cluster.members().some(({ storeId }) => cluster.isEligible(storeId));
+    return this.deps.shards.every(
+      (shard) => shard?.group.members.some(({ storeId }) => cluster.isEligible(storeId)) ?? true,
+    );
   }
 
   stop(): void {

@@ -1,7 +1,11 @@
 /**
- * Cluster-wide membership changes and operator-requested leadership transfers. An action is sent to
- * each shard's leader, local or remote, one shard after another. Actions are idempotent, so an
+ * Membership changes and operator-requested leadership transfers. All are idempotent, so an
  * interrupted one can be repeated.
+ *
+ * A membership change edits the placement table, and the controller and the shards' leaders carry it
+ * out. Below the feature level `placement` there is no table, and the change is sent to each shard's
+ * leader in turn. The first table can be committed meanwhile, from memberships that lack the change:
+ * the leaders then refuse the rest, and the change is repeated on the table.
  */
 
 import { type StoreId, toStoreId } from "../base/brand.ts";
@@ -9,20 +13,26 @@ import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
+import { featureLevels } from "../base/feature-level.ts";
 import type { MembersAdmin, MembershipView } from "../router/admin/members.ts";
 import { catchDecodeError } from "../router/remote/remote-shard.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
+import { ignoreQueueError } from "../router/shard-client.ts";
 import type { ClusterView } from "../router/shard-routes.ts";
 import { errorAfterWrite } from "../router/write-tracker.ts";
 import { decodeMembers, encodeMembers, type GroupMember } from "../shard/replication/members.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import type { NodeAddress, NodeIdentity } from "../transport/transport.ts";
 import type { ClusterMembership } from "./cluster.ts";
+import type { PlacementStore } from "./placement/cluster-map.ts";
+import { addNode, editTable, removeNode, replaceStore, updateNode } from "./placement/edits.ts";
+import { isListed, isSoleHolder, type PlacementTable } from "./placement/table.ts";
 
 export interface MemberServiceDeps extends Pick<Effects, "clock" | "timers"> {
   readonly cluster: ClusterMembership;
   readonly view: ClusterView;
+  readonly store: PlacementStore;
   readonly shards: readonly (Shard | null)[];
 }
 
@@ -32,13 +42,16 @@ type ShardAction =
   | { readonly kind: "remove"; readonly storeId: StoreId }
   | { readonly kind: "transfer"; readonly storeId: StoreId };
 
-/** `rejoin`: the sender has an empty store and replaces the member with the same node id. */
-type MemberAction = ShardAction | { readonly kind: "rejoin" };
+/**
+ * - rejoin: the sender has an empty store and replaces the member with the same node id
+ * - takeOver: the same for a hash-routed node that has created or restored the request's shard
+ */
+type MemberAction = ShardAction | { readonly kind: "rejoin" } | { readonly kind: "takeOver" };
 
-const actionKinds = ["add", "remove", "transfer", "rejoin"] as const;
+const actionKinds = ["add", "remove", "transfer", "rejoin", "takeOver"] as const;
 const retryMs = 50;
-/** The errors that are retried: the leader changed, or another change is in progress. */
-const transientCodes = ["no_leader", "not_leader", "overloaded", "unknown_outcome"];
+/** The errors that are retried: the leader changed, or another change or the first table is due. */
+const transientCodes = ["no_leader", "not_leader", "overloaded", "unknown_outcome", "upgrading"];
 
 export class MemberService implements MembersAdmin {
   private readonly deps: MemberServiceDeps;
@@ -49,27 +62,59 @@ export class MemberService implements MembersAdmin {
     this.deps = deps;
   }
 
-  /** Lists the members. A node counts as a learner until it is a voter of every shard. */
+  /** Lists the members. With `replicas: all`, a node is a learner until it votes in every shard. */
   membership(): MembershipView {
-    const voters = new Map<string, number>();
-    const all = new Set<string>();
-    const shards = this.deps.shards.filter((entry) => entry !== null);
-    for (const { group } of shards) {
-      const { members } = group;
-      const found = group.reportedMembers();
-      const names = (ids: readonly StoreId[]) => ids.map((id) => this.nameOf(members, id));
-      for (const name of names(found.voters)) voters.set(name, (voters.get(name) ?? 0) + 1);
-      for (const name of names([...found.voters, ...found.learners])) all.add(name);
+    const { cluster, shards } = this.deps;
+    const table = cluster.isLegacy ? null : cluster.map.table;
+    const votes = new Map(table?.nodes.map(({ nodeId }) => [nodeId, 0]));
+    const members = [cluster.self, ...cluster.members()];
+    for (const shard of shards.keys()) {
+      const { voters, learners } = this.membersOf(shard);
+      for (const id of [...voters, ...learners]) {
+        const name = this.nameOf(members, id);
+        // A replica that has left its group may remember nodes that have since been removed.
+        if (table && !votes.has(name)) continue;
+        votes.set(name, (votes.get(name) ?? 0) + (voters.includes(id) ? 1 : 0));
+      }
     }
-    const isVoter = (name: string) => voters.get(name) === shards.length;
-    const names = [...all].sort();
+    const needed = !table || table.replicas === "all" ? shards.length : 1;
+    const isVoter = (name: string) => (votes.get(name) ?? 0) >= needed;
+    const names = [...votes.keys()].sort();
     return { voters: names.filter(isVoter), learners: names.filter((name) => !isVoter(name)) };
+  }
+
+  /** Returns a shard's members by its local replica, or else by the table, before any move. */
+  private membersOf(shard: number) {
+    const { cluster, shards } = this.deps;
+    const reported = shards[shard]?.group.reportedMembers();
+    const assignment = cluster.isLegacy ? undefined : cluster.map.table?.shards[shard];
+    if (reported || !assignment) return reported ?? { voters: [], learners: [] };
+    const { voters, learners, leaving, joining = [] } = assignment;
+    return { voters: [...voters.filter((id) => !joining.includes(id)), ...leaving], learners };
   }
 
   private nameOf(members: readonly GroupMember[], id: StoreId): string {
     const { self } = this.deps.cluster;
     if (id === self.storeId) return self.nodeId;
     return members.find(({ storeId }) => storeId === id)?.nodeId ?? String(id);
+  }
+
+  /** Whether changes go to the table, which may be about to be stored. */
+  private get usesTable(): boolean {
+    const { cluster, shards } = this.deps;
+    return !cluster.isLegacy || (shards[0]?.featureLevel ?? 0) >= featureLevels.placement;
+  }
+
+  /** Makes a change in every shard, or in the table, or both if the table appears meanwhile. */
+  private async change(
+    actions: readonly ShardAction[],
+    edit: (table: PlacementTable) => PlacementTable,
+  ): Promise<void> {
+    const { cluster, store } = this.deps;
+    for (const action of actions) await this.runOnAllShards(action);
+    if (!this.usesTable) return;
+    const isOwnRemoval = () => actions.some((action) => this.isOwnRemoval(action));
+    await this.retry(() => editTable(store, cluster.map, edit), isOwnRemoval);
   }
 
   async add(node: NodeAddress): Promise<MembershipView> {
@@ -82,13 +127,21 @@ export class MemberService implements MembersAdmin {
     cluster.invite(node);
     try {
       const peer = await this.waitForNode(node, sinceMs);
-      if (old !== undefined && old !== peer.storeId) {
+      if (!this.usesTable && old !== undefined && old !== peer.storeId) {
         throw invalidField(
           "id",
           `a node ${node.nodeId} with another store is a member; remove it first`,
         );
       }
-      await this.admit({ ...peer, http: peer.http || node.http, grpc: peer.grpc || node.grpc });
+      const member = this.admit({
+        ...peer,
+        http: peer.http || node.http,
+        grpc: peer.grpc || node.grpc,
+      });
+      await this.change([{ kind: "add", member }], (table) => addNode(table, member));
+      const hasJoined = () =>
+        !this.usesTable || cluster.map.announcementOf(peer.storeId)?.tableVersion;
+      await this.waitFor(`${node.nodeId} to join`, () => hasJoined() || null);
     } catch (error) {
       cluster.uninvite(node.nodeId);
       throw error;
@@ -109,8 +162,16 @@ export class MemberService implements MembersAdmin {
       throw invalidField("raft", `${nodeId} responds at ${node.raft}; move it to ${raft} first`);
     }
     const member = { storeId: node.storeId, nodeId, raft, http: node.http, grpc: node.grpc };
-    await this.runOnAllShards({ kind: "add", member });
+    await this.change([{ kind: "add", member }], (table) => updateNode(table, member));
     return this.membership();
+  }
+
+  /** Records in the table the addresses of one node that has moved. Call it periodically. */
+  updateStaleNode(): void {
+    const { cluster, store } = this.deps;
+    const node = cluster.staleNode();
+    if (node)
+      editTable(store, cluster.map, (table) => updateNode(table, node)).catch(ignoreQueueError);
   }
 
   /** Waits until a member is connected, trying this address besides the known ones. */
@@ -120,14 +181,14 @@ export class MemberService implements MembersAdmin {
     return this.waitForNode(node, clock.monotonicMs());
   }
 
-  /** Adds a connected node to every shard. */
-  private async admit(peer: NodeIdentity): Promise<void> {
+  /** Returns a connected node as a member. @throws QueueError invalid_argument if it cannot be one */
+  private admit(peer: NodeIdentity): GroupMember {
     const { storeId, nodeId, raft, http, grpc, clusterId } = peer;
     if (clusterId !== "" && clusterId !== this.deps.cluster.clusterId) {
       throw invalidField("id", `${nodeId} belongs to another cluster`);
     }
     this.requireFeatureLevel(peer);
-    await this.runOnAllShards({ kind: "add", member: { storeId, nodeId, raft, http, grpc } });
+    return { storeId, nodeId, raft, http, grpc };
   }
 
   /**
@@ -155,7 +216,7 @@ export class MemberService implements MembersAdmin {
   /** @throws QueueError invalid_argument if the node cannot read the cluster's feature level */
   private requireFeatureLevel({ nodeId, levels }: NodeIdentity): void {
     const all = this.deps.shards.map((shard) => shard?.stats().featureLevel ?? 0);
-    const level = Math.max(...all);
+    const level = Math.max(...all, this.usesTable ? featureLevels.placement : 0);
     if (levels.reads >= level) return;
     throw invalidField(
       "id",
@@ -170,7 +231,17 @@ export class MemberService implements MembersAdmin {
       : await this.syncReplicas().then(() => true);
     const removed = isMember ? this.stores(nodeId) : [];
     if (removed.length === 0) throw new QueueError("not_found", `no member ${nodeId}`);
-    for (const storeId of removed) await this.runOnAllShards({ kind: "remove", storeId });
+    const { cluster } = this.deps;
+    const isNamed = ({ nodes }: PlacementTable) => nodes.some((node) => node.nodeId === nodeId);
+    await this.change(
+      removed.map((storeId) => ({ kind: "remove", storeId })),
+      (table) => (isNamed(table) ? removeNode(table, nodeId, cluster.map) : table),
+    );
+    await this.waitFor(`the replicas of ${nodeId} to move; the removal continues`, () => {
+      const { table } = cluster.map;
+      const isOut = !this.usesTable || !table || !isNamed(table) || (isSelf && cluster.isRemoved);
+      return isOut || null;
+    });
     // The local replicas may not have applied the removal yet, and a removed node's never will.
     const { voters, learners } = this.membership();
     const others = (names: readonly string[]) => names.filter((name) => name !== nodeId);
@@ -201,7 +272,8 @@ export class MemberService implements MembersAdmin {
   /** Returns the store ids of the members with this node id: one, except during a replacement. */
   private stores(nodeId: string): readonly StoreId[] {
     const { cluster } = this.deps;
-    const all = [cluster.self, ...cluster.members()];
+    const { table, version } = cluster.map;
+    const all = table && version > 0 ? table.nodes : [cluster.self, ...cluster.members()];
     return all.filter((member) => member.nodeId === nodeId).map(({ storeId }) => storeId);
   }
 
@@ -210,28 +282,34 @@ export class MemberService implements MembersAdmin {
    * node is a member at all times: it holds back the feature level, and its peers keep accepting its
    * connections, over which it repeats an interrupted request.
    */
-  private async replaceStore(from: StoreId): Promise<void> {
+  private async replaceStore(from: StoreId, ownShard: number | undefined): Promise<void> {
     await this.syncReplicas();
     const node = this.deps.cluster.peerOf(from);
     if (!node) throw new QueueError("no_leader", "the node is not connected");
     const stores = this.stores(node.nodeId);
-    if (node.clusterId !== "" && !stores.includes(from)) {
+    if (node.clusterId !== "" && !stores.includes(from) && ownShard === undefined) {
       throw invalidField(
         "id",
         `${node.nodeId} was removed, and can rejoin only with an empty store`,
       );
     }
-    await this.admit(node);
-    for (const storeId of stores) {
-      if (storeId !== from) await this.runOnAllShards({ kind: "remove", storeId });
-    }
+    const member = this.admit(node);
+    const former = stores.filter((storeId) => storeId !== from);
+    const removals = former.map((storeId) => ({ kind: "remove", storeId }) as const);
+    await this.change([{ kind: "add", member }, ...removals], (table) => {
+      if (isListed(table, from)) return table;
+      if (ownShard !== undefined && !isSoleHolder(table, ownShard, node.nodeId)) {
+        throw invalidField("id", `other nodes than ${node.nodeId} hold shard ${ownShard}`);
+      }
+      return replaceStore(table, member, ownShard);
+    });
   }
 
   /** Starts a rejoin, or returns the one in progress for this store. */
-  private rejoin(from: StoreId): Promise<void> {
+  private rejoin(from: StoreId, ownShard: number | undefined): Promise<void> {
     const running = this.rejoining.get(from);
     if (running) return running;
-    const done = this.replaceStore(from).finally(() => this.rejoining.delete(from));
+    const done = this.replaceStore(from, ownShard).finally(() => this.rejoining.delete(from));
     this.rejoining.set(from, done);
     return done;
   }
@@ -240,7 +318,13 @@ export class MemberService implements MembersAdmin {
     const { shards } = this.deps;
     this.requireMembership();
     const target = to === null ? null : this.memberNamed(to);
-    const shardIds = shard === null ? [...shards.keys()] : [shard];
+    const all = [...shards.keys()];
+    const voted = all.filter((id) => {
+      const { voters } = this.membersOf(id);
+      return target === null ? voters.length > 1 : voters.includes(target);
+    });
+    // If no shard qualifies, the first one gives the reason.
+    const shardIds = shard !== null ? [shard] : voted.length > 0 ? voted : all;
     for (const shardId of shardIds) {
       if (shardId >= shards.length) {
         throw invalidField("shard", `must be below ${shards.length}`);
@@ -259,7 +343,8 @@ export class MemberService implements MembersAdmin {
   }
 
   private termOf(shardId: number): number {
-    return this.deps.shards[shardId]?.group.term ?? 0;
+    const { shards, view } = this.deps;
+    return shards[shardId]?.group.term ?? view.leaderOf(shardId)?.hint.term ?? 0;
   }
 
   /**
@@ -270,21 +355,28 @@ export class MemberService implements MembersAdmin {
     const leader = this.leaderOf(shardId);
     if (leader === target) return true;
     if (leader === null || this.termOf(shardId) <= since) return null;
-    const members = this.deps.shards[shardId]?.group.members ?? [];
+    const members = this.deps.cluster.members();
     const [name, other] = [target, leader].map((id) => this.nameOf(members, id));
     throw new QueueError("timeout", `${name} did not take over; ${other} leads shard ${shardId}`);
   }
 
-  /** Waits until the local replicas are up to date, so that their member lists are current. */
+  /** Waits until this node's member list is current. */
   private async syncReplicas(): Promise<void> {
+    const { cluster, store } = this.deps;
     this.requireMembership();
+    if (this.usesTable) {
+      const table = await store.read();
+      if (table) cluster.map.adopt(table);
+      if (table || !cluster.isLegacy) return;
+    }
     const shards = this.deps.shards.filter((shard) => shard !== null);
     await Promise.all(shards.map((shard) => shard.reads.barrier()));
   }
 
   /** Throws on a node without replicas, which would otherwise report an empty member list. */
   private requireMembership(): void {
-    if (this.deps.shards.includes(null)) {
+    const { cluster, shards } = this.deps;
+    if (cluster.isLegacy ? shards.includes(null) : cluster.clusterId === "") {
       throw new QueueError("no_leader", "this node does not belong to the cluster yet");
     }
     if (this.deps.cluster.isRemoved) {
@@ -299,13 +391,15 @@ export class MemberService implements MembersAdmin {
   }
 
   private leaderOf(shardId: number): StoreId | null {
-    return this.deps.shards[shardId]?.group.leaderId || null;
+    const { shards, view } = this.deps;
+    return shards[shardId]?.group.leaderId || (view.leaderOf(shardId)?.storeId ?? null);
   }
 
   /** Returns a connected voter other than the shard's leader. */
   private nextLeader(shardId: number): StoreId | null {
     const { cluster } = this.deps;
-    const voters = this.deps.shards[shardId]?.group.status().membership.voters ?? [];
+    const { voters } =
+      this.deps.shards[shardId]?.group.status().membership ?? this.membersOf(shardId);
     const leader = this.leaderOf(shardId);
     const candidates = voters.filter(
       (id) => id !== leader && (id === cluster.self.storeId || cluster.isConnected(id)),
@@ -315,23 +409,31 @@ export class MemberService implements MembersAdmin {
 
   private async runOnAllShards(action: ShardAction): Promise<void> {
     for (const shardId of this.deps.shards.keys()) {
+      if (this.usesTable) return;
       await this.runOnShard(shardId, action).catch((error: unknown) => {
         throw shardId > 0 && error instanceof QueueError ? errorAfterWrite(error) : error;
       });
     }
   }
 
-  /** Sends an action to the shard's leader, retrying for up to `constants.memberActionMs`. */
-  private async runOnShard(shardId: number, action: ShardAction): Promise<void> {
+  /** Sends an action to the shard's leader. */
+  private runOnShard(shardId: number, action: ShardAction): Promise<void> {
+    const isObsolete = () =>
+      this.isOwnRemoval(action) || (action.kind !== "transfer" && this.usesTable);
+    return this.retry(() => this.tryOnShard(shardId, action), isObsolete);
+  }
+
+  /** Retries for up to `constants.memberActionMs`, or until a failed attempt is obsolete. */
+  private async retry(attempt: () => Promise<unknown>, isObsolete: () => boolean): Promise<void> {
     const { clock, timers } = this.deps;
     const until = clock.monotonicMs() + constants.memberActionMs;
     for (let isInDoubt = false; ; ) {
       try {
-        await this.tryOnShard(shardId, action);
+        await attempt();
         return;
       } catch (error) {
         if (!(error instanceof QueueError) || !transientCodes.includes(error.code)) throw error;
-        if (this.isOwnRemoval(action)) break;
+        if (isObsolete()) break;
         isInDoubt ||= error.code === "unknown_outcome";
         if (clock.monotonicMs() > until) throw isInDoubt ? errorAfterWrite(error) : error;
       }
@@ -365,6 +467,9 @@ export class MemberService implements MembersAdmin {
   private async runAsLeader(shard: Shard, action: ShardAction): Promise<void> {
     const { group } = shard;
     const { voters, learners } = group.status().membership;
+    if (action.kind !== "transfer" && !this.deps.cluster.isLegacy) {
+      throw new QueueError("overloaded", "the placement table has just taken over the membership");
+    }
     switch (action.kind) {
       case "add": {
         const { storeId: added, raft } = action.member;
@@ -436,8 +541,9 @@ export class MemberService implements MembersAdmin {
   /** Handles an action forwarded by another node. */
   handleRequest(request: PeerRequest): void {
     const action = decodeMemberAction(request.body);
-    if (action.kind === "rejoin") {
-      replyWhenDone(request, this.rejoin(request.from));
+    if (action.kind === "rejoin" || action.kind === "takeOver") {
+      const ownShard = action.kind === "takeOver" ? request.shard : undefined;
+      replyWhenDone(request, this.rejoin(request.from, ownShard));
       return;
     }
     const shard = this.deps.shards[request.shard];
@@ -478,7 +584,7 @@ export function encodeMemberAction(action: MemberAction): Buffer {
   const out = new ByteWriter(128);
   out.u8(actionKinds.indexOf(action.kind));
   if (action.kind === "add") out.bytes(encodeMembers([action.member]));
-  else if (action.kind !== "rejoin") out.u64(action.storeId);
+  else if ("storeId" in action) out.u64(action.storeId);
   return out.finish();
 }
 
@@ -486,7 +592,7 @@ export function encodeMemberAction(action: MemberAction): Buffer {
 function decodeMemberAction(body: Buffer): MemberAction {
   const input = new ByteReader(body);
   const kind = actionKinds[input.u8()];
-  if (kind === "rejoin") return { kind };
+  if (kind === "rejoin" || kind === "takeOver") return { kind };
   if (kind === "add") {
     const [member] = decodeMembers(input.bytes(input.left));
     if (member) return { kind, member };

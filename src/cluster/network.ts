@@ -1,39 +1,24 @@
-/** A node's connection to its cluster: the transport, peer RPC and membership services. */
+/**
+ * A node's connection to its cluster: the transport, peer RPC, and the services for membership and
+ * placement. Nodes with `raft.*` and with `hashRouting.*` settings differ only in how they join.
+ */
 
 import type { StoreId } from "../base/brand.ts";
 import { constants } from "../base/constants/index.ts";
-import type { Config } from "../config/config.ts";
-import type { NodeEffects } from "../config/node-environment.ts";
-import { peerListener } from "../config/rules.ts";
-import {
-  announcedVersion,
-  type NodeDescription,
-  type ShardPlacement,
-} from "../router/admin/cluster-status.ts";
-import type { MembersAdmin } from "../router/admin/members.ts";
-import { createRaftView } from "../router/raft-view.ts";
+import type { Effects } from "../base/effects.ts";
+import { featureLevels } from "../base/feature-level.ts";
+import { ConfigError } from "../config/config.ts";
 import { type PeerRequest, RpcClient } from "../router/remote/rpc-client.ts";
 import type { ShardRouter } from "../router/shard-router.ts";
 import type { ClusterView } from "../router/shard-routes.ts";
 import type { FeatureLevelSource } from "../shard/feature-level-manager.ts";
-import type { LogStart } from "../shard/replication/log-store.ts";
-import type { GroupMember } from "../shard/replication/members.ts";
 import { PeerLink } from "../shard/replication/peer-link.ts";
-import type { ShardListener } from "../shard/shard-port.ts";
-import {
-  type ClusterFile,
-  foundedAlone,
-  readClusterFile,
-  writeClusterFile,
-} from "../storage/cluster-file.ts";
+import type { Shard, ShardListener } from "../shard/shard-port.ts";
+import { writeClusterFile } from "../storage/cluster-file.ts";
 import type { Files } from "../storage/files.ts";
-import type { DataDirectory } from "../storage/store-directory.ts";
-import type { NodeSecurity } from "../transport/sockets.ts";
-import { createTcpTransport } from "../transport/tcp-transport.ts";
-import type { Transport, UnreachablePeer } from "../transport/transport.ts";
-import { type ClusterDeps, ClusterMembership } from "./cluster.ts";
+import { nodeGroup, type Transport, type UnreachablePeer } from "../transport/transport.ts";
+import { ClusterMembership, type ClusterOptions } from "./cluster.ts";
 import { memberLevels } from "./feature-levels.ts";
-import { configuredAddress } from "./hash-layout.ts";
 import { startLeaderBalance } from "./leader-balance.ts";
 import type { Eligibility } from "./leader-eligibility.ts";
 import {
@@ -42,188 +27,236 @@ import {
   startLeadershipTransfer,
 } from "./leadership-transfer.ts";
 import { MemberService } from "./member-service.ts";
-import { startRejoin } from "./rejoin.ts";
+import type { LedShard, PlacementStore } from "./placement/cluster-map.ts";
+import { startPlacementController } from "./placement/controller.ts";
+import { type PeerMap, readTableFile, writeTableFile } from "./placement/peer-map.ts";
+import { Reconciler } from "./placement/reconciler.ts";
+import type { ReplicaHost } from "./placement/replica-host.ts";
+import { recordDamage, removedReason, startRejoin } from "./rejoin.ts";
+import { ShardLeaders } from "./shard-leaders.ts";
 import type { SplitBrainGuard } from "./split-brain.ts";
 
 const transferPollMs = 5;
 
-export interface NetworkDeps extends Pick<ClusterDeps, "shards" | "save" | "onJoined" | "fatal"> {
-  readonly effects: NodeEffects;
-}
-
-export interface NetworkOptions {
-  readonly config: Config;
-  readonly self: NodeDescription;
-  readonly directory: DataDirectory;
-  /** Returns the current shared secrets for peer authentication. */
-  readonly secrets: () => readonly [string, ...string[]];
-  readonly stored: ClusterFile | null;
-  /** TLS settings; undefined for plaintext. */
-  readonly security: NodeSecurity | undefined;
-}
-
-export interface Network {
-  /** Returns the cluster id for clients; "" until the node has joined, and while it is a stray. */
-  clusterId(): string;
-  /** Null if shards are unreplicated. */
-  readonly splitBrain: SplitBrainGuard | null;
+export interface NetworkDeps extends Pick<Effects, "clock" | "timers" | "random" | "logger"> {
   readonly transport: Transport;
+  readonly files: Files;
+  readonly replicas: ReplicaHost;
+  /** The usable replicas by shard; see `ReplicaHostDeps.shards`. */
+  readonly shards: readonly (Shard | null)[];
+  /** Returns the table in shard 0. It is first called after `start`. */
+  readonly store: () => PlacementStore;
+  readonly isDiskFull: () => boolean;
+  readonly fatal: (error: unknown) => void;
+}
+
+export interface NetworkOptions extends Omit<ClusterOptions, "storedTable"> {
+  /** The data directory. */
+  readonly root: string;
+  readonly zone: string;
+  /** See `ClusterView.forward`. */
+  readonly forward: boolean;
+  readonly autoJoin: boolean;
+  /** See `PlacementControllerDeps`. */
+  readonly repairMs: number;
+  readonly concurrentMoves: number;
+}
+
+export class Network {
+  readonly transport: Transport;
+  /** The link between replicas. */
+  readonly link: PeerLink;
+  readonly cluster: ClusterMembership;
+  readonly splitBrain: SplitBrainGuard;
+  readonly map: PeerMap;
+  readonly store: PlacementStore;
   readonly view: ClusterView;
-  /** The link between replicas; null if shards are unreplicated. */
-  readonly link: PeerLink | null;
   readonly levels: FeatureLevelSource;
-  /** null in modes without membership changes. */
-  readonly members: MembersAdmin | null;
-  /** The fixed shard placement; null if every node has a replica of every shard. */
-  readonly placements: readonly ShardPlacement[] | null;
+  readonly members: MemberService;
+  private readonly deps: NetworkDeps;
+  private readonly options: NetworkOptions;
+  private readonly leaders: ShardLeaders;
+  private readonly eligibility: EligibilityManager;
+  private readonly jobs: { stop(): void }[] = [];
+  private reconciler: Reconciler | null = null;
+  private balance: { stop(): void } | null = null;
+  private transfer: LeadershipTransfer | null = null;
+
+  /** @throws StorageError if the file with the placement table cannot be read */
+  constructor(deps: NetworkDeps, options: NetworkOptions) {
+    const { transport, shards, files } = deps;
+    const { root, zone } = options;
+    this.deps = deps;
+    this.options = options;
+    this.transport = transport;
+    this.link = new PeerLink(deps);
+    const calls = new RpcClient(deps);
+    const cluster = new ClusterMembership(
+      {
+        ...deps,
+        link: this.link,
+        calls,
+        save: (file) => writeClusterFile(files, root, file),
+        saveTable: (table) => writeTableFile(files, root, table),
+        status: () => ({ zone, isDiskFull: deps.isDiskFull(), led: this.led() }),
+        onJoined: () => void this.openReplicas().catch(deps.fatal),
+        onTick: () => this.tick(),
+      },
+      { ...options, storedTable: readTableFile(files, root) },
+    );
+    this.cluster = cluster;
+    this.splitBrain = cluster.splitBrain;
+    this.map = cluster.map;
+    this.levels = memberLevels(cluster, options.levels);
+    this.store = {
+      read: () => deps.store().read(),
+      write: (table, storedVersion) => deps.store().write(table, storedVersion),
+    };
+    const leaders = new ShardLeaders({ shards, map: this.map, connected: cluster.connected });
+    this.leaders = leaders;
+    this.map.onChange(() => leaders.update());
+    this.view = {
+      calls,
+      forward: options.forward,
+      leaderOf: (shard) => leaders.leaderOf(shard),
+      onRoutes: (listener) => leaders.onRoutes(listener),
+      peers: {
+        self: options.self.storeId,
+        send: (to, type, parts) => transport.send(to, "bulk", nodeGroup, type, parts),
+        handle: (receiver) => cluster.setReceiver(receiver),
+      },
+    };
+    this.members = new MemberService({ ...deps, cluster, view: this.view, store: this.store });
+    this.eligibility = new EligibilityManager({ ...deps, cluster });
+  }
+
+  /** Returns the cluster id for clients; "" until the node has joined, and while it is a stray. */
+  clusterId(): string {
+    return this.cluster.isStray ? "" : this.cluster.clusterId;
+  }
+
   /** Returns the nodes that this one needs and is not connected to. */
-  unreachable(): readonly UnreachablePeer[];
+  unreachable(): readonly UnreachablePeer[] {
+    return this.cluster.unreachableMembers();
+  }
+
   /** Handles a peer's membership request. */
-  handleRequest(request: PeerRequest): void;
-  /** Returns the shard listener that notifies the router and the cluster. */
-  listener(router: ShardRouter): ShardListener;
+  handleRequest(request: PeerRequest): void {
+    this.members.handleRequest(request);
+  }
+
   /** Subscribes to peers connecting and disconnecting. Returns a function that unsubscribes. */
-  onPeers(listener: () => void): () => void;
+  onPeers(listener: () => void): () => void {
+    return this.cluster.onPeers(listener);
+  }
+
+  /** Returns the shard listener that notifies the router and the cluster. */
+  listener(router: ShardRouter): ShardListener {
+    return {
+      openTicket: router.openTicket,
+      inSteps: (tenant, steps) => router.inSteps(tenant, steps),
+      ready: (shard, queues) => router.ready(shard, queues),
+      leaseCanceled: (...notice) => router.leaseCanceled(...notice),
+      finished: (runKeys) => router.finished(runKeys),
+      changed: (shard, topics) => router.changed(shard, topics),
+      leadership: (shard) => {
+        router.leadership(shard);
+        this.leaders.update();
+        this.map.refresh();
+      },
+      members: () => {
+        this.cluster.membersChanged();
+        this.map.refresh();
+      },
+    };
+  }
+
   /**
-   * Opens the replicas once their initial log state is known (null if they are unreplicated), then
-   * listens and dials.
-   * @throws if the address cannot be bound
+   * Opens the replicas if the node has joined a cluster, then listens and dials.
+   * @throws if the address cannot be bound; ConfigError; StorageError
    */
-  start(open: (start: LogStart | null) => Promise<void>): Promise<void>;
+  async start(): Promise<void> {
+    const { cluster, map, store, deps, options } = this;
+    const { shards, logger } = deps;
+    if (cluster.clusterId !== "") {
+      if (options.bootstrap && options.peers.length > 0) {
+        logger.info("raft.bootstrap is ignored: this node belongs to a cluster already");
+      }
+      await this.openReplicas();
+    }
+    await this.transport.start(this.link);
+    cluster.run();
+    const isEligible = (storeId: StoreId) => cluster.isEligible(storeId);
+    const onReached = () => map.refresh();
+    this.reconciler = new Reconciler({ ...deps, map, store, isEligible, onReached });
+    const leaderTerm = () => {
+      const [first] = shards;
+      return first?.leads && first.featureLevel >= featureLevels.placement
+        ? first.group.term
+        : null;
+    };
+    const { repairMs, concurrentMoves, rejoin, hash } = options;
+    const controller = { ...deps, map, store, leaderTerm, repairMs, concurrentMoves };
+    this.jobs.push(this.reconciler, startPlacementController(controller));
+    const { calls } = this.view;
+    if (rejoin || hash) this.jobs.push(startRejoin({ ...deps, cluster, calls, rejoin }));
+    this.balance = startLeaderBalance({ ...deps, cluster });
+  }
+
+  private async openReplicas(): Promise<void> {
+    const { replicas } = this.deps;
+    this.map.update(true);
+    await replicas.open((shard) => this.cluster.startOf(shard));
+    this.cluster.membersChanged();
+    replicas.follow(this.map);
+  }
+
+  private led(): LedShard[] {
+    return this.deps.shards.flatMap((replica, shard) => {
+      if (!replica?.leads) return [];
+      const reachedVersion = this.reconciler?.reachedVersion(shard) ?? 0;
+      return { shard, term: replica.group.term, reachedVersion };
+    });
+  }
+
+  private tick(): void {
+    const { cluster, map, deps, options } = this;
+    if (map.announcementOf(options.self.storeId)?.isDiskFull !== deps.isDiskFull()) map.refresh();
+    if (deps.shards[0]?.leads) this.members.updateStaleNode();
+    // A node that is removed while it runs has been connected, and waits to be stopped.
+    if (options.autoJoin && cluster.isRemoved && this.transport.peers().length === 0) {
+      recordDamage(deps.files, options.root, removedReason);
+      deps.fatal(new ConfigError([`raft.autoJoin: ${removedReason}; its next start joins again`]));
+    }
+  }
+
   /**
    * Sets this node's leader eligibility. While it is not eligible, it transfers leadership away.
    * @returns whether another node could take over
    */
-  setEligibility(eligibility: Eligibility): boolean;
+  setEligibility(eligibility: Eligibility): boolean {
+    return this.eligibility.setEligibility(eligibility);
+  }
+
   /**
    * Transfers leadership of all shards away before a shutdown. Resolves when no transferable shard
    * is left, or after a timeout. Shards that this node wins again are transferred until `stop`.
    */
-  transferLeadership(): Promise<void>;
-  stop(): Promise<void>;
-}
+  async transferLeadership(): Promise<void> {
+    const { cluster, deps } = this;
+    const { clock, timers } = deps;
+    this.balance?.stop();
+    this.eligibility.stop();
+    this.transfer ??= startLeadershipTransfer({ ...deps, cluster, eligibleOnly: false });
+    const until = clock.monotonicMs() + constants.leaderTransferMs;
+    while (this.transfer.isInProgress && clock.monotonicMs() < until) {
+      await new Promise<void>((resolve) => timers.after(transferPollMs, resolve));
+    }
+  }
 
-export function createNetwork(deps: NetworkDeps, options: NetworkOptions): Network {
-  const { effects, shards } = deps;
-  const { clock, timers, random, logger } = effects;
-  const { config, self, stored } = options;
-  const { transport, link, calls, member } = createPeerEndpoint(
-    effects,
-    options,
-    stored?.clusterId ?? "",
-  );
-  const peers = config.raft.peers
-    .filter(({ id }) => id !== self.id)
-    .map((peer) => configuredAddress(config, peer));
-  const cluster = new ClusterMembership(
-    { ...deps, transport, link, calls, timers, random, logger },
-    {
-      self: member,
-      peers,
-      bootstrap: config.raft.bootstrap || peers.length === 0,
-      rejoin: config.rejoin,
-      stored,
-    },
-  );
-  const forward = config.routing === "forward";
-  const view = createRaftView({ calls, forward, shards, peerOf: (id) => cluster.peerOf(id) });
-  const members = new MemberService({ cluster, view, shards, clock, timers });
-  let balance: { stop(): void } | null = null;
-  let rejoin: { stop(): void } | null = null;
-  let transfer: LeadershipTransfer | null = null;
-  const eligibilityManager = new EligibilityManager({ shards, cluster, timers });
-  return {
-    clusterId: () => (cluster.isStray ? "" : cluster.clusterId),
-    splitBrain: cluster.splitBrain,
-    transport,
-    link,
-    view,
-    members,
-    placements: null,
-    levels: memberLevels(cluster, self.levels),
-    unreachable: () => cluster.unreachableMembers(),
-    handleRequest: (request) => members.handleRequest(request),
-    listener: (router) => createShardListener(router, cluster),
-    onPeers: (listener) => cluster.onPeers(listener),
-    async start(open) {
-      if (cluster.start) {
-        if (config.raft.bootstrap) {
-          logger.info("raft.bootstrap is ignored: this node belongs to a cluster already");
-        }
-        await open(cluster.start);
-      }
-      await transport.start(link);
-      cluster.run();
-      if (config.rejoin) rejoin = startRejoin({ cluster, calls, timers, logger });
-      balance = startLeaderBalance({ cluster, shards, clock, timers, logger });
-    },
-    setEligibility: (eligibility) => eligibilityManager.setEligibility(eligibility),
-    async transferLeadership() {
-      balance?.stop();
-      eligibilityManager.stop();
-      transfer ??= startLeadershipTransfer({ shards, cluster, timers, eligibleOnly: false });
-      const until = clock.monotonicMs() + constants.leaderTransferMs;
-      while (transfer.isInProgress && clock.monotonicMs() < until) {
-        await new Promise<void>((resolve) => timers.after(transferPollMs, resolve));
-      }
-    },
-    async stop() {
-      eligibilityManager.stop();
-      transfer?.stop();
-      rejoin?.stop();
-      cluster.stop();
-      calls.stop();
-      await transport.close();
-    },
-  };
-}
-
-/** Creates this node's transport, with the Raft link and the RPC client on top of it. */
-export function createPeerEndpoint(
-  effects: NodeEffects,
-  { config, self, directory, secrets, security }: Omit<NetworkOptions, "stored">,
-  clusterId: string,
-) {
-  const { timers, random } = effects;
-  const member = selfAsMember(self, directory.identity.storeId);
-  const identity = { ...member, clusterId, version: announcedVersion(self), levels: self.levels };
-  const listen = peerListener(config);
-  const transport = createTcpTransport(effects, { identity, listen, secrets, security });
-  const link = new PeerLink({ transport, timers });
-  return { member, transport, link, calls: new RpcClient({ transport, timers, random }) };
-}
-
-function selfAsMember(self: NodeDescription, storeId: StoreId): GroupMember {
-  return { storeId, nodeId: self.id, raft: self.raftAddr, http: self.httpUrl, grpc: self.grpcAddr };
-}
-
-/** Returns the cluster recorded on disk. A former standalone node becomes a cluster of one. */
-export function storedCluster(
-  files: Files,
-  { identity, isNew }: DataDirectory,
-  root: string,
-  self: NodeDescription,
-): ClusterFile | null {
-  const stored = readClusterFile(files, root);
-  if (stored || isNew || identity.clusterId === "") return stored;
-  const member = selfAsMember(self, identity.storeId);
-  const file = foundedAlone(identity.clusterId, member);
-  writeClusterFile(files, root, file);
-  return file;
-}
-
-/**
- * Passes shard events to the router, and to the cluster, which needs membership changes at once.
- */
-function createShardListener(router: ShardRouter, cluster: ClusterMembership): ShardListener {
-  return {
-    openTicket: router.openTicket,
-    inSteps: (tenant, steps) => router.inSteps(tenant, steps),
-    ready: (shard, queues) => router.ready(shard, queues),
-    leaseCanceled: (...notice) => router.leaseCanceled(...notice),
-    finished: (runKeys) => router.finished(runKeys),
-    changed: (shard, topics) => router.changed(shard, topics),
-    leadership: (shard) => router.leadership(shard),
-    members: () => cluster.membersChanged(),
-  };
+  async stop(): Promise<void> {
+    const { jobs, balance, eligibility, transfer, cluster, view } = this;
+    for (const job of [...jobs, balance, eligibility, transfer, cluster, view.calls]) job?.stop();
+    await this.transport.close();
+  }
 }

@@ -21,7 +21,13 @@ import { StorageError } from "../storage/kv.ts";
 import { heldShards } from "../storage/replica-file.ts";
 import { damagedName } from "../storage/store-directory.ts";
 import type { ClusterDeps, ClusterMembership } from "./cluster.ts";
+import { nodeIdOf } from "./hash-layout.ts";
 import { encodeMemberAction } from "./member-service.ts";
+import { readTableFile } from "./placement/peer-map.ts";
+import { isSoleHolder, type PlacementTable } from "./placement/table.ts";
+
+/** The reason for `recordDamage` if the store is intact, but no longer a member. */
+export const removedReason = "this node was removed from the cluster";
 
 /**
  * Records the damage in a marker file, so that the next start sees it whichever files it checks.
@@ -37,7 +43,8 @@ export function recordDamage(files: Files, root: string, reason: string): void {
 }
 
 /**
- * Moves a damaged store aside. Call it before the directory is opened.
+ * Moves a store aside if it is damaged, or, with `raft.autoJoin`, was removed from its cluster.
+ * Call it before the directory is opened.
  * @throws StorageError locked, io, newer_format
  */
 export async function moveDamagedStoreAside(
@@ -50,16 +57,22 @@ export async function moveDamagedStoreAside(
   const names = files.existsSync(root) ? files.listSync(root) : [];
   // A standalone node has no peer to get a snapshot from, and a new directory has no data.
   const isNew = names.every((name) => !/^(shard|replica)-\d+$/.test(name));
-  if (isNew || config.raft.peers.length < 2) return;
+  const table = isNew ? null : readOwnTable(files, root);
+  if (isNew || (!table && config.raft.peers.length < 2)) return;
+  const nodeId = nodeIdOf(config);
+  const isRemoved = table?.nodes.every((node) => node.nodeId !== nodeId) && config.raft.autoJoin;
+  // Only `recover` can save the only copy of a shard.
+  if (table?.shards.some((_, shard) => isSoleHolder(table, shard, nodeId))) return;
   const lock = await forceLock(access, root);
   try {
-    const reason = await findDamage(access, config);
+    const reason = isRemoved ? removedReason : await findDamage(access, config);
     if (reason === "") return;
     const aside = asidePath(files, root);
-    logger.error("the store is damaged: moving it aside and fetching a snapshot from the cluster", {
-      reason,
-      aside,
-    });
+    if (reason === removedReason) logger.warn(`${reason}: joining as a new node`, { aside });
+    else {
+      const text = "the store is damaged: moving it aside and fetching a snapshot from the cluster";
+      logger.error(text, { reason, aside });
+    }
     files.makeDirectorySync(aside);
     // Move the cluster file first: without it the other files are not used.
     const own = files.listSync(root).filter((name) => !/^(lock|cluster|aside-\d+)$/.test(name));
@@ -74,6 +87,18 @@ export async function moveDamagedStoreAside(
   }
 }
 
+/** Returns the node's placement table; null if it has none, or none that is readable. */
+function readOwnTable(files: Files, root: string): PlacementTable | null {
+  try {
+    const table = readTableFile(files, root);
+    const clusterId = readClusterFile(files, root)?.clusterId;
+    return clusterId === undefined || table?.clusterId === clusterId ? table : null;
+  } catch (error) {
+    if (error instanceof StorageError && error.code === "corrupt") return null;
+    throw error;
+  }
+}
+
 /** Returns the recorded damage or the first one that the start-up checks find; "" if none. */
 async function findDamage(access: StoreAccess, config: Config): Promise<string> {
   const { files } = access;
@@ -82,6 +107,7 @@ async function findDamage(access: StoreAccess, config: Config): Promise<string> 
     return files.readSync(`${root}/${damagedName}`, 0, constants.sealedFileBytes).toString().trim();
   }
   try {
+    readTableFile(files, root);
     const cluster = readClusterFile(files, root);
     const identity = readAnyIdentity(files, root);
     const first = initialLogStart(identity, cluster);
@@ -99,24 +125,29 @@ async function findDamage(access: StoreAccess, config: Config): Promise<string> 
 
 export interface RejoinDeps extends Pick<ClusterDeps, "calls" | "timers" | "logger"> {
   readonly cluster: ClusterMembership;
+  /** Whether an empty store asks to join. A hash-routed node with its own shard always does. */
+  readonly rejoin: boolean;
 }
 
-/** Sends rejoin requests to the peers round robin until this node has replaced its old store. */
-export function startRejoin({ cluster, calls, timers, logger }: RejoinDeps): { stop(): void } {
+/** Sends rejoin requests to the peers round robin until the cluster has admitted this store. */
+export function startRejoin(deps: RejoinDeps): { stop(): void } {
+  const { cluster, calls, timers, logger } = deps;
   let stopped = false;
   let attempts = 0;
   let lastLogged = "";
 
   function sendRequest(): void {
-    if (stopped || cluster.hasJoinedAllShards) return;
+    const { isAdmitted, foundedShard: shard, map } = cluster;
+    // A hash-routed node is in its own version 0, but perhaps not in the table that it gets later.
+    if (stopped || (isAdmitted && (cluster.isLegacy || map.version > 0))) return;
     const peers = cluster.joinedPeers();
     const next = peers[attempts++ % Math.max(1, peers.length)];
-    if (!next) {
+    if (!next || isAdmitted || (shard === null && (!deps.rejoin || cluster.mayFoundShard))) {
       retryLater();
       return;
     }
-    const target = { shard: 0, kind: rpcKinds.admin };
-    calls.call(next.storeId, target, [encodeMemberAction({ kind: "rejoin" })], {
+    const action = encodeMemberAction({ kind: shard === null ? "rejoin" : "takeOver" });
+    calls.call(next.storeId, { shard: shard ?? 0, kind: rpcKinds.admin }, [action], {
       done: retryLater,
       failed: (error) => {
         const { nodeId: node } = next;

@@ -32,6 +32,8 @@ export interface SplitBrainDeps {
   readonly save: (file: ClusterFile) => void;
   /** Returns the node ids of the other members. */
   readonly members: () => readonly string[];
+  /** Returns whether some shard has moved off this node, which proves that others have joined. */
+  readonly isSpread?: () => boolean;
 }
 
 export class SplitBrainGuard {
@@ -90,9 +92,11 @@ export class SplitBrainGuard {
     });
   }
 
-  private isOnlyVoter(): boolean {
+  /** Returns whether this node alone is the quorum of some shard, and none has left it. */
+  isOnlyVoter(): boolean {
+    if (this.deps.isSpread?.()) return false;
     return this.deps.shards.some(
-      (shard) => (shard?.group.reportedMembers().voters.length ?? 1) === 1,
+      (shard) => (shard?.group.reportedMembers().voters.length ?? 1) <= 1,
     );
   }
 

@@ -16,11 +16,11 @@ import type { TimerHandle } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
 import { localLevels } from "../base/feature-level.ts";
 import type { HealthWarning } from "../base/health-warning.ts";
+import { createNetwork } from "../cluster/create-network.ts";
 import { standaloneLevels } from "../cluster/feature-levels.ts";
-import { expectedIdentityOf, hashLayout, nodeIdOf, shardCountOf } from "../cluster/hash-layout.ts";
-import { createHashNetwork } from "../cluster/hash-network.ts";
+import { expectedIdentityOf, nodeIdOf, shardCountOf } from "../cluster/hash-layout.ts";
 import { LeaderHealth } from "../cluster/leader-health.ts";
-import { createNetwork, type Network, storedCluster } from "../cluster/network.ts";
+import type { Network } from "../cluster/network.ts";
 import { budgetOf } from "../cluster/node-budget.ts";
 import { describeNode } from "../cluster/node-description.ts";
 import { nodeInfoOf } from "../cluster/node-info.ts";
@@ -76,12 +76,10 @@ import { startSettingsDelivery } from "../router/settings-delivery.ts";
 import { ShardClient } from "../router/shard-client.ts";
 import { ShardRouter } from "../router/shard-router.ts";
 import { bootstrapLogStart } from "../shard/recovery.ts";
-import type { LogStart } from "../shard/replication/log-store.ts";
 import type { Replica } from "../shard/replication/replica.ts";
 import { SnapshotPacer } from "../shard/replication/snapshot-sender.ts";
 import { Ticker } from "../shard/replication/ticker.ts";
 import type { Shard } from "../shard/shard-port.ts";
-import { writeClusterFile } from "../storage/cluster-file.ts";
 import { generationPath, readCurrent } from "../storage/current-file.ts";
 import type { StorageEngine } from "../storage/engine.ts";
 import type { Files } from "../storage/files.ts";
@@ -94,8 +92,9 @@ import {
   replicaDirectories,
   shardPath,
 } from "../storage/store-directory.ts";
+import type { PeerState } from "../transport/transport.ts";
 import { createRateLimiter, shareRates } from "./client-rate-limits.ts";
-import { featureQueries, features, moduleRegistry } from "./features.ts";
+import { createPlacementStore, featureQueries, features, moduleRegistry } from "./features.ts";
 import type { HttpListeners } from "./http-edge.ts";
 import { createJsonReader, readJsonFile } from "./json-reader.ts";
 import type { NodeHost } from "./node-host.ts";
@@ -210,13 +209,13 @@ export class QueueNode implements ManagedNode {
       producerAsWorker: config.auth.allowProducerAsWorker,
     });
     if (this.isPrimary) logger.info("budget chosen", summarizeBudget(this.budget));
-    if (config.rejoin)
+    if (config.rejoin || config.raft.autoJoin)
       await moveDamagedStoreAside({ files, engine, registry: moduleRegistry }, config, logger);
     const openDirectory = () => this.openDirectory();
     this.directory = await (this.role?.openDirectory(openDirectory) ?? openDirectory());
     const self = describeNode(this.config, this.calendar.rules);
     this.replicas = this.createReplicaHost(this.directory);
-    this.network = this.createNetwork(this.directory, self);
+    this.network = this.createNetwork(this.directory, this.replicas, self);
     const { role, directory } = this;
     const cluster =
       this.network?.view ?? role?.link.standaloneView(directory.identity.storeId, role.owners);
@@ -233,13 +232,13 @@ export class QueueNode implements ManagedNode {
       nodeBudget: this.budget,
       queries: featureQueries,
       ...(cluster && { cluster }),
-      suspension: () => this.network?.splitBrain?.suspension() ?? "",
+      suspension: () => this.network?.splitBrain.suspension() ?? "",
       otherProcesses: () => this.otherStatuses(),
       otherRequests: (request) => this.handlePeerRequest(request),
     });
     this.processMetrics = this.host.startProcessMetrics?.(effects.metrics) ?? null;
     const peers = () => this.network?.transport.peers() ?? [];
-    const foreignClusters = () => this.network?.splitBrain?.warnings() ?? [];
+    const foreignClusters = () => this.network?.splitBrain.warnings() ?? [];
     const unreachable = () => this.network?.unreachable() ?? [];
     const lowMemory = () => this.memory?.warnings ?? [];
     const node = { nodeId: this.nodeId, peers, foreignClusters, unreachable, lowMemory };
@@ -250,8 +249,8 @@ export class QueueNode implements ManagedNode {
       { engine, clock, timers, onCorrupt: (error) => this.fatal(error) },
       () => this.storePaths(),
     );
-    if (this.network) await this.network.start((start) => this.openReplicas(start));
-    else await this.openReplicas(null);
+    if (this.network) await this.network.start();
+    else await this.openAlone(this.directory, this.replicas);
     await this.listen(this.router, this.authenticator, self);
     const ms = Math.round(clock.monotonicMs() - startedMs);
     if (this.isPrimary)
@@ -272,36 +271,47 @@ export class QueueNode implements ManagedNode {
     return paths.map((path) => generationPath(path, readCurrent(files, path)));
   }
 
-  private createNetwork(directory: DataDirectory, self: NodeDescription): Network | null {
-    const { config, effects, files, shards } = this;
-    const layout = hashLayout(config);
-    const secrets = () => raftSecretsOf(this.raftSecrets);
-    const security = this.tls?.nodes;
-    const options = { config, self, directory, secrets, security };
-    if (layout) return createHashNetwork(effects, layout, options);
-    if (!config.raft.enabled) return null;
-    const { path } = config.storage;
-    return createNetwork(
-      {
-        effects,
-        shards,
-        save: (file) => writeClusterFile(files, path, file),
-        onJoined: (start) => {
-          this.openReplicas(start).catch((error: unknown) => this.fatal(error));
-        },
-        fatal: (error) => this.fatal(error),
-      },
-      { ...options, stored: storedCluster(files, directory, path, self) },
-    );
+  private get isClustered(): boolean {
+    return this.config.raft.enabled || this.config.hashRouting.enabled;
   }
 
-  /** Opens the replicas, at startup or once the node has joined a cluster. */
-  private async openReplicas(start: LogStart | null): Promise<void> {
-    const { identity, shards } = present(this.directory, "an open directory");
-    const alone = bootstrapLogStart([identity.storeId], []);
-    await this.replicas?.open(
-      (shard) => start ?? (shards.some((one) => one.shard === shard) ? alone : null),
+  private createNetwork(
+    directory: DataDirectory,
+    replicas: ReplicaHost,
+    self: NodeDescription,
+  ): Network | null {
+    const { config, effects, files, shards } = this;
+    if (!this.isClustered) return null;
+    const secrets = () => raftSecretsOf(this.raftSecrets);
+    const network: Network = createNetwork(
+      {
+        ...effects,
+        files,
+        shards,
+        replicas,
+        store: () => {
+          const client = new ShardClient(present(this.router, "a router"));
+          return createPlacementStore(client, () => network.cluster.clusterId);
+        },
+        isDiskFull: () => (this.disk?.level ?? "ok") !== "ok",
+        fatal: (error) => this.fatal(error),
+      },
+      { config, self, directory, secrets, security: this.tls?.nodes },
     );
+    return network;
+  }
+
+  /** Opens the shards of a standalone node, each as a group of one. */
+  private openAlone({ identity, shards }: DataDirectory, replicas: ReplicaHost): Promise<void> {
+    const alone = bootstrapLogStart([identity.storeId], []);
+    return replicas.open((shard) => (shards.some((one) => one.shard === shard) ? alone : null));
+  }
+
+  /** Returns the peers that may share shards with this node. */
+  private replicaPeers(): readonly PeerState[] {
+    const { network, config } = this;
+    const isReplicated = config.raft.enabled || network?.map.table?.replicas !== 1;
+    return (isReplicated && network?.transport.peers()) || [];
   }
 
   private createReplicaHost({ identity, shards: found }: DataDirectory): ReplicaHost {
@@ -320,8 +330,9 @@ export class QueueNode implements ManagedNode {
       localShards: found.length,
       ticker: new Ticker(effects.timers, config.raft.heartbeatMs),
       pacer: new SnapshotPacer(effects, config.placement.bytesPerSecond),
-      suspension: () => this.network?.splitBrain?.suspension() ?? "",
-      joinerClocks: () => clocks.aheadOf(this.network?.splitBrain?.joiners() ?? []),
+      suspension: () => this.network?.splitBrain.suspension() ?? "",
+      isPlaced: () => this.network?.cluster.isLegacy === false,
+      joinerClocks: () => clocks.aheadOf(this.network?.splitBrain.joiners() ?? []),
       latestQueueMs: () => Math.max(...shards.map((shard) => shard?.state.counters.timeMs ?? 0)),
       onFatal: (error: unknown) => this.fatal(error),
     };
@@ -356,7 +367,7 @@ export class QueueNode implements ManagedNode {
         root: config.storage.path,
         expect: expectedIdentityOf(config),
         create: true,
-        standalone: !config.raft.enabled,
+        standalone: !this.isClustered,
         allowUnsafeFilesystem: config.dev,
       },
     );
@@ -370,8 +381,8 @@ export class QueueNode implements ManagedNode {
     if (this.stopped) return;
     this.stopped = true;
     this.spaceWatch?.cancel();
-    const { raft, storage } = this.config;
-    if (raft.enabled && error instanceof StorageError && error.code === "corrupt") {
+    const { raft, storage, rejoin } = this.config;
+    if ((raft.enabled || rejoin) && error instanceof StorageError && error.code === "corrupt") {
       recordDamage(this.files, storage.path, error.message);
     }
     this.router?.drain();
@@ -399,9 +410,9 @@ export class QueueNode implements ManagedNode {
   }
 
   private watchMemory({ admission, routes }: ShardRouter): void {
-    const { config, effects, budget, nodeId } = this;
+    const { effects, budget, nodeId } = this;
     if (effects.machine === undefined) return;
-    const peers = () => (config.raft.enabled && this.network?.transport.peers()) || [];
+    const peers = () => this.replicaPeers();
     this.memory = new MemoryMonitor({
       ...effects,
       nodeId,
@@ -524,8 +535,8 @@ export class QueueNode implements ManagedNode {
     const workers = new ConnectedWorkers({ ...ofProcesses, streams });
     this.peerHandlers.set(rpcKinds.workers, workers);
     this.peerHandlers.set(rpcKinds.node, overview).set(rpcKinds.holder, holders);
-    if (this.config.raft.enabled) {
-      this.leaderHealth = new LeaderHealth({ ...deps, cpuMs });
+    if (this.network) {
+      this.leaderHealth = new LeaderHealth({ ...deps, cpuMs, peers: () => this.replicaPeers() });
       this.peerHandlers.set(rpcKinds.warnings, this.leaderHealth);
     }
     const replicaOf = (shard: number) => this.replicas?.replicaOf(shard) ?? null;

@@ -1,6 +1,5 @@
 /** Creates the admin, bulk and feature services that the HTTP edge calls. */
 
-import { toStoreId } from "../base/brand.ts";
 import type { Network } from "../cluster/network.ts";
 import type { RoutedServices } from "../edge/http/context.ts";
 import type { FeatureContext } from "../features/feature.ts";
@@ -45,11 +44,7 @@ function servicesOf(router: ShardRouter, deps: PortsDeps, needed: typeof feature
     shards,
     tenants: config.tenants,
     peers: () => network?.transport.peers() ?? [],
-    placement: () => {
-      const nodes = network?.placements?.map((one, i) => ({ ...one, storeId: toStoreId(i + 1) }));
-      const shards = nodes?.map(({ storeId }) => ({ voters: [storeId], learners: [] }));
-      return nodes && shards ? { nodes, shards } : null;
-    },
+    placement: () => network?.map.table ?? null,
   });
   const context = { ...deps, shards, router, admin };
   const services = Object.fromEntries(

@@ -2,6 +2,7 @@
  * The file `<root>/cluster`, which records the cluster of a data directory. It is written when
  * the node bootstraps or joins a cluster. Only `founder` changes afterwards.
  */
+import { constants } from "../base/constants/index.ts";
 import type { Files } from "./files.ts";
 import { StorageError } from "./kv.ts";
 import { readSealedFile, writeSealedFile } from "./sealed-file.ts";
@@ -24,6 +25,8 @@ export interface ClusterFile {
    * The initial voters; empty if the node joined later and starts from a snapshot. Name on disk.
    */
   readonly founders: readonly InitialMember[];
+  /** The encoded placement table at bootstrap. If absent, every founder votes in every shard. */
+  readonly table?: string;
   /** Present if the node founded the cluster alone, from existing data (cluster/split-brain.ts). */
   readonly founder?: FounderState;
 }
@@ -55,7 +58,7 @@ export function writeClusterFile(files: Files, root: string, content: ClusterFil
 /** Returns null if there is no such file. @throws StorageError corrupt, newer_format, io */
 export function readClusterFile(files: Files, root: string): ClusterFile | null {
   if (!files.existsSync(`${root}/${name}`)) return null;
-  const content = readSealedFile(files, root, name, version);
+  const content = readSealedFile(files, root, name, version, constants.placementFileBytes);
   if (!isClusterFile(content)) {
     throw new StorageError("corrupt", `${root}/${name}: a field is missing or malformed`);
   }

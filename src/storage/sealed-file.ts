@@ -38,9 +38,10 @@ export function readSealedFile(
   directory: string,
   name: string,
   version: number,
+  bytesMax = constants.sealedFileBytes,
 ): unknown {
   const path = `${directory}/${name}`;
-  const file = files.readSync(path, 0, constants.sealedFileBytes).toString("utf8");
+  const file = files.readSync(path, 0, bytesMax).toString("utf8");
   const match = /^(quorumq-([a-z]+) (\d{1,6})) ([0-9a-f]{8})\n([^\n]*)\n$/.exec(file);
   if (match === null) throw new StorageError("corrupt", `${path} is not a file of QuorumQ`);
   const [, title = "", kind, found = "", sum, text = ""] = match;

@@ -47,7 +47,7 @@ export interface DataDirectoryOptions {
   readonly expect: DirectoryExpectation;
   /**
    * Whether a new directory gets its own cluster id and its shards (the default), or waits to join a
-   * cluster. If false, a directory of the hash-routed mode is accepted too.
+   * cluster. If false, a directory of the hash-routed mode also opens without its node list.
    */
   readonly standalone?: boolean;
   /** Whether to initialize the directory if it is empty. */
@@ -363,7 +363,8 @@ function checkExpected(path: string, found: StoreIdentity, options: DataDirector
   const { expect, standalone = true } = options;
   checkField(path, "node", found.nodeId, expect.nodeId);
   checkField(path, "shard count", found.shardCount, expect.shardCount);
-  if (standalone) checkField(path, "hashRouting.nodes", found.clusterNodes, expect.clusterNodes);
+  if (!standalone && expect.clusterNodes.length === 0) return;
+  checkField(path, "hashRouting.nodes", found.clusterNodes, expect.clusterNodes);
 }
 
 function checkShard(path: string, header: ShardHeader, shard: ShardId): void {

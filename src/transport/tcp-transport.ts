@@ -53,6 +53,8 @@ export interface TcpTransportOptions {
   readonly secrets: () => readonly [string, ...string[]];
   /** TLS settings; undefined for plaintext. */
   readonly security?: NodeSecurity | undefined;
+  /** Called for an authenticated node that is rejected only because it is not in the peer list. */
+  readonly onUnlisted?: (node: NodeIdentity) => void;
   /** The idle timeout of a control connection, ms. */
   readonly idleMs?: number;
   /** The idle timeout of the other two channels, where pongs may queue after large frames, ms. */
@@ -314,10 +316,12 @@ class TcpTransport implements Transport {
       ...this.handshakes,
       checkPeer: (other, isExpected) => {
         const reason = this.checkPeer(other, isExpected);
-        if (reason !== null) return reason;
+        if (reason !== null && reason !== "unlisted") return reason;
         const listed = this.byNode.get(other.nodeId)?.addresses.trusted ?? [other.raft];
         const hosts = [other.nodeId, ...listed.map((address) => parseHostPort(address).host)];
-        return socket()?.isCertifiedFor(hosts) === false ? "certificate" : null;
+        if (socket()?.isCertifiedFor(hosts) === false) return reason ?? "certificate";
+        if (reason !== null) this.deps.timers.soon(() => this.options.onUnlisted?.(other));
+        return reason;
       },
     };
   }

@@ -4,8 +4,8 @@
  */
 import { type ShardId, type StoreId, toShardId, toStoreId } from "../../src/base/brand.ts";
 import type { Logger } from "../../src/base/effects.ts";
+import { ShardLeaders } from "../../src/cluster/shard-leaders.ts";
 import { moduleRegistry } from "../../src/node/features.ts";
-import { createRaftView } from "../../src/router/raft-view.ts";
 import { RpcClient } from "../../src/router/remote/rpc-client.ts";
 import { ShardRouter } from "../../src/router/shard-router.ts";
 import { bootstrapLogStart, emptyLogStart } from "../../src/shard/recovery.ts";
@@ -154,13 +154,15 @@ export class LabNode {
       this.replicas.push(replica);
       this.shards.push(liveShard(replica.shard));
     }
+    const map = { table: null, announcementOf: () => null };
+    const leaders = new ShardLeaders({ shards: this.shards, map, connected: new Map() });
     this.router = new ShardRouter({
       registry: moduleRegistry,
       shards: this.shards,
       clock: life,
       timers: life,
       nodeId: this.name,
-      cluster: createRaftView({ calls, forward: lab.forward, shards: this.shards }),
+      cluster: { calls, forward: lab.forward, leaderOf: (shard) => leaders.leaderOf(shard) },
     });
     for (const replica of this.replicas) replica.start(this.router);
     lab.online(this);

@@ -22,4 +22,14 @@ export const placementConstants = {
   relayCreditBytes: 64 * 1024,
   /** How often the processes of a node tell each other what they have charged to rate limits. */
   rateExchangeMs: 50,
+  /** Size limit of the files that hold a table. One of 256 nodes and shards takes about 100 KiB. */
+  placementFileBytes: 1024 * 1024,
+  /**
+   * How long an empty hash-routed node waits for peers that neither connect nor refuse, before it
+   * creates its shard, and how often it checks. A dial times out after 2 s.
+   */
+  foundingWaitMs: 5_000,
+  foundingPollMs: 25,
+  /** Member polls for which an unlisted node is dialed after it has asked to join. */
+  candidatePolls: 30,
 } as const;

@@ -71,3 +71,15 @@ export interface PlacementTable {
 export function holdersOf({ voters, learners, leaving }: ShardAssignment): readonly StoreId[] {
   return [...voters, ...learners, ...leaving];
 }
+
+/** Returns whether a store is one of the table's nodes. */
+export function isListed({ nodes }: PlacementTable, storeId: StoreId): boolean {
+  return nodes.some((node) => node.storeId === storeId);
+}
+
+/** Returns whether only stores with this node id hold the shard. */
+export function isSoleHolder(table: PlacementTable, shard: number, nodeId: string): boolean {
+  const assignment = table.shards[shard];
+  const isOwn = (id: StoreId) => table.nodes.some((n) => n.storeId === id && n.nodeId === nodeId);
+  return assignment !== undefined && holdersOf(assignment).every(isOwn);
+}

@@ -204,8 +204,3 @@ function remoteGroupOf(shard: number, inputs: StatusInputs): RaftGroupView {
     heldBackBy: [],
   };
 }
-
-/** The permanent and only owner of a shard in the hash-routed mode. */
-export interface ShardPlacement extends NodeAddress {
-  readonly shard: number;
-}

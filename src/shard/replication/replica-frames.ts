@@ -31,6 +31,14 @@ export const nodeFrames = {
   members: 4,
   /** The sender's leader eligibility (u8). Sent from feature level `second` on. */
   eligibility: 5,
+  /** The sender's `NodeAnnouncement`. This and the next three need a peer that reads `placement`. */
+  announcement: 6,
+  /** Requests the peer's placement table. */
+  tableRequest: 7,
+  /** The response: the table. */
+  table: 8,
+  /** Admits a node: a placement table that lists it. With version 0 it is an initial member. */
+  tableWelcome: 9,
   /**
    * Stands for a heartbeat of each listed group (consensus.ts). The body of this frame and of the
    * next two is one byte per group. Sent to peers that read feature level `placement`.

@@ -9,30 +9,29 @@
 
 import type { StoreId } from "../../../src/base/brand.ts";
 import { firstLevels, type NodeLevels } from "../../../src/base/feature-level.ts";
-import { ClusterMembership } from "../../../src/cluster/cluster.ts";
-import { memberLevels } from "../../../src/cluster/feature-levels.ts";
-import { startLeaderBalance } from "../../../src/cluster/leader-balance.ts";
-import { MemberService } from "../../../src/cluster/member-service.ts";
+import type { MemberService } from "../../../src/cluster/member-service.ts";
+import { Network } from "../../../src/cluster/network.ts";
 import { ReplicaHost } from "../../../src/cluster/placement/replica-host.ts";
-import { startRejoin } from "../../../src/cluster/rejoin.ts";
 import { startBatchCoordinator } from "../../../src/features/batches/jobs.ts";
 import { startBreakerCoordinator } from "../../../src/features/breakers/jobs.ts";
 import { startDemandJob } from "../../../src/features/limits/demand-job.ts";
 import { startAllocator } from "../../../src/features/limits/jobs.ts";
-import { moduleRegistry, shardHooks } from "../../../src/node/features.ts";
-import { createRaftView } from "../../../src/router/raft-view.ts";
-import { RpcClient } from "../../../src/router/remote/rpc-client.ts";
+import {
+  createPlacementStore,
+  featureQueries,
+  moduleRegistry,
+  shardHooks,
+} from "../../../src/node/features.ts";
 import { startSettingsDelivery } from "../../../src/router/settings-delivery.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
 import { ShardRouter } from "../../../src/router/shard-router.ts";
 import type { LogStart } from "../../../src/shard/replication/log-store.ts";
-import { PeerLink } from "../../../src/shard/replication/peer-link.ts";
 import { Replica } from "../../../src/shard/replication/replica.ts";
 import { createReplicaStores } from "../../../src/shard/replication/replica-stores.ts";
 import { Ticker } from "../../../src/shard/replication/ticker.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
 import type { Shard, ShardListener } from "../../../src/shard/shard-port.ts";
-import { readClusterFile, writeClusterFile } from "../../../src/storage/cluster-file.ts";
+import { readClusterFile } from "../../../src/storage/cluster-file.ts";
 import { generationPath, readCurrent } from "../../../src/storage/current-file.ts";
 import { createGroupCommit } from "../../../src/storage/group-commit.ts";
 import { type Kv, StorageError } from "../../../src/storage/kv.ts";
@@ -63,11 +62,8 @@ export const root = "/data";
 interface Running {
   readonly proc: ProcessTime;
   readonly directory: DataDirectory;
-  readonly transport: SimTransport;
-  readonly link: PeerLink;
-  readonly cluster: ClusterMembership;
+  readonly network: Network;
   readonly router: ShardRouter;
-  readonly members: MemberService;
   readonly shards: (LiveShard | null)[];
   readonly replicas: ReplicaHost;
 }
@@ -165,7 +161,7 @@ export class SimNode {
   }
 
   get members(): MemberService | null {
-    return this.state === "up" ? (this.running?.members ?? null) : null;
+    return this.state === "up" ? (this.running?.network.members ?? null) : null;
   }
 
   /** Restarts a failed node after the cause has been fixed. */
@@ -212,93 +208,77 @@ export class SimNode {
     const identity = { ...address, storeId, clusterId: stored?.clusterId ?? "", ...program };
     const transport = sim.net.transport(identity, proc);
     this.transport = transport;
-    const link = new PeerLink({ transport, timers: proc });
-    const calls = new RpcClient({ transport, timers: proc, random });
     const shards: (LiveShard | null)[] = sim.shardIds.map(() => null);
-    const peers = sim.configuredPeers(this);
-    const cluster = new ClusterMembership(
-      {
-        transport,
-        link,
-        calls,
-        timers: proc,
-        random,
-        logger: quiet,
-        shards,
-        save: (file) => writeClusterFile(files, root, file),
-        onJoined: (start) => {
-          replicas.open(() => start).catch((error: unknown) => this.died(proc, error));
-        },
-        fatal: (error) => this.died(proc, error),
-      },
+    const fatal = (error: unknown) => this.died(proc, error);
+    const common = { clock: proc, timers: proc, random, logger: quiet, shards, fatal };
+    const replicas: ReplicaHost = new ReplicaHost({
+      ...common,
+      storeId,
+      directories: replicaDirectories(access, root, directory.identity),
+      open: (at, start, changed) => this.openReplica(running, at, start, changed),
+      listener: () => this.listenerOf(running),
+    });
+    const store = () =>
+      createPlacementStore(new ShardClient(router), () => network.cluster.clusterId);
+    const network: Network = new Network(
+      { ...common, transport, files, replicas, store, isDiskFull: () => false },
       {
         self: { ...address, storeId },
-        peers,
+        levels,
+        peers: sim.configuredPeers(this),
         bootstrap: this.isInitialMember && sim.isBootstrap(this),
         stored,
+        hash: null,
         rejoin: this.rejoins,
+        autoJoin: false,
+        replicas: "all",
+        root,
+        zone: "",
+        forward: sim.scenario.forward,
+        repairMs: 0,
+        concurrentMoves: 4,
       },
     );
-    const view = createRaftView({ calls, forward: sim.scenario.forward, shards });
     const router: ShardRouter = new ShardRouter({
       registry: moduleRegistry,
       shards,
       clock: proc,
       timers: proc,
       nodeId: name,
-      cluster: view,
-      otherRequests: (request) => members.handleRequest(request),
+      cluster: network.view,
+      queries: featureQueries,
+      otherRequests: (request) => network.handleRequest(request),
     });
-    const members = new MemberService({ cluster, view, shards, clock: proc, timers: proc });
-    const replicas: ReplicaHost = new ReplicaHost({
-      storeId,
-      shards,
-      timers: proc,
-      logger: quiet,
-      directories: replicaDirectories(access, root, directory.identity),
-      open: (at, start, changed) => this.openReplica(running, at, start, changed),
-      listener: () => this.listenerOf(running),
-      fatal: (error) => this.died(proc, error),
-    });
-    const parts = { proc, directory, transport, link, cluster, router, members };
-    const running: Running = { ...parts, shards, replicas };
+    const running: Running = { proc, directory, network, router, shards, replicas };
     this.running = running;
-    if (cluster.start) await replicas.open(() => cluster.start);
-    await transport.start(link);
-    cluster.run();
-    if (this.rejoins) startRejoin({ cluster, calls, timers: proc, logger: quiet });
+    await network.start();
     const jobDeps = { shards: new ShardClient(router), clock: proc, timers: proc };
     startSettingsDelivery(jobDeps);
     startAllocator({ ...jobDeps, demandOf: router.demand.of, activity: router.activity });
     startDemandJob({ ...jobDeps, router });
     startBreakerCoordinator({ ...jobDeps, router });
     startBatchCoordinator({ ...jobDeps, router });
-    startLeaderBalance({ cluster, shards, clock: proc, timers: proc, logger: quiet });
   }
 
-  private listenerOf({ router, cluster }: Running): ShardListener {
+  private listenerOf({ router, network }: Running): ShardListener {
+    const listener = network.listener(router);
     return {
-      openTicket: router.openTicket,
-      inSteps: router.inSteps.bind(router),
-      ready: router.ready.bind(router),
-      changed: router.changed.bind(router),
-      finished: router.finished.bind(router),
-      leaseCanceled: router.leaseCanceled.bind(router),
-      leadership: (shard: Shard) => {
+      ...listener,
+      leadership: (shard: Shard, leads: boolean) => {
         this.sim.checks.role(this, liveShard(shard));
-        router.leadership(shard);
+        listener.leadership(shard, leads);
         const isNew = shard.stats().role === "leader" && !shard.leads;
         if (isNew) this.sim.reader.elected(this);
       },
       members: (shard: Shard) => {
         this.sim.checks.members(this, liveShard(shard));
-        cluster.membersChanged();
+        listener.members?.(shard);
       },
     };
   }
 
   private openReplica(
-    { proc, link, directory, cluster, transport }: Running,
+    { proc, directory, network }: Running,
     { shard, path, tombstone }: ShardDirectory,
     bootstrap: LogStart,
     changed: () => void,
@@ -322,13 +302,14 @@ export class SimNode {
         timers: proc,
         random: this.random.source,
         logger: quiet,
-        peers: link,
+        peers: network.link,
         ticker: this.ticker,
         onFatal,
         copier: createMemoryStoreCopier(disk),
         calendar: simCalendar(),
         hooks: shardHooks,
-        levels: memberLevels(cluster, transport.identity.levels),
+        levels: network.levels,
+        isPlaced: () => !network.cluster.isLegacy,
         changed,
         replaced: (replacement) => {
           if (!proc.alive) return;
@@ -417,12 +398,11 @@ export class SimNode {
   }
 
   private async close(running: Running): Promise<void> {
-    const { router, replicas, transport, directory, cluster } = running;
+    const { router, replicas, directory, network } = running;
     router.drain();
     await transferLeadership(running);
     await replicas.close();
-    cluster.stop();
-    await transport.close();
+    await network.stop();
     await directory.release();
   }
 

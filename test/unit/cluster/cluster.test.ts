@@ -34,7 +34,8 @@ function start(configured: readonly GroupMember[] = [n2]) {
   let dialed: readonly ListedPeer[] = [];
   let leaderId = 0;
   const timers: (() => void)[] = [];
-  const group = { members: [n1, n2], leaderId: toStoreId(0) };
+  const membership = { voters: [1, 2], votersOutgoing: [], learners: [] };
+  const group = { members: [n1, n2], leaderId: toStoreId(0), status: () => ({ membership }) };
   Object.defineProperty(group, "leaderId", { get: () => toStoreId(leaderId) });
   const deps = {
     transport: {
@@ -53,6 +54,8 @@ function start(configured: readonly GroupMember[] = [n2]) {
     calls: { peerGone: () => undefined },
     timers: { after: (_ms: number, callback: () => void) => timers.push(callback) },
     logger: { info: () => undefined, warn: () => undefined },
+    status: () => ({ zone: "", isDiskFull: false, led: [] }),
+    onTick: () => undefined,
     shards: [{ group, leads: false }],
   } as unknown as ClusterDeps;
   const cluster = new ClusterMembership(deps, {
@@ -60,6 +63,10 @@ function start(configured: readonly GroupMember[] = [n2]) {
     peers: configured,
     bootstrap: false,
     rejoin: false,
+    levels: firstLevels,
+    storedTable: null,
+    replicas: "all",
+    hash: null,
     stored: { clusterId, founders: [n1, n2] },
   });
   cluster.run();

@@ -10,7 +10,7 @@ const older = { levels: { reads: 4, allows: 4 } };
 /** Returns the level that each reader allows, for a shard whose only member is this node. */
 function allowed(others: object): readonly (number | undefined)[] {
   const self = { storeId: toStoreId(1), nodeId: "n1" };
-  const cluster = { self, members: () => [], expectedPeers: () => [], ...others };
+  const cluster = { self, isLegacy: true, members: () => [], expectedPeers: () => [], ...others };
   const source = memberLevels(cluster as unknown as ClusterMembership, newest);
   return source.readers([self.storeId]).map(({ levels }) => levels?.allows);
 }

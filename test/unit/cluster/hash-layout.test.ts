@@ -1,12 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import {
-  hashClusterId,
-  hashLayout,
-  recordedNodes,
-  shardCountOf,
-  shardPlacements,
-} from "../../../src/cluster/hash-layout.ts";
+import { expectedIdentityOf, hashLayout, shardCountOf } from "../../../src/cluster/hash-layout.ts";
 import { peerListener } from "../../../src/config/rules.ts";
 import { parse } from "../config/sources.ts";
 
@@ -26,11 +20,11 @@ function layoutOf(list: readonly string[]) {
 test("shard k is stored on the k-th node in byte order of the ids", () => {
   const layout = layoutOf(nodes);
   assert.deepEqual(
-    layout.nodes.map(({ id }) => id),
+    layout.nodes.map(({ nodeId }) => nodeId),
     ["B", "a", "a-1", "b"],
   );
   assert.equal(layout.own, 1);
-  assert.deepEqual(recordedNodes(layout), [
+  assert.deepEqual(expectedIdentityOf(configOf(nodes)).clusterNodes, [
     "B=127.0.0.1:7001",
     "a=127.0.0.1:7004",
     "a-1=[::1]:7003",
@@ -39,12 +33,12 @@ test("shard k is stored on the k-th node in byte order of the ids", () => {
 });
 
 test("the same list in another order is the same cluster, a different list is not", () => {
-  const id = hashClusterId(layoutOf(nodes));
+  const id = layoutOf(nodes).clusterId;
   assert.match(id, /^[0-9a-f]{32}$/);
-  assert.equal(hashClusterId(layoutOf([...nodes].reverse())), id);
+  assert.equal(layoutOf([...nodes].reverse()).clusterId, id);
   const moved = [...nodes.slice(0, 3), "a=127.0.0.1:7005"];
   for (const other of [nodes.slice(1), moved]) {
-    assert.notEqual(hashClusterId(layoutOf(other)), id);
+    assert.notEqual(layoutOf(other).clusterId, id);
   }
 });
 
@@ -55,9 +49,9 @@ test("a node listens at its address in the list, and has as many shards as the l
     [7004, 4, 1],
   );
   assert.equal(hashLayout(parse({}).config), null);
-  const places = shardPlacements(layoutOf(nodes), config);
+  const places = hashLayout(config)?.nodes ?? [];
   assert.deepEqual(
-    places.map(({ shard, nodeId, http }) => [shard, nodeId, http]),
+    places.map(({ nodeId, http }, shard) => [shard, nodeId, http]),
     [
       [0, "B", ""],
       [1, "a", ""],

@@ -5,21 +5,26 @@ import { QueueError } from "../../../src/base/errors.ts";
 import { firstLevels } from "../../../src/base/feature-level.ts";
 import type { ClusterMembership } from "../../../src/cluster/cluster.ts";
 import { encodeMemberAction, MemberService } from "../../../src/cluster/member-service.ts";
+import type { PlacementStore } from "../../../src/cluster/placement/cluster-map.ts";
 import type { ClusterView } from "../../../src/router/shard-routes.ts";
 import type { GroupMember } from "../../../src/shard/replication/members.ts";
 import type { Shard } from "../../../src/shard/shard-port.ts";
 import { MachineClock, ProcessTime, VirtualTime } from "../../sim/clock.ts";
 
 const address = { nodeId: "n2", raft: "n2", http: "", grpc: "" };
+/** A cluster below the feature level `placement`. */
+const legacy = { isLegacy: true, map: { table: null, version: 0 } };
 
 test("a node without replicas does not report a member as missing", async () => {
   const time = new ProcessTime(new MachineClock(new VirtualTime(), 0, 1));
   const service = new MemberService({
     cluster: {
+      ...legacy,
       members: () => [],
       self: { ...address, nodeId: "n1", storeId: 1 },
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    store: {} as PlacementStore,
     shards: [null, null],
     clock: time,
     timers: time,
@@ -39,8 +44,8 @@ test("a voter is a voter of every shard; a member of some shards only, or not ye
   const shard = (voters: readonly number[], learners: readonly number[]) =>
     ({ group: { members, reportedMembers: () => ({ voters, learners }) } }) as never as Shard;
   const service = new MemberService({
-    cluster: { self: { nodeId: "n1", storeId: 1 } } as never as ClusterMembership,
-    shards: [shard([1, 2, 3], []), null, shard([1, 3], [2, 4])],
+    cluster: { ...legacy, members: () => members, self: { nodeId: "n1", storeId: 1 } } as never as ClusterMembership,
+    shards: [shard([1, 2, 3], []), shard([1, 3], [2, 4])],
   } as never);
   assert.deepEqual(service.membership(), { voters: ["n1", "n3"], learners: ["n2", "n4"] });
 });
@@ -57,6 +62,7 @@ test("a node whose release cannot read the cluster's data is not added", async (
   const peer = { ...address, storeId: 2, clusterId: "", version: "0.1.0", levels: firstLevels };
   const service = new MemberService({
     cluster: {
+      ...legacy,
       self: { ...address, nodeId: "n1", storeId: 1 },
       clusterId: "c",
       members: () => [],
@@ -65,6 +71,7 @@ test("a node whose release cannot read the cluster's data is not added", async (
       peer: () => peer,
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    store: {} as PlacementStore,
     shards: [shard as never as Shard],
     clock: time,
     timers: time,
@@ -82,6 +89,7 @@ test("adding an unreachable node fails with advice instead of being retried for 
   const invited: string[] = [];
   const service = new MemberService({
     cluster: {
+      ...legacy,
       self: { ...address, nodeId: "n1", storeId: 1 },
       members: () => [],
       invite: ({ nodeId }: GroupMember) => void invited.push(nodeId),
@@ -89,6 +97,7 @@ test("adding an unreachable node fails with advice instead of being retried for 
       peer: () => null,
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    store: {} as PlacementStore,
     shards: [{ reads: { barrier: async () => undefined } } as never as Shard],
     clock: time,
     timers: time,
@@ -119,7 +128,7 @@ test("a leader without a recorded address lists itself before adding the first n
     },
   };
   const service = new MemberService({
-    cluster: { self: member(1) } as never as ClusterMembership,
+    cluster: { ...legacy, members: () => [], self: member(1) } as never as ClusterMembership,
     shards: [{ leads: true, group } as never as Shard],
   } as never);
   for (const id of [2, 3]) {
@@ -141,10 +150,12 @@ test("a removal that reaches only some shards has an unknown outcome", async () 
   };
   const service = new MemberService({
     cluster: {
+      ...legacy,
       self: { ...address, nodeId: "n1", storeId: 1 },
       members: () => [{ ...address, storeId: 2 }],
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    store: {} as PlacementStore,
     shards: [
       shard(async () => undefined),
       shard(() => Promise.reject(new QueueError("no_leader", "none"))),
@@ -195,11 +206,13 @@ function leading(change: { connected?: boolean; silent?: boolean; after?: () => 
   shard.group.members = [2, 3].map(member) as never;
   const service = new MemberService({
     cluster: {
+      ...legacy,
       self: member(1),
       members: () => [2, 3].map(member),
       isConnected: () => connected,
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    store: {} as PlacementStore,
     shards: [shard as never as Shard],
     clock: time,
     timers: time,
@@ -287,7 +300,7 @@ async function rejoin(peer: { readonly clusterId: string }, featureLevel = 1): P
     },
   }));
   const peerOf = () => ({ ...address, storeId: 3, levels: firstLevels, ...peer });
-  const cluster = { self, clusterId: "c", members: () => [old], peerOf };
+  const cluster = { ...legacy, self, clusterId: "c", members: () => [old], peerOf };
   const service = new MemberService({ cluster, shards, clock: { monotonicMs: () => 0 } } as never);
   const body = encodeMemberAction({ kind: "rejoin" });
   await new Promise((reply, reject) => {

@@ -1,0 +1,89 @@
+/** Creates a node's `Network` over TCP from its settings and its data directory. */
+
+import type { Config } from "../config/config.ts";
+import { peerListener, replicasOf } from "../config/rules.ts";
+import { formatAddress } from "../config/value-types.ts";
+import { announcedVersion, type NodeDescription } from "../router/admin/cluster-status.ts";
+import type { GroupMember } from "../shard/replication/members.ts";
+import {
+  type ClusterFile,
+  foundedAlone,
+  readClusterFile,
+  writeClusterFile,
+} from "../storage/cluster-file.ts";
+import type { Files } from "../storage/files.ts";
+import type { DataDirectory } from "../storage/store-directory.ts";
+import { createTcpTransport, type TcpTransportOptions } from "../transport/tcp-transport.ts";
+import { configuredAddress, type HashLayout, hashLayout } from "./hash-layout.ts";
+import { Network, type NetworkDeps } from "./network.ts";
+
+export interface NetworkSettings extends Pick<TcpTransportOptions, "secrets" | "security"> {
+  readonly config: Config;
+  readonly self: NodeDescription;
+  readonly directory: DataDirectory;
+}
+
+/** @throws StorageError if the files that record the cluster cannot be read */
+export function createNetwork(
+  deps: Omit<NetworkDeps, "transport">,
+  { config, self, directory, secrets, security }: NetworkSettings,
+): Network {
+  const { raft, placement, storage } = config;
+  const { storeId, clusterNodes } = directory.identity;
+  const { id: nodeId, httpUrl: http, grpcAddr: grpc, levels } = self;
+  const member = { storeId, nodeId, raft: self.raftAddr, http, grpc };
+  const hash = hashLayout(config, clusterNodes);
+  const stored = storedCluster(deps.files, directory, storage.path, member, hash);
+  const clusterId = stored?.clusterId ?? "";
+  const transport = createTcpTransport(deps, {
+    identity: { ...member, clusterId, version: announcedVersion(self), levels },
+    listen: peerListener(config),
+    secrets,
+    security,
+    onUnlisted: (node) => raft.autoJoin && network.cluster.considerCandidate(node),
+  });
+  const listed = raft.enabled
+    ? raft.peers.map((peer) => configuredAddress(config, peer.id, formatAddress(peer)))
+    : (hash?.nodes ?? []);
+  const peers = listed.filter((peer) => peer.nodeId !== nodeId);
+  const network: Network = new Network(
+    { ...deps, transport },
+    {
+      self: member,
+      levels,
+      peers,
+      stored,
+      hash,
+      bootstrap: !hash && (raft.bootstrap || peers.length === 0),
+      rejoin: config.rejoin || raft.autoJoin,
+      autoJoin: raft.autoJoin,
+      replicas: replicasOf(config),
+      root: storage.path,
+      zone: config.zone,
+      forward: config.routing === "forward",
+      repairMs: placement.repairSeconds * 1000,
+      concurrentMoves: placement.concurrentMoves,
+    },
+  );
+  return network;
+}
+
+/**
+ * Returns the cluster recorded on disk. A former standalone node becomes a cluster of one. The store
+ * of a hash-routed node has no record if it was restored, or created by an earlier release.
+ */
+function storedCluster(
+  files: Files,
+  { identity, isNew }: DataDirectory,
+  root: string,
+  self: GroupMember,
+  hash: HashLayout | null,
+): ClusterFile | null {
+  const stored = readClusterFile(files, root);
+  if (!stored && (isNew || identity.clusterId === "")) return null;
+  if (hash) return { clusterId: hash.clusterId, founders: stored?.founders ?? [self] };
+  if (stored) return stored;
+  const file = foundedAlone(identity.clusterId, self);
+  writeClusterFile(files, root, file);
+  return file;
+}
