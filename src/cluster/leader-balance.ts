@@ -1,16 +1,19 @@
 /**
- * Balances leadership across nodes. Each shard has a preferred leader, assigned round robin over
- * the voters sorted by node id. Any other leader transfers leadership to it once it has been
- * connected and caught up for `constants.balanceSteadyMs`.
+ * Balances leadership across nodes. The placement table names a preferred leader for each shard. Any
+ * other leader transfers leadership to it once it has been connected and caught up for
+ * `constants.balanceSteadyMs`.
  */
 import type { StoreId } from "../base/brand.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import type { ClusterMembership } from "./cluster.ts";
+import type { ClusterMap } from "./placement/cluster-map.ts";
+import type { PlacementNode, PlacementTable } from "./placement/table.ts";
 
 export interface LeaderBalanceDeps extends Pick<Effects, "clock" | "timers" | "logger"> {
-  readonly cluster: ClusterMembership;
+  readonly cluster: Pick<ClusterMembership, "isConnected" | "isEligible">;
+  readonly map: Pick<ClusterMap, "table">;
   readonly shards: readonly (Shard | null)[];
 }
 
@@ -21,23 +24,25 @@ export function startLeaderBalance(deps: LeaderBalanceDeps): { stop(): void } {
   function tick(): void {
     if (stopped) return;
     deps.timers.after(constants.balanceMs, tick);
-    trackConnections();
+    const { table } = deps.map;
+    if (!table) return;
+    trackConnections(table);
+    let transfers = 0;
     for (const shard of deps.shards) {
       if (!shard?.leads) continue;
-      const target = preferredLeader(shard, deps.cluster);
+      const target = preferredLeader(shard, table);
       if (target === null || target === shard.group.selfId) continue;
       if (!deps.cluster.isEligible(target)) continue;
       if (!isStable(target) || !hasCaughtUp(shard, target)) continue;
       deps.logger.info("transferring leadership to the preferred leader", { shard: shard.id });
       shard.group.transferLeadership(target);
-      // One transfer per tick, so that a failed transfer affects only one shard.
-      return;
+      if (++transfers === constants.balanceTransfers) return;
     }
   }
 
-  function trackConnections(): void {
+  function trackConnections({ nodes }: PlacementTable): void {
     const now = deps.clock.monotonicMs();
-    for (const { storeId } of deps.cluster.members()) {
+    for (const { storeId } of nodes) {
       if (!deps.cluster.isConnected(storeId)) connectedSince.delete(storeId);
       else if (!connectedSince.has(storeId)) connectedSince.set(storeId, now);
     }
@@ -56,24 +61,19 @@ export function startLeaderBalance(deps: LeaderBalanceDeps): { stop(): void } {
   };
 }
 
-function preferredLeader(shard: Shard, cluster: ClusterMembership): StoreId | null {
-  const { members } = shard.group;
-  const { voters, votersOutgoing } = shard.group.status().membership;
-  // A single shard needs no balancing.
-  if (shard.shardCount === 1 || votersOutgoing.length > 0) return null;
-  const named = voters.map((id) => {
-    const member =
-      id === cluster.self.storeId ? cluster.self : members.find((m) => m.storeId === id);
-    return { id, name: member?.nodeId ?? "" };
-  });
-  named.sort((a, b) => (a.name < b.name ? -1 : 1));
-  return named[shard.id % named.length]?.id ?? null;
+function preferredLeader({ id, group }: Shard, { nodes, shards }: PlacementTable): StoreId | null {
+  // A transfer would abort the snapshot, or delay the change.
+  if (group.outgoingSnapshot || group.isChanging()) return null;
+  // A single shard needs no balancing, but leaves a node that is being emptied.
+  const isLeaving = (node: PlacementNode) =>
+    node.storeId === group.selfId && node.state !== "active";
+  return shards.length > 1 || nodes.some(isLeaving) ? (shards[id]?.leader ?? null) : null;
 }
 
 function hasCaughtUp(shard: Shard, storeId: StoreId): boolean {
   const { progress, commitIndex } = shard.group.status();
   const member = progress.find(({ id }) => id === storeId);
-  if (!member?.recentActive || member.state !== "replicate") return false;
+  if (!member?.recentActive || member.isLearner || member.state !== "replicate") return false;
   if (shard.group.steadyMs(storeId) < constants.balanceSteadyMs) return false;
   return member.match + constants.caughtUpEntries >= commitIndex;
 }

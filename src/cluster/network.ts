@@ -200,7 +200,7 @@ export class Network {
     this.jobs.push(this.reconciler, startPlacementController(controller));
     const { calls } = this.view;
     if (rejoin || hash) this.jobs.push(startRejoin({ ...deps, cluster, calls, rejoin }));
-    this.balance = startLeaderBalance({ ...deps, cluster });
+    this.balance = startLeaderBalance({ ...deps, cluster, map });
   }
 
   private async openReplicas(): Promise<void> {

@@ -32,4 +32,6 @@ export const placementConstants = {
   foundingPollMs: 25,
   /** Member polls for which an unlisted node is dialed after it has asked to join. */
   candidatePolls: 30,
+  /** Leadership transfers per node and balancing round. A target that hangs stalls only these. */
+  balanceTransfers: 4,
 } as const;
