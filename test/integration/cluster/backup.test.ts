@@ -119,3 +119,55 @@ test("a backup under load has every task acknowledged before it, once, and no le
   const next = await call<TaskJson>(restored.url, "/tasks/claim", { queues: ["mail"] });
   assert.ok(Number(next?.leaseToken) > Number(claimed.leaseToken), "no token is given twice");
 });
+
+test("a cluster whose nodes hold only some shards is restored from a backup or its directories", async () => {
+  cluster = await Cluster.start({ shards: 3, env: { QUORUMQ_REPLICAS: "1" } });
+  await cluster.newestLevel();
+  const { nodes } = cluster;
+  const created: string[] = [];
+  for (const { url } of nodes) {
+    const tasks = Array.from({ length: 100 }, (_, n) => ({ queue: "mail", payload: { n } }));
+    const response = await call<{ results: { task: TaskJson }[] }>(url, "/tasks/batch", { tasks });
+    created.push(...(response?.results ?? []).map(({ task }) => task.id));
+  }
+  assert.equal(created.length, 300);
+  const [first, second, third] = nodes as [ClusterNode, ClusterNode, ClusterNode];
+  const [whole, part] = [`${directory.path}/whole.tar.gz`, `${directory.path}/part.tar.gz`];
+  const backUp = (...args: string[]) => runQuorumq(["backup", ...args, "--url", first.url]);
+  assert.equal((await backUp(whole)).code, 0);
+  await third.kill();
+  assert.match((await backUp(part)).stderr, /shard \d cannot be copied/u);
+  assert.equal((await backUp(part, "--local")).code, 0);
+  await second.kill();
+
+  const settings = { QUORUMQ_DEV: "true", QUORUMQ_STORAGE_NUM_SHARDS: "3" };
+  const restore = (path: string, sources: string[]) =>
+    runQuorumq(["restore", ...sources], { ...settings, QUORUMQ_STORAGE_PATH: path });
+  const recovered = await runQuorumq(["recover", "--force-new-cluster"], second.settings);
+  assert.match(recovered.stderr, /holds only 1 of 3 shards/u);
+  const lacking = await restore(`${directory.path}/lacking`, [part, second.path]);
+  assert.match(lacking.stderr, /shard \d: not in this backup/u);
+  for (const [i, sources] of [[whole], [part, second.path, third.path]].entries()) {
+    const path = `${directory.path}/restored-${i}`;
+    const done = await restore(path, sources);
+    assert.equal(done.code, 0, done.stderr);
+    restored = await startServer(path, settings);
+    assert.deepEqual((await idsOn(restored.url)).toSorted(), created.toSorted());
+    restored.signal("SIGTERM");
+    await restored.ended;
+  }
+});
+
+test("of several copies of a shard, the one with the longest log is restored", async () => {
+  const settings = { QUORUMQ_DEV: "true" };
+  restored = await startServer(`${directory.path}/source`, settings);
+  const files = ["old", "new"].map((name) => `${directory.path}/${name}.tar.gz`);
+  for (const file of files) {
+    await call(restored.url, "/tasks", { queue: "mail", payload: {} });
+    assert.equal((await runQuorumq(["backup", file, "--url", restored.url])).code, 0);
+  }
+  for (const sources of [files, files.toReversed()]) {
+    const { stdout } = await runQuorumq(["backup", "verify", ...sources], settings);
+    assert.match(stdout, /mail: 2 waiting/u);
+  }
+});
