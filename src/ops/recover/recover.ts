@@ -130,6 +130,14 @@ class Recovery {
     if (choice.forceNewCluster && !cluster && this.damages.length === 0) {
       throw new ConfigError([`${root} does not belong to a cluster`]);
     }
+    // A replica that still waits for its snapshot has an empty log.
+    const held = shards.filter(({ group }) => group?.last.index !== 0).length;
+    if (choice.forceNewCluster && held < identity.shardCount) {
+      throw new ConfigError([
+        `${root} holds only ${held} of ${identity.shardCount} shards`,
+        'help: "quorumq restore" with the data directories of several nodes creates a new cluster from them',
+      ]);
+    }
     for (const shard of shards) if (shard.damages.length > 0) await shard.salvage();
     const plan = { root, nodeId: identity.nodeId, choice, damages: this.damages, shards };
     try {
