@@ -159,7 +159,8 @@ async function run(count: number, shards: string): Promise<void> {
   for (let i = 0; i < count; i++) ports.push(await freePort());
   const envOf = (i: number) => ({ METRICS_ADDR: `127.0.0.1:${ports[i]}` });
   const execArgv = values.profile ? ["--cpu-prof", `--cpu-prof-dir=${values.profile}`] : [];
-  const env = { QUORUMQ_STORAGE_NUM_SHARDS: shards, ...envOf(0) };
+  // A busy machine must not cause elections. The heartbeat interval keeps its default.
+  const env = { QUORUMQ_STORAGE_NUM_SHARDS: shards, RAFT_ELECTION_MS: "2000", ...envOf(0) };
   const options = { folder: values.dir, env, execArgv };
   const fromMs = performance.now();
   const cluster = count > 1 ? await ClusterProcess.start({ ...options, envOf }, count) : null;

@@ -218,11 +218,12 @@ export class ClusterSim {
     for (let i = 0; i < 3; i++) new Worker(this, i).start();
     this.reader.start();
     new Prober(this).start();
-    this.elections.start();
-    this.members.start();
-    this.schedules.start();
-    this.limits.start();
-    this.workflows.start();
+    const startFeatures = () => {
+      const { elections, members, schedules, limits, workflows } = this;
+      for (const workload of [elections, members, schedules, limits, workflows]) workload.start();
+    };
+    if (scenario.isMostlyIdle) this.time.after((scenario.faultMs - 2_000) * 1000, startFeatures);
+    else startFeatures();
     if (scenario.hasScripts) this.startScripts();
     if (scenario.hasQuietQueues) this.wakeups.start();
     this.nemesis.start();

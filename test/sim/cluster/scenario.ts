@@ -53,6 +53,11 @@ export interface ClusterScenario {
   readonly hasScripts: boolean;
   /** Whether the workload of waiting claims runs; true for another fourth of the seeds. */
   readonly hasQuietQueues: boolean;
+  /**
+   * Whether clients are rare and the features' workloads start only near the end, so that faults
+   * hit quiescent groups; true for every eighth seed.
+   */
+  readonly isMostlyIdle: boolean;
   readonly clientEveryMs: number;
   readonly readEveryMs: number;
   readonly leaseMs: number;
@@ -98,18 +103,20 @@ export function clusterScenario(seed: number): ClusterScenario {
     faultKinds.filter((kind) => stream(kind).chance(frequentFaults.has(kind) ? 0.6 : probability)),
   );
   if (faults.size === 0) faults.add("crash");
+  const isMostlyIdle = seed % 8 === 6;
   return {
     seed,
+    isMostlyIdle,
     initialMembers: pick("founders", [3, 3, 3, 3, 5, 5, 1]),
     shards: pick("shards", [1, 1, 1, 2, 2, 4]),
     forward: pick("forward", [true, false]),
-    faultMs: stream("faultMs").between(4_000, 15_000),
-    faultEveryMs: pick("faultEvery", [100, 200, 400, 1_000]),
+    faultMs: stream("faultMs").between(4_000, 15_000) * (isMostlyIdle ? 3 : 1),
+    faultEveryMs: isMostlyIdle ? 1_000 : pick("faultEvery", [100, 200, 400, 1_000]),
     faults,
     leavesMinorityBroken: pick("broken", [true, false]),
     // Some of these are shorter than the silence timeout.
     holdsMs: [100, 300, 900, 2_500],
-    clientEveryMs: pick("clientEvery", [20, 60, 200]),
+    clientEveryMs: isMostlyIdle ? 5_000 : pick("clientEvery", [20, 60, 200]),
     hasScripts: seed % 4 === 3,
     hasQuietQueues: seed % 4 === 0,
     readEveryMs: 60,
@@ -172,6 +179,7 @@ export function longScenario(seed: number): ClusterScenario {
   const pick = <T>(what: string, list: readonly T[]) => stream(what).pick(list);
   return {
     ...clusterScenario(seed),
+    isMostlyIdle: false,
     shards: pick("shards", [1, 1, 2]),
     faultMs: stream("faultMs").between(600_000, 1_200_000),
     faultEveryMs: pick("faultEvery", [5_000, 15_000, 60_000]),
