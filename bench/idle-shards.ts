@@ -90,11 +90,43 @@ async function startWorker({ client }: Setup): Promise<Sdk.Worker> {
   return worker;
 }
 
-/** Adds tasks in calls of `size`, and resolves when the worker has completed them. */
+async function enqueue({ client }: Setup, size: number, hasKeys = false): Promise<void> {
+  const one = () => task.with(1, hasKeys ? { idempotencyKey: `row-${nextKey++}` } : undefined);
+  for (const outcome of await client.tasks.enqueueMany(Array.from({ length: size }, one)))
+    if (outcome.kind === "rejected") throw outcome.error;
+}
+
+/** Adds a task whose id, and so its shard, the server chooses. */
+async function post({ nodes }: Setup): Promise<void> {
+  const { http, token } = (nodes[0] as NodeProcess).target;
+  const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+  const body = JSON.stringify({ queue: "row", payload: 1 });
+  const response = await fetch(`${http}/v1/tasks`, { method: "POST", headers, body });
+  const text = await response.text();
+  if (!response.ok) throw new Error(text);
+}
+
+interface Shape {
+  /** The tasks per call. */
+  readonly size: number;
+  readonly add: (setup: Setup, size: number) => Promise<void>;
+}
+
+const withKeys: Shape["add"] = (setup, size) => enqueue(setup, size, true);
+const shapes = {
+  single: { size: 1, add: enqueue },
+  "single over HTTP": { size: 1, add: post },
+  "single with keys": { size: 1, add: withKeys },
+  batched: { size: batchTasks, add: enqueue },
+  "batched with keys": { size: batchTasks, add: withKeys },
+} satisfies Record<string, Shape>;
+
+/** Adds tasks, and resolves when the worker has completed them. */
 async function runTasks(
-  { client }: Setup,
+  setup: Setup,
   worker: Sdk.Worker,
-  { count, size, hasKeys }: { count: number; size: number; hasKeys: boolean },
+  count: number,
+  { size, add }: Shape,
 ): Promise<void> {
   const completed = new Promise<void>((resolve) => {
     let left = count;
@@ -104,13 +136,9 @@ async function runTasks(
       resolve();
     });
   });
-  const one = () => task.with(1, hasKeys ? { idempotencyKey: `row-${nextKey++}` } : undefined);
   let calls = count / size;
   const caller = async () => {
-    while (calls-- > 0) {
-      for (const outcome of await client.tasks.enqueueMany(Array.from({ length: size }, one)))
-        if (outcome.kind === "rejected") throw outcome.error;
-    }
+    while (calls-- > 0) await add(setup, size);
   };
   await Promise.all([completed, ...Array.from({ length: callers }, caller)]);
 }
@@ -118,7 +146,7 @@ async function runTasks(
 async function idle(setup: Setup): Promise<void> {
   await measureIdle(setup, "new");
   const first = await startWorker(setup);
-  await runTasks(setup, first, { count: 2_000, size: batchTasks, hasKeys: true });
+  await runTasks(setup, first, 4 * batchTasks, shapes["batched with keys"]);
   await first.stop();
   await measureIdle(setup, "used");
   const second = await startWorker(setup);
@@ -128,18 +156,15 @@ async function idle(setup: Setup): Promise<void> {
 
 async function load(setup: Setup): Promise<void> {
   const worker = await startWorker(setup);
-  for (const size of [1, batchTasks]) {
-    for (const hasKeys of [false, true]) {
-      const count = Number(values.tasks) * (size === 1 ? 1 : 10);
-      // The first round warms up the compiler.
-      if (!hasKeys) await runTasks(setup, worker, { count, size, hasKeys });
-      const [syncsBefore, usedMs] = [await syncs(setup), cpuMs(setup.nodes)];
-      await runTasks(setup, worker, { count, size, hasKeys });
-      const micros = (1000 * (cpuMs(setup.nodes) - usedMs)) / count;
-      const perTask = ((await syncs(setup)) - syncsBefore) / count;
-      const kind = `${size === 1 ? "single" : "batched"}${hasKeys ? " with keys" : ""}`;
-      console.log(`${setup.name}, ${kind}: ${micros.toFixed(0)} µs, ${perTask.toFixed(3)} syncs`);
-    }
+  for (const [kind, shape] of Object.entries(shapes)) {
+    const count = Number(values.tasks) * (shape.size === 1 ? 1 : 10);
+    // The first round warms up the compiler.
+    if (shape.add === enqueue) await runTasks(setup, worker, count, shape);
+    const [syncsBefore, usedMs] = [await syncs(setup), cpuMs(setup.nodes)];
+    await runTasks(setup, worker, count, shape);
+    const micros = (1000 * (cpuMs(setup.nodes) - usedMs)) / count;
+    const perTask = ((await syncs(setup)) - syncsBefore) / count;
+    console.log(`${setup.name}, ${kind}: ${micros.toFixed(0)} µs, ${perTask.toFixed(3)} syncs`);
   }
   await worker.stop();
 }

@@ -423,10 +423,10 @@ export class CreateBatchBuilder implements CreateBatch {
   }
 
   /** Returns the shard for tasks without an id. Those of an ordered key have no alternative. */
-  private targetOf(group: Group): ShardTarget {
+  private targetOf(group: Group, bytes: number): ShardTarget {
     const { routes } = this.deps;
     const home = this.homeOf(group);
-    if (home === null || !this.isOrdered(group)) return routes.targetForNewTasks(home);
+    if (home === null || !this.isOrdered(group)) return routes.targetForNewTasks(home, bytes);
     return routes.target(home, routes.shouldForward([], "ifLeading"));
   }
 
@@ -449,7 +449,7 @@ export class CreateBatchBuilder implements CreateBatch {
       if (idempotent) deps.idempotentIds.findLocally(tenant, idempotent);
       const id = runId ?? idempotent?.id ?? null;
       if (id === null) {
-        const shard = this.targetOf(group);
+        const shard = this.targetOf(group, records.length);
         callback.shard = shard;
         const rules = rulesFor(shard, group);
         const [done, failed] = [callback.drafted.bind(callback), callback.failed.bind(callback)];

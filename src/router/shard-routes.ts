@@ -71,10 +71,17 @@ export interface RoutesDeps {
   readonly inSteps: StepRunner;
 }
 
+/** A busy shard's turn for new tasks ends after this many bytes, or after about 64 small creates. */
+const turnBytesMax = 128 * 1024;
+const createBytesMin = 2 * 1024;
+
 export class ShardRoutes {
   readonly shardCount: number;
   private readonly deps: RoutesDeps;
-  private nextShard = 0;
+  /** The shard that received the last new tasks. */
+  private lastShard = -1;
+  /** The bytes that it has received in a row. */
+  private turnBytes = 0;
 
   constructor(deps: RoutesDeps) {
     this.deps = deps;
@@ -212,27 +219,32 @@ export class ShardRoutes {
 
   /**
    * Chooses the shard for new tasks that have no id, by round robin over those that this node
-   * leads.
+   * leads. It stays on a shard that is writing, so that concurrent creates share entries and syncs.
    * @param home - the preferred shard: the home of the tasks' key, where per-key limits apply at
    *   once
+   * @param bytes - the size of the tasks
    * @throws QueueError not_leader, no_leader
    */
-  targetForNewTasks(home: number | null = null): ShardTarget {
+  targetForNewTasks(home: number | null, bytes: number): ShardTarget {
     const { shards } = this.deps;
     if (home !== null) {
       const shouldForward = this.shouldForward([], "ifLeading");
       const wanted = this.leads(home) ? shards[home] : shouldForward && this.remote(home);
       if (wanted) return wanted;
     }
-    for (let i = 0; i < shards.length; i++) {
-      const at = (this.nextShard + i) % shards.length;
+    const last = shards[this.lastShard];
+    this.turnBytes += Math.max(bytes, createBytesMin);
+    if (last?.leads && !last.isIdle && this.turnBytes <= turnBytesMax) return last;
+    this.turnBytes = bytes;
+    for (let i = 1; i <= shards.length; i++) {
+      const at = (this.lastShard + i) % shards.length;
       const shard = shards[at];
       if (!shard?.leads) continue;
-      this.nextShard = (at + 1) % shards.length;
+      this.lastShard = at;
       return shard;
     }
-    this.nextShard = (this.nextShard + 1) % shards.length;
-    return this.target(this.nextShard, !this.redirects);
+    this.lastShard = (this.lastShard + 1) % shards.length;
+    return this.target(this.lastShard, !this.redirects);
   }
 
   /**
