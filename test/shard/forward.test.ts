@@ -194,3 +194,32 @@ describe("forwarding between nodes", () => {
     equal(outcome.kind === "failed" && outcome.error.code, "not_leader");
   });
 });
+
+describe("tasks without ids", () => {
+  async function tasksByShard(add: (lab: Lab, node: LabNode) => Promise<unknown>) {
+    const lab = await Lab.bootstrap(1, { shards: 4 });
+    const node = lab.nodes[0] as LabNode;
+    await lab.until("the shards are idle", () => node.shards.every(({ isIdle }) => isIdle));
+    await add(lab, node);
+    return node.shards.map(({ state }) => state.findQueue("default", "q")?.readyTotal ?? 0);
+  }
+
+  it("go to the shards in turn when they are added one after another", async () => {
+    const counts = await tasksByShard(async (lab, node) => {
+      for (let i = 0; i < 8; i++) await create(lab, node, [""]);
+    });
+    deepEqual(counts, [2, 2, 2, 2]);
+  });
+
+  it("stay on a shard that is writing, for a bounded turn", async () => {
+    const counts = await tasksByShard((lab, node) => {
+      for (let i = 0; i < 99; i++) {
+        const batch = node.router?.createBatch("default");
+        batch?.add({ ...task, metadata: null, idempotencyKey: null }, Buffer.of(1), 0, 1);
+        batch?.send(null, () => undefined);
+      }
+      return create(lab, node, [""]);
+    });
+    deepEqual(counts, [64, 36, 0, 0]);
+  });
+});
