@@ -35,6 +35,8 @@ class PlacementController {
   private storedVersion: number | null = null;
   /** Whether the planner's input may have changed since the last step. */
   private isDirty = true;
+  /** The summary of the last input for which there was nothing to do. */
+  private plannedInput = "";
   private isRunning = false;
   private isStopped = false;
 
@@ -110,12 +112,18 @@ class PlacementController {
     const isAhead = ({ storeId }: PlacementNode) =>
       (map.announcementOf(storeId)?.tableVersion ?? 0) > table.version;
     if (table.nodes.some(isAhead) || (table.version === 0 && invalidFieldOf(table))) return true;
+    // A new table makes every node announce again, which is no reason to plan again.
+    const input = this.summarize(table);
+    if (input === this.plannedInput && table.version === storedVersion) return true;
     let next = table;
     if (table.version === storedVersion) {
       const nodes = table.nodes.map((node) => this.observe(table, node));
       if (nodes.some((node, i) => node !== table.nodes[i])) next = { ...table, nodes };
       if (table.version > 0) next = advanceTable(next, map, concurrentMoves);
-      if (next === table && table.version > 0) return true;
+      if (next === table && table.version > 0) {
+        this.plannedInput = input;
+        return true;
+      }
       next = { ...next, version: table.version + 1 };
     }
     if (!(await store.write(next, storedVersion))) return false;
@@ -124,6 +132,20 @@ class PlacementController {
     this.log(table, next);
     map.adopt(next);
     return true;
+  }
+
+  /** Returns a text that changes with everything that a step depends on. */
+  private summarize(table: PlacementTable): string {
+    const progress = new Uint8Array(table.shards.length);
+    const nodes = table.nodes.map((node) => {
+      const announced = this.deps.map.announcementOf(node.storeId);
+      for (const { shard, reachedVersion } of announced?.led ?? []) {
+        const { isMoving, version } = table.shards[shard] ?? {};
+        progress[shard] = (progress[shard] ?? 0) | (isMoving && version === reachedVersion ? 3 : 1);
+      }
+      return this.observe(table, node) === node ? Number(announced?.isDiskFull ?? 2) : 3;
+    });
+    return `${table.version} ${nodes.join("")} ${Buffer.from(progress).toString("latin1")}`;
   }
 
   /** Returns the node with its announced zone, and marked as dead or alive. */
