@@ -5,7 +5,7 @@
  *   TEST_NIGHTLY=1 npm run sim                       more fixed seeds, and as many random ones
  *   npm run sim -- --seed 0x1f                       one seed; prints every transition
  *   npm run sim -- --seeds 5000 --first-seed 7000    a range of seeds, on all cores
- *   ... --world node | cluster | long                only this environment
+ *   ... --world placement                            only this environment; see `worlds`
  *   ... --seconds 300                                start no seed after this time
  *   ... --seed 0x1f --world node --keep "the bug"    add a failing seed to the regressions
  */
@@ -20,8 +20,8 @@ import { ciBars, missedBars, summaryOf } from "./summary.ts";
 
 /** Number of fixed seeds, counted from 1. A seed of `long` takes about two minutes. */
 const counts: Readonly<Record<WorldName, number>> = isNightly
-  ? { node: 150, cluster: 180, long: 2 }
-  : { node: 60, cluster: 90, long: 0 };
+  ? { node: 150, cluster: 180, placement: 60, long: 2 }
+  : { node: 60, cluster: 90, placement: 4, long: 0 };
 
 /** Prints a line of progress after this many seeds; failures are printed at once. */
 const progressEvery = 100;

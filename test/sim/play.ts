@@ -1,10 +1,11 @@
-/** Runs one seed in one environment: a standalone node, a cluster, or a long-running cluster. */
+/** Runs one seed in one environment: a node, a cluster, a large one, or a long-running one. */
 import { simulateCluster } from "./cluster/cluster-sim.ts";
 import { clusterScenario, longScenario } from "./cluster/scenario.ts";
+import { PlacementWorld } from "./placement/world.ts";
 import { createScenario } from "./scenario.ts";
 import { simulate } from "./simulation.ts";
 
-export const worlds = ["node", "cluster", "long"] as const;
+export const worlds = ["node", "cluster", "placement", "long"] as const;
 export type WorldName = (typeof worlds)[number];
 
 export interface Job {
@@ -67,6 +68,8 @@ function run({ world, seed }: Job, log: ((line: string) => void) | null) {
       return simulate(createScenario(seed), log);
     case "cluster":
       return simulateCluster(clusterScenario(seed), log);
+    case "placement":
+      return new PlacementWorld(seed, log).run();
     case "long":
       return simulateCluster(longScenario(seed), log);
   }
