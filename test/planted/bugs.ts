@@ -6,6 +6,7 @@ import { clockBugs } from "./clock-bugs.ts";
 import { electionBugs } from "./election-bugs.ts";
 import { limitBugs } from "./limit-bugs.ts";
 import { longRunningBugs } from "./long-running-bugs.ts";
+import { placementBugs } from "./placement-bugs.ts";
 import type { Planted } from "./planted.ts";
 import { queueBugs } from "./queue-bugs.ts";
 import { recoveryBugs } from "./recovery-bugs.ts";
@@ -404,6 +405,7 @@ export const planted: readonly Planted[] = [
   ...limitBugs,
   ...wakeupBugs,
   ...recoveryBugs,
+  ...placementBugs,
   ...specBugs,
   ...longRunningBugs,
 ];

@@ -121,7 +121,12 @@ export class SimGroup {
   /** A node with an old table may delete a replica that has just been added again as a learner. */
   dropped(storeId: StoreId): void {
     this.world.note(`shard ${this.id}: ${storeId} drops its replica`);
-    must(!this.voters.includes(storeId), "no voter deletes its replica", `shard ${this.id}`, storeId);
+    must(
+      !this.voters.includes(storeId),
+      "no voter deletes its replica",
+      `shard ${this.id}`,
+      storeId,
+    );
     this.replicas.delete(storeId);
     this.wake();
   }

@@ -14,7 +14,7 @@ import { holdersOf, type PlacementTable } from "../../../src/cluster/placement/t
 import type { SimNode, SimProcess } from "./node.ts";
 import type { PlacementWorld } from "./world.ts";
 
-const burstMs = 100_000;
+const burstMs = 300_000;
 const faultMs = 2_000;
 
 export class PlacementNemesis {
@@ -53,7 +53,7 @@ export class PlacementNemesis {
     const { random } = this.world;
     this.after(burstMs / 2 + random.around(burstMs / 2), () => this.burst());
     this.operate();
-    for (let count = random.between(2, 10), atMs = 0; count > 0; count--) {
+    for (let count = random.between(3, 15), atMs = 0; count > 0; count--) {
       atMs += random.around(faultMs);
       this.after(atMs, () => (random.chance(0.15) ? this.operate() : this.injectFault()));
     }
@@ -139,9 +139,12 @@ export class PlacementNemesis {
     const { world } = this;
     const { table, groups } = world;
     const sets = [...table.shards, ...groups.map(({ membership }) => membership)];
-    const isJoint = groups.some(({ membership }) => [1, 2].includes(membership.votersOutgoing.length));
+    const isJoint = groups.some(({ membership }) =>
+      [1, 2].includes(membership.votersOutgoing.length),
+    );
     const isRedundant = table.replicas !== 1 && sets.every(({ voters }) => voters.length >= 3);
-    if (!isRedundant || isJoint || this.isRepairing || node.isGone || this.editsInFlight > 0) return;
+    if (!isRedundant || isJoint || this.isRepairing || node.isGone || this.editsInFlight > 0)
+      return;
     world.note(`${node.storeId} is destroyed`);
     world.figures.faults++;
     node.isGone = true;

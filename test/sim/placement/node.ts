@@ -25,7 +25,13 @@ const callMs = 5_000;
 const idleMs = 5_000;
 
 const ignore = () => undefined;
-const logger: Logger = { debug: ignore, info: ignore, warn: ignore, error: ignore, child: () => logger };
+const logger: Logger = {
+  debug: ignore,
+  info: ignore,
+  warn: ignore,
+  error: ignore,
+  child: () => logger,
+};
 
 export class SimNode {
   readonly storeId: StoreId;
@@ -175,7 +181,9 @@ export class SimProcess implements ClusterMap, PlacementStore {
   }
 
   announcementOf(storeId: StoreId): NodeAnnouncement | null {
-    return this.reaches(storeId) ? (this.world.nodes.get(storeId)?.process?.announced ?? null) : null;
+    return this.reaches(storeId)
+      ? (this.world.nodes.get(storeId)?.process?.announced ?? null)
+      : null;
   }
 
   onChange(listener: () => void): () => void {
@@ -228,7 +236,9 @@ export class SimProcess implements ClusterMap, PlacementStore {
       const timeout = time.after(callMs, () => reject(new QueueError("no_leader", "no response")));
       time.after(world.random.around(5), () => {
         const replicas = [...(world.groups[0] as SimGroup).replicas.values()];
-        const leader = replicas.find(({ shard }) => shard.leads && this.reaches(shard.selfId))?.shard;
+        const leader = replicas.find(
+          ({ shard }) => shard.leads && this.reaches(shard.selfId),
+        )?.shard;
         if (!leader) return;
         run(leader, (result) => {
           if (!this.reaches(leader.selfId)) return;

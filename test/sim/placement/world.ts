@@ -1,6 +1,6 @@
 /**
  * Simulates the placement of 256 shards on 50 nodes. The planner, controller, reconciler, replica
- * host and Raft are real; storage, the queue and the transport are models. After ten minutes of
+ * host and Raft are real; storage, the queue and the transport are models. After 30 minutes of
  * faults and operator actions, the cluster must converge by itself.
  */
 import type { StoreId } from "../../../src/base/brand.ts";
@@ -23,10 +23,10 @@ import { SimNode, SimProcess } from "./node.ts";
 
 const nodeCount = 50;
 const shardCount = 256;
-const faultsMs = 600_000;
+const faultsMs = 1_800_000;
 /** Enough to move every replica, four at a time. */
 const convergenceMs = 3_600_000;
-const writeMs = 500;
+const writeMs = 2_000;
 /** Any data that is not the number of a table write. */
 const payload = Buffer.alloc(1);
 
@@ -36,7 +36,15 @@ export class PlacementWorld {
   readonly nodes = new Map<StoreId, SimNode>();
   readonly groups: readonly SimGroup[];
   readonly tableWrites: { readonly table: PlacementTable; readonly storedVersion: number }[] = [];
-  readonly figures = { acknowledged: 0, faults: 0, crashes: 0, partitions: 0, snapshots: 0, memberChanges: 0, leaders: 0 };
+  readonly figures = {
+    acknowledged: 0,
+    faults: 0,
+    crashes: 0,
+    partitions: 0,
+    snapshots: 0,
+    memberChanges: 0,
+    leaders: 0,
+  };
   readonly repairMs: number;
   readonly concurrentMoves: number;
   readonly snapshotMs: number;
@@ -45,6 +53,7 @@ export class PlacementWorld {
   private readonly zones: number;
   private readonly trace = new TraceHash();
   private readonly log: ((line: string) => void) | null;
+  private isNotifying = false;
   private failure: { readonly error: unknown } | null = null;
 
   constructor(seed: number, log: ((line: string) => void) | null) {
@@ -107,7 +116,12 @@ export class PlacementWorld {
   }
 
   notifyControllers(): void {
-    for (const { process } of this.groups[0]?.replicas.values() ?? []) process.notify();
+    if (this.isNotifying) return;
+    this.isNotifying = true;
+    this.time.after(100_000, () => {
+      this.isNotifying = false;
+      for (const { process } of this.groups[0]?.replicas.values() ?? []) process.notify();
+    });
   }
 
   /** Checks a table when the first replica of shard 0 applies it. */
@@ -141,8 +155,9 @@ export class PlacementWorld {
 
   private write(): void {
     const { random, groups, table } = this;
-    this.time.after(1000 * random.around(writeMs), () => this.write());
     const moving = groups.filter(({ id }) => table.shards[id]?.isMoving);
+    const meanMs = moving.length > 0 ? writeMs / 10 : writeMs;
+    this.time.after(1000 * random.around(meanMs), () => this.write());
     const group = random.pick(moving.length > 0 && random.chance(0.7) ? moving : groups);
     group.leader?.propose(payload, () => this.figures.acknowledged++);
   }
@@ -169,7 +184,8 @@ export class PlacementWorld {
       const { isMoving, voters, learners } = table.shards[id] as ShardAssignment;
       if (isMoving) return `shard ${id} is moving`;
       if (!leader) return `shard ${id} has no leader`;
-      const isEqual = isSameSet(membership.voters, voters) && isSameSet(membership.learners, learners);
+      const isEqual =
+        isSameSet(membership.voters, voters) && isSameSet(membership.learners, learners);
       if (!isEqual) return `shard ${id} has other members`;
       // A write may be in flight.
       const isBehind = (voter: StoreId) =>
@@ -181,7 +197,8 @@ export class PlacementWorld {
       const listed = table.shards.flatMap((s, id) => (holdersOf(s).includes(storeId) ? [id] : []));
       if (state === "removing" || isDead !== isGone) return `the state of ${storeId} is outdated`;
       if (!isGone && !isSameSet([...disks.keys()], listed)) return `${storeId} has other replicas`;
-      if (listed.length > 0 !== (state === "active" && !isDead)) return `${storeId} holds ${listed}`;
+      if (listed.length > 0 !== (state === "active" && !isDead))
+        return `${storeId} holds ${listed}`;
     }
     const controller = this.groups[0]?.leader?.selfId as StoreId;
     const [move] = planMoves(table, nodes.get(controller)?.process as SimProcess);
@@ -194,7 +211,9 @@ export class PlacementWorld {
     const zoneOf = (id: StoreId) => this.nodes.get(id)?.zone || id;
     for (const [id, { voters }] of shards.entries()) {
       must(voters.length === replicas, "a shard has its number of voters", id, voters);
-      const largest = Math.max(...voters.map((a) => voters.filter((b) => zoneOf(a) === zoneOf(b)).length));
+      const largest = Math.max(
+        ...voters.map((a) => voters.filter((b) => zoneOf(a) === zoneOf(b)).length),
+      );
       must(replicas === 1 || 2 * largest < voters.length, "no zone holds a majority", id, voters);
     }
     // With three zones, their sizes decide the share of a node.

@@ -1,0 +1,53 @@
+/** Bugs in moving shards between nodes. */
+import type { Planted } from "./planted.ts";
+
+export const placementBugs: readonly Planted[] = [
+  {
+    id: "PL1",
+    what: "a move is finished by a report about an earlier assignment",
+    world: "placement",
+    file: "src/cluster/placement/planner.ts",
+    find: "current.version !== reachedVersion",
+    put: "reachedVersion === 0",
+  },
+  {
+    id: "PL2",
+    what: "a node deletes its replica when a move starts, and not when it has finished",
+    world: "placement",
+    file: "src/cluster/placement/replica-host.ts",
+    find: "holdersOf(assignment).includes(storeId)",
+    put: "holdersOf({ ...assignment, leaving: [] }).includes(storeId)",
+  },
+  {
+    id: "PL3",
+    what: "a new leader changes the membership by an outdated table",
+    world: "placement",
+    file: "src/cluster/placement/reconciler.ts",
+    find: "fenceVersion: Infinity",
+    put: "fenceVersion: 0",
+  },
+  {
+    id: "PL4",
+    what: "a move that is redirected forgets the nodes that were already leaving",
+    world: "placement",
+    file: "src/cluster/placement/planner.ts",
+    find: "without(holdersOf(current), members)",
+    put: "without([...current.voters, ...current.learners], members)",
+  },
+  {
+    id: "PL5",
+    what: "a move waits forever for a dead node",
+    world: "placement",
+    file: "src/cluster/placement/planner.ts",
+    find: "!isImmediate && !isRetarget &&",
+    put: "!isImmediate && (isRetarget || !isRetarget) &&",
+  },
+  {
+    id: "PL6",
+    what: "a replica that returns to a node starts as an initial member of its group again",
+    world: "placement",
+    file: "src/cluster/placement/replica-host.ts",
+    find: "(tombstone ? null : this.startOf(shard))",
+    put: "(this.startOf(shard) ?? (tombstone && null))",
+  },
+];
