@@ -111,7 +111,9 @@ export class Layout {
     while (voters.length > size) setVoter(shard, worst(voters), null);
     for (const node of voters.filter(mustLeave)) {
       const next = this.receiverOf(shard, node, size);
-      if (next) setVoter(shard, node, next);
+      // A removal waits for a successor only if that preserves a requested, working copy.
+      const isSpare = isRemoving(node) && (replicas === "all" || !node.isConnected);
+      if (next || (isSpare && voters.length > 1)) setVoter(shard, node, next);
     }
     const kept = voters.length;
     while (voters.length < size) {

@@ -143,7 +143,9 @@ function startMoves(
   const isUp = (id: StoreId) => layout.node(id).isConnected;
   // A move that is stuck copies nothing, and must not block the others.
   const isCopying = ({ joining = [] }: ShardAssignment, id: number) =>
-    joining.length > 0 && joining.every(isUp) && !layout.shards[id]?.isStalled;
+    joining.length > 0 &&
+    joining.every((one) => isUp(one) && !layout.node(one).isDiskFull) &&
+    !layout.shards[id]?.isStalled;
   const copying = new Map([...shards.entries()].filter(([id, shard]) => isCopying(shard, id)));
   const isBusy = (id: StoreId, others: readonly ShardAssignment[]) =>
     others.filter(({ joining }) => joining?.includes(id)).length >= constants.movesPerNode;

@@ -127,6 +127,14 @@ test("removing one of three nodes leaves two voters, also if it is down", () => 
   }
 });
 
+test("with all, a removal does not wait for a learner that is down", () => {
+  const model = new Model(3, 2, "all").add(4).settle();
+  model.down.add(4);
+  assert.deepEqual(remove(model, 1).settle().sizes, ["2+1"]);
+  model.down.clear();
+  assert.deepEqual(model.settle().sizes, ["3+0"]);
+});
+
 test("a node's new store takes the place of the former one", () => {
   for (const replicas of [3, "all"] as const) {
     const model = new Model(5, 10, replicas);
