@@ -50,4 +50,12 @@ export const placementBugs: readonly Planted[] = [
     find: "(tombstone ? null : this.startOf(shard))",
     put: "(this.startOf(shard) ?? (tombstone && null))",
   },
+  {
+    id: "PL7",
+    what: "balancing ignores the zones, and undoes the moves that they call for",
+    world: "placement",
+    file: "src/cluster/placement/layout.ts",
+    find: "excessOf(shard, from, to) <= excessOf(shard, from, from)",
+    put: "excessOf(shard, from, to) <= excessOf(shard, from, from) + 1",
+  },
 ];

@@ -88,11 +88,8 @@ export class PlacementNemesis {
     const { random } = world;
     const node = this.victim();
     const choice = random.unit();
-    if (choice < 0.35) {
-      this.during(`${node.storeId} crashes`, random.pick([2_000, 10_000, 40_000]), (isOn) =>
-        isOn ? world.crash(node) : world.start(node),
-      );
-    } else if (choice < 0.55) this.partition(node);
+    if (choice < 0.35) this.crash(node);
+    else if (choice < 0.55) this.partition(node);
     else if (choice < 0.65) {
       const other = this.victim();
       if (other === node) return;
@@ -102,18 +99,39 @@ export class PlacementNemesis {
         world.connectionsChanged([node]);
       });
     } else if (choice < 0.85) {
-      const others = [...world.nodes.values()].filter(() => random.chance(0.1));
+      const others = [...world.nodes.values()].filter(() => random.chance(0.3));
       const stale = [node, ...others];
       const delayMs = random.pick([3_000, 30_000]);
       this.during(`${stale.map((one) => one.storeId)} get tables late`, 30_000, (isOn) => {
         for (const one of stale) one.tableDelayMs = isOn ? delayMs : 0;
       });
+      this.after(random.around(delayMs / 2), () => this.deposeFor(stale));
     } else if (choice < 0.95) {
       this.during(`the disk of ${node.storeId} is full`, 30_000, (isOn) => {
         node.isDiskFull = isOn;
         node.process?.announce();
       });
     } else this.destroy(node);
+  }
+
+  private crash(node: SimNode): void {
+    const { world } = this;
+    this.during(`${node.storeId} crashes`, world.random.pick([2_000, 10_000, 40_000]), (isOn) =>
+      isOn ? world.crash(node) : world.start(node),
+    );
+  }
+
+  /** Lets nodes compete for the leadership of shards whose last move they have not heard of. */
+  private deposeFor(stale: readonly SimNode[]): void {
+    const { table, groups, nodes } = this.world;
+    const missed = groups.filter(({ id, voters }) => {
+      const { version = 0, isMoving } = table.shards[id] ?? {};
+      const unaware = stale.filter((node) => version > (node.table?.version ?? 0));
+      return !isMoving && unaware.some(({ storeId }) => voters.includes(storeId));
+    });
+    for (const { leader } of missed.slice(0, 2)) {
+      if (leader) this.crash(nodes.get(leader.selfId) as SimNode);
+    }
   }
 
   private partition(node: SimNode): void {
