@@ -32,7 +32,7 @@ export interface LayoutShard {
   leader: LayoutNode;
 }
 
-export class Layout {
+export class ShardLayout {
   readonly nodes: readonly LayoutNode[];
   readonly shards: readonly LayoutShard[];
   private readonly table: PlacementTable;

@@ -2,7 +2,7 @@
 import type { StoreId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { GroupMember } from "../../shard/replication/members.ts";
-import { type Announcements, Layout, type LayoutNode, type LayoutShard } from "./layout.ts";
+import { type Announcements, type LayoutNode, type LayoutShard, ShardLayout } from "./layout.ts";
 import {
   holdersOf,
   type PlacementNode,
@@ -56,7 +56,7 @@ export function initialTable(
   const shards = new Array<ShardAssignment>(shardCount).fill(empty);
   const table = { clusterId, version: 0, replicas, isPaused: false, nodes, shards };
   const healthy = { tableVersion: 0, zone: "", isDiskFull: false, led: [] };
-  const layout = new Layout(table, { announcementOf: () => healthy });
+  const layout = new ShardLayout(table, { announcementOf: () => healthy });
   const assign = (shard: LayoutShard) => ({
     ...empty,
     voters: storeIdsOf(shard.voters),
@@ -68,10 +68,10 @@ export function initialTable(
 
 /** Returns the moves that have yet to start, most urgent first, as if the table were not paused. */
 export function planMoves(table: PlacementTable, peers: Announcements): PlannedMove[] {
-  return movesOf(table, new Layout({ ...table, isPaused: false }, peers));
+  return movesOf(table, new ShardLayout({ ...table, isPaused: false }, peers));
 }
 
-function movesOf(table: PlacementTable, layout: Layout): PlannedMove[] {
+function movesOf(table: PlacementTable, layout: ShardLayout): PlannedMove[] {
   const holding = new Set(table.shards.flatMap(holdersOf));
   const moves = table.shards.flatMap((current, shard): PlannedMove[] => {
     const goal = layout.shards[shard] as LayoutShard;
@@ -119,7 +119,7 @@ export function advanceTable(
       shards[shard] = { ...current, joining: [], leaving: [], isMoving: false };
     }
   }
-  const layout = new Layout({ ...table, shards }, peers);
+  const layout = new ShardLayout({ ...table, shards }, peers);
   startMoves({ ...table, shards }, layout, concurrentMoves);
   for (const [id, current] of shards.entries()) {
     const leader = layout.shards[id]?.leader.storeId as StoreId;
@@ -136,7 +136,7 @@ export function advanceTable(
 /** Starts the moves that the bounds allow, by changing `table.shards`. */
 function startMoves(
   table: PlacementTable & { readonly shards: ShardAssignment[] },
-  layout: Layout,
+  layout: ShardLayout,
   concurrentMoves: number,
 ): void {
   const { shards } = table;

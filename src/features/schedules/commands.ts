@@ -34,7 +34,7 @@ import {
   startWaitingRuns,
   waitingRunsJob,
 } from "./manual-runs.ts";
-import { continueSlowPlans, planMoves } from "./plan.ts";
+import { continueSlowPlans, planScheduleMoves } from "./plan.ts";
 import { cover, schedulePositions } from "./rewind.ts";
 import {
   cancelRun,
@@ -491,7 +491,7 @@ const movesJob: LeaderJob<MoveSchedulesCommand> = {
   command(state, now) {
     const { wallMs, calendar } = now;
     const admission = new RunAdmission(state, now.admission);
-    const moves = calendar ? planMoves(schedulesOf(state), now, calendar, admission) : [];
+    const moves = calendar ? planScheduleMoves(schedulesOf(state), now, calendar, admission) : [];
     return { kind: "moveSchedules", wallMs, rules: calendar?.rules ?? "", moves };
   },
 };

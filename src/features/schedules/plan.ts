@@ -20,7 +20,7 @@ import {
 } from "./state.ts";
 
 /** Plans the moves of the due schedules, up to the limits of one command. */
-export function planMoves(
+export function planScheduleMoves(
   schedules: Schedules,
   now: LeaderTime,
   calendar: Calendar,

@@ -26,7 +26,7 @@ import type { State } from "../state/state.ts";
 import { recordAttempt } from "../state/task-history.ts";
 import { moveTask, operations } from "../transition.ts";
 import { findTasks, prefetchBlock, prefetchTasks } from "./task-refs.ts";
-import { setPaused } from "./timed-pause.ts";
+import { setQueuePaused } from "./timed-pause.ts";
 
 /** Cancels a task whose block is in memory. */
 export function cancel(state: State, command: Omit<CancelCommand, "kind">): CancelResult {
@@ -72,7 +72,7 @@ function pause(state: State, command: PauseCommand): PauseResult {
     return { kind: "paused", paused: false, code: errorCodes.overloaded.number };
   }
   const queue = found ?? state.addQueue(command.tenant, command.queue);
-  setPaused(state, queue, command.paused, command.forMs ?? 0);
+  setQueuePaused(state, queue, command.paused, command.forMs ?? 0);
   return { kind: "paused", paused: queue.paused, code: 0 };
 }
 

@@ -41,7 +41,7 @@ const pauseEndsOf = (state: State): PauseEnds => state.moduleState(pauseEnds);
 const endPrefix = "p";
 
 /** Pauses or resumes a queue. @param forMs - the length of the pause; 0 = until it is resumed */
-export function setPaused(state: State, queue: Queue, paused: boolean, forMs: number): void {
+export function setQueuePaused(state: State, queue: Queue, paused: boolean, forMs: number): void {
   setEnd(state, queue, paused && forMs > 0 ? endAfter(state, queue, forMs) : 0);
   if (queue.paused === paused) return;
   queue.paused = paused;
@@ -99,7 +99,7 @@ const endPauses: CommandType<EndPausesCommand, DoneResult> = {
     const { due } = pauseEndsOf(state);
     for (let first = due.first; first && first.dueMs <= state.counters.timeMs; first = due.first) {
       const queue = state.queues.get(first.queueId);
-      if (queue) setPaused(state, queue, false, 0);
+      if (queue) setQueuePaused(state, queue, false, 0);
       else due.remove(first);
     }
     return doneResult;

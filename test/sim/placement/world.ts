@@ -44,6 +44,7 @@ export class PlacementWorld {
     snapshots: 0,
     memberChanges: 0,
     leaders: 0,
+    quiescentFaults: 0,
   };
   readonly repairMs: number;
   readonly concurrentMoves: number;

@@ -13,6 +13,7 @@ import {
 } from "../../../src/cluster/placement/edits.ts";
 import { initialTable, planMoves } from "../../../src/cluster/placement/planner.ts";
 import { holdersOf } from "../../../src/cluster/placement/table.ts";
+import { iterations } from "../../prerequisites.ts";
 import { Stream } from "../../sim/random.ts";
 import { Model, member, members, nameOf, spread } from "./model.ts";
 
@@ -252,7 +253,7 @@ function disturb(model: Model, random: Stream, zones: number, next: number): voi
 }
 
 test("after any history of edits and faults, the planner converges on an even layout", () => {
-  for (let seed = 1; seed <= Number(process.env.SEEDS ?? 150); seed++) {
+  for (let seed = 1; seed <= iterations(750); seed++) {
     const random = new Stream(seed, "planner");
     const zones = random.pick([0, 0, 3, 4]);
     const model = new Model(random.between(1, 12), random.pick([1, 3, 8, 24]), 3, zones);
