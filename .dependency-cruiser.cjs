@@ -43,7 +43,7 @@ const layers = {
   "edge/grpc": { src: edge, core: ["events", "net"], npm: ["@grpc/grpc-js", "@grpc/proto-loader"] },
   platform: { npm: ["@opentelemetry/api"] },
   "object-store": { src: ["platform/outbound\\.ts"] },
-  config: { src: ["auth/", "platform/", "storage/kv\\.ts"] },
+  config: { src: ["auth/", "platform/", "storage/(kv|node-files|store-directory)\\.ts"] },
   cluster: {
     src: ["(config|edge/grpc|platform|router|shard|storage|transport)/", "ops/(backup|recover)/"],
   },

@@ -65,6 +65,8 @@ export interface ClusterDeps extends Pick<Effects, "timers" | "random" | "logger
   readonly onJoined: () => void;
   /** Called at every member poll. */
   readonly onTick: () => void;
+  /** Gives the empty directory the cluster's number of shards. Returns false if it is configured. */
+  readonly adoptShardCount?: (count: number) => boolean;
   readonly fatal: (error: unknown) => void;
 }
 
@@ -667,7 +669,10 @@ export class ClusterMembership implements NodeReceiver {
     const own = this.deps.shards.length;
     if (shardCount === own) return true;
     const problem = `storage.numShards: the cluster has ${shardCount} shards, this node ${own}`;
-    this.deps.fatal(new ConfigError([problem]));
+    const advice = this.deps.adoptShardCount?.(shardCount)
+      ? "; its next start has that number"
+      : "";
+    this.deps.fatal(new ConfigError([problem + advice]));
     return false;
   }
 

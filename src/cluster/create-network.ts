@@ -12,6 +12,7 @@ import {
   writeClusterFile,
 } from "../storage/cluster-file.ts";
 import type { Files } from "../storage/files.ts";
+import { writeNodeFile } from "../storage/replica-file.ts";
 import type { DataDirectory } from "../storage/store-directory.ts";
 import { createTcpTransport, type TcpTransportOptions } from "../transport/tcp-transport.ts";
 import { configuredAddress, type HashLayout, hashLayout } from "./hash-layout.ts";
@@ -46,8 +47,13 @@ export function createNetwork(
     ? raft.peers.map((peer) => configuredAddress(config, peer.id, formatAddress(peer)))
     : (hash?.nodes ?? []);
   const peers = listed.filter((peer) => peer.nodeId !== nodeId);
+  const adoptShardCount = (shardCount: number) => {
+    if (storage.initialShards === 0 || directory.shards.length > 0) return false;
+    writeNodeFile(deps.files, storage.path, { ...directory.identity, shardCount });
+    return true;
+  };
   const network: Network = new Network(
-    { ...deps, transport },
+    { ...deps, transport, adoptShardCount },
     {
       self: member,
       levels,

@@ -17,7 +17,7 @@ import type { Shard, ShardListener } from "../shard/shard-port.ts";
 import { writeClusterFile } from "../storage/cluster-file.ts";
 import type { Files } from "../storage/files.ts";
 import { nodeGroup, type Transport, type UnreachablePeer } from "../transport/transport.ts";
-import { ClusterMembership, type ClusterOptions } from "./cluster.ts";
+import { type ClusterDeps, ClusterMembership, type ClusterOptions } from "./cluster.ts";
 import { memberLevels } from "./feature-levels.ts";
 import { startLeaderBalance } from "./leader-balance.ts";
 import type { Eligibility } from "./leader-eligibility.ts";
@@ -38,7 +38,9 @@ import type { SplitBrainGuard } from "./split-brain.ts";
 
 const transferPollMs = 5;
 
-export interface NetworkDeps extends Pick<Effects, "clock" | "timers" | "random" | "logger"> {
+export interface NetworkDeps
+  extends Pick<Effects, "clock" | "timers" | "random" | "logger">,
+    Pick<ClusterDeps, "adoptShardCount"> {
   readonly transport: Transport;
   readonly files: Files;
   readonly replicas: ReplicaHost;

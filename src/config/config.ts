@@ -68,6 +68,11 @@ export function parseConfig(sources: ConfigSources): ParsedConfig {
   }
   if (problems.length > 0) throw new ConfigError(problems);
 
+  if (origins["storage.numShards"] !== "default") values["storage.initialShards"] = 0;
+  if (values["storage.initialShards"] !== 0) {
+    const stored = sources.files.shardCount?.(String(values["storage.path"]));
+    values["storage.numShards"] = stored ?? values["storage.initialShards"];
+  }
   let config = nest(values);
   if (origins["http.host"] === "env HOST" && isUnrelatedHost(config)) {
     notices.push(

@@ -122,6 +122,11 @@ export const configKeys = {
     1,
     "number of shards; cannot be changed later; also set by PERSISTENCE_CONFIG",
   ),
+  "storage.initialShards": key(
+    integer(0, constants.shards),
+    0,
+    "replaces the default of storage.numShards: a new cluster gets this number, and an existing one keeps its own; 0: off",
+  ),
   "storage.durability": key(
     choice("always", "interval"),
     "always",
@@ -278,6 +283,12 @@ export const configKeys = {
     {
       aliases: ["AUTH_TOKENS_FILE"],
     },
+  ),
+  "auth.operatorToken": key(
+    boundedString(constants.tokenBytes),
+    "",
+    "additional token with only the role operator, for automation; unused without other tokens",
+    { isSecret: true },
   ),
   "auth.issuersFile": key(
     boundedString(pathChars),

@@ -48,6 +48,8 @@ export interface ConfigFiles {
   /** Returns a file's permission bits. */
   mode(path: string): number;
   exists(path: string): boolean;
+  /** Returns the number of shards of a data directory; null if it is new or unreadable. */
+  shardCount?(path: string): number | null;
 }
 
 export interface Flags {

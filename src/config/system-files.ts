@@ -2,6 +2,8 @@
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { constants } from "../base/constants/index.ts";
 import { systemErrorOf } from "../base/system-errors.ts";
+import { createNodeFiles } from "../storage/node-files.ts";
+import { readShardCount } from "../storage/store-directory.ts";
 import type { ConfigFiles } from "./config.ts";
 
 export function createSystemFiles(): ConfigFiles {
@@ -15,6 +17,7 @@ export function createSystemFiles(): ConfigFiles {
     },
     mode: (path) => statOf(path).mode & 0o777,
     exists: (path) => existsSync(path),
+    shardCount: (path) => readShardCount(createNodeFiles(), path),
   };
 }
 

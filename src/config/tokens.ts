@@ -38,7 +38,7 @@ interface Collected {
  *   is malformed or its token is too short for a non-loopback listener
  */
 export function loadCredentials(config: Config, files: ConfigFiles): Credentials {
-  const { tokensFile, issuersFile, producerConfig, workerConfig } = config.auth;
+  const { tokensFile, issuersFile, operatorToken, producerConfig, workerConfig } = config.auth;
   const problems: string[] = [];
   const rules = {
     tokenBytesMin: isLoopbackOnly(config) ? 1 : tokenBytesMin,
@@ -64,6 +64,15 @@ export function loadCredentials(config: Config, files: ConfigFiles): Credentials
   if (issuersFile !== "") {
     collectProblem(problems, `auth.issuersFile: ${issuersFile}: `, () => {
       collected.issuers.push(...parseIssuersFile(readList(issuersFile, files, "issuer"), rules));
+    });
+  }
+  const [first] = [...collected.tokens, ...collected.issuers];
+  if (first && operatorToken !== "") {
+    // A tenant of its own would take the role operator from the admins of a single tenant.
+    const fields = { token: operatorToken, subject: "operator", roles: ["operator"] };
+    collectProblem(problems, "auth.operatorToken: ", () => {
+      const entry = { ...fields, tenantId: first.tenant ?? undefined };
+      collected.tokens.push(...parseTokensFile([entry], rules));
     });
   }
   if (problems.length > 0) throw new ConfigError(problems);

@@ -190,6 +190,19 @@ export function replicaDirectories(
   };
 }
 
+/** Returns the number of shards that a directory records; null if no record can be read. */
+export function readShardCount(files: Files, root: string): number | null {
+  try {
+    const [recorded] = recordedIdentities(files, root).values();
+    const name = files.listSync(root).find((one) => /^shard-\d+$/.test(one));
+    return recorded?.shardCount ?? (name ? readHeader(files, `${root}/${name}`).shardCount : null);
+  } catch (error) {
+    // Opening the directory reports any damage.
+    if (error instanceof StorageError) return null;
+    throw error;
+  }
+}
+
 export function shardPath(root: string, shard: ShardId): string {
   return `${root}/shard-${shard}`;
 }

@@ -80,7 +80,16 @@ export async function restoreDirectory(
   if (!files.existsSync(root)) files.makeDirectorySync(root);
   const lock = await forceLock(deps, root);
   try {
-    return await new Restore(deps, config, sources, keep).run();
+    // The backup is of an existing cluster, to which `storage.initialShards` does not apply.
+    const { storage } = config;
+    const numShards =
+      (storage.initialShards && sources[0]?.manifest.shardCount) || storage.numShards;
+    return await new Restore(
+      deps,
+      { ...config, storage: { ...storage, numShards } },
+      sources,
+      keep,
+    ).run();
   } finally {
     await lock.close();
   }

@@ -307,6 +307,13 @@ describe("tokens", () => {
 
   const entry = (token: string) => `- {token: "${token}", subject: s, roles: [producer]}\n`;
 
+  test("include the operator's token, which adds no tenant and does not close an open node", () => {
+    const env = { QUORUMQ_AUTH_OPERATOR_TOKEN: "o" };
+    const [, added] = load("- {token: a, subject: s, tenantId: acme, roles: [admin]}", env);
+    assert.deepEqual([added?.tenant, added?.roles], ["acme", ["operator"]]);
+    assert.deepEqual(load(null, { ...env, AUTH_TOKENS_FILE: "" }), []);
+  });
+
   test("come from a YAML or JSON list and from codeQ's two variables", () => {
     const env = { PRODUCER_AUTH_CONFIG: '{"token":"p"}', WORKER_AUTH_CONFIG: '{"token":"w"}' };
     const tokens = load(entry("a"), env);
