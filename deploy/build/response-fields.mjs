@@ -189,6 +189,7 @@ function shapeOf(declared, schema, path) {
     }
     return { type: "string" };
   }
+  if (is(ts.TypeFlags.NumberLiteral | ts.TypeFlags.StringLiteral)) return { type: "any" };
   if (checker.isArrayType(type)) {
     expect("array");
     const [item] = checker.getTypeArguments(type);

@@ -406,3 +406,25 @@ tests:
           - exp_labels: { severity: warning, about: n1 }
             exp_annotations:
               summary: "n1: the TLS certificate is about to expire"
+
+  - name: a node is lost while moves are paused
+    interval: 1m
+    input_series:
+      - { series: 'quorumq_placement_shards_at_risk{instance="n1",reason="under_replicated"}', values: "4x90" }
+      - { series: 'quorumq_placement_moves{instance="n1",state="planned"}', values: "4x90" }
+      - { series: 'quorumq_placement_moves{instance="n1",state="running"}', values: "1x10 0x80" }
+    alert_rule_test:
+      - { eval_time: 25m, alertname: QuorumQUnderReplicated }
+      - eval_time: 35m
+        alertname: QuorumQUnderReplicated
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "4 shards have fewer reachable replicas than they should"
+      - { eval_time: 65m, alertname: QuorumQMovesPending }
+      - eval_time: 75m
+        alertname: QuorumQMovesPending
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "4 moves of shards are planned, but none has run for an hour"

@@ -48,6 +48,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is far behind in shard {{ $labels.shard }}"
 
+      - alert: QuorumQUnderReplicated
+        # Longer than the default placement.repairSeconds, so that a repair has had time.
+        expr: min(quorumq_placement_shards_at_risk{reason="under_replicated"}) > 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} shards have fewer reachable replicas than they should"
+
+      - alert: QuorumQMovesPending
+        expr: max(quorumq_placement_moves{state="planned"}) > 0 and max(quorumq_placement_moves{state="running"}) == 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} moves of shards are planned, but none has run for an hour"
+
       - alert: QuorumQDiskReserve
         expr: quorumq_disk_free_bytes < 1.5 * quorumq_disk_reserve_bytes
         for: 1m
@@ -192,7 +207,7 @@ groups:
 
       - alert: QuorumQHealthWarning
         expr: >-
-          max by (kind, about) (quorumq_findings{kind=~"low_memory|connection_limit|foreign_cluster|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|undelivered_settings|blocked_keys|misplaced_keys"}) > 0
+          max by (kind, about) (quorumq_findings{kind=~"low_memory|connection_limit|foreign_cluster|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|undelivered_settings|blocked_keys|misplaced_keys|under_replicated|dead_node|stuck_move|zone_majority"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -20,7 +20,11 @@ export type HealthWarningKind =
   | "undelivered_settings"
   | "full_pool"
   | "expiring_certificate"
-  | "unreachable_issuer";
+  | "unreachable_issuer"
+  | "under_replicated"
+  | "dead_node"
+  | "stuck_move"
+  | "zone_majority";
 
 const queueKinds: readonly HealthWarningKind[] = [
   "hung_worker",

@@ -3,6 +3,7 @@
 import type { Calendar } from "../base/calendar.ts";
 import type { NodeBudget } from "../base/constants/budget.ts";
 import type { Effects } from "../base/effects.ts";
+import type { ClusterMap, PlacementStore } from "../cluster/placement/cluster-map.ts";
 import type { Config, ConfigFiles } from "../config/config.ts";
 import type { HttpRoute } from "../edge/http/route.ts";
 import type { QueueModule } from "../queue/module.ts";
@@ -26,6 +27,8 @@ export interface FeatureContext extends Pick<Effects, "clock" | "timers" | "logg
   /** The bounds that this machine sets. Commands must not read them. */
   readonly budget: NodeBudget;
   readonly self: NodeDescription;
+  /** The placement table; null on a standalone node. */
+  readonly placement: { readonly map: ClusterMap; readonly store: PlacementStore } | null;
 }
 
 export interface Feature<Service = unknown> {

@@ -433,7 +433,17 @@ export class QueueNode implements ManagedNode {
     const { clock, timers, logger, metrics } = effects;
     const others = part?.others;
     const otherGroups = () => this.otherStatuses().flatMap(({ groups }) => groups);
-    const base = { clock, timers, logger, metrics, calendar, self, config, budget: this.budget };
+    const base = {
+      clock,
+      timers,
+      logger,
+      metrics,
+      calendar,
+      self,
+      config,
+      budget: this.budget,
+      placement: network,
+    };
     const ports = createPorts(router, { ...base, network, otherGroups });
     const context = { ...base, router, admin: ports.admin, shards: new ShardClient(router) };
     for (const feature of features) feature.registerMetrics?.(context);

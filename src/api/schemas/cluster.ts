@@ -6,7 +6,7 @@ import { taskCountFields } from "./queues.ts";
 
 const { boolean, count, list, number, oneOf, string, time } = apiField;
 
-const nodeIdPattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$";
+export const nodeIdPattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$";
 const addressPattern = "^[A-Za-z0-9_.\\-\\[\\]:]{1,255}:[0-9]{1,5}$";
 const urlPattern = "^https?://[^/]+/?$";
 
@@ -159,6 +159,10 @@ export const healthSchema = namedObject("Health", {
           "undelivered_settings",
           "expiring_certificate",
           "unreachable_issuer",
+          "under_replicated",
+          "dead_node",
+          "stuck_move",
+          "zone_majority",
         ],
         "Type of the warning",
       ),

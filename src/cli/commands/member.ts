@@ -1,15 +1,25 @@
 /** `quorumq member`, `leader` and `clock`: the operator's changes to a cluster. */
 import type { Client } from "../../client/client.ts";
-import type { Membership } from "../../client/http/types/cluster.ts";
+import { QuorumQError } from "../../client/errors.ts";
+import type { Membership, Placement } from "../../client/http/types/cluster.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount } from "../flags.ts";
 import type { CliSession } from "../session.ts";
+import {
+  type PlacementFlags,
+  placedNodesTable,
+  printPlacement,
+  runPlacementPlan,
+  runPlacementUpdate,
+  updateAndWait,
+} from "./placement.ts";
 
-export interface MemberFlags {
+export interface MemberFlags extends PlacementFlags {
+  readonly zone?: string;
+  readonly cancel?: boolean;
   readonly raft?: string;
   readonly publicHttp?: string;
   readonly publicGrpc?: string;
-  readonly yes?: boolean;
   readonly shard?: string;
   readonly to?: string;
 }
@@ -25,6 +35,10 @@ export async function runMember(
 ): Promise<number> {
   const [id = ""] = args;
   const { raft = "", publicHttp, publicGrpc } = flags;
+  if (flags.zone !== undefined && !flags.dryRun) {
+    throw usageError("--zone: only with --dry-run; a node announces its own setting zone");
+  }
+  if (flags.dryRun) return runPlacementPlan(session, { [verb]: id, zone: flags.zone });
   if (verb === "remove" && flags.yes !== true) {
     throw usageError("remove takes the node out of the cluster; confirm with --yes");
   }
@@ -34,7 +48,8 @@ export async function runMember(
       const { groups } = await client.cluster.getRaftStatus();
       const names = (field: "voters" | "learners") =>
         [...new Set(groups.flatMap((group) => group[field]))].sort();
-      return printMembers(session, { voters: names("voters"), learners: names("learners") });
+      const members = { voters: names("voters"), learners: names("learners") };
+      return printMembers(session, members, await placementOf(client));
     }
     case "add": {
       const member = {
@@ -43,15 +58,45 @@ export async function runMember(
         ...(publicHttp !== undefined && { http: publicHttp }),
         ...(publicGrpc !== undefined && { grpc: publicGrpc }),
       };
-      return change(session, client, `${id} at ${raft}`, () => client.cluster.addMember(member));
+      const add = () => client.cluster.addMember(member);
+      return printMembers(session, await change(session, client, `${id} at ${raft}`, add));
     }
-    case "update":
-      return change(session, client, `${id} at ${raft}`, () =>
-        client.cluster.updateMember(id, { raft }),
-      );
-    case "remove":
-      return change(session, client, `the removal of ${id}`, () => client.cluster.removeMember(id));
+    case "update": {
+      const update = () => client.cluster.updateMember(id, { raft });
+      return printMembers(session, await change(session, client, `${id} at ${raft}`, update));
+    }
+    case "remove": {
+      if (!(await placementOf(client))?.version) {
+        const remove = () => client.cluster.removeMember(id);
+        return printMembers(session, await change(session, client, `the removal of ${id}`, remove));
+      }
+      const isGone = ({ nodes }: Placement) => nodes.every((node) => node.id !== id);
+      const placement = await updateAndWait(session, flags, { remove: id }, isGone);
+      return printMembers(session, membersOf(placement), placement);
+    }
   }
+}
+
+export async function runMemberDrain(session: CliSession, id: string, flags: MemberFlags) {
+  if (flags.cancel && flags.dryRun) throw usageError("--cancel: cannot be used with --dry-run");
+  if (flags.cancel) return runPlacementUpdate(session, { undrain: id });
+  if (flags.dryRun) return runPlacementPlan(session, { drain: id });
+  const isEmpty = ({ nodes }: Placement) => nodes.every((one) => one.id !== id || !one.replicas);
+  return printPlacement(session, await updateAndWait(session, flags, { drain: id }, isEmpty));
+}
+
+/** Returns undefined if the node runs a release without placement. */
+function placementOf({ cluster }: Client): Promise<Placement | undefined> {
+  return cluster.getPlacement().catch((error: unknown) => {
+    if (error instanceof QuorumQError && error.code === "not_found") return undefined;
+    throw error;
+  });
+}
+
+function membersOf({ nodes, shards }: Placement): Membership {
+  const ids = nodes.map(({ id }) => id);
+  const isVoter = (id: string) => shards.some(({ voters }) => voters.includes(id));
+  return { voters: ids.filter(isVoter), learners: ids.filter((id) => !isVoter(id)) };
 }
 
 /** Runs a membership change, which may take longer than `--timeout`. */
@@ -60,7 +105,7 @@ async function change(
   client: Client,
   awaited: string,
   send: () => Promise<Membership>,
-): Promise<number> {
+): Promise<Membership> {
   // An endpoint that does not respond fails here, within the timeout.
   const { leader } = await client.cluster.getNodes();
   const reason = leader === "" ? "; the cluster has no leader (quorumq status)" : "";
@@ -68,7 +113,7 @@ async function change(
     session.terminal.note(`quorumq: waiting for ${awaited}${reason}`),
   );
   try {
-    return printMembers(session, await send());
+    return await send();
   } finally {
     timer.cancel();
   }
@@ -95,13 +140,14 @@ export async function runClockRepair(session: CliSession): Promise<number> {
   return cliExitCodes.ok;
 }
 
-function printMembers(session: CliSession, members: Membership): number {
+function printMembers(session: CliSession, members: Membership, placement?: Placement): number {
   const { voters, learners } = members;
-  session.output.print({ voters, learners }, () =>
-    session.output.fields([
+  session.output.print({ voters, learners, nodes: placement?.nodes }, () => [
+    ...session.output.fields([
       ["voters", voters.join(" ")],
       ["learners", learners.join(" ")],
     ]),
-  );
+    ...(placement ? ["", placedNodesTable(session, placement)] : []),
+  ]);
   return cliExitCodes.ok;
 }

@@ -13,6 +13,7 @@ import { cliExitCodes } from "../exit-codes.ts";
 import type { Cell } from "../output.ts";
 import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
+import { movesText, placementCells, placementColumns } from "./placement.ts";
 
 /** @returns 0, or 1 if a node is unreachable or not ready, or a shard has no leader or lags */
 export async function runStatus(session: CliSession): Promise<number> {
@@ -23,6 +24,9 @@ export async function runStatus(session: CliSession): Promise<number> {
   const { enabled, groups, notReady, views, warnings } = await queryNodes(session, nodes);
   const hasLeaders = groups.every(({ leaderId }) => leaderId !== "");
   const work = hasLeaders ? await queryWork(client) : undefined;
+  // An earlier release has no placement.
+  const placement = await client.cluster.getPlacement().catch(() => undefined);
+  const placed = (id: string) => placement?.nodes.findLast((node) => node.id === id);
   const cuts = findPartitions(views);
   const problems = [
     ...notReady,
@@ -42,15 +46,20 @@ export async function runStatus(session: CliSession): Promise<number> {
     nodes,
     raft: enabled,
     groups,
+    placement,
     ...level,
     tasks: work?.tasks,
     queueProblems,
   };
   output.print(value, () => [
-    output.table(nodeColumns, nodes.map(nodeRow)),
+    output.table(
+      [...nodeColumns, ...placementColumns],
+      nodes.map((node) => [...nodeRow(node), ...placementCells(placed(node.id))]),
+    ),
     "",
     output.table(groupColumns, groups.map(groupRow)),
     ...levelLines(level),
+    ...(placement?.version ? [`replicas ${placement.replicas}: ${movesText(placement)}`] : []),
     ...(zones.length === 0 ? [] : [`time-zone rules ${zones.join(", ")}`]),
     ...(work === undefined ? [] : ["", tasksLine(work.tasks)]),
     "",

@@ -6,7 +6,9 @@ import {
   runClockRepair,
   runLeaderTransfer,
   runMember,
+  runMemberDrain,
 } from "../commands/member.ts";
+import * as placement from "../commands/placement.ts";
 import { runStatus } from "../commands/status.ts";
 import type { TopFlags } from "../commands/top.ts";
 import type { Registry } from "../registry.ts";
@@ -44,28 +46,8 @@ export function registerCluster({ program, act }: Registry): void {
     .command("compact")
     .description("free the disk space of deleted data on every node, one by one (operator)")
     .action(act((session) => runCompact(session)));
-  const member = program.command("member").description("manage cluster members (admin)");
-  member
-    .command("list")
-    .description("print voters and learners")
-    .action(act<MemberFlags>((session, args, flags) => runMember(session, "list", args, flags)));
-  member
-    .command("add <id>")
-    .description("add a node as a learner; it is promoted once the number of voters would be odd")
-    .requiredOption("--raft <address>", "host:port of its node-to-node listener")
-    .option("--public-http <url>", "URL advertised to HTTP clients")
-    .option("--public-grpc <address>", "address advertised to gRPC clients")
-    .action(act<MemberFlags>((session, args, flags) => runMember(session, "add", args, flags)));
-  member
-    .command("update <id>")
-    .description("change the address of a member that is running at a new one")
-    .requiredOption("--raft <address>", "new host:port of its node-to-node listener")
-    .action(act<MemberFlags>((session, args, flags) => runMember(session, "update", args, flags)));
-  member
-    .command("remove <id>")
-    .description("remove a node from all shards")
-    .option("-y, --yes", "confirm the removal")
-    .action(act<MemberFlags>((session, args, flags) => runMember(session, "remove", args, flags)));
+  registerMembers({ program, act });
+  registerPlacement({ program, act });
   program
     .command("leader")
     .description("manage shard leaders (admin)")
@@ -80,6 +62,83 @@ export function registerCluster({ program, act }: Registry): void {
     .command("repair")
     .description("confirm that the clock is right now, and repair what the wrong one left behind")
     .action(act((session) => runClockRepair(session)));
+}
+
+const dryRun = ["--dry-run", "print the moves that this would cause, and change nothing"] as const;
+const wait = ["--wait <duration>", "time after which to exit with 75 (default: 1h)"] as const;
+const noWait = ["--no-wait", "exit while the shards are still moving"] as const;
+
+function registerMembers({ program, act }: Registry): void {
+  const member = program.command("member").description("manage cluster members (admin)");
+  member
+    .command("list")
+    .description("print the members with their zones, states and replicas")
+    .action(act<MemberFlags>((session, args, flags) => runMember(session, "list", args, flags)));
+  member
+    .command("add <id>")
+    .description("add a node, which then takes its share of the shards")
+    .requiredOption("--raft <address>", "host:port of its node-to-node listener")
+    .option("--public-http <url>", "URL advertised to HTTP clients")
+    .option("--public-grpc <address>", "address advertised to gRPC clients")
+    .option(...dryRun)
+    .option("--zone <zone>", "zone of the node, for --dry-run")
+    .action(act<MemberFlags>((session, args, flags) => runMember(session, "add", args, flags)));
+  member
+    .command("update <id>")
+    .description("change the address of a member that is running at a new one")
+    .requiredOption("--raft <address>", "new host:port of its node-to-node listener")
+    .action(act<MemberFlags>((session, args, flags) => runMember(session, "update", args, flags)));
+  member
+    .command("drain <id>")
+    .description("move the replicas off a node, which stays a member")
+    .option("--cancel", "let the node take replicas again; also cancels an unfinished removal")
+    .option(...dryRun)
+    .option(...wait)
+    .option(...noWait)
+    .action(act<MemberFlags>((session, [id = ""], flags) => runMemberDrain(session, id, flags)));
+  member
+    .command("remove <id>")
+    .description("move the replicas off a node, and remove it from the cluster")
+    .option("-y, --yes", "confirm the removal")
+    .option(...dryRun)
+    .option(...wait)
+    .option(...noWait)
+    .action(act<MemberFlags>((session, args, flags) => runMember(session, "remove", args, flags)));
+}
+
+function registerPlacement({ program, act }: Registry): void {
+  const group = program
+    .command("placement")
+    .description("manage the nodes of each shard (operator)");
+  group
+    .command("status", { isDefault: true })
+    .description("print the nodes, the moves in progress, the plan, and what blocks it")
+    .option("--shards", "also print the nodes of each shard")
+    .action(
+      act<MemberFlags>((session, _args, flags) => placement.runPlacementStatus(session, flags)),
+    );
+  group
+    .command("wait")
+    .description("wait until no move is running or planned")
+    .option(...wait)
+    .action(
+      act<MemberFlags>((session, _args, flags) => placement.runPlacementWait(session, flags)),
+    );
+  group
+    .command("set")
+    .description("change the number of replicas per shard while the cluster serves")
+    .requiredOption("--replicas <n>", "1, 3, 5, or all: every node holds every shard")
+    .option("-y, --yes", "confirm a change that lowers the fault tolerance")
+    .option(...dryRun)
+    .action(act<MemberFlags>((session, _args, flags) => placement.runPlacementSet(session, flags)));
+  group
+    .command("pause")
+    .description("start no further moves, except to add or remove a node")
+    .action(act((session) => placement.runPlacementUpdate(session, { paused: true })));
+  group
+    .command("resume")
+    .description("end a pause")
+    .action(act((session) => placement.runPlacementUpdate(session, { paused: false })));
 }
 
 const backupExamples = `

@@ -13,6 +13,7 @@ import type {
   Compaction,
   Membership,
   NodeHealth,
+  Placement,
   RaftStatus,
 } from "./types/cluster.ts";
 import type { ElectionRecord, NotificationRecord } from "./types/elections.ts";
@@ -72,6 +73,7 @@ export interface Responses {
   notificationList: { notifications: readonly NotificationRecord[] };
   notified: { kept: boolean };
   paused: { paused: boolean };
+  placement: Placement;
   purged: ActionResult;
   queue: QueueRecord;
   queuePage: PageOf<"queues", QueueRecord>;

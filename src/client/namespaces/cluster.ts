@@ -39,8 +39,8 @@ export interface ClusterCalls {
   /** Returns the OpenAPI description of the server's HTTP API. */
   getOpenApi(options?: CallOptions): Promise<Readonly<Record<string, unknown>>>;
   /**
-   * Adds a running node that is waiting to join. The node is a learner until it has caught up, and
-   * then becomes a voter. Idempotent. Like the other membership changes, the call may take 15 s
+   * Adds a running node that is waiting to join. Shards then move to it in the background.
+   * Idempotent. Like the other membership changes, the call may take 15 s
    * longer than its timeout, because the cluster waits that long for a node.
    * @throws QuorumQError invalid_argument, or overloaded if another membership change is in
    *   progress
@@ -59,11 +59,25 @@ export interface ClusterCalls {
     options?: CallOptions,
   ): Promise<Cluster.Membership>;
   /**
-   * Removes a node from the cluster.
-   * @throws QuorumQError not_found if it is not a member, possibly because an earlier attempt
-   *   removed it
+   * Moves a node's replicas to the other nodes, and removes it from the cluster. `updatePlacement`
+   * does the same without waiting.
+   * @throws QuorumQError timeout if the moves take longer than 15 s, in which case they continue; or
+   *   not_found if it is not a member, possibly because an earlier attempt removed it
    */
   removeMember(id: string, options?: CallOptions): Promise<Cluster.Membership>;
+  /** Returns the nodes of each shard, the moves and the plan. Any token may call it. */
+  getPlacement(options?: CallOptions): Promise<Cluster.Placement>;
+  /**
+   * Changes the placement, and returns while the shards move. Idempotent.
+   * @throws QuorumQError not_found for an unknown node, invalid_argument on a standalone node or if
+   *   too few nodes would remain, or upgrading below feature level 11
+   */
+  updatePlacement(change: Cluster.PlacementChange & CallOptions): Promise<Cluster.Placement>;
+  /**
+   * Returns the placement and the plan as they would be after a change, without making it.
+   * @throws QuorumQError as for `updatePlacement`
+   */
+  planPlacement(change: Cluster.PlannedChange & CallOptions): Promise<Cluster.Placement>;
   /**
    * Transfers leadership. The request is not retried, because writes pause during a transfer and a
    * second request without a target would move leadership again.
@@ -135,6 +149,15 @@ export function createClusterCalls(api: Api): ClusterCalls {
     },
     removeMember: async (id, options) =>
       api.delete("membership", memberPath(id), callOf(options), { serverMs }),
+    getPlacement: async (options) => api.get("placement", "/v1/admin/placement", callOf(options)),
+    async updatePlacement(change) {
+      const input = inputOf(change, ["replicas", "drain", "remove", "undrain", "paused"]);
+      return api.post("placement", "/v1/admin/placement", input);
+    },
+    async planPlacement(change) {
+      const input = inputOf(change, ["replicas", "drain", "remove", "add", "zone"]);
+      return api.post("placement", "/v1/admin/placement/plan", input);
+    },
     async transferLeader(options) {
       // Here `to` is a node, not a time.
       const { to, ...others } = options ?? {};

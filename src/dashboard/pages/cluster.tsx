@@ -2,6 +2,7 @@
 import { hasRole, pathOf, send } from "../api.ts";
 import { Button, Loading, Meter, PageHead, Panel } from "../parts/basic.tsx";
 import { openDialog } from "../parts/dialog.tsx";
+import { PlacementPanel } from "../parts/placement.tsx";
 import { type Column, Table } from "../parts/table.tsx";
 import { bytes, count, plural, span } from "../pure/format.ts";
 import type { ClusterNodeJson, RaftGroupJson } from "../pure/types.ts";
@@ -23,7 +24,7 @@ function transferLeadership(to: string): void {
 function removeNode(id: string): void {
   openDialog({
     title: `Remove ${id} from the cluster?`,
-    text: "Its replicas are removed. Stop the node afterwards; to add it again, empty its data directory.",
+    text: "Its replicas move to the other nodes. Keep it running until it is no longer listed.",
     action: "Remove",
     isDangerous: true,
     run: async () => {
@@ -200,6 +201,7 @@ export function ClusterPage() {
         <Loading error={pollError.value} />
       ) : (
         <>
+          <PlacementPanel />
           <Table label="Nodes" columns={nodeColumns} rows={current.nodes} keyOf={({ id }) => id} />
           {current.groups.length > 0 && (
             <Panel title="Shards" class="bare">

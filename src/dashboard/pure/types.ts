@@ -6,6 +6,7 @@ import type * as tasks from "../../api/schemas/tasks.ts";
 import type { batchResultPageSchema, batchSchema } from "../../features/batches/schema.ts";
 import type { electionSchema } from "../../features/elections/schema.ts";
 import type { limitSchema } from "../../features/limits/schema.ts";
+import type { placementSchema } from "../../features/placement/schema.ts";
 import type { scheduleSchema } from "../../features/schedules/schema.ts";
 import type { taskStepsSchema } from "../../features/steps/schema.ts";
 import type { workflowSchema, workflowSummarySchema } from "../../features/workflows/schema.ts";
@@ -17,6 +18,7 @@ export type OverviewJson = Omit<FullOverview, "node" | "ok" | "paused" | "leader
   Partial<Pick<FullOverview, "disks">>;
 export type ClusterNodeJson = Static<typeof cluster.clusterNodeSchema>;
 export type RaftGroupJson = Static<typeof cluster.raftGroupSchema>;
+export type PlacementJson = Static<typeof placementSchema>;
 export type HealthWarningJson = Static<typeof cluster.healthSchema>["warnings"][number];
 export type WorkersJson = Static<typeof cluster.workersSchema>;
 export type QueueJson = Static<typeof queueStatsSchema>;

@@ -117,7 +117,8 @@ test("leader transfer moves every shard to the named node", async () => {
 });
 
 test("members are listed, added and removed", async () => {
-  assert.deepEqual(await runJson(["member", "list"]), { voters: ["n1", "n2", "n3"], learners: [] });
+  const { voters, learners } = await runJson<Record<string, string[]>>(["member", "list"]);
+  assert.deepEqual([voters, learners], [["n1", "n2", "n3"], []]);
   const fourth = await cluster.prepare("n4", { QUORUMQ_STORAGE_NUM_SHARDS: "2" });
   await fourth.launch();
   const added = await runJson<{ voters: string[]; learners: string[] }>([

@@ -63,7 +63,7 @@ export interface Contexts {
 }
 
 export function createContexts(router: ShardRouter, effects: Effects): Contexts {
-  const base = { ...effects, calendar, self, config, budget: router.nodeBudget };
+  const base = { ...effects, calendar, self, config, budget: router.nodeBudget, placement: null };
   const ports = createPorts(router, { ...base, network: null, otherGroups: () => [] });
   const taskHistory = new TaskHistoryRouter(router.routes);
   const authenticator = { authenticate: () => specIdentity };

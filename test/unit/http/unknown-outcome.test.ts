@@ -15,8 +15,9 @@ import { type ApiRequest, type ApiResponse, timeText } from "../../spec/protocol
 
 const routes = [coreRoutes, ...features].flatMap(({ routes = [] }): readonly HttpRoute[] => routes);
 
-/** Routes that submit no command. Membership changes are tested with their service. */
-const readOnly = /^GET |\/(link|count|watch|preview)$|\/admin\/(members|leader|compaction)/u;
+/** Routes that submit no command. Changes to the cluster are tested with their services. */
+const readOnly =
+  /^GET |\/(link|count|watch|preview)$|\/admin\/(members|placement|leader|compaction)/u;
 
 const names = {
   queue: "mail",

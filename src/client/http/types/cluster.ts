@@ -83,6 +83,66 @@ export interface NewMember {
   readonly grpc?: string | undefined;
 }
 
+/** The number of voters per shard. With "all", every node holds every shard. */
+export type ReplicasPerShard = 1 | 3 | 5 | "all";
+
+export interface PlacedNode {
+  readonly id: string;
+  /** The node's failure domain, or "". */
+  readonly zone: string;
+  readonly state: "active" | "draining" | "removing";
+  readonly isConnected: boolean;
+  /** Whether it has been unreachable for `placement.repairSeconds`. */
+  readonly isDead: boolean;
+  readonly isDiskFull: boolean;
+  /** The number of shards of which it has or is getting a replica, and of those that it leads. */
+  readonly replicas: number;
+  readonly leaders: number;
+}
+
+export interface ShardMove {
+  readonly shard: number;
+  /** The nodes that get a replica or a vote, and those that lose their replica. */
+  readonly add: readonly string[];
+  readonly remove: readonly string[];
+}
+
+/** The nodes of each shard, as seen by the responding node. */
+export interface Placement {
+  /** Increases with every change. 0 on a standalone node, and below feature level 11. */
+  readonly version: number;
+  readonly replicas: ReplicasPerShard;
+  readonly paused: boolean;
+  /** Whether no move is running or planned, and no node has yet to be emptied. */
+  readonly isSettled: boolean;
+  readonly nodes: readonly PlacedNode[];
+  /** `leader` is "" if there is none. The lists are those after any move in progress. */
+  readonly shards: readonly (Membership & { readonly shard: number; readonly leader: string })[];
+  readonly moves: readonly ShardMove[];
+  /** The moves that have yet to start, most urgent first, each with a reason such as `drain`. */
+  readonly plan: readonly (ShardMove & { readonly reason: string })[];
+  /** What keeps the cluster from the intended placement. Each text includes the next step. */
+  readonly problems: readonly { readonly kind: string; readonly text: string }[];
+}
+
+export interface PlacementChange {
+  readonly replicas?: ReplicasPerShard | undefined;
+  /** The id of a node to empty. */
+  readonly drain?: string | undefined;
+  /** The id of a node to empty and then remove. Keep it running until it is no longer listed. */
+  readonly remove?: string | undefined;
+  /** The id of a node whose drain or unfinished removal is canceled. */
+  readonly undrain?: string | undefined;
+  /** While it is true, shards move only to add or remove a node. Moves in progress finish. */
+  readonly paused?: boolean | undefined;
+}
+
+export interface PlannedChange extends Pick<PlacementChange, "replicas" | "drain" | "remove"> {
+  /** The id (`add`) and the zone of a node to add. It need not be running. */
+  readonly add?: string | undefined;
+  readonly zone?: string | undefined;
+}
+
 export interface ShardHealth {
   readonly shard: number;
   readonly role: "follower" | "pre-candidate" | "candidate" | "leader";

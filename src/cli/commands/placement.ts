@@ -1,0 +1,154 @@
+/** `quorumq placement`: shows, changes and waits for the placement of shards on nodes. */
+import { QuorumQError } from "../../client/errors.ts";
+import type * as Cluster from "../../client/http/types/cluster.ts";
+import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";
+import { parseChoice, parseSeconds } from "../flags.ts";
+import type { Cell } from "../output.ts";
+import type { CliSession } from "../session.ts";
+import { printable } from "../terminal.ts";
+
+export interface PlacementFlags {
+  readonly shards?: boolean;
+  readonly replicas?: string;
+  readonly yes?: boolean;
+  readonly dryRun?: boolean;
+  /** A duration, or false with `--no-wait`. */
+  readonly wait?: string | false;
+}
+
+const pollMs = 500;
+const waitSecondsMax = 7 * 86_400;
+
+export async function runPlacementStatus(session: CliSession, { shards }: PlacementFlags) {
+  return printPlacement(session, await (await session.client()).cluster.getPlacement(), shards);
+}
+
+export async function runPlacementWait(session: CliSession, flags: PlacementFlags) {
+  return printPlacement(session, await waitFor(session, waitMsOf(flags), (now) => now.isSettled));
+}
+
+export async function runPlacementUpdate(session: CliSession, change: Cluster.PlacementChange) {
+  return printPlacement(session, await (await session.client()).cluster.updatePlacement(change));
+}
+
+export async function runPlacementPlan(session: CliSession, change: Cluster.PlannedChange) {
+  const placement = await (await session.client()).cluster.planPlacement(change);
+  session.terminal.note("quorumq: dry run: nothing was changed");
+  return printPlacement(session, placement);
+}
+
+export async function runPlacementSet(session: CliSession, flags: PlacementFlags) {
+  const text = parseChoice("--replicas", flags.replicas ?? "", ["1", "3", "5", "all"]);
+  const replicas = text === "all" ? text : (Number(text) as 1 | 3 | 5);
+  if (flags.dryRun) return runPlacementPlan(session, { replicas });
+  const { shards } = await (await session.client()).cluster.getPlacement();
+  const toleratedBy = (voters: number) => Math.floor((voters - 1) / 2);
+  const before = toleratedBy(Math.max(...shards.map(({ voters }) => voters.length)));
+  if (replicas !== "all" && toleratedBy(replicas) < before && !flags.yes) {
+    const risk = `a shard would survive the loss of ${toleratedBy(replicas)} nodes instead of ${before}`;
+    throw usageError(`--replicas: ${risk}; confirm with --yes`);
+  }
+  return runPlacementUpdate(session, { replicas });
+}
+
+/** Makes a change and, without `--no-wait`, waits until a condition holds. */
+export async function updateAndWait(
+  session: CliSession,
+  flags: PlacementFlags,
+  change: Cluster.PlacementChange,
+  isDone: (placement: Cluster.Placement) => boolean,
+): Promise<Cluster.Placement> {
+  const waitMs = waitMsOf(flags);
+  const changed = await (await session.client()).cluster.updatePlacement(change);
+  if (flags.wait === false) return changed;
+  // Another node may respond from now on, and may not have the change yet.
+  return waitFor(session, waitMs, (now) => now.version >= changed.version && isDone(now));
+}
+
+function waitMsOf({ wait }: PlacementFlags): number {
+  return 1000 * parseSeconds("--wait", wait || "1h", { min: 0, max: waitSecondsMax });
+}
+
+/**
+ * Polls until a condition holds, and reports the progress on standard error.
+ * @throws CliError tempFail when the time is up
+ */
+async function waitFor(
+  session: CliSession,
+  waitMs: number,
+  isDone: (placement: Cluster.Placement) => boolean,
+): Promise<Cluster.Placement> {
+  const { clock } = session.effects;
+  const endMs = clock.monotonicMs() + waitMs;
+  const { cluster } = await session.client();
+  for (let last = ""; ; await session.sleep(pollMs)) {
+    const now = await cluster.getPlacement().catch((error: unknown) => {
+      // A node may restart during a long wait.
+      if (last !== "" && error instanceof QuorumQError) return error;
+      throw error;
+    });
+    const isError = now instanceof QuorumQError;
+    if (!isError && isDone(now)) return now;
+    const parts = isError
+      ? [now.message]
+      : [movesText(now), ...now.problems.map(({ text }) => text)];
+    const text = printable(parts.join("; "));
+    if (clock.monotonicMs() >= endMs) {
+      throw new CliError(cliExitCodes.tempFail, "timeout", `not finished, and continues: ${text}`);
+    }
+    if (text !== last) session.terminal.note(`quorumq: waiting: ${text}`);
+    last = text;
+  }
+}
+
+export function movesText({ isSettled, paused, moves, plan }: Cluster.Placement): string {
+  const text = isSettled ? "settled" : `${moves.length} moving, ${plan.length} planned`;
+  return paused ? `${text} (paused)` : text;
+}
+
+export const placementColumns = ["ZONE", "STATE", "REPLICAS"];
+
+export function placementCells(node: Cluster.PlacedNode | undefined): readonly Cell[] {
+  if (node === undefined) return ["", "", ""];
+  const contact = node.isDead ? ["dead"] : node.isConnected ? [] : ["unreachable"];
+  const state = [node.state, ...contact, ...(node.isDiskFull ? ["disk full"] : [])].join(", ");
+  return [node.zone || "-", state, node.replicas];
+}
+
+export function placedNodesTable({ output }: CliSession, { nodes }: Cluster.Placement): string {
+  const rows = nodes.map((node) => [node.id, ...placementCells(node), node.leaders]);
+  return output.table(["NODE", ...placementColumns, "LEADERS"], rows);
+}
+
+export function printPlacement(
+  session: CliSession,
+  placement: Cluster.Placement,
+  hasShards = false,
+) {
+  const { output, terminal } = session;
+  const { replicas, shards, moves, plan, problems } = placement;
+  const names = (ids: readonly string[]) => ids.join(" ") || "-";
+  const table = (columns: readonly string[], rows: readonly (readonly Cell[])[]) =>
+    rows.length === 0 ? [] : ["", output.table(columns, rows)];
+  const shardRows = (hasShards ? shards : []).map(({ shard, leader, voters, learners }) => {
+    return [shard, leader || "none", names(voters), names(learners)];
+  });
+  const moveRows = [...moves, ...plan].map((move) => {
+    const state = "reason" in move ? `planned: ${move.reason}` : "running";
+    return [move.shard, names(move.add), names(move.remove), state];
+  });
+  output.print(placement, () => [
+    ...output.fields([
+      ["shards", shards.length],
+      ["replicas", replicas],
+      ["state", movesText(placement)],
+    ]),
+    "",
+    placedNodesTable(session, placement),
+    ...table(["SHARD", "LEADER", "VOTERS", "LEARNERS"], shardRows),
+    ...table(["SHARD", "TO", "FROM", "MOVE"], moveRows),
+    ...(problems.length === 0 ? [] : [""]),
+    ...problems.map(({ text }) => terminal.style("yellow", printable(text))),
+  ]);
+  return cliExitCodes.ok;
+}

@@ -1,0 +1,66 @@
+/** The commands of docs/operations/placement.md, with a cluster of three replicas per shard. */
+import assert from "node:assert/strict";
+import { after, before, test } from "node:test";
+import type { Placement } from "../../../src/client/index.ts";
+import { Cluster } from "../cluster/cluster.ts";
+import { runCli } from "./run.ts";
+
+const env = { QUORUMQ_REPLICAS: "3", QUORUMQ_STORAGE_NUM_SHARDS: "4" };
+let cluster: Cluster;
+
+before(async () => {
+  cluster = await Cluster.start({ env, envOf: (id) => ({ QUORUMQ_ZONE: `zone-${id}` }) });
+  await cluster.until("the first table", async () => (await runJson("placement")).version || null);
+});
+
+after(() => cluster.stop());
+
+function run(line: string, through = "n2") {
+  return runCli(line.split(" "), { env: { QUORUMQ_URL: cluster.node(through).url } });
+}
+
+async function runJson(line: string, through?: string): Promise<Placement> {
+  const { code, stdout, stderr } = await run(`${line} --json`, through);
+  assert.equal(code, 0, `${line}: ${stdout}${stderr}`);
+  return JSON.parse(stdout) as Placement;
+}
+
+const replicasOf = ({ nodes }: Placement) => nodes.map(({ replicas }) => replicas);
+
+test("a change that lowers the fault tolerance needs confirmation, and a dry run changes nothing", async () => {
+  const refused = await run("placement set --replicas 1");
+  assert.equal(refused.code, 64);
+  assert.match(refused.stderr, /loss of 0 nodes instead of 1; confirm with --yes/u);
+  assert.equal((await runJson("placement set --replicas 1 --dry-run")).plan.length, 4);
+  assert.match((await run("member drain n1")).stderr, /add a node or lower replicas/u);
+  const { stdout } = await run("placement --shards");
+  assert.match(stdout, /^replicas +3\nstate +settled$/mu);
+  assert.match(stdout, /^n1 +zone-n1 +active +4 /mu);
+  assert.match(stdout, /^ +3 +n\d +n1 n2 n3 /mu);
+});
+
+test("a new node takes the share that the dry run has shown", async () => {
+  const fourth = await cluster.prepare("n4", env);
+  const add = `member add n4 --raft 127.0.0.1:${fourth.raftPort}`;
+  assert.equal((await runJson(`${add} --dry-run`)).plan.length, 3);
+  await fourth.launch();
+  await runJson(add);
+  assert.deepEqual(replicasOf(await runJson("placement wait")), [3, 3, 3, 3]);
+  assert.match((await run("status", "n4")).stdout, /^n4 +yes .* active +3$/mu);
+});
+
+test("a pause holds back a drain, and the wait says so", async () => {
+  await runJson("placement pause", "n4");
+  const held = await run("member drain n4 --wait 0");
+  assert.equal(held.code, 75);
+  assert.match(held.stderr, /3 are planned: run quorumq placement resume/u);
+  await runJson("placement resume");
+  assert.deepEqual(replicasOf(await runJson("member drain n4", "n4")), [4, 4, 4, 0]);
+  await runJson("member drain n4 --cancel", "n4");
+  assert.deepEqual(replicasOf(await runJson("placement wait", "n4")), [3, 3, 3, 3]);
+});
+
+test("a node can be asked for its own removal, which returns once it holds nothing", async () => {
+  assert.deepEqual(replicasOf(await runJson("member remove n1 --yes", "n1")), [4, 4, 4]);
+  assert.equal((await run("member remove n1 --yes")).code, 4);
+});
