@@ -34,6 +34,9 @@ x-environment: &environment
   RAFT_PEER_HTTP_ADDRS: n1=http://${PUBLIC_HOST:-127.0.0.1}:8080,n2=http://${PUBLIC_HOST:-127.0.0.1}:8081,n3=http://${PUBLIC_HOST:-127.0.0.1}:8082
   RAFT_PEER_GRPC_ADDRS: n1=${PUBLIC_HOST:-127.0.0.1}:9092,n2=${PUBLIC_HOST:-127.0.0.1}:9093,n3=${PUBLIC_HOST:-127.0.0.1}:9094
   QUORUMQ_RAFT_SECRET: ${QUORUMQ_RAFT_SECRET:?set it in deploy/.env, as shown at the top of this file}
+  # Enough shards to spread over more nodes later. An existing cluster keeps its number.
+  QUORUMQ_STORAGE_INITIAL_SHARDS: "12"
+  QUORUMQ_REPLICAS: "3"
   # Forward instead of redirecting, because the addresses above work only from the host.
   QUORUMQ_ROUTING: forward
   # A node whose volume is lost or corrupt restores its data from the others.

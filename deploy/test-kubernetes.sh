@@ -59,11 +59,12 @@ refused() { # refused <text of the error> <command ...>
 
 rolled_out() { kube rollout status statefulset/quorumq --timeout 10m; }
 creates_go_on() { [[ $(client logs load --since 1s) == *acknowledged* ]]; }
-has_voters() { [ "$(quorumq member list | awk '$1 == "voters" { print NF - 1 }')" = "$1" ]; }
+has_members() { [ "$(quorumq member list | grep -c '^quorumq-')" = "$1" ]; }
 
-held() { # held <what> [voters]: waits for a healthy cluster, and prints what the client saw since the last call
+held() { # held <what> [members]: waits for a healthy cluster, and prints what the client saw since the last call
   rolled_out
-  wait_for has_voters "${2:-3}"
+  wait_for has_members "${2:-3}"
+  wait_for quorumq placement wait --wait 2m
   kube wait pods --all --for condition=Ready --timeout 3m
   wait_for creates_go_on
   local log
@@ -91,7 +92,7 @@ count_and_clear() {
   [[ $count == [1-9]*" tasks, 0 lost" ]] || fail "$count"
   echo "$count" >&3
   client delete pod load
-  kube delete statefulset,service,pdb,networkpolicy,secret,pvc --all
+  kube delete statefulset,configmap,service,pdb,networkpolicy,secret,pvc --all
 }
 
 lose_volume() {
@@ -130,15 +131,18 @@ try_chart() {
   kube wait pod/quorumq-1 --for delete --timeout 3m
   held "one eviction, and no second one"
 
-  chart upgrade --set replicas=5
-  for i in 3 4; do wait_for quorumq member add "quorumq-$i" --raft "quorumq-$i.quorumq-nodes:7000"; done
-  held "three nodes to five" 5
-  refused "member remove" chart upgrade
-  for i in 4 3; do quorumq member remove "quorumq-$i" --yes; done
+  chart upgrade --wait --set replicas=6
+  held "three pods to six" 6
+  chart upgrade --wait
+  held "six pods to three"
+  chart upgrade --wait --set replicas=6
+  held "three pods to six, with the volumes that were left over" 6
+  helm -n "$servers" rollback quorumq --wait
+  held "a rollback to three pods"
+
   secret=$(kube get secret quorumq -o 'jsonpath={.data.raft-secret}' | base64 -d)
-  chart upgrade --set "shrinkTo=3,raftSecret=$(random 32),env.QUORUMQ_RAFT_PREVIOUS_SECRET=$secret"
-  kube delete pvc data-quorumq-3 data-quorumq-4
-  held "five nodes to three, and a new secret"
+  chart upgrade --set "raftSecret=$(random 32),env.QUORUMQ_RAFT_PREVIOUS_SECRET=$secret"
+  held "a new secret"
 
   helm -n "$servers" uninstall quorumq --cascade foreground --wait
   chart install --set env.QUORUMQ_ROUTING=redirect
@@ -150,7 +154,6 @@ try_mishaps() {
   chart install --set replicas=1
   start_load
   chart upgrade
-  for i in 1 2; do wait_for quorumq member add "quorumq-$i" --raft "quorumq-$i.quorumq-nodes:7000"; done
   held "one node to three"
 
   chart upgrade --set env.QUORUMQ_ROUTING=nonsense
@@ -168,9 +171,9 @@ try_mishaps() {
 }
 
 try_template() {
-  chart template --set "raftSecret=$token" | kubectl apply -f -
+  chart template --no-hooks --set "raftSecret=$token" | kubectl apply -f -
   start_load
-  chart template --set "raftSecret=$token" | kubectl apply -f -
+  chart template --no-hooks --set "raftSecret=$token" | kubectl apply -f -
   kube delete pod quorumq-1
   held "helm template is applied twice, and a pod restarts"
   count_and_clear

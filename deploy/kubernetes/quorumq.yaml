@@ -5,7 +5,7 @@
 #     --from-literal=raft-secret="$(openssl rand -hex 32)" --from-file=tokens.yaml
 #   kubectl -n quorumq apply -f deploy/kubernetes/
 #
-# The chart in deploy/helm/ is a configurable equivalent. Pod quorumq-0 bootstraps the cluster once
+# The chart in deploy/helm/ is configurable, and can scale. Pod quorumq-0 bootstraps the cluster once
 # all three pods are up. Clients inside the Kubernetes cluster use the service `quorumq`, and every
 # node forwards requests to the leader (routing: forward).
 apiVersion: v1
@@ -146,6 +146,12 @@ spec:
             - name: QUORUMQ_RAFT_SECRET
               valueFrom: { secretKeyRef: { name: quorumq, key: raft-secret } }
             - { name: AUTH_TOKENS_FILE, value: /etc/quorumq/tokens.yaml }
+            # Enough shards to spread over more pods later. An existing cluster keeps its number.
+            - { name: QUORUMQ_STORAGE_INITIAL_SHARDS, value: "12" }
+            - { name: QUORUMQ_REPLICAS, value: "3" }
+            # Empty unless Kubernetes copies the machine's topology labels to its pods.
+            - name: QUORUMQ_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             - { name: QUORUMQ_ROUTING, value: forward }
             # A pod whose volume is lost restores its data from the others.
             - { name: QUORUMQ_REJOIN, value: "true" }

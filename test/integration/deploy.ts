@@ -118,6 +118,7 @@ export function podEnv(container: Container, pod: string, secrets: Env): Env {
       value?.replace(/\$\((\w+)\)/gu, (text, earlier: string) => env[earlier] ?? text) ??
       (fieldRef?.fieldPath === "metadata.namespace" ? "queues" : undefined) ??
       (fieldRef?.fieldPath === "metadata.name" ? pod : undefined) ??
+      (fieldRef?.fieldPath.startsWith("metadata.labels") ? "" : undefined) ??
       (secretKeyRef && secrets[secretKeyRef.key]);
     if (found === undefined) throw new Error(`${name} of ${pod} has no value`);
     env[name] = found;

@@ -3,35 +3,21 @@
  * deploy/test-kubernetes.sh tries the chart on a real cluster.
  */
 import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
 import { get } from "node:https";
 import { join } from "node:path";
 import { text as textOf } from "node:stream/consumers";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
-import { parseAllDocuments } from "yaml";
 import { createHttpClient } from "../../src/client/index.ts";
-import { program, requires } from "../prerequisites.ts";
-import { byName, type Container, imageEnv, podEnv } from "./deploy.ts";
+import { requires } from "../prerequisites.ts";
+import { byName } from "./deploy.ts";
 import { assertAcceptsTasks, ipv6 } from "./deploy-cluster.ts";
-import { type Env, makeDirectory, runQuorumq } from "./process.ts";
+import { envOf, helm, render, specOf, token, writeSecrets } from "./helm.ts";
+import { type Env, makeDirectory } from "./process.ts";
 
-const chart = fileURLToPath(new URL("../../deploy/helm/quorumq", import.meta.url));
-// .ci/install-tools can provide Helm only through micromamba.
-const helm = { ...program("helm", "version"), isOptional: !program("micromamba").isPresent };
 const needsHelm = requires(helm);
-
-/** @throws Error with helm's message */
-function render(values: object): string {
-  const input = JSON.stringify({ existingSecret: "own", ...values });
-  const args = ["template", "quorumq", chart, "--namespace", "queues", "--values", "-"];
-  const { status, stdout, stderr } = spawnSync("helm", args, { input, encoding: "utf8" });
-  if (status !== 0) throw new Error(stderr);
-  return stdout;
-}
 
 test("pods share a machine only on request", needsHelm, () => {
   assert.match(render({}), /requiredDuringScheduling/u);
@@ -66,18 +52,24 @@ test("changing the tokens replaces the pods", needsHelm, () => {
   assert.notEqual(before, after);
 });
 
-/** The fields that the tests read, by kind. */
-interface Specs {
-  readonly StatefulSet: { template: { spec: { containers: [Container] } } };
-  readonly Certificate: { dnsNames: string[]; ipAddresses: string[] };
-  readonly PodMonitor: { podMetricsEndpoints: [{ scheme: string; tlsConfig: Env }] };
-  readonly ScaledObject: { minReplicaCount: number; triggers: [{ metadata: Env }] };
-}
+test("scaling leaves the pod template as it is", needsHelm, () => {
+  const [three, six] = [3, 6].map((replicas) => specOf(render({ replicas }), "StatefulSet"));
+  assert.deepEqual(six?.template, three?.template);
+  assert.throws(() => render({ replicas: 0 }), /replicas: must be 1 to 128/u);
+  assert.throws(() => render({ replicasPerShard: 2 }), /replicasPerShard: must be/u);
+});
 
-function specOf<Kind extends keyof Specs>(text: string, kind: Kind): Specs[Kind] {
-  const resources = parseAllDocuments(text).map((document) => document.toJS());
-  return resources.find((resource) => resource?.kind === kind).spec;
-}
+test("only an explicit number of shards is imposed on existing volumes", needsHelm, () => {
+  assert.doesNotMatch(render({}), /NUM_SHARDS/u);
+  assert.match(render({ shards: 4 }), /NUM_SHARDS, value: "4"/u);
+});
+
+test("the hook gets the nodes' private key only if it needs a certificate", needsHelm, () => {
+  const hookOf = (clients: string) =>
+    JSON.stringify(specOf(render({ tls: { secretName: "tls", clients } }), "Job"));
+  assert.match(hookOf("ignored"), /"items":\[\{"key":"ca.crt","path":"ca.crt"\}\]/u);
+  assert.match(hookOf("required"), /tls\.key/u);
+});
 
 const scaling = { deployment: "mailer", queue: "mail", tokenSecret: "scaler" };
 
@@ -110,29 +102,6 @@ test("clients are sent to https only once the nodes require it", needsHelm, () =
   assert.doesNotMatch(render({ tls: { secretName: "tls" } }), /http:|h2c/u);
 });
 
-const token = "t".repeat(32);
-
-/** Writes the chart's Secrets into folders, and returns the pods' environments with those paths. */
-async function preparePods(directory: string, text: string): Promise<Record<string, Env>> {
-  const { dnsNames, ipAddresses } = specOf(text, "Certificate");
-  const file = (name: string) => join(directory, "tls", name);
-  await runQuorumq(["certs", "--out", file(""), `tls=${[...dnsNames, ...ipAddresses]}`]);
-  const keys = { "tls.pem": "tls.crt", "tls-key.pem": "tls.key", "ca.pem": "ca.crt" };
-  for (const [from, to] of Object.entries(keys)) renameSync(file(from), file(to));
-  mkdirSync(join(directory, "tokens"));
-  const tokens = JSON.stringify([{ token, subject: "a", roles: ["producer", "worker", "admin"] }]);
-  writeFileSync(join(directory, "tokens", "tokens.yaml"), tokens, { mode: 0o440 });
-  const [container] = specOf(text, "StatefulSet").template.spec.containers;
-  const pods = ["quorumq-0", "quorumq-1", "quorumq-2"].map((pod, i) => {
-    let env = JSON.stringify(podEnv(container, pod, { "raft-secret": "s".repeat(32) }));
-    for (const { name, mountPath } of container.volumeMounts) {
-      if (name !== "tmp") env = env.replaceAll(`"${mountPath}/`, `"${join(directory, name)}/`);
-    }
-    return [pod, { ...imageEnv(), ...JSON.parse(env), RAFT_BOOTSTRAP: String(i === 0) }];
-  });
-  return Object.fromEntries(pods);
-}
-
 test("the pods serve with TLS and tokens on IPv6", requires(helm, ipv6), async (t) => {
   const { path: directory, remove } = makeDirectory();
   t.after(remove);
@@ -141,7 +110,11 @@ test("the pods serve with TLS and tokens on IPv6", requires(helm, ipv6), async (
     monitoring: { enabled: true },
     scaling: [scaling],
   });
-  const environments = await preparePods(directory, text);
+  await writeSecrets(directory, text);
+  const pods = ["quorumq-0", "quorumq-1", "quorumq-2"].map((pod, i) => {
+    return [pod, { ...envOf(directory, text, pod), RAFT_BOOTSTRAP: String(i === 0) }] as const;
+  });
+  const environments: Record<string, Env> = Object.fromEntries(pods);
   const tls = { ca: readFileSync(join(directory, "tls", "ca.crt"), "utf8") };
   /** Requests the URL from a local port, and verifies the certificate for the URL's host. */
   async function request(url: string, port: number): Promise<string> {

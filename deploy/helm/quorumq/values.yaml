@@ -5,13 +5,17 @@ image:
   tag: local
   pullPolicy: IfNotPresent
 
-# Number of nodes: 1, 3, 5 or 7. Changing it later also requires `quorumq member add` or `remove`.
+# Number of pods, 1 to 128. Fewer than three tolerate no failure. Change it with `helm upgrade`: new
+# pods join by themselves, and a hook empties and removes the others before they are deleted.
 replicas: 3
-# Confirms a lower `replicas`. Set it to the same number after removing the other members.
-shrinkTo: 0
 
-# Number of shards, 1 to 256, each with its own leader. Cannot be changed after the first start.
-shards: 1
+# Number of pods that hold each shard: 1, 3, 5 or all. It applies to a new cluster; change it later
+# with `quorumq placement set --replicas`.
+replicasPerShard: 3
+
+# Number of shards, 1 to 256, each with its own leader. It cannot be changed after the first start.
+# If empty, a new cluster gets 12, and an existing one keeps its number.
+shards:
 
 # Tokens, in the format of auth.tokensFile (see src/docs/operations/authentication.md):
 #   - { tokenSha256: 2bb8…, subject: mailer, roles: [producer, worker] }

@@ -32,15 +32,39 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end }}
 {{- end }}
 
+{{/* The environment of the running pods as a map. It is empty without access to a cluster. */}}
+{{- define "quorumq.runningSettings" -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorumq.name" .) }}
+{{- range (first .spec.template.spec.containers).env }}
+{{ .name }}: {{ .value | default "" | quote }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The number of shards of the running pods; empty if it is unknown. */}}
+{{- define "quorumq.runningShards" -}}
+{{- $running := include "quorumq.runningSettings" . | fromYaml }}
+{{- get $running "QUORUMQ_STORAGE_NUM_SHARDS" }}
+{{- end }}
+
+{{/* A shell expression for the token of the scale-down hook, which has only the role operator. */}}
+{{- define "quorumq.operatorToken" -}}
+$(printf 'operator token %s' "$QUORUMQ_RAFT_SECRET" | sha256sum | cut -c1-64)
+{{- end }}
+
+{{/* The scale-down hook must not match the selector of the nodes, or the services would route to it. */}}
+{{- define "quorumq.hookSelector" -}}
+app.kubernetes.io/name: quorumq-scale-down
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end }}
+
 {{/* The nodes' default environment, which the value `env` overrides. */}}
 {{- define "quorumq.settings" -}}
 METRICS_ADDR: ":9091"
 RAFT_ENABLED: true
 RAFT_BIND_ADDR: ":7000"
-RAFT_PEERS: {{ include "quorumq.nodes" (list . "" ":7000") }}
-# These addresses are advertised to clients, including those in other namespaces.
-RAFT_PEER_HTTP_ADDRS: {{ include "quorumq.nodes" (list . (printf "%s://" (include "quorumq.scheme" .)) (printf ".%s.svc:8080" .Release.Namespace)) }}
-RAFT_PEER_GRPC_ADDRS: {{ include "quorumq.nodes" (list . "" (printf ".%s.svc:9092" .Release.Namespace)) }}
+# A new pod asks the others to add it.
+QUORUMQ_RAFT_AUTO_JOIN: true
 {{- if .Values.tls.secretName }}
 QUORUMQ_TLS: {{ .Values.tls.mode | quote }}
 QUORUMQ_TLS_CLIENTS: {{ .Values.tls.clients | quote }}
@@ -55,7 +79,12 @@ QUORUMQ_INSECURE: true
 {{- else }}
 AUTH_TOKENS_FILE: /etc/quorumq/tokens.yaml
 {{- end }}
-QUORUMQ_STORAGE_NUM_SHARDS: {{ .Values.shards }}
+{{- with .Values.shards | default (include "quorumq.runningShards" .) }}
+QUORUMQ_STORAGE_NUM_SHARDS: {{ . }}
+{{- else }}
+QUORUMQ_STORAGE_INITIAL_SHARDS: 12
+{{- end }}
+QUORUMQ_REPLICAS: {{ .Values.replicasPerShard }}
 # Any node forwards requests to the leader.
 QUORUMQ_ROUTING: forward
 # A pod whose volume is lost restores its data from the others.

@@ -19,8 +19,8 @@ spec:
     - {{ $name }}.{{ $namespace }}.svc
     - {{ $name }}.{{ $namespace }}.svc.cluster.local
     - "*.{{ $name }}-nodes.{{ $namespace }}.svc"
-    # Nodes verify each other by name. All possible names are listed, so that the cluster can grow.
-    {{- range until 7 }}
+    # Nodes verify each other by name. Spare names let new pods join without a new certificate.
+    {{- range until (max 16 $.Values.replicas | int) }}
     - {{ $name }}-{{ . }}
     {{- end }}
     - localhost

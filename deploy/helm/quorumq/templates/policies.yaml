@@ -5,7 +5,7 @@ metadata:
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "quorumq.labels" . | nindent 4 }}
 spec:
-  # A majority must stay up.
+  # Any two pods may hold the same shard, so this does not grow with the number of pods.
   maxUnavailable: 1
   selector:
     matchLabels: {{- include "quorumq.selector" . | nindent 6 }}
@@ -29,6 +29,11 @@ spec:
         - { port: 7000 }
         - { port: 8080 }
         - { port: 9092 }
+    - from:
+        - podSelector:
+            matchLabels: {{- include "quorumq.hookSelector" . | nindent 14 }}
+      ports:
+        - { port: 8080 }
     - ports:
         - { port: 8080 }
         - { port: 9092 }

@@ -1,5 +1,19 @@
 {{- $count := int .Values.replicas }}
-{{- if not (has $count (list 1 3 5 7)) }}{{ fail "replicas: must be 1, 3, 5 or 7; an even number adds no fault tolerance" }}{{ end }}
+{{- if or (lt $count 1) (gt $count 128) }}{{ fail "replicas: must be 1 to 128" }}{{ end }}
+{{- if not (has (toString .Values.replicasPerShard) (list "1" "3" "5" "all")) }}{{ fail "replicasPerShard: must be 1, 3, 5 or all" }}{{ end }}
+# The list of pods is not part of the pod template, so scaling replaces no running pod.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "quorumq.name" . }}-peers
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "quorumq.labels" . | nindent 4 }}
+data:
+  RAFT_PEERS: {{ include "quorumq.nodes" (list . "" ":7000") }}
+  # These addresses are advertised to clients, including those in other namespaces.
+  RAFT_PEER_HTTP_ADDRS: {{ include "quorumq.nodes" (list . (printf "%s://" (include "quorumq.scheme" .)) (printf ".%s.svc:8080" .Release.Namespace)) }}
+  RAFT_PEER_GRPC_ADDRS: {{ include "quorumq.nodes" (list . "" (printf ".%s.svc:9092" .Release.Namespace)) }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -70,14 +84,21 @@ spec:
             - { name: grpc, containerPort: 9092 }
             - { name: metrics, containerPort: 9091 }
             - { name: raft, containerPort: 7000 }
+          envFrom:
+            - configMapRef: { name: {{ include "quorumq.name" . }}-peers }
           env:
             - name: RAFT_SELF_ID
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - name: QUORUMQ_RAFT_SECRET
               valueFrom: { secretKeyRef: { name: {{ include "quorumq.secret" . }}, key: raft-secret } }
+            {{- if not (hasKey (.Values.env | default dict) "QUORUMQ_ZONE") }}
+            # Empty unless Kubernetes copies the machine's topology labels to its pods.
+            - name: QUORUMQ_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- end }}
             {{- $settings := include "quorumq.settings" . | fromYaml }}
             {{- range $name, $value := .Values.env }}
-            {{- if has $name (list "RAFT_SELF_ID" "QUORUMQ_RAFT_SECRET" "QUORUMQ_STORAGE_NUM_SHARDS") }}
+            {{- if has $name (list "RAFT_SELF_ID" "QUORUMQ_RAFT_SECRET" "QUORUMQ_STORAGE_NUM_SHARDS" "QUORUMQ_AUTH_OPERATOR_TOKEN") }}
             {{- fail (printf "env.%s: the chart sets this variable; see values.yaml" $name) }}
             {{- end }}
             {{- if not (kindIs "invalid" $value) }}{{ $_ := set $settings $name $value }}{{ end }}
@@ -89,7 +110,10 @@ spec:
           # Pod 0 bootstraps the cluster. The setting has no effect once the cluster exists.
           command: ["/bin/sh", "-c"]
           args:
-            - 'case "$RAFT_SELF_ID" in *-0) export RAFT_BOOTSTRAP=true ;; esac; exec node --enable-source-maps --max-semi-space-size=64 --v8-pool-size=0 dist/main.cjs serve'
+            - |
+              case "$RAFT_SELF_ID" in *-0) export RAFT_BOOTSTRAP=true ;; esac
+              export QUORUMQ_AUTH_OPERATOR_TOKEN={{ include "quorumq.operatorToken" . }}
+              exec node --enable-source-maps --max-semi-space-size=64 --v8-pool-size=0 dist/main.cjs serve
           # The probes also respond in plaintext when TLS is enabled, because the kubelet cannot
           # present a client certificate. A busy node may respond slowly, so restart it only after a
           # minute of failures.

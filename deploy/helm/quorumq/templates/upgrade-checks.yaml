@@ -1,13 +1,11 @@
 {{- /* Rejects upgrades that would stop a running cluster. Renders nothing. */}}
-{{- $name := include "quorumq.name" . }}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-  {{- $wanted := int $.Values.replicas }}
-  {{- if and (lt $wanted (int .spec.replicas)) (ne $wanted (int $.Values.shrinkTo)) }}
-    {{- fail (printf "replicas: deleted pods would still count toward the majority. Run `quorumq member remove` for %s-%d and above, then set shrinkTo=%d" $name $wanted $wanted) }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorumq.name" .) }}
+  {{- $running := include "quorumq.runningSettings" $ | fromYaml }}
+  {{- if and (ne (int $.Values.replicas) (int .spec.replicas)) .spec.replicas (not (hasKey $running "QUORUMQ_RAFT_AUTO_JOIN")) }}
+    {{- fail (printf "replicas: the running pods cannot scale by themselves; upgrade with replicas=%d first" (int .spec.replicas)) }}
   {{- end }}
-  {{- range (first .spec.template.spec.containers).env }}
-    {{- if and (eq .name "QUORUMQ_STORAGE_NUM_SHARDS") (ne (int .value) (int $.Values.shards)) }}
-      {{- fail (printf "shards: fixed at %s since the first start" .value) }}
-    {{- end }}
+  {{- $shards := get $running "QUORUMQ_STORAGE_NUM_SHARDS" | default (get $running "QUORUMQ_STORAGE_INITIAL_SHARDS") }}
+  {{- if and $.Values.shards $shards (ne (int $shards) (int $.Values.shards)) }}
+    {{- fail (printf "shards: fixed at %s since the first start" $shards) }}
   {{- end }}
 {{- end }}
