@@ -226,7 +226,8 @@ export class Network {
     if (map.announcementOf(options.self.storeId)?.isDiskFull !== deps.isDiskFull()) map.refresh();
     if (deps.shards[0]?.leads) this.members.updateStaleNode();
     // A node that is removed while it runs has been connected, and waits to be stopped.
-    if (options.autoJoin && cluster.isRemoved && this.transport.peers().length === 0) {
+    const mayRenew = options.autoJoin && cluster.clusterId !== "";
+    if (mayRenew && cluster.isRemoved && this.transport.peers().length === 0) {
       recordDamage(deps.files, options.root, removedReason);
       deps.fatal(new ConfigError([`raft.autoJoin: ${removedReason}; its next start joins again`]));
     }

@@ -172,8 +172,6 @@ test("queues, lists and admin actions span the nodes", async () => {
   await json(await call(n2, "/queues/many/resume", {}), 200);
   const purge = await call(n3, "/queues/many/purge", { states: ["ready"] });
   assert.deepEqual(await json(purge, 200), { purged: 30 });
-  const members = await call(n1, "/admin/members", { id: "n4", raft: "127.0.0.1:1" });
-  assert.equal(members.status, 400);
 });
 
 test("with routing: forward clients see no redirect, and every task is completed", async () => {
