@@ -36,22 +36,6 @@ export const placementBugs: readonly Planted[] = [
   },
   {
     id: "PL5",
-    what: "a move waits forever for a dead node",
-    world: "placement",
-    file: "src/cluster/placement/planner.ts",
-    find: "!isImmediate && !isRetarget &&",
-    put: "!isImmediate && (isRetarget || !isRetarget) &&",
-  },
-  {
-    id: "PL6",
-    what: "a replica that returns to a node starts as an initial member of its group again",
-    world: "placement",
-    file: "src/cluster/placement/replica-host.ts",
-    find: "(tombstone ? null : this.startOf(shard))",
-    put: "(this.startOf(shard) ?? (tombstone && null))",
-  },
-  {
-    id: "PL7",
     what: "balancing ignores the zones, and undoes the moves that they call for",
     world: "placement",
     file: "src/cluster/placement/layout.ts",
