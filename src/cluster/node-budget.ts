@@ -9,9 +9,14 @@ import type { Config } from "../config/config.ts";
 import { localShardsOf } from "./hash-layout.ts";
 import { processCountOf } from "./processes/process-role.ts";
 
-export function budgetOf(config: Config, machine: MachineLimits = largeMachine): NodeBudget {
+/** @param heldShards - counts if it exceeds the configured shards, as on a hash-routed node with replicas */
+export function budgetOf(
+  config: Config,
+  machine: MachineLimits = largeMachine,
+  heldShards = 0,
+): NodeBudget {
   const { raft, hashRouting } = config;
-  const shards = localShardsOf(config).length;
+  const shards = Math.max(localShardsOf(config).length, heldShards);
   const processes = processCountOf(config);
   let peers = processes - 1;
   if (hashRouting.enabled) peers = hashRouting.nodes.length - 1;

@@ -26,6 +26,7 @@ import { describeNode } from "../cluster/node-description.ts";
 import { nodeInfoOf } from "../cluster/node-info.ts";
 import { PeerClocks, replyWithClock } from "../cluster/peer-clocks.ts";
 import { ReplicaHost } from "../cluster/placement/replica-host.ts";
+import { holdersOf } from "../cluster/placement/table.ts";
 import {
   type ProcessRole,
   processCountOf,
@@ -327,7 +328,6 @@ export class QueueNode implements ManagedNode {
       files,
       engine,
       calendar,
-      localShards: found.length,
       ticker: new Ticker(effects.timers, config.raft.heartbeatMs),
       pacer: new SnapshotPacer(effects, config.placement.bytesPerSecond),
       suspension: () => this.network?.splitBrain.suspension() ?? "",
@@ -346,7 +346,11 @@ export class QueueNode implements ManagedNode {
       directories: replicaDirectories(disk, config.storage.path, identity),
       open: async (directory, start, changed) => {
         const { link: peers = null, levels = ownLevels } = this.network ?? {};
-        const replica = await openReplica({ ...common, peers, levels, changed }, directory, start);
+        const assigned = this.network?.map.table?.shards.map(holdersOf) ?? [];
+        const listed = assigned.filter((holders) => holders.includes(identity.storeId));
+        const localShards = Math.max(found.length, listed.length);
+        const deps = { ...common, peers, levels, changed, localShards };
+        const replica = await openReplica(deps, directory, start);
         if (!this.network) checkStandalone(config, replica);
         return replica;
       },

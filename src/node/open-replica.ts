@@ -75,7 +75,7 @@ export function openReplica(
     { ...effects, ...deps, registry: moduleRegistry, stores, copier: engine, hooks: shardHooks },
     {
       ...shardOptions(config, directory, bootstrap),
-      budget: budgetOf(config, effects.machine).shard,
+      budget: budgetOf(config, effects.machine, deps.localShards).shard,
     },
   );
 }
@@ -85,7 +85,11 @@ async function openChecked(deps: OpenReplicaDeps, path: string, shard: number): 
   const { clock, timers, logger } = effects;
   const pause = () => new Promise<void>((resolve) => timers.soon(resolve));
   await checkAtStart(engine, path, constants.startCheckBytes / config.storage.numShards, pause);
-  const { writeBufferBytes, filterBytes } = budgetOf(config, effects.machine).shard;
+  const { writeBufferBytes, filterBytes } = budgetOf(
+    config,
+    effects.machine,
+    deps.localShards,
+  ).shard;
   const metrics = createFilterMetrics(effects.metrics, shard);
   return engine.open(path, {
     createIfMissing: false,
