@@ -38,10 +38,15 @@ export class SdkLoad {
   http: Pick<HttpClient, "create" | "getResult">;
   private readonly cluster: Cluster;
   private readonly running: Promise<void>[] = [];
+  private readonly pauseMs: number;
   private isOver = false;
 
-  /** @param known - number of nodes whose addresses the clients get; they must learn the others */
-  constructor(cluster: Cluster, known = cluster.nodes.length) {
+  /**
+   * @param known - number of nodes whose addresses the clients get; they must learn the others
+   * @param pauseMs - between the creates of one client
+   */
+  constructor(cluster: Cluster, known = cluster.nodes.length, pauseMs = 0) {
+    this.pauseMs = pauseMs;
     this.cluster = cluster;
     const nodes = cluster.nodes.slice(0, known);
     const endpoints = nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
@@ -81,6 +86,7 @@ export class SdkLoad {
         const { id } = await this.producer.enqueue("sdk", payload, key);
         this.created.set(payload, id);
       });
+      if (this.pauseMs > 0) await new Promise((resolve) => setTimeout(resolve, this.pauseMs));
     }
   }
 
