@@ -70,7 +70,11 @@ class TestCluster {
     const shards = this.shards.map((one) => (this.owners[one.id] === index ? one.asShard : null));
     const [receivers, listeners]: [PeerReceiver[], (() => void)[]] = [[], []];
     const router = new ShardRouter({
-      ...{ clock, timers, shards, registry: moduleRegistry, nodeId: `n${index}` },
+      clock,
+      timers,
+      shards,
+      registry: moduleRegistry,
+      nodeId: `n${index}`,
       cluster: {
         calls,
         forward: false,
