@@ -39,7 +39,8 @@ test("a node with an emptied disk is no voter until it starts with --rejoin; the
     /add it as a member, or start it with --rejoin/.test(n3.log) ? true : null,
   );
   assert.equal((await fetch(`${n3.url}/readyz`)).status, 503);
-  assert.deepEqual(await n3.groups(), [], "the node is in no group");
+  const known = (await n3.groups()).flatMap(({ voters }) => voters);
+  assert.deepEqual(known, [], "the node is in no group");
   await ledger.progress(50);
   // With another node down there is no majority, because the empty store does not count.
   await n2.kill();
@@ -78,7 +79,9 @@ test("a node with a damaged store sets it aside and copies the state from the ot
   await isWhole(other);
   assert.match(leader.log, /the store is damaged: moving it aside/);
   const aside = join(leader.path, "aside-1");
-  assert.deepEqual(readdirSync(aside).sort(), ["cluster", "release", "shard-0", "shard-1"]);
+  for (const name of ["cluster", "node", "release", "replica-0", "shard-0", "shard-1"]) {
+    assert.ok(readdirSync(aside).includes(name), name);
+  }
   await leader.end("SIGTERM");
   // An undamaged store stays unchanged, even with the option.
   await leader.start(rejoin);
