@@ -64,3 +64,9 @@ test("a node can be asked for its own removal, which returns once it holds nothi
   assert.deepEqual(replicasOf(await runJson("member remove n1 --yes", "n1")), [4, 4, 4]);
   assert.equal((await run("member remove n1 --yes")).code, 4);
 });
+
+test("more replicas than nodes are accepted, and reported", async () => {
+  const { replicas, problems } = await runJson("placement set --replicas 5");
+  assert.equal(replicas, 5);
+  assert.ok(problems.some(({ kind }) => kind === "under_replicated"));
+});
