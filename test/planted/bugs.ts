@@ -51,8 +51,8 @@ export const planted: readonly Planted[] = [
     id: "B8",
     what: "a candidate with a shorter log gets a vote",
     file: "src/raft/election.ts",
-    find: "const isGranted = canVote && core.log.isUpToDate(lastIndex, lastTerm);",
-    put: "const isGranted = canVote && lastTerm >= 0;",
+    find: "core.log.isUpToDate(lastIndex, lastTerm) &&",
+    put: "lastTerm >= 0 &&",
   },
   {
     id: "B13",
