@@ -291,7 +291,7 @@ export class AdminRouter implements Admin {
     }
     const suspensions = all.flatMap((counts) => counts?.suspension ?? []);
     const held = suspensions.length > 0 && { suspension: mergeSuspensions(suspensions) };
-    const closed = this.routes.any()?.isClosed(tenant, name) ?? false;
+    const closed = this.anyReplica().isClosed(tenant, name);
     const { failures, successes, ...outcomes } = sumOutcomes(all.map((counts) => counts?.outcomes));
     return {
       queue: name,
@@ -464,9 +464,15 @@ export class AdminRouter implements Admin {
 
   /** Returns an up-to-date replica. Every shard stores the settings, so any local one will do. */
   private async settingsReplica(): Promise<Shard> {
+    const shard = this.anyReplica();
+    await shard.reads.barrier();
+    return shard;
+  }
+
+  /** @throws QueueError not_leader, no_leader on a node that holds no shard */
+  private anyReplica(): Shard {
     const shard = this.routes.any();
     if (!shard) throw this.routes.notLeader(0);
-    await shard.reads.barrier();
     return shard;
   }
 
@@ -488,8 +494,13 @@ export class AdminRouter implements Admin {
   }
 
   async compaction(start: boolean): Promise<StoreCompaction> {
+    const { enabled, groups } = this.raftStatus();
+    // The members of a Raft cluster are compacted one after another.
+    const own = groups.filter(
+      ({ selfId, voters, learners }) => !enabled || [...voters, ...learners].includes(selfId),
+    );
     const stores = await Promise.all(
-      this.readers().map((source) => source.query(compactionQuery, { start })),
+      own.map(({ shard }) => this.deps.shards.queryStale(shard, compactionQuery, { start })),
     );
     return {
       isRunning: stores.some(({ isRunning }) => isRunning),

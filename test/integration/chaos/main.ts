@@ -6,11 +6,13 @@
  *   --first-seed 4711   default: random
  *   --seconds 60        approximate duration of each seed's faults; default: 60
  *   --jobs 3            number of seeds that run at once; default: 1
+ *   --replicas 3        partial placement with 1 or 3 replicas, and moves among the faults
  */
 import { randomInt } from "node:crypto";
 import { parseArgs } from "node:util";
 import { libfaketime } from "../../prerequisites.ts";
 import { buildEarlier } from "../cluster/earlier-build.ts";
+import { entry } from "../process.ts";
 import { previousRelease, runChaos } from "./run.ts";
 
 const { values } = parseArgs({
@@ -19,6 +21,7 @@ const { values } = parseArgs({
     "first-seed": { type: "string", default: String(randomInt(1e9)) },
     seconds: { type: "string", default: "60" },
     jobs: { type: "string", default: "1" },
+    replicas: { type: "string", default: "" },
   },
 });
 
@@ -31,18 +34,25 @@ const [first, seconds, jobs] = [countOf("first-seed"), countOf("seconds"), count
 const seeds = Array.from({ length: countOf("seeds") }, (_, i) => first + i);
 if (!libfaketime.isPresent) throw new Error("libfaketime is missing; run .ci/install-tools");
 
-const { script, remove } = buildEarlier(previousRelease);
+if (!["", "1", "3"].includes(values.replicas)) throw new Error("--replicas: must be 1 or 3");
+
+const replicas = Number(values.replicas) || undefined;
+const { script, remove } = replicas
+  ? { script: entry, remove: () => undefined }
+  : buildEarlier(previousRelease);
 let passed = 0;
 let failed = 0;
 
 async function runSeeds(): Promise<void> {
   for (let seed = seeds.shift(); seed !== undefined; seed = seeds.shift()) {
-    const { violations, report } = await runChaos({ seed, seconds, script });
+    const { violations, report } = await runChaos({ seed, seconds, script, replicas });
     console.log(report);
     if (violations.length === 0) passed++;
     else {
       failed++;
-      console.log(`failed: npm run test:chaos -- --first-seed ${seed} --seconds ${seconds}`);
+      console.log(
+        `failed: npm run test:chaos -- --first-seed ${seed} --seconds ${seconds}${replicas ? ` --replicas ${replicas}` : ""}`,
+      );
     }
   }
 }

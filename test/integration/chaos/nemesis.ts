@@ -8,7 +8,7 @@ import { Cluster, type ClusterNode, type GroupStatus } from "../cluster/cluster.
 import { healAll, part, silence } from "../cluster/network.ts";
 import { type Env, entry, runQuorumq, type Server } from "../process.ts";
 import type { Span } from "./history.ts";
-import { describeStep, type Fault, type Step } from "./plan.ts";
+import { describeStep, type Fault, placedNodes, type Step } from "./plan.ts";
 import type { Recorder } from "./recorder.ts";
 
 const settings: Env = {
@@ -30,6 +30,13 @@ export interface NemesisSetup {
   /** The entry point of the release to upgrade from. */
   readonly script: string;
   readonly routing: "forward" | "redirect";
+  /** If present, six shards with this many replicas are spread over `placedNodes` nodes. */
+  readonly replicas?: number | undefined;
+}
+
+function settingsOf({ routing, replicas }: NemesisSetup): Env {
+  const placement = replicas ? { QUORUMQ_REPLICAS: String(replicas) } : {};
+  return { ...settings, ...placement, QUORUMQ_ROUTING: routing };
 }
 
 /** Sets the offset of a node's wall clock, which libfaketime reads once per second. */
@@ -44,6 +51,8 @@ export class Nemesis {
   private readonly setup: NemesisSetup;
   /** Every process that a node has had, in the order of their starts. */
   private readonly servers = new Map<Server, string>();
+  /** The node that is meant to hold no shard, and so to be unready. */
+  private drained = "";
   private backupSpan: Span = { startMs: 0, endMs: 0 };
 
   private constructor(cluster: Cluster, setup: NemesisSetup) {
@@ -53,7 +62,7 @@ export class Nemesis {
   }
 
   static async start(setup: NemesisSetup): Promise<Nemesis> {
-    const { folder, script, routing } = setup;
+    const { folder, script, replicas } = setup;
     const envOf = (id: string): Env => {
       setClock(folder, id, 0);
       return {
@@ -63,8 +72,9 @@ export class Nemesis {
         FAKETIME_DONT_FAKE_MONOTONIC: "1",
       };
     };
-    const env = { ...settings, QUORUMQ_ROUTING: routing };
-    const cluster = await Cluster.start({ shards: 4, proxies: true, script, env, envOf });
+    const size = replicas ? { nodes: placedNodes, shards: 6 } : { shards: 4 };
+    const env = settingsOf(setup);
+    const cluster = await Cluster.start({ ...size, proxies: true, script, env, envOf });
     return new Nemesis(cluster, setup);
   }
 
@@ -75,13 +85,50 @@ export class Nemesis {
     recorder.history.faults.push(record);
     if (step.kind === "faults") await this.inject(step);
     else if (step.kind === "restore") await this.restore(this.cluster.node(step.node), step.order);
-    else await this[step.kind](this.cluster.node(step.node));
+    else if (step.kind === "replicas") await this.place({ replicas: step.count });
+    else if (step.kind === "add") await this.add(step.node);
+    else if (step.kind === "drain" || step.kind === "undrain") {
+      this.drained = step.kind === "drain" ? step.node : "";
+      await this.place({ [step.kind]: step.node });
+    } else await this[step.kind](this.cluster.node(step.node));
     record.endMs = recorder.now();
   }
 
   untilNewestLevel(): Promise<void> {
-    const isNewest = ({ featureLevel }: GroupStatus) => featureLevel === newestFeatureLevel;
+    // 0: a shard of other nodes
+    const isNewest = ({ featureLevel }: GroupStatus) =>
+      featureLevel === 0 || featureLevel === newestFeatureLevel;
     return this.untilGroups("is at the newest feature level", isNewest);
+  }
+
+  /** Waits until no shard is moving or about to move. */
+  async untilSettled(): Promise<void> {
+    const { recorder } = this.setup;
+    await recorder.eventually("the placement settles", async () => {
+      const { body } = await recorder.send<{ isSettled: boolean }>("GET /admin/placement");
+      return body?.isSettled === true;
+    });
+  }
+
+  private async place(change: object): Promise<void> {
+    await this.request("POST /admin/placement", change);
+  }
+
+  private async add(id: string): Promise<void> {
+    const env = { ...settingsOf(this.setup), QUORUMQ_STORAGE_NUM_SHARDS: "6" };
+    const node = await this.cluster.prepare(id, env);
+    await this.launch(node);
+    await this.until("is live", async ({ url }) => (await fetch(`${url}/livez`)).ok);
+    await this.request("POST /admin/members", { id, raft: `127.0.0.1:${node.raftPort}` });
+    this.setup.recorder.urls = this.cluster.nodes.map(({ url }) => url);
+  }
+
+  private async request(route: string, body: object): Promise<void> {
+    const { recorder } = this.setup;
+    await recorder.eventually(
+      route,
+      async () => (await recorder.send(route, body)).outcome === "ok",
+    );
   }
 
   /** Kills the nodes, and writes the output of each to a file. */
@@ -116,13 +163,14 @@ export class Nemesis {
   private async begin({ kind, node: id }: Fault): Promise<void> {
     const { cluster } = this;
     const node = cluster.node(id);
-    const others = cluster.nodes.filter((other) => other !== node);
+    // A node that was added has no proxies.
+    const others = cluster.nodes.slice(0, placedNodes).filter((other) => other !== node);
     if (kind === "kill") await node.kill();
     if (kind === "killAll") await this.killAll();
     if (kind === "pause") node.server?.signal("SIGSTOP");
     if (kind === "isolate") for (const other of others) part(cluster, node, other);
     if (kind === "mute") for (const other of others) silence(cluster, node, other);
-    if (kind === "cutLink") part(cluster, ...(others as [ClusterNode, ClusterNode]));
+    if (kind === "cutLink") part(cluster, ...(others.slice(0, 2) as [ClusterNode, ClusterNode]));
   }
 
   private async upgrade(node: ClusterNode): Promise<void> {
@@ -169,7 +217,10 @@ export class Nemesis {
   }
 
   private ready(): Promise<void> {
-    return this.until("is ready", async ({ url }) => (await fetch(`${url}/readyz`)).ok);
+    return this.until(
+      "is ready",
+      async ({ id, url }) => (await fetch(`${url}/${id === this.drained ? "livez" : "readyz"}`)).ok,
+    );
   }
 
   private untilGroups(what: string, holds: (group: GroupStatus) => boolean): Promise<void> {

@@ -53,10 +53,16 @@ export type Step =
       readonly jumpSeconds: number;
     }
   | { readonly kind: "upgrade" | "backup"; readonly node: string }
+  /** Starts a change of the placement, whose moves coincide with the faults of the next step. */
+  | { readonly kind: "drain" | "undrain" | "add"; readonly node: string }
+  | { readonly kind: "replicas"; readonly count: number }
   /** Restores the backup on `node`, and starts all nodes in `order`. */
   | { readonly kind: "restore"; readonly node: string; readonly order: readonly string[] };
 
-const nodes = ["n1", "n2", "n3"];
+/** The initial nodes of a run with partial placement. One more is added during the run. */
+export const placedNodes = 4;
+
+const namesOf = (count: number) => Array.from({ length: count }, (_, i) => `n${i + 1}`);
 /** About the time that the upgrade, the backup and the restore take together. */
 const operationsSeconds = 15;
 /** About the time that a step with faults takes, including the recovery. */
@@ -72,12 +78,8 @@ export const calmMs = 700;
  */
 export function planFaults(seed: number, seconds: number): readonly Step[] {
   const dice = new Dice(seed);
-  const stepOf = (kinds: readonly FaultKind[]): Step => ({
-    kind: "faults",
-    faults: kinds.map((kind) => ({ kind, node: dice.pick(nodes) })),
-    durationMs: dice.between(1_500, 4_000),
-    jumpSeconds: dice.pick([600, 8 * 3_600, 86_400]),
-  });
+  const nodes = namesOf(3);
+  const stepOf = (kinds: readonly FaultKind[]) => faultStep(dice, nodes, kinds);
   const randomStep = (from: readonly (readonly FaultKind[])[]) => {
     const chosen = dice.shuffle(from).slice(0, dice.between(1, 2));
     return stepOf(chosen.map((group) => dice.pick(group)));
@@ -104,7 +106,48 @@ export function planFaults(seed: number, seconds: number): readonly Step[] {
   return [...upgrade, ...steps];
 }
 
+/**
+ * Returns the steps of a run in which no node holds every shard. Each change of the placement is
+ * followed by faults. No clock jumps, because the sole replica of a shard has to believe its own.
+ * @param replicas - the initial number, 1 or 3; the run changes it to the other
+ */
+export function planMovesAndFaults(
+  seed: number,
+  seconds: number,
+  replicas: number,
+): readonly Step[] {
+  const dice = new Dice(seed);
+  const nodes = namesOf(placedNodes);
+  const drained = dice.pick(nodes);
+  const changes: Step[] = [
+    { kind: "drain", node: drained },
+    { kind: "add", node: `n${placedNodes + 1}` },
+    { kind: "undrain", node: drained },
+    { kind: "replicas", count: 4 - replicas },
+  ];
+  const faults = () => {
+    const chosen = dice.shuffle([groups.process, groups.network]).slice(0, dice.between(1, 2));
+    return faultStep(
+      dice,
+      nodes,
+      chosen.map((group) => dice.pick<FaultKind>(group)),
+    );
+  };
+  const length = Math.max(1, Math.round(seconds / stepSeconds / changes.length));
+  return changes.flatMap((change) => [change, ...Array.from({ length }, faults)]);
+}
+
+function faultStep(dice: Dice, nodes: readonly string[], kinds: readonly FaultKind[]): Step {
+  return {
+    kind: "faults",
+    faults: kinds.map((kind) => ({ kind, node: dice.pick(nodes) })),
+    durationMs: dice.between(1_500, 4_000),
+    jumpSeconds: dice.pick([600, 8 * 3_600, 86_400]),
+  };
+}
+
 export function describeStep(step: Step): string {
+  if (step.kind === "replicas") return `replicas ${step.count}`;
   if (step.kind === "faults") {
     const faults = step.faults.map(({ kind, node }) => `${kind} ${node}`);
     return `${faults.join(" + ")} for ${step.durationMs} ms`;

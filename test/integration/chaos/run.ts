@@ -1,6 +1,7 @@
 /**
  * One chaos run: all features on three nodes with four shards, under the faults of one seed. It starts
- * on the previous release, carries out the plan, lets the queues drain, and checks the history.
+ * on the previous release, carries out the plan, lets the queues drain, and checks the history. With
+ * `replicas`, it runs this release on more nodes, and shards move instead of being upgraded and restored.
  */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -19,7 +20,7 @@ import {
   schedules,
 } from "./history.ts";
 import { Nemesis } from "./nemesis.ts";
-import { calmMs, Dice, planFaults } from "./plan.ts";
+import { calmMs, Dice, planFaults, planMovesAndFaults } from "./plan.ts";
 import { Producers } from "./producers.ts";
 import { Recorder, storedTask, type TaskJson } from "./recorder.ts";
 
@@ -35,6 +36,8 @@ export interface RunOptions {
   readonly seconds: number;
   /** The entry point of the previous release. */
   readonly script: string;
+  /** 1 or 3 for partial placement. By default every node holds every shard. */
+  readonly replicas?: number | undefined;
 }
 
 export interface RunResult {
@@ -43,12 +46,13 @@ export interface RunResult {
   readonly report: string;
 }
 
-export async function runChaos({ seed, seconds, script }: RunOptions): Promise<RunResult> {
+export async function runChaos(options: RunOptions): Promise<RunResult> {
+  const { seed } = options;
   const folder = mkdtempSync(`/var/tmp/quorumq-chaos-${seed}-`);
   const run = new Run(seed);
   const { recorder } = run;
   try {
-    await run.execute(folder, script, seconds);
+    await run.execute(folder, options);
   } catch (error) {
     recorder.error(`${error}`.slice(0, 1_000));
   }
@@ -94,11 +98,11 @@ class Run {
     this.recorder = new Recorder(this.dice);
   }
 
-  async execute(folder: string, script: string, seconds: number): Promise<void> {
+  async execute(folder: string, { script, seconds, replicas }: RunOptions): Promise<void> {
     const { recorder, dice, seed } = this;
     const { history } = recorder;
     const routing = seed % 2 === 0 ? "redirect" : "forward";
-    const nemesis = this.own(await Nemesis.start({ recorder, folder, script, routing }));
+    const nemesis = this.own(await Nemesis.start({ recorder, folder, script, routing, replicas }));
     const { cluster } = nemesis;
     recorder.urls = cluster.nodes.map(({ url }) => url);
     await this.configure();
@@ -106,17 +110,21 @@ class Run {
     const consumers = this.own(new Consumers(recorder, dice, endpoints));
     const producers = this.own(new Producers(recorder, dice, endpoints));
 
-    const plan = planFaults(seed, seconds);
+    const plan = replicas ? planMovesAndFaults(seed, seconds, replicas) : planFaults(seed, seconds);
     const lastUpgrade = plan.filter(({ kind }) => kind === "upgrade").at(-1);
-    for (const step of plan) {
-      await sleep(calmMs);
-      await nemesis.perform(step);
-      if (step !== lastUpgrade) continue;
+    const useNewestLevel = async () => {
       await nemesis.untilNewestLevel();
       history.upgradedMs = recorder.now();
       await this.request(`PUT /queues/${queues.ordered}`, { ordered: true, maxAttempts: 1_000 });
       producers.startOrdered();
+    };
+    if (!lastUpgrade) await useNewestLevel();
+    for (const step of plan) {
+      await sleep(calmMs);
+      await nemesis.perform(step);
+      if (step === lastUpgrade) await useNewestLevel();
     }
+    if (replicas) await nemesis.untilSettled();
     history.healedMs = recorder.now();
 
     await producers.stop();

@@ -1,0 +1,216 @@
+/** Three routers share three real shards, whose replicas and leaders the tests move between them. */
+import assert from "node:assert/strict";
+import { afterEach, beforeEach, describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { type StoreId, toStoreId } from "../../../src/base/brand.ts";
+import { constants } from "../../../src/base/constants/index.ts";
+import { defaultTenantQuotas } from "../../../src/base/constants/tenancy.ts";
+import { featureLevels } from "../../../src/base/feature-level.ts";
+import { moduleRegistry } from "../../../src/node/features.ts";
+import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
+import { activityTopics } from "../../../src/router/remote/activity.ts";
+import { callFrames, RpcClient } from "../../../src/router/remote/rpc-client.ts";
+import { rpcKinds } from "../../../src/router/remote/rpc-codec.ts";
+import { ShardRouter } from "../../../src/router/shard-router.ts";
+import { queueNamesQuery } from "../../../src/shard/queries/core-queries.ts";
+import type { Shard } from "../../../src/shard/shard-port.ts";
+import type { Transport } from "../../../src/transport/transport.ts";
+import { openShards, type Shards } from "./shards.ts";
+
+const real = createClock();
+let skippedMs = 0;
+const clock = { wallMs: () => real.wallMs(), monotonicMs: () => real.monotonicMs() + skippedMs };
+const timers = createTimers();
+
+let store: Shards;
+let nodes: Node[];
+/** The leading node, by shard. */
+let leaders: number[];
+/** The kind of each request that a node has sent. */
+let requests: number[];
+
+class Node {
+  readonly shards: (Shard | null)[] = [null, null, null];
+  readonly calls: RpcClient;
+  readonly router: ShardRouter;
+
+  constructor(number: number) {
+    const self = toStoreId(number + 1);
+    const send = (to: StoreId, _: string, __: number, type: number, parts: Uint8Array[]) => {
+      const body = Buffer.concat(parts);
+      if (type === callFrames.request) requests.push(body[10] as number);
+      setImmediate(() => nodes[to - 1]?.calls.frame(self, type, body));
+      return true;
+    };
+    const transport = { send } as unknown as Transport;
+    this.calls = new RpcClient({ timers, random: createRandom(), transport });
+    const leaderOf = (shard: number) => {
+      const leader = leaders[shard] as number;
+      const hint = { shard, term: 1, leaderId: `n${leader}`, leaderHttp: "", leaderGrpc: "" };
+      return leader === number ? null : { storeId: toStoreId(leader + 1), hint };
+    };
+    const peers = { self, send: () => false, handle: () => undefined };
+    this.router = new ShardRouter({
+      registry: moduleRegistry,
+      shards: this.shards,
+      clock,
+      timers,
+      nodeId: `n${number}`,
+      tenants: { ...defaultTenantQuotas, tasks: 100, queues: 10 },
+      cluster: { calls: this.calls, forward: true, leaderOf, peers },
+    });
+  }
+
+  get tasks(): number {
+    return this.router.admission.usage.tasks("t");
+  }
+}
+
+const node = (number: number) => nodes[number] as Node;
+const sent = (kind: number) => requests.filter((one) => one === kind).length;
+
+/** Puts a shard on these nodes, of which the first leads. */
+function place(id: number, ...holders: number[]): void {
+  const shard = store.shards[id] as Shard;
+  leaders[id] = holders[0] as number;
+  Object.assign(shard, { listener: node(holders[0] as number).router });
+  const members = holders.map((number) => ({ storeId: number + 1 }));
+  for (const [number, { shards, router }] of nodes.entries()) {
+    const replica: Shard = Object.create(shard, {
+      leads: { get: () => leaders[id] === number },
+      featureLevel: { value: featureLevels.placement },
+      group: { value: Object.create(shard.group, { members: { value: members } }) },
+      submit: { value: shard.submit.bind(shard) },
+    });
+    shards[id] = holders.includes(number) ? replica : null;
+    router.leadership(replica);
+  }
+}
+
+async function until(holds: () => boolean): Promise<void> {
+  for (const endMs = real.monotonicMs() + 20_000; !holds(); await sleep(5)) {
+    assert.ok(real.monotonicMs() < endMs, `never: ${holds}`);
+  }
+}
+
+/** Resolves after the nodes have looked for changed usage at least twice. */
+async function scans(): Promise<void> {
+  for (let i = 0; i < 3; i++) await sleep(constants.usageScanMs);
+}
+
+/** Creates tasks in each shard in turn, and returns their ids by shard. */
+async function createInEach(count: number): Promise<Buffer[][]> {
+  const ids: Buffer[][] = [];
+  for (const queue of ["a", "b", "c"]) {
+    ids.push(await store.create("t", new Array(count).fill({ queue })));
+  }
+  return ids;
+}
+
+beforeEach(async () => {
+  store = await openShards(3);
+  leaders = [0, 1, 2];
+  requests = [];
+  nodes = [0, 1, 2].map((number) => new Node(number));
+  for (const shard of [0, 1, 2]) place(shard, shard);
+});
+
+afterEach(async () => {
+  for (const { router, calls } of nodes.splice(0)) {
+    router.drain();
+    calls.stop();
+  }
+  await store.close();
+});
+
+describe("quotas", () => {
+  const allCount = (tasks: number) => until(() => nodes.every((one) => one.tasks === tasks));
+
+  test("count each shard once at every step of a move", async () => {
+    await createInEach(5);
+    await allCount(15);
+    for (const holders of [[0, 1], [1, 0], [1]]) {
+      // The first node keeps leading a shard.
+      place(2, 0, 2);
+      place(0, ...holders);
+      assert.deepEqual([node(0).tasks, node(1).tasks], [15, 15]);
+      await scans();
+      assert.deepEqual([node(0).tasks, node(1).tasks], [15, 15]);
+    }
+    assert.ok(node(0).router.admission.usage.hasQueue("t", "a"));
+  });
+
+  test("forget tasks that ended while the leader changed", async () => {
+    const [[id] = []] = await createInEach(1);
+    await allCount(3);
+    place(0, 1);
+    place(1, 0);
+    await node(1).router.cancel("t", id as Buffer);
+    await allCount(2);
+  });
+
+  test("are reported in full again to a node that has lost a report", async () => {
+    await createInEach(2);
+    await allCount(6);
+    node(0).router.admission.usage.reported.clear();
+    await createInEach(1);
+    await allCount(9);
+  });
+
+  test("accept the reports of a node that knows only its own shard", async () => {
+    node(1).router.drain();
+    const body = Buffer.from(JSON.stringify({ shard: 1, tenants: [["t", 7, ["old"]]] }));
+    await node(1)
+      .router.routes.remote(0)
+      ?.request(rpcKinds.usage, body, () => null);
+    assert.equal(node(0).tasks, 7);
+    assert.ok(node(0).router.admission.usage.hasQueue("t", "old"));
+  });
+
+  test("cause no message while nothing changes", async () => {
+    await createInEach(1);
+    await allCount(3);
+    await scans();
+    requests = [];
+    skippedMs += 2 * constants.usageExpiryMs;
+    await scans();
+    assert.deepEqual([requests, node(0).tasks], [[], 3]);
+  });
+
+  test("cause no message if every node holds every shard", async () => {
+    for (const shard of [0, 1, 2]) place(shard, shard, (shard + 1) % 3, (shard + 2) % 3);
+    await createInEach(1);
+    await scans();
+    assert.deepEqual([sent(rpcKinds.usage), node(0).tasks], [0, 3]);
+  });
+});
+
+test("a wait for a result outlasts the move of its shard, on the old node and on a third", async () => {
+  const [[id] = []] = await createInEach(1);
+  const options = { waitMs: 60_000, consistency: "linearizable" } as const;
+  const waits = nodes.map(({ router }) => router.result("t", id as Buffer, options));
+  await until(() => sent(rpcKinds.read) === 2);
+  await sleep(0);
+  place(0, 1);
+  await node(2).router.cancel("t", id as Buffer);
+  for (const { task } of await Promise.all(waits)) assert.equal(task.state, "canceled");
+});
+
+test("a query whose replica is dropped goes to the leader", async () => {
+  await createInEach(1);
+  const reads = node(0).router.routes.reads(0);
+  place(0, 1);
+  const names = await reads.query(queueNamesQuery, { tenant: "t", after: "", limit: 9 });
+  assert.deepEqual([names, sent(rpcKinds.query)], [["a"], 1]);
+});
+
+test("a cluster is quiet until any leader logs an entry", async () => {
+  const isQuiet = () => node(0).router.activity.isQuiet(activityTopics.log);
+  const [, , [id] = []] = await createInEach(1);
+  await until(() => nodes.every(({ calls }) => calls.waiting === 0));
+  assert.equal(isQuiet(), false);
+  skippedMs += constants.activityQuietMs + 1;
+  assert.equal(isQuiet(), true);
+  await node(2).router.cancel("t", id as Buffer);
+  await until(() => !isQuiet());
+});
