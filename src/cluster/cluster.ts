@@ -13,9 +13,6 @@ import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
 import { featureLevels, type NodeLevels } from "../base/feature-level.ts";
 import { ConfigError } from "../config/config.ts";
-import { isWorkFrame } from "../router/claims/work-frames.ts";
-import type { RpcClient } from "../router/remote/rpc-client.ts";
-import type { PeerReceiver } from "../router/shard-routes.ts";
 import { bootstrapLogStart, emptyLogStart } from "../shard/recovery.ts";
 import type { LogStart } from "../shard/replication/log-store.ts";
 import {
@@ -49,12 +46,14 @@ import {
 } from "./placement/table.ts";
 import { decodeTable, encodeTable } from "./placement/table-codec.ts";
 import { tableOfGroups, tableOfOwners } from "./placement/version-zero.ts";
+import type { ProcessPeers } from "./processes/peers.ts";
 import { SplitBrainGuard } from "./split-brain.ts";
 
 export interface ClusterDeps extends Pick<Effects, "timers" | "random" | "logger"> {
   readonly transport: Transport;
   readonly link: PeerLink;
-  readonly calls: RpcClient;
+  /** Receives the connection events and frames of the router. */
+  readonly routers: Pick<ProcessPeers, "frame" | "connected" | "disconnected">;
   /** The local replicas by shard; null where there is none. */
   readonly shards: readonly (Shard | null)[];
   /** Persists the cluster id and the initial members. */
@@ -96,8 +95,8 @@ export class ClusterMembership implements NodeReceiver {
   readonly connected = new Map<StoreId, NodeIdentity>();
   private readonly deps: ClusterDeps;
   private readonly options: ClusterOptions;
-  private file: ClusterFile | null;
-  private receiver: PeerReceiver | null = null;
+  /** Null until the node has joined. */
+  file: ClusterFile | null;
   /** The store that was last seen to lead the shard of each hash-routed node, by node id. */
   private readonly owners = new Map<string, StoreId>();
   /** Unlisted nodes that have asked to connect, by node id (`raft.autoJoin`). */
@@ -461,12 +460,6 @@ export class ClusterMembership implements NodeReceiver {
     return this.connected.has(storeId) && mayTakeOver(other, this.eligibility);
   }
 
-  /** See `PeerFrames.handle`. */
-  setReceiver(receiver: PeerReceiver): void {
-    this.receiver = receiver;
-    for (const { storeId, levels } of this.connected.values()) receiver.connected(storeId, levels);
-  }
-
   /** Subscribes to peers connecting and disconnecting. Returns a function that unsubscribes. */
   onPeers(listener: () => void): () => void {
     this.listeners.add(listener);
@@ -612,6 +605,12 @@ export class ClusterMembership implements NodeReceiver {
     this.deps.onJoined();
   }
 
+  /** In a shard process, takes over what the primary has recorded. */
+  mirror(file: ClusterFile, table: PlacementTable): void {
+    this.file = file;
+    this.map.adopt(table);
+  }
+
   /** Sends the cluster id to a peer with an empty store, if that peer is a member. */
   private sendWelcome(peer: NodeIdentity): void {
     const { file } = this;
@@ -702,13 +701,12 @@ export class ClusterMembership implements NodeReceiver {
   // Transport events
 
   frame(from: StoreId, type: number, body: Buffer): void {
-    if (isWorkFrame(type)) this.receiver?.frame(from, type, body);
-    else if (type === nodeFrames.welcome) this.onWelcome(from, body);
+    if (type === nodeFrames.welcome) this.onWelcome(from, body);
     else if (type === nodeFrames.tableWelcome) this.onTableWelcome(from, decodeTable(body));
     else if (type === nodeFrames.membersRequest) this.onMembersRequest(from);
     else if (type === nodeFrames.members) this.onMembers(from, body);
     else if (type === nodeFrames.eligibility) this.onEligibility(from, body);
-    else if (!this.map.frame(from, type, body)) this.deps.calls.frame(from, type, body);
+    else if (!this.map.frame(from, type, body)) this.deps.routers.frame(from, type, body);
   }
 
   peerConnected(announced: NodeIdentity): void {
@@ -719,7 +717,7 @@ export class ClusterMembership implements NodeReceiver {
     this.connected.set(peer.storeId, peer);
     this.deps.logger.info("connected", { node: peer.nodeId, address: peer.raft });
     if (peer.clusterId !== "" && !this.options.hash) this.warnNotMember();
-    this.receiver?.connected(peer.storeId, peer.levels);
+    this.deps.routers.connected(peer);
     this.map.connected(peer);
     if (this.eligibility !== eligibilities.eligible) this.sendEligibility(peer);
     for (const listener of this.listeners) listener();
@@ -731,8 +729,7 @@ export class ClusterMembership implements NodeReceiver {
     this.peerEligibility.delete(storeId);
     // Callers that retry at once must not be routed to this peer again.
     this.map.disconnected(storeId);
-    this.deps.calls.peerGone(storeId);
-    this.receiver?.disconnected(storeId);
+    this.deps.routers.disconnected(storeId);
     if (peer) this.deps.logger.info("disconnected", { node: peer.nodeId });
     for (const listener of this.listeners) listener();
   }

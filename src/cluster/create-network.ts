@@ -34,15 +34,20 @@ export function createNetwork(
   const { id: nodeId, httpUrl: http, grpcAddr: grpc, levels } = self;
   const member = { storeId, nodeId, raft: self.raftAddr, http, grpc };
   const hash = hashLayout(config, clusterNodes);
-  const stored = storedCluster(deps.files, directory, storage.path, member, hash);
+  // A shard process learns of its cluster from the primary.
+  const stored = deps.process?.link.process
+    ? null
+    : storedCluster(deps.files, directory, storage.path, member, hash);
   const clusterId = stored?.clusterId ?? "";
-  const transport = createTcpTransport(deps, {
-    identity: { ...member, clusterId, version: announcedVersion(self), levels },
-    listen: peerListener(config),
-    secrets,
-    security,
-    onUnlisted: (node) => raft.autoJoin && network.cluster.considerCandidate(node),
-  });
+  const create = () =>
+    createTcpTransport(deps, {
+      identity: { ...member, clusterId, version: announcedVersion(self), levels },
+      listen: peerListener(config),
+      secrets,
+      security,
+      onUnlisted: (node) => raft.autoJoin && network.cluster.considerCandidate(node),
+    });
+  const transport = deps.process?.transportOf(create) ?? create();
   const listed = raft.enabled
     ? raft.peers.map((peer) => configuredAddress(config, peer.id, formatAddress(peer)))
     : (hash?.nodes ?? []);

@@ -32,6 +32,8 @@ import { isListed, isSoleHolder, type PlacementTable } from "./placement/table.t
 export interface MemberServiceDeps extends Pick<Effects, "clock" | "timers"> {
   readonly cluster: ClusterMembership;
   readonly view: ClusterView;
+  /** The nodes that lead. `view` has the addresses of their processes. */
+  readonly leaders: Pick<ClusterView, "leaderOf">;
   readonly store: PlacementStore;
   readonly shards: readonly (Shard | null)[];
 }
@@ -391,8 +393,8 @@ export class MemberService implements MembersAdmin {
   }
 
   private leaderOf(shardId: number): StoreId | null {
-    const { shards, view } = this.deps;
-    return shards[shardId]?.group.leaderId || (view.leaderOf(shardId)?.storeId ?? null);
+    const { shards, leaders } = this.deps;
+    return shards[shardId]?.group.leaderId || (leaders.leaderOf(shardId)?.storeId ?? null);
   }
 
   /** Returns a connected voter other than the shard's leader. */

@@ -8,7 +8,7 @@ import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
 import { featureLevels } from "../base/feature-level.ts";
 import { ConfigError } from "../config/config.ts";
-import { type PeerRequest, RpcClient } from "../router/remote/rpc-client.ts";
+import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import type { ShardRouter } from "../router/shard-router.ts";
 import type { ClusterView } from "../router/shard-routes.ts";
 import type { FeatureLevelSource } from "../shard/feature-level-manager.ts";
@@ -16,7 +16,7 @@ import { PeerLink } from "../shard/replication/peer-link.ts";
 import type { Shard, ShardListener } from "../shard/shard-port.ts";
 import { writeClusterFile } from "../storage/cluster-file.ts";
 import type { Files } from "../storage/files.ts";
-import { nodeGroup, type Transport, type UnreachablePeer } from "../transport/transport.ts";
+import type { Transport, UnreachablePeer } from "../transport/transport.ts";
 import { type ClusterDeps, ClusterMembership, type ClusterOptions } from "./cluster.ts";
 import { memberLevels } from "./feature-levels.ts";
 import { startLeaderBalance } from "./leader-balance.ts";
@@ -32,16 +32,29 @@ import { startPlacementController } from "./placement/controller.ts";
 import { type PeerMap, readTableFile, writeTableFile } from "./placement/peer-map.ts";
 import { Reconciler } from "./placement/reconciler.ts";
 import type { ReplicaHost } from "./placement/replica-host.ts";
+import type { ProcessLink } from "./processes/link.ts";
+import { ProcessPeers } from "./processes/peers.ts";
 import { recordDamage, removedReason, startRejoin } from "./rejoin.ts";
 import { ShardLeaders } from "./shard-leaders.ts";
 import type { SplitBrainGuard } from "./split-brain.ts";
 
 const transferPollMs = 5;
 
+/** One of several processes of a node (processes/coordinator.ts). */
+export interface NetworkProcess {
+  readonly link: ProcessLink;
+  /** Returns the shards that the node's other processes lead. */
+  otherLed(): readonly LedShard[];
+  /** Returns this process's transport. @param create - creates the node's; only the primary calls it */
+  transportOf(create: () => Transport): Transport;
+}
+
 export interface NetworkDeps
   extends Pick<Effects, "clock" | "timers" | "random" | "logger">,
     Pick<ClusterDeps, "adoptShardCount"> {
   readonly transport: Transport;
+  /** Absent if the node has one process. */
+  readonly process?: NetworkProcess | undefined;
   readonly files: Files;
   readonly replicas: ReplicaHost;
   /** The usable replicas by shard; see `ReplicaHostDeps.shards`. */
@@ -72,6 +85,7 @@ export class Network {
   readonly splitBrain: SplitBrainGuard;
   readonly map: PeerMap;
   readonly store: PlacementStore;
+  readonly peers: ProcessPeers;
   readonly view: ClusterView;
   readonly levels: FeatureLevelSource;
   readonly members: MemberService;
@@ -92,19 +106,28 @@ export class Network {
     this.options = options;
     this.transport = transport;
     this.link = new PeerLink(deps);
-    const calls = new RpcClient(deps);
+    const self = options.self.storeId;
+    const peers =
+      deps.process?.link.createPeers(self, transport) ??
+      new ProcessPeers({ ...deps, self, siblings: null });
+    this.peers = peers;
+    const { isPrimary } = this;
     const cluster = new ClusterMembership(
       {
         ...deps,
         link: this.link,
-        calls,
-        save: (file) => writeClusterFile(files, root, file),
-        saveTable: (table) => writeTableFile(files, root, table),
-        status: () => ({ zone, isDiskFull: deps.isDiskFull(), led: this.led() }),
+        routers: peers,
+        save: (file) => isPrimary && writeClusterFile(files, root, file),
+        saveTable: (table) => isPrimary && writeTableFile(files, root, table),
+        status: () => ({
+          zone,
+          isDiskFull: deps.isDiskFull(),
+          led: [...this.led(), ...(deps.process?.otherLed() ?? [])],
+        }),
         onJoined: () => void this.openReplicas().catch(deps.fatal),
         onTick: () => this.tick(),
       },
-      { ...options, storedTable: readTableFile(files, root) },
+      { ...options, storedTable: isPrimary ? readTableFile(files, root) : null },
     );
     this.cluster = cluster;
     this.splitBrain = cluster.splitBrain;
@@ -114,22 +137,27 @@ export class Network {
       read: () => deps.store().read(),
       write: (table, storedVersion) => deps.store().write(table, storedVersion),
     };
-    const leaders = new ShardLeaders({ shards, map: this.map, connected: cluster.connected });
+    const leaders = new ShardLeaders({
+      shards,
+      map: this.map,
+      connected: cluster.connected,
+      self: options.self,
+    });
     this.leaders = leaders;
     this.map.onChange(() => leaders.update());
-    this.view = {
-      calls,
-      forward: options.forward,
-      leaderOf: (shard) => leaders.leaderOf(shard),
-      onRoutes: (listener) => leaders.onRoutes(listener),
-      peers: {
-        self: options.self.storeId,
-        send: (to, type, parts) => transport.send(to, "bulk", nodeGroup, type, parts),
-        handle: (receiver) => cluster.setReceiver(receiver),
-      },
-    };
-    this.members = new MemberService({ ...deps, cluster, view: this.view, store: this.store });
+    this.view = peers.viewOf(leaders, options.forward);
+    this.members = new MemberService({
+      ...deps,
+      cluster,
+      leaders,
+      view: this.view,
+      store: this.store,
+    });
     this.eligibility = new EligibilityManager({ ...deps, cluster });
+  }
+
+  private get isPrimary(): boolean {
+    return !this.deps.process?.link.process;
   }
 
   /** Returns the cluster id for clients; "" until the node has joined, and while it is a stray. */
@@ -181,7 +209,7 @@ export class Network {
     const { cluster, map, store, deps, options } = this;
     const { shards, logger } = deps;
     if (cluster.clusterId !== "") {
-      if (options.bootstrap && options.peers.length > 0) {
+      if (this.isPrimary && options.bootstrap && options.peers.length > 0) {
         logger.info("raft.bootstrap is ignored: this node belongs to a cluster already");
       }
       await this.openReplicas();
@@ -201,7 +229,8 @@ export class Network {
     const controller = { ...deps, map, store, leaderTerm, repairMs, concurrentMoves };
     this.jobs.push(this.reconciler, startPlacementController(controller));
     const { calls } = this.view;
-    if (rejoin || hash) this.jobs.push(startRejoin({ ...deps, cluster, calls, rejoin }));
+    if (this.isPrimary && (rejoin || hash))
+      this.jobs.push(startRejoin({ ...deps, cluster, calls, rejoin }));
     this.balance = startLeaderBalance({ ...deps, cluster, map });
   }
 
@@ -213,7 +242,8 @@ export class Network {
     replicas.follow(this.map);
   }
 
-  private led(): LedShard[] {
+  /** Returns the shards that this process leads. */
+  led(): LedShard[] {
     return this.deps.shards.flatMap((replica, shard) => {
       if (!replica?.leads) return [];
       const reachedVersion = this.reconciler?.reachedVersion(shard) ?? 0;

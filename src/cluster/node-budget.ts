@@ -1,4 +1,5 @@
-/** Derives the budget of a node's processes from its configuration. */
+/** Derives the number and the budget of a node's processes from its configuration. */
+import { availableParallelism } from "node:os";
 import {
   computeBudget,
   largeMachine,
@@ -7,7 +8,18 @@ import {
 } from "../base/constants/budget.ts";
 import type { Config } from "../config/config.ts";
 import { localShardsOf } from "./hash-layout.ts";
-import { processCountOf } from "./processes/process-role.ts";
+
+/** Returns the number of processes of a node with this configuration. */
+export function processCountOf(
+  { processes, storage, raft, hashRouting }: Config,
+  cores = availableParallelism(),
+): number {
+  const { numShards } = storage;
+  if (processes === "one") return 1;
+  if (processes === "auto")
+    return raft.enabled || hashRouting.enabled || numShards > cores ? 1 : numShards;
+  return Math.min(numShards, processes === "shards" ? Math.max(cores, 2) : processes);
+}
 
 /** @param heldShards - counts if it exceeds the configured shards, as on a hash-routed node with replicas */
 export function budgetOf(

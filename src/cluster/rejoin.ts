@@ -14,6 +14,7 @@ import {
   type StoreAccess,
 } from "../ops/recover/recover.ts";
 import { damageText, ShardRecovery } from "../ops/recover/recover-shard.ts";
+import type { RpcClient } from "../router/remote/rpc-client.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import { readClusterFile } from "../storage/cluster-file.ts";
 import type { Files } from "../storage/files.ts";
@@ -123,7 +124,8 @@ async function findDamage(access: StoreAccess, config: Config): Promise<string> 
   }
 }
 
-export interface RejoinDeps extends Pick<ClusterDeps, "calls" | "timers" | "logger"> {
+export interface RejoinDeps extends Pick<ClusterDeps, "timers" | "logger"> {
+  readonly calls: RpcClient;
   readonly cluster: ClusterMembership;
   /** Whether an empty store asks to join. A hash-routed node with its own shard always does. */
   readonly rejoin: boolean;

@@ -9,6 +9,8 @@ import { readsPlacement } from "./placement/peer-map.ts";
 import { isListed, isSoleHolder } from "./placement/table.ts";
 
 export interface ShardLeadersDeps {
+  /** This node, if its other processes may lead shards. */
+  readonly self?: GroupMember;
   /** The local replicas, by shard number. */
   readonly shards: readonly (Shard | null)[];
   readonly map: Pick<ClusterMap, "table" | "announcementOf">;
@@ -28,7 +30,7 @@ export class ShardLeaders {
     this.deps = deps;
   }
 
-  /** See `ClusterView.leaderOf`. */
+  /** Like `ClusterView.leaderOf`, but it names a node and not one of its processes. */
   leaderOf(shard: number): RemoteLeader | null {
     const announced = this.announced[shard] ?? null;
     const group = this.deps.shards[shard]?.group;
@@ -58,10 +60,13 @@ export class ShardLeaders {
   }
 
   private collect(): (RemoteLeader | undefined)[] {
-    const { map, connected, shards } = this.deps;
+    const { map, connected, shards, self } = this.deps;
     const { table } = map;
     const leaders = new Array<RemoteLeader | undefined>(shards.length);
     if (!table) return leaders;
+    for (const { shard, term } of (self && map.announcementOf(self.storeId)?.led) ?? []) {
+      if (self && !shards[shard]) leaders[shard] = leaderAt(self, shard, term);
+    }
     for (const peer of connected.values()) {
       // A hash-routed node of the previous release announces nothing, and always leads its shard.
       const led = readsPlacement(peer.levels)

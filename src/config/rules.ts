@@ -75,8 +75,8 @@ function modeRules(config: Config): readonly string[] {
   if (storage.durability === "interval" && raft.enabled && raft.peers.length > 1) {
     problems.push("storage.durability: interval is only for a group of one voter");
   }
-  if (![1, "one", "auto"].includes(config.processes) && (raft.enabled || hashRouting.enabled)) {
-    problems.push("processes: shards is only for a standalone node; set one or auto");
+  if (![1, "one", "auto"].includes(config.processes) && hashRouting.enabled) {
+    problems.push("processes: must be one or auto with hashRouting.enabled");
   }
   if (config.rejoin && !raft.enabled && !hashRouting.enabled) {
     problems.push("rejoin: only for a member of a cluster");

@@ -21,17 +21,13 @@ import { standaloneLevels } from "../cluster/feature-levels.ts";
 import { expectedIdentityOf, nodeIdOf, shardCountOf } from "../cluster/hash-layout.ts";
 import { LeaderHealth } from "../cluster/leader-health.ts";
 import type { Network } from "../cluster/network.ts";
-import { budgetOf } from "../cluster/node-budget.ts";
+import { budgetOf, processCountOf } from "../cluster/node-budget.ts";
 import { describeNode } from "../cluster/node-description.ts";
 import { nodeInfoOf } from "../cluster/node-info.ts";
 import { PeerClocks, replyWithClock } from "../cluster/peer-clocks.ts";
 import { ReplicaHost } from "../cluster/placement/replica-host.ts";
 import { holdersOf } from "../cluster/placement/table.ts";
-import {
-  type ProcessRole,
-  processCountOf,
-  type ShardStatus,
-} from "../cluster/processes/process-role.ts";
+import type { ProcessRole, ShardStatus } from "../cluster/processes/process-role.ts";
 import { moveDamagedStoreAside, recordDamage } from "../cluster/rejoin.ts";
 import { type Config, ConfigError } from "../config/config.ts";
 import type { ManagedNode, NodeEffects } from "../config/node-environment.ts";
@@ -210,7 +206,7 @@ export class QueueNode implements ManagedNode {
       producerAsWorker: config.auth.allowProducerAsWorker,
     });
     if (this.isPrimary) logger.info("budget chosen", summarizeBudget(this.budget));
-    if (config.rejoin || config.raft.autoJoin)
+    if (this.isPrimary && (config.rejoin || config.raft.autoJoin))
       await moveDamagedStoreAside({ files, engine, registry: moduleRegistry }, config, logger);
     const openDirectory = () => this.openDirectory();
     this.directory = await (this.role?.openDirectory(openDirectory) ?? openDirectory());
@@ -250,7 +246,8 @@ export class QueueNode implements ManagedNode {
       { engine, clock, timers, onCorrupt: (error) => this.fatal(error) },
       () => this.storePaths(),
     );
-    if (this.network) await this.network.start();
+    if (this.network)
+      await (role?.startNetwork(this.network, this.replicas) ?? this.network.start());
     else await this.openAlone(this.directory, this.replicas);
     await this.listen(this.router, this.authenticator, self);
     const ms = Math.round(clock.monotonicMs() - startedMs);
@@ -290,6 +287,7 @@ export class QueueNode implements ManagedNode {
         files,
         shards,
         replicas,
+        process: this.role ?? undefined,
         store: () => {
           const client = new ShardClient(present(this.router, "a router"));
           return createPlacementStore(client, () => network.cluster.clusterId);
@@ -329,7 +327,10 @@ export class QueueNode implements ManagedNode {
       engine,
       calendar,
       ticker: new Ticker(effects.timers, config.raft.heartbeatMs),
-      pacer: new SnapshotPacer(effects, config.placement.bytesPerSecond),
+      pacer: new SnapshotPacer(
+        effects,
+        Math.ceil(config.placement.bytesPerSecond / processCountOf(config)),
+      ),
       suspension: () => this.network?.splitBrain.suspension() ?? "",
       isPlaced: () => this.network?.cluster.isLegacy === false,
       joinerClocks: () => clocks.aheadOf(this.network?.splitBrain.joiners() ?? []),
@@ -342,7 +343,7 @@ export class QueueNode implements ManagedNode {
       ...effects,
       shards,
       storeId: identity.storeId,
-      runs: (shard) => this.role?.owners[shard] === this.role?.link.process,
+      runs: (shard) => this.role?.runs(shard) ?? true,
       directories: replicaDirectories(disk, config.storage.path, identity),
       open: async (directory, start, changed) => {
         const { link: peers = null, levels = ownLevels } = this.network ?? {};
@@ -416,7 +417,7 @@ export class QueueNode implements ManagedNode {
   private watchMemory({ admission, routes }: ShardRouter): void {
     const { effects, budget, nodeId } = this;
     if (effects.machine === undefined) return;
-    const peers = () => this.replicaPeers();
+    const peers = () => (this.replicaPeers().length > 0 && this.network?.peers.list()) || [];
     this.memory = new MemoryMonitor({
       ...effects,
       nodeId,
@@ -476,10 +477,11 @@ export class QueueNode implements ManagedNode {
     );
     this.grpc = grpc ?? null;
     await part?.join({
-      router,
       grpc: present(grpc, "shard processes serve gRPC"),
-      status: () => ({ ...router.health(), ...ports.admin.raftStatus(), findings: warnings() }),
-      work: () => history.collectWork(),
+      status: () => {
+        const groups = ports.admin.raftStatus().groups.filter(({ shard }) => this.shards[shard]);
+        return { ...router.health(), groups, findings: warnings() };
+      },
     });
     const jobs = features.flatMap((feature) => feature.startJobs?.(context) ?? []);
     this.jobs = [startSettingsDelivery(context), ...jobs];
@@ -543,7 +545,10 @@ export class QueueNode implements ManagedNode {
       disk: () => this.disk,
     });
     const ofStream = (lease: Lease) => this.grpc?.originOf(lease) ?? null;
-    const ofProcesses = { ...deps, peers: () => this.role?.link.siblings() ?? peers() };
+    const ofProcesses = {
+      ...deps,
+      peers: () => this.network?.peers.list() ?? this.role?.link.siblings() ?? [],
+    };
     const holders = new LeaseHolders({ ...ofProcesses, ofStream });
     const streams = (tenant: string) => this.grpc?.workersOf(tenant) ?? [];
     const workers = new ConnectedWorkers({ ...ofProcesses, streams });

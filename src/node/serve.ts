@@ -1,9 +1,8 @@
 /** The `quorumq serve` command, which starts a node. */
 
 import { resolve } from "node:path";
-import { budgetOf } from "../cluster/node-budget.ts";
+import { budgetOf, processCountOf } from "../cluster/node-budget.ts";
 import { PrimaryProcess } from "../cluster/processes/primary.ts";
-import { processCountOf } from "../cluster/processes/process-role.ts";
 import { type Config, ConfigError, parseConfig } from "../config/config.ts";
 import { reportError } from "../config/exit-code.ts";
 import { describeKeys } from "../config/print.ts";

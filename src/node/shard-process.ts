@@ -1,15 +1,21 @@
 /** A shard process (process-role.ts): runs some shards and the gRPC connections dispatched to it. */
+import { Socket } from "node:net";
 import { present } from "../base/assert.ts";
 import { QueueError } from "../base/errors.ts";
+import type { Network } from "../cluster/network.ts";
+import type { ReplicaHost } from "../cluster/placement/replica-host.ts";
 import {
   IpcChannel,
   type IpcEndpoint,
+  type MirroredState,
   type PrimaryApi,
   type ProcessParameters,
   type ShardProcessApi,
 } from "../cluster/processes/channel.ts";
 import { ProcessLink } from "../cluster/processes/link.ts";
+import { pipeDescriptor } from "../cluster/processes/pipe.ts";
 import type { LocalShard, ProcessRole } from "../cluster/processes/process-role.ts";
+import { RelayedTransport } from "../cluster/processes/relayed-transport.ts";
 import type { Config } from "../config/config.ts";
 import { describeError, exitCodeOf, exitCodes } from "../config/exit-code.ts";
 import type { ManagedNode, NodeEffects } from "../config/node-environment.ts";
@@ -57,6 +63,13 @@ class ShardProcess implements ShardProcessApi {
   private node: ManagedNode | null = null;
   private started: Promise<void> = Promise.resolve();
   private joined: LocalShard | null = null;
+  private parameters: ProcessParameters | null = null;
+  /** Null on a standalone node. */
+  private member: { readonly network: Network; readonly replicas: ReplicaHost } | null = null;
+  private state: MirroredState | null = null;
+  /** The last report, serialized. */
+  private reported = "";
+  private readonly sockets = new Set<Socket>();
 
   constructor(endpoint: IpcEndpoint) {
     this.channel = new IpcChannel<PrimaryApi, ShardProcessApi>(endpoint, this);
@@ -68,6 +81,7 @@ class ShardProcess implements ShardProcessApi {
 
   async open(parameters: ProcessParameters): Promise<number> {
     const { config } = parameters;
+    this.parameters = parameters;
     const plain = createNodeEffects(config);
     const effects = { ...plain, logger: plain.logger.child({ process: parameters.process }) };
     this.effects = effects;
@@ -81,17 +95,28 @@ class ShardProcess implements ShardProcessApi {
   }
 
   private createRole(parameters: ProcessParameters, effects: NodeEffects): ProcessRole {
-    const { steps, channel } = this;
+    const { steps } = this;
     const link = new ProcessLink(effects, parameters.config, parameters.process, parameters.key);
     const directory: DataDirectory = { ...parameters.directory, release: () => Promise.resolve() };
     return {
       owners: parameters.owners,
+      runs: (shard) => this.runs(shard),
+      otherLed: () => this.state?.led.filter(({ shard }) => !this.runs(shard)) ?? [],
+      transportOf: () =>
+        new RelayedTransport(
+          effects,
+          new Socket({ fd: pipeDescriptor }),
+          () => this.state?.contacts ?? new Map(),
+        ),
+      startNetwork: async (network, replicas) => {
+        this.member = { network, replicas };
+        network.map.onChange(() => this.report(network));
+      },
       link,
       others: null,
       openDirectory: () => Promise.resolve(directory),
       join: async (local) => {
         this.joined = local;
-        local.router.onCancel((notice) => channel.notify("canceled", notice));
         steps.listening.resolve(await link.listen());
         await link.connect(await steps.ports.promise);
       },
@@ -103,19 +128,58 @@ class ShardProcess implements ShardProcessApi {
     };
   }
 
+  private runs(shard: number): boolean {
+    const { parameters, state } = this;
+    return (
+      (state ?? parameters)?.owners[shard] === parameters?.process && !state?.released.has(shard)
+    );
+  }
+
+  async mirror(state: MirroredState): Promise<void> {
+    const { network, replicas } = present(this.member, "only a cluster member has a table");
+    const previous = this.state;
+    this.state = state;
+    network.cluster.mirror(state.file, state.table);
+    network.map.refresh();
+    if (!previous) await network.start().catch((error: unknown) => this.fail(error));
+    if (String(state.owners) !== String(previous?.owners)) network.peers.setOwners(state.owners);
+    for (const [shard, owner] of state.owners.entries()) {
+      if (owner !== previous?.owners[shard] || previous.released.has(shard))
+        void replicas.sync(shard);
+    }
+  }
+
+  async sync(shard: number): Promise<void> {
+    await this.member?.replicas.sync(shard);
+  }
+
+  private report(network: Network): void {
+    const { table, version } = network.map;
+    const led = network.led();
+    const serialized = JSON.stringify([led, version]);
+    if (serialized === this.reported) return;
+    this.reported = serialized;
+    const isNewer = version > (this.state?.table.version ?? 0);
+    this.channel.notify("report", { led, table: isNewer ? table : null });
+  }
+
   serve(ports: readonly number[]): Promise<void> {
     this.steps.ports.resolve(ports);
     return this.started;
   }
 
-  readonly status: ShardProcessApi["status"] = () => this.local.status();
-  readonly work: ShardProcessApi["work"] = () => this.local.work();
-  readonly canceled: ShardProcessApi["canceled"] = (notice) =>
-    this.joined?.grpc.notifyCancel(notice);
+  readonly status: ShardProcessApi["status"] = () => {
+    const status = this.local.status();
+    // Without a replica it cannot serve. Its clients reconnect, and reach another process.
+    if (status.shards.length === 0) for (const socket of this.sockets) socket.destroy();
+    return status;
+  };
 
   readonly connection: ShardProcessApi["connection"] = (_, socket) => {
     // The socket is missing if the client has disconnected in the meantime.
-    if (socket !== undefined) this.local.grpc.adopt(socket);
+    if (socket === undefined) return;
+    this.sockets.add(socket.once("close", () => this.sockets.delete(socket)));
+    this.local.grpc.adopt(socket);
   };
 
   async metrics(): Promise<string> {

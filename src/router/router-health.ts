@@ -23,11 +23,14 @@ export function healthOf(sources: HealthSources, nodeProblem: string): RouterHea
     return { shard: shard.id, role, term, leaderId, commit, applied, lag: commit - applied };
   });
   let reason = nodeProblem || notReady(sources);
+  let isLeader = routes.leadsAny;
   for (const other of sources.otherProcesses?.() ?? []) {
     shards.push(...other.shards);
+    isLeader ||= other.shards.some(({ role }) => role === "leader");
     reason ||= other.reason;
   }
-  return { ready: reason === "", reason, isLeader: routes.leadsAny, shards };
+  shards.sort((a, b) => a.shard - b.shard);
+  return { ready: reason === "", reason, isLeader, shards };
 }
 
 /** Returns the node id of the shard's leader, or "" if it is unknown. */

@@ -210,6 +210,7 @@ export class ShardRouter implements Router, ShardListener {
       timers,
       shards,
       self: peers.self,
+      addressOf: peers.addressOf?.bind(peers),
       send: (to, type, parts) => peers.send(to, type, parts),
       leaderOf: (shard) => cluster?.leaderOf(shard)?.storeId,
       available: (shard, queue) => this.waiters.availableRemotely(shard, queue),

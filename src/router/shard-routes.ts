@@ -40,6 +40,8 @@ export interface PeerFrames {
    * @returns false if the frame was certainly not sent
    */
   send(to: StoreId, type: number, parts: readonly Uint8Array[]): boolean;
+  /** Returns the peer that runs a node's replica, since each process of a node is a peer. */
+  addressOf?(storeId: StoreId, shard: number): StoreId | null;
   /** Sets the receiver, and reports the peers that are already connected to it. */
   handle(receiver: PeerReceiver): void;
 }

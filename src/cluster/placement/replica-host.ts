@@ -110,11 +110,12 @@ export class ReplicaHost {
     this.followTable();
   }
 
-  /** Resolves when the replicas match the current table and `runs`. */
-  async sync(): Promise<void> {
+  /** Resolves when a shard's replica matches the current table and `runs`. */
+  async sync(number: number): Promise<void> {
+    const shard = toShardId(number);
     await this.opening;
-    this.followTable();
-    while (this.pending.size > 0) await Promise.all(this.pending.values());
+    this.followShard(shard);
+    while (this.pending.has(shard)) await this.pending.get(shard);
   }
 
   /** Returns the open replicas, including those that are not usable. */

@@ -3,10 +3,12 @@ import type { Serializable } from "node:child_process";
 import type { Socket } from "node:net";
 import { QueueError } from "../../base/errors.ts";
 import type { Config } from "../../config/config.ts";
-import type { QueueWork } from "../../router/admin/samples.ts";
-import type { LeaseCancellation } from "../../router/router.ts";
+import type { ClusterFile } from "../../storage/cluster-file.ts";
 import { StorageError } from "../../storage/kv.ts";
 import type { DataDirectory } from "../../storage/store-directory.ts";
+import type { PeerContact } from "../../transport/transport.ts";
+import type { LedShard } from "../placement/cluster-map.ts";
+import type { PlacementTable } from "../placement/table.ts";
 import type { LinkKey } from "./link.ts";
 import type { ShardStatus } from "./process-role.ts";
 
@@ -22,6 +24,26 @@ export interface ProcessParameters {
   readonly directory: Omit<DataDirectory, "release">;
 }
 
+/** What a shard process learns from the primary, once the cluster has stored a table. */
+export interface MirroredState {
+  readonly file: ClusterFile;
+  readonly table: PlacementTable;
+  readonly contacts: ReadonlyMap<string, PeerContact>;
+  /** The process of each shard, by shard number. */
+  readonly owners: readonly number[];
+  /** The shards that their owners must close. */
+  readonly released: ReadonlySet<number>;
+  /** The shards that any process of the node leads. */
+  readonly led: readonly LedShard[];
+}
+
+/** What the primary learns from a shard process. */
+export interface ProcessReport {
+  readonly led: readonly LedShard[];
+  /** A table that the process has read or committed before the primary had it; otherwise null. */
+  readonly table: PlacementTable | null;
+}
+
 /** Requests from the primary to a shard process. */
 export interface ShardProcessApi {
   /** Opens its shards. Returns the port on which the process listens for the other processes. */
@@ -29,12 +51,14 @@ export interface ShardProcessApi {
   /** Resolves when the process is serving. `ports` lists all processes by number. */
   serve(ports: readonly number[]): Promise<void>;
   status(): ShardStatus;
-  work(): Promise<readonly QueueWork[]>;
   /** Returns the metrics in the Prometheus text format. */
   metrics(): Promise<string>;
   /** Serves a gRPC connection. */
   connection(body: null, socket: Socket | undefined): void;
-  canceled(notice: LeaseCancellation): void;
+  /** Resolves when the process has taken over the state, and at the first time opened its replicas. */
+  mirror(state: MirroredState): Promise<void>;
+  /** Resolves when the process has opened or closed a shard's replica, as the last state demands. */
+  sync(shard: number): Promise<void>;
   reload(): Promise<void>;
   /** Resolves when the process has no more clients. */
   drain(): Promise<void>;
@@ -44,7 +68,7 @@ export interface ShardProcessApi {
 
 /** Requests from a shard process to the primary. */
 export interface PrimaryApi {
-  canceled(notice: LeaseCancellation): void;
+  report(report: ProcessReport): void;
 }
 
 /** One end: a ChildProcess, or `process` in the child. */

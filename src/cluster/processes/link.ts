@@ -96,16 +96,10 @@ export class ProcessLink implements Siblings {
     const peers = this.createPeers(self, null);
     peers.setOwners(owners);
     const hint = { term: 0, leaderId: nodeIdOf(this.config), leaderHttp: "", leaderGrpc: "" };
-    return {
-      calls: peers.calls,
-      peers,
-      forward: true,
-      onRoutes: (listener) => peers.onChange(listener),
-      leaderOf(shard) {
-        const storeId = peers.addressOf(self, shard);
-        return storeId === null ? null : { storeId, hint: { ...hint, shard } };
-      },
-    };
+    return peers.viewOf(
+      { leaderOf: (shard) => ({ storeId: self, hint: { ...hint, shard } }) },
+      true,
+    );
   }
 
   send(process: number, type: number, parts: readonly Uint8Array[]): boolean {

@@ -17,7 +17,7 @@ import type { Effects } from "../../base/effects.ts";
 import { featureLevels, type NodeLevels } from "../../base/feature-level.ts";
 import { isWorkFrame } from "../../router/claims/work-frames.ts";
 import { RpcClient } from "../../router/remote/rpc-client.ts";
-import type { PeerFrames, PeerReceiver } from "../../router/shard-routes.ts";
+import type { ClusterView, PeerFrames, PeerReceiver } from "../../router/shard-routes.ts";
 import { nodeFrames } from "../../shard/replication/replica-frames.ts";
 import { type NodeIdentity, nodeGroup, type Transport } from "../../transport/transport.ts";
 
@@ -76,10 +76,28 @@ export class ProcessPeers implements PeerFrames {
     );
   }
 
-  /** Subscribes to changes of `addressOf`. Returns a function that unsubscribes. */
-  onChange(listener: () => void): () => void {
-    this.listeners.add(listener);
-    return () => this.listeners.delete(listener);
+  /**
+   * Returns the router's view, in which leaders have the addresses of their processes. Clients cannot
+   * choose a process, so a node with several always forwards.
+   * @param nodes - the nodes that lead, including this one if another of its processes does
+   */
+  viewOf(nodes: Pick<ClusterView, "leaderOf" | "onRoutes">, forward: boolean): ClusterView {
+    nodes.onRoutes?.(() => this.notify());
+    return {
+      calls: this.calls,
+      peers: this,
+      forward: forward || this.deps.siblings !== null,
+      onRoutes: (listener) => {
+        this.listeners.add(listener);
+        return () => this.listeners.delete(listener);
+      },
+      leaderOf: (shard) => {
+        const leader = nodes.leaderOf(shard);
+        const storeId = leader && this.addressOf(leader.storeId, shard);
+        if (leader && storeId && storeId !== leader.storeId) return { ...leader, storeId };
+        return leader?.storeId === this.self ? null : leader;
+      },
+    };
   }
 
   /** Sets the process of each shard on this node. The primary announces it to the other nodes. */

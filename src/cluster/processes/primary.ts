@@ -12,19 +12,16 @@ import type { Config } from "../../config/config.ts";
 import type { ManagedNode, NodeEffects } from "../../config/node-environment.ts";
 import { mergeExpositions } from "../../platform/merge-expositions.ts";
 import type { MetricsRegistry } from "../../platform/metrics.ts";
-import type { QueueWork } from "../../router/admin/samples.ts";
-import type { LeaseCancellation } from "../../router/router.ts";
 import type { DataDirectory } from "../../storage/store-directory.ts";
-import { budgetOf } from "../node-budget.ts";
+import type { Transport } from "../../transport/transport.ts";
+import type { Network } from "../network.ts";
+import { budgetOf, processCountOf } from "../node-budget.ts";
+import type { LedShard } from "../placement/cluster-map.ts";
+import type { ReplicaHost } from "../placement/replica-host.ts";
+import { ProcessCoordinator } from "./coordinator.ts";
 import { createLinkKey, type LinkKey, ProcessLink } from "./link.ts";
-import {
-  type LocalShard,
-  type ProcessRole,
-  processCountOf,
-  type ShardProcesses,
-  type ShardStatus,
-  standaloneOwners,
-} from "./process-role.ts";
+import type { ProcessRole, ShardProcesses, ShardStatus } from "./process-role.ts";
+import { FrameSwitch, Relay } from "./relay.ts";
 import { ShardChild } from "./shard-child.ts";
 
 const statusEveryMs = 1_000;
@@ -46,7 +43,7 @@ const summedGauges: ReadonlySet<string> = new Set([
 ]);
 
 export class PrimaryProcess implements ProcessRole, ShardProcesses {
-  readonly owners: readonly number[];
+  readonly owners: number[];
   readonly link: ProcessLink;
   readonly others = this;
   private readonly children: ShardChild[] = [];
@@ -56,10 +53,10 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
   private readonly effects: NodeEffects;
   private readonly key: LinkKey;
   private readonly handovers: number;
-  private local: LocalShard | null = null;
   private ports: Promise<number[]> = Promise.resolve([]);
   private drained: Promise<unknown> | null = null;
   private timer: TimerHandle | null = null;
+  private coordinator: ProcessCoordinator | null = null;
   private dispatched = 0;
   /** Processes that have been logged as unresponsive. */
   private readonly unresponsive = new Set<ShardChild>();
@@ -70,7 +67,8 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
     this.handovers = budgetOf(config, effects.machine).handovers;
     this.key = createLinkKey(effects.random);
     this.link = new ProcessLink(effects, config, 0, this.key);
-    this.owners = standaloneOwners(config.storage.numShards, processCountOf(config));
+    const count = config.raft.enabled ? 1 : processCountOf(config);
+    this.owners = Array.from({ length: config.storage.numShards }, (_, shard) => shard % count);
     this.metrics = Object.create(effects.metrics, { render: { value: () => this.render() } });
   }
 
@@ -95,7 +93,7 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
     const shardsOf = (process: number) => shards.filter(({ shard }) => owners[shard] === process);
     for (let process = 1; process < processCountOf(config); process++) {
       const child: ShardChild = new ShardChild(process, this.effects.clock, {
-        canceled: (notice) => this.broadcastCancel(notice, child),
+        report: (report) => this.coordinator?.report(child, report),
       });
       this.children.push(child);
     }
@@ -107,12 +105,40 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
     return { ...directory, shards: shardsOf(0), release };
   }
 
-  async join(local: LocalShard): Promise<void> {
-    this.local = local;
-    local.router.onCancel((notice) => this.broadcastCancel(notice, null));
+  runs(shard: number): boolean {
+    return this.owners[shard] === 0 && !this.coordinator?.released.has(shard);
+  }
+
+  otherLed(): readonly LedShard[] {
+    return this.coordinator?.led() ?? [];
+  }
+
+  transportOf(create: () => Transport): Transport {
+    const transport = create();
+    const listen = transport.start.bind(transport);
+    const relays = this.children.map(({ pipe }) => new Relay({ ...this.effects, transport }, pipe));
+    transport.start = (own) =>
+      listen(new FrameSwitch(own, relays, (shard) => this.owners[shard] ?? 0));
+    return transport;
+  }
+
+  startNetwork(network: Network, replicas: ReplicaHost): Promise<void> {
+    const { effects, children, owners, ports: ready } = this;
+    this.coordinator = new ProcessCoordinator({
+      ...effects,
+      network,
+      replicas,
+      children,
+      owners,
+      ready,
+    });
+    return network.start();
+  }
+
+  async join(): Promise<void> {
     const ports = [await this.link.listen(), ...(await this.ports)];
     const serving = this.children.map(({ channel }) => channel.request("serve", ports));
-    await Promise.all([this.link.connect(ports), ...serving]);
+    await Promise.all([this.link.connect(ports), ...serving, this.coordinator?.mirror()]);
     await this.refreshStatuses();
   }
 
@@ -125,25 +151,27 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
   }
 
   statuses(): readonly ShardStatus[] {
-    return this.children.map(({ status }) => status);
+    return this.children.map(({ status, isUnresponsive }) => {
+      // A process that has no replica does not make the node unready.
+      const isSpare = !isUnresponsive && status.shards.length === 0;
+      return isSpare ? { ...status, reason: "" } : status;
+    });
   }
 
   get areAlive(): boolean {
     return !this.children.some(({ isUnresponsive }) => isUnresponsive);
   }
 
-  async work(): Promise<readonly QueueWork[]> {
-    return (await this.requestAll(({ channel }) => channel.request("work"))).flat();
-  }
-
   dispatch(socket: Socket): boolean {
+    const serving = this.children.filter(({ status }) => status.shards.length > 0);
     // The primary is last in the round robin, because it also serves HTTP.
-    const child = this.children[this.dispatched++ % (this.children.length + 1)];
+    const child = serving[this.dispatched++ % (serving.length + 1)];
     return this.drained === null && child?.offer(socket, this.handovers) === true;
   }
 
   private refreshStatuses(): Promise<unknown> {
     this.timer = this.effects.timers.after(statusEveryMs, () => void this.refreshStatuses());
+    this.coordinator?.tick();
     for (const child of this.children) this.logUnresponsive(child);
     return Promise.all(this.children.map((child) => child.refreshStatus()));
   }
@@ -159,37 +187,19 @@ export class PrimaryProcess implements ProcessRole, ShardProcesses {
     }
   }
 
-  /**
-   * Broadcasts a cancellation, because the worker may be connected to any process.
-   * @param from - the originating process; null for the primary
-   */
-  private broadcastCancel(notice: LeaseCancellation, from: ShardChild | null): void {
-    if (from !== null) this.local?.grpc.notifyCancel(notice);
-    for (const child of this.children) {
-      if (child !== from && child.isReachable) child.channel.notify("canceled", notice);
-    }
-  }
-
   private async render(): Promise<string> {
     const [local] = await Promise.all([this.effects.metrics.render(), this.refreshMetrics()]);
     return mergeExpositions([local, ...this.children.map(({ metrics }) => metrics)], summedGauges);
   }
 
-  private refreshMetrics(): Promise<unknown> {
-    return this.requestAll((child) => child.refreshMetrics());
-  }
-
-  /** Returns the responses that arrive within `constants.nodeReportMs`, in process order. */
-  private async requestAll<T>(request: (child: ShardChild) => Promise<T>): Promise<T[]> {
+  /** Waits for the responses for at most `constants.nodeReportMs`. */
+  private async refreshMetrics(): Promise<void> {
     let timer: TimerHandle | undefined;
-    const timeout = new Promise<null>((resolve) => {
-      timer = this.effects.timers.after(constants.nodeReportMs, () => resolve(null));
+    const timeout = new Promise<void>((resolve) => {
+      timer = this.effects.timers.after(constants.nodeReportMs, resolve);
     });
     const reachable = this.children.filter(({ isReachable }) => isReachable);
-    const responses = await Promise.all(
-      reachable.map((child) => Promise.race([request(child), timeout])),
-    );
+    await Promise.race([Promise.all(reachable.map((child) => child.refreshMetrics())), timeout]);
     timer?.cancel();
-    return responses.filter((response) => response !== null);
   }
 }

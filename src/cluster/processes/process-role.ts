@@ -7,32 +7,13 @@
  * This file defines the interfaces between this folder and the wiring of a process (node/node.ts).
  */
 import type { Socket } from "node:net";
-import { availableParallelism } from "node:os";
 import type { HealthWarning } from "../../base/health-warning.ts";
-import type { Config } from "../../config/config.ts";
 import type { GrpcServer } from "../../edge/grpc/server.ts";
 import type { RaftGroupView } from "../../router/admin/admin.ts";
-import type { QueueWork } from "../../router/admin/samples.ts";
-import type { Router, RouterHealth } from "../../router/router.ts";
+import type { RouterHealth } from "../../router/router.ts";
 import type { DataDirectory } from "../../storage/store-directory.ts";
-import type { ProcessLink } from "./link.ts";
-
-/** Returns the number of processes of a node with this configuration. */
-export function processCountOf(
-  { processes, storage, raft, hashRouting }: Config,
-  cores = availableParallelism(),
-): number {
-  const { numShards } = storage;
-  if (processes === "one") return 1;
-  if (processes === "auto")
-    return raft.enabled || hashRouting.enabled || numShards > cores ? 1 : numShards;
-  return Math.min(numShards, processes === "shards" ? Math.max(cores, 2) : processes);
-}
-
-/** Returns the process of each shard of a standalone node. */
-export function standaloneOwners(shardCount: number, processCount: number): number[] {
-  return Array.from({ length: shardCount }, (_, shard) => shard % processCount);
-}
+import type { Network, NetworkProcess } from "../network.ts";
+import type { ReplicaHost } from "../placement/replica-host.ts";
 
 /** The state of one process's shards. */
 export interface ShardStatus extends Pick<RouterHealth, "reason" | "shards"> {
@@ -42,11 +23,8 @@ export interface ShardStatus extends Pick<RouterHealth, "reason" | "shards"> {
 
 /** The components of one process, available once its shards are open. */
 export interface LocalShard {
-  readonly router: Pick<Router, "onCancel">;
-  readonly grpc: Pick<GrpcServer, "adopt" | "notifyCancel">;
+  readonly grpc: Pick<GrpcServer, "adopt">;
   status(): ShardStatus;
-  /** Returns the activity of the shards' queues since the last call. */
-  work(): Promise<readonly QueueWork[]>;
 }
 
 /** The primary's view of the shard processes. */
@@ -55,8 +33,6 @@ export interface ShardProcesses {
   statuses(): readonly ShardStatus[];
   /** Whether all of them are responsive. */
   readonly areAlive: boolean;
-  /** Collects `LocalShard.work` from the responsive ones. */
-  work(): Promise<readonly QueueWork[]>;
   /**
    * Dispatches a connection from which nothing has been read yet.
    * @returns false if the primary should serve it
@@ -65,12 +41,15 @@ export interface ShardProcesses {
 }
 
 /** The role of a process within its node: primary or shard process. */
-export interface ProcessRole {
-  readonly link: ProcessLink;
+export interface ProcessRole extends NetworkProcess {
   /** The process of each shard, by shard number. */
   readonly owners: readonly number[];
   /** null in a shard process. */
   readonly others: ShardProcesses | null;
+  /** Returns whether this process runs a shard at the moment. */
+  runs(shard: number): boolean;
+  /** Starts a cluster member's network; in a shard process, once the primary has a table for it. */
+  startNetwork(network: Network, replicas: ReplicaHost): Promise<void>;
   /**
    * Returns the data directory, listing only this process's shards.
    * @param open - opens and locks the whole directory; only the primary calls it

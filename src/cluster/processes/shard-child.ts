@@ -1,21 +1,30 @@
 /** The primary's handle to one shard process. */
 import { type ForkOptions, fork, spawnSync } from "node:child_process";
 import type { Socket } from "node:net";
+import type { Duplex } from "node:stream";
 import type { Clock } from "../../base/effects.ts";
 import { ShardProcessError } from "../../config/exit-code.ts";
-import { IpcChannel, type PrimaryApi, type ShardProcessApi } from "./channel.ts";
+import {
+  IpcChannel,
+  type MirroredState,
+  type PrimaryApi,
+  type ShardProcessApi,
+} from "./channel.ts";
+import { pipeDescriptor } from "./pipe.ts";
 import type { ShardStatus } from "./process-role.ts";
 
 /** The sub-command of main.cts that a shard process runs. */
 const command = "serve-shard";
 /** A process is unresponsive if a status request is pending for this long, ms. */
 const unresponsiveMs = 3_000;
-/** A process with a longer backlog gets no connections, cancellations or scrapes. */
+/** A process with a longer backlog gets no connections or scrapes. */
 const backlogMax = 256;
 
 export class ShardChild {
   readonly id: number;
   readonly channel: IpcChannel<ShardProcessApi, PrimaryApi>;
+  /** For the frames of other nodes (relay.ts). */
+  readonly pipe: Duplex;
   /** The last scraped metrics. Reused while the process is unresponsive, so counters never drop. */
   metrics = "";
   private readonly clock: Clock;
@@ -24,6 +33,8 @@ export class ShardChild {
   /** When the pending status request was sent, monotonic ms; null if none is pending. */
   private requestedMs: number | null = null;
   private isClosing = false;
+  private mirrored: Promise<void> = Promise.resolve();
+  private isMirrorDue = false;
 
   /**
    * Starts the process. If it exits unexpectedly, an uncaught ShardProcessError stops the primary.
@@ -33,12 +44,13 @@ export class ShardChild {
     const child = fork(process.argv[1] as string, [command, String(id)], {
       ...withParentDeathSignal(),
       serialization: "advanced",
-      stdio: ["ignore", "inherit", "inherit", "ipc"],
+      stdio: ["ignore", "inherit", "inherit", "ipc", "pipe"],
       // Ctrl-C would kill a process that has not loaded its handlers yet.
       detached: true,
     });
     // A hung process would not notice the primary's exit and would keep its store locked.
     process.once("exit", () => child.kill("SIGKILL"));
+    this.pipe = child.stdio[pipeDescriptor] as Duplex;
     this.id = id;
     this.clock = clock;
     this.channel = new IpcChannel(child, handlers);
@@ -71,6 +83,18 @@ export class ShardChild {
     this.requestedMs = this.clock.monotonicMs();
     this.last = await this.channel.request("status");
     this.requestedMs = null;
+  }
+
+  /** Sends a state that is read after this call. Calls share a request while an earlier one is pending. */
+  mirror(read: () => MirroredState | null): Promise<void> {
+    if (this.isMirrorDue) return this.mirrored;
+    this.isMirrorDue = true;
+    this.mirrored = this.mirrored.then(async () => {
+      this.isMirrorDue = false;
+      const state = read();
+      if (state && !this.isClosing) await this.channel.request("mirror", state);
+    });
+    return this.mirrored;
   }
 
   async refreshMetrics(): Promise<void> {

@@ -18,7 +18,6 @@ import type { WebhookUrlCheck } from "../../base/webhooks.ts";
 import type { WorkerSession } from "../../router/admin/connected-workers.ts";
 import type { Lease, WorkerOrigin } from "../../router/admin/lease-holders.ts";
 import type { ConnectionTable } from "../../router/connection-table.ts";
-import type { LeaseCancellation } from "../../router/router.ts";
 import { TenantShares } from "../../router/tenant-shares.ts";
 import { type CallAdapters, createCallAdapters } from "./call-adapter.ts";
 import { HealthService } from "./health.ts";
@@ -67,10 +66,6 @@ export interface GrpcServer {
   listen(): Promise<readonly string[]>;
   /** Serves a connection that another process has accepted. Call `listen` first. */
   adopt(socket: Socket): void;
-  /**
-   * Notifies a task's worker of a cancellation by another process, if its stream is in this one.
-   */
-  notifyCancel(notice: LeaseCancellation): void;
   /**
    * Rejects new streams, drops waiting Readys, and responds to outstanding creates and settles.
    * Streams then end with UNAVAILABLE, worker streams only once they hold no leases. Resolves when
@@ -169,7 +164,7 @@ class StreamServer implements GrpcServer {
     }
     const { router, node } = this.deps;
     this.unsubscribers.push(
-      router.onCancel((notice) => this.notifyCancel(notice)),
+      router.onCancel((notice) => this.streams.notifyCancel(notice)),
       node.onChange(() => this.streams.sendCluster(node.nodes())),
     );
     this.streams.startSweeps(() => this.updateHealth());
@@ -184,10 +179,6 @@ class StreamServer implements GrpcServer {
     // Make a socket that was accepted paused start reading into its buffer.
     socket.read(0);
     this.onConnection(socket);
-  }
-
-  notifyCancel(notice: LeaseCancellation): void {
-    this.streams.notifyCancel(notice);
   }
 
   drain(): Promise<void> {

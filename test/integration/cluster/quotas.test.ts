@@ -11,6 +11,7 @@ const env = {
 };
 const setups: Readonly<Record<string, ClusterSetup>> = {
   "Raft with four shards": { shards: 4, env },
+  "Raft in two processes": { shards: 4, env: { ...env, QUORUMQ_PROCESSES: "2" } },
   "hash routing": { hashed: true, env },
 };
 

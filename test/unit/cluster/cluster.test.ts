@@ -51,7 +51,7 @@ function start(configured: readonly GroupMember[] = [n2]) {
       unlistedAt: () => new Set(),
     },
     link: { setNode: () => undefined },
-    calls: { peerGone: () => undefined },
+    routers: { connected: () => undefined, disconnected: () => undefined },
     timers: { after: (_ms: number, callback: () => void) => timers.push(callback) },
     logger: { info: () => undefined, warn: () => undefined },
     status: () => ({ zone: "", isDiskFull: false, led: [] }),

@@ -24,6 +24,7 @@ test("a node without replicas does not report a member as missing", async () => 
       self: { ...address, nodeId: "n1", storeId: 1 },
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    leaders: {} as ClusterView,
     store: {} as PlacementStore,
     shards: [null, null],
     clock: time,
@@ -44,7 +45,11 @@ test("a voter is a voter of every shard; a member of some shards only, or not ye
   const shard = (voters: readonly number[], learners: readonly number[]) =>
     ({ group: { members, reportedMembers: () => ({ voters, learners }) } }) as never as Shard;
   const service = new MemberService({
-    cluster: { ...legacy, members: () => members, self: { nodeId: "n1", storeId: 1 } } as never as ClusterMembership,
+    cluster: {
+      ...legacy,
+      members: () => members,
+      self: { nodeId: "n1", storeId: 1 },
+    } as never as ClusterMembership,
     shards: [shard([1, 2, 3], []), shard([1, 3], [2, 4])],
   } as never);
   assert.deepEqual(service.membership(), { voters: ["n1", "n3"], learners: ["n2", "n4"] });
@@ -71,6 +76,7 @@ test("a node whose release cannot read the cluster's data is not added", async (
       peer: () => peer,
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    leaders: {} as ClusterView,
     store: {} as PlacementStore,
     shards: [shard as never as Shard],
     clock: time,
@@ -97,6 +103,7 @@ test("adding an unreachable node fails with advice instead of being retried for 
       peer: () => null,
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    leaders: {} as ClusterView,
     store: {} as PlacementStore,
     shards: [{ reads: { barrier: async () => undefined } } as never as Shard],
     clock: time,
@@ -155,6 +162,7 @@ test("a removal that reaches only some shards has an unknown outcome", async () 
       members: () => [{ ...address, storeId: 2 }],
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    leaders: {} as ClusterView,
     store: {} as PlacementStore,
     shards: [
       shard(async () => undefined),
@@ -212,6 +220,7 @@ function leading(change: { connected?: boolean; silent?: boolean; after?: () => 
       isConnected: () => connected,
     } as never as ClusterMembership,
     view: {} as ClusterView,
+    leaders: {} as ClusterView,
     store: {} as PlacementStore,
     shards: [shard as never as Shard],
     clock: time,

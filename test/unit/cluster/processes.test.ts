@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { processCountOf } from "../../../src/cluster/processes/process-role.ts";
+import { processCountOf } from "../../../src/cluster/node-budget.ts";
 import { ConfigError, parseConfig } from "../../../src/config/config.ts";
 import { createSystemFiles } from "../../../src/config/system-files.ts";
 import { mergeExpositions } from "../../../src/platform/merge-expositions.ts";
@@ -22,6 +22,7 @@ test("the processes are bounded by the shards and the cores, and auto leaves a c
     ["--processes shards --storage.numShards 4", 8, 4],
     ["--processes shards --storage.numShards 64", 8, 8],
     ["--processes shards --storage.numShards 4", 1, 2],
+    [`--processes shards --storage.numShards 64 ${withRaft}`, 4, 4],
     ["--processes 3 --storage.numShards 64", 2, 3],
     ["--processes 8 --storage.numShards 2", 8, 2],
   ] as const;
@@ -30,11 +31,14 @@ test("the processes are bounded by the shards and the cores, and auto leaves a c
   }
 });
 
-test("a cluster member cannot run a process per shard", () => {
+test("a hash-routed node cannot run several processes", () => {
   assert.throws(
-    () => configOf(`--processes shards ${withRaft}`),
+    () =>
+      configOf(
+        "--processes shards --hashRouting.enabled --hashRouting.selfId a --hashRouting.nodes a=127.0.0.1:7000",
+      ),
     (error) =>
-      error instanceof ConfigError && /^processes: .* standalone/.test(error.problems.join()),
+      error instanceof ConfigError && /processes: .* hashRouting/.test(error.problems.join()),
   );
 });
 
