@@ -25,8 +25,8 @@ const { values } = parseArgs({
     nodes: { type: "string", default: "1,3" },
     shards: { type: "string", default: "1,64" },
     /** The length of a measurement without load, and of the pause before it. */
-    seconds: { type: "string", default: "10" },
-    settle: { type: "string", default: "20" },
+    seconds: { type: "string", default: "20" },
+    settle: { type: "string", default: "80" },
     /** The tasks per measurement that are added singly. Batches add ten times as many. */
     tasks: { type: "string", default: "2000" },
     dir: { type: "string", default: "/var/tmp" },

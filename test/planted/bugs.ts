@@ -244,6 +244,7 @@ export const planted: readonly Planted[] = [
     file: "src/shard/replication/consensus.ts",
     find: "    raft.tick(true);\n",
     put: "",
+    test: "test/shard/quiescence.test.ts",
   },
   {
     id: "B65",
