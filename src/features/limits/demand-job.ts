@@ -24,8 +24,11 @@ export function startDemandJob(deps: JobDeps & { readonly router: ShardRouter })
     { busyMs: idleMs, idleMs, maxPauseMs: 500 },
     async (awaitIo) => {
       router.demand.sweep();
-      const replicas = shards.routes.replicas().filter(({ state }) => hasLevel(state, "rules"));
       // Every shard has every limit and the settings of every queue.
+      const any = shards.routes.any();
+      const some =
+        any && limitersOf(any.state).limits.size === 0 ? [any] : shards.routes.replicas();
+      const replicas = some.filter(({ state }) => hasLevel(state, "rules"));
       if (replicas[0]) {
         const steps = router.publishDemand(limitedQueues(limitersOf(replicas[0].state)));
         // Waiting for a time slice must not lengthen the pause, or reports would expire.

@@ -5,7 +5,7 @@
  * A group in which nothing has happened for a few ticks is *quiescent*. Its leader then replaces
  * heartbeats by *keepalives* (peer-link.ts), and all replicas skip their other periodic work. Raft's
  * timers keep running, so a failure is detected as quickly as in a busy group. Nothing has to wake
- * the group for a proposal or a read, because the leader checks at every tick that it is still idle.
+ * the group for a proposal or a read, because the leader checks at its next tick whether it is idle.
  * Once a second, a *full tick* sends real heartbeats, which carry the clocks.
  */
 import type { LogIndex, StoreId } from "../../base/brand.ts";
@@ -132,11 +132,16 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
 
   /** Returns false, without ticking, if a full tick is needed. */
   private tickQuiescent(isFullTickDue: boolean): boolean {
-    const { raft, deps, isKeptAlive } = this;
-    const isIdle = raft.isIdleLeader() && raft.lastIndex === this.idleIndex && deps.isIdle();
+    const { raft, deps, loop, isKeptAlive } = this;
+    // Each object that is read costs a cache miss per group and tick, so most ticks skip the check.
+    const isIdle =
+      (this.isQuiescent && !loop.hasPumped) ||
+      (raft.isIdleLeader() && raft.lastIndex === this.idleIndex && deps.isIdle());
     this.idleTicks = isIdle ? this.idleTicks + 1 : 0;
+    loop.hasPumped = false;
     this.isKeptAlive = false;
     if (isFullTickDue) return false;
+    if (this.isQuiescent && this.others.length === 0) return true;
     if (raft.role === "follower") {
       // The election timer has just been reset, so this tick has no output.
       if (isKeptAlive) raft.tick();
@@ -243,7 +248,12 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
 
   keepaliveAccepted(by: StoreId): void {
     this.raft.reportActive(by);
-    if (this.lastContactMs.has(by)) this.lastContactMs.set(by, this.deps.monotonicMs());
+    const lastMs = this.lastContactMs.get(by);
+    if (lastMs === undefined) return;
+    const nowMs = this.deps.monotonicMs();
+    this.lastContactMs.set(by, nowMs);
+    // A member that was silent may lack entries.
+    if (nowMs - lastMs > this.electionMs) this.wake();
   }
 
   wake(): void {
@@ -289,6 +299,7 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
     this.deps.log.setMembership(this.raft.membership, members);
     this.membership.applied(entry);
     this.deps.membersChanged();
+    this.wake();
   }
 
   /** Resolves when a local read sees all acknowledged writes. @throws QueueError no_leader */

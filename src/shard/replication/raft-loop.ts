@@ -50,6 +50,8 @@ const campaignJitterMs = 50;
 export class RaftLoop {
   /** The leader's first index. Followers retain the entries that it may still have to send. */
   leaderFirstIndex = Number.POSITIVE_INFINITY;
+  /** Set by `pump`, which follows every proposal, read, message and completed write. */
+  hasPumped = false;
   private readonly deps: RaftLoopDeps;
   private readonly notifier: CommitNotifier;
   private state: "idle" | "pumping" | "again" | "stopped" = "idle";
@@ -62,6 +64,7 @@ export class RaftLoop {
 
   /** Processes all pending work. Reentrant calls are deferred to the outer call. */
   pump(): void {
+    this.hasPumped = true;
     if (this.state === "stopped") return;
     if (this.state !== "idle") {
       this.state = "again";
