@@ -19,8 +19,8 @@ async function callTasks({ tasks, workers }: Client): Promise<void> {
   assert.equal((await tasks.getByIdempotencyKey("k")).id, id);
   assert.equal((await firstOf(tasks.events(id)))?.state, "ready");
   assert.ok((await tasks.createLink(id, { seconds: "1m", scope: "progress" })).link);
-  await tasks.enqueueMany([2, 3, 4, 5, 6].map((payload) => ({ queue: "a", payload })));
   const { leaseToken } = (await workers.claim({ queues: ["a"], workerId: "w" })) ?? {};
+  await tasks.enqueueMany([2, 3, 4, 5, 6].map((payload) => ({ queue: "a", payload })));
   await workers.heartbeat(id, { leaseToken, log: ["line"], extendSeconds: "1m" });
   assert.equal((await tasks.getLog(id)).lines[0]?.text, "line");
   await tasks.getWorker(id);
@@ -29,7 +29,9 @@ async function callTasks({ tasks, workers }: Client): Promise<void> {
   assert.equal((await tasks.getResult(id)).result?.state, "failed");
   const errorFingerprint = (await firstOf(tasks.listErrors()))?.fingerprint;
   assert.equal((await tasks.list({ errorFingerprint, order: "newest" })).items[0]?.id, id);
-  const [b, c, d, e] = await workers.claimMany({ queues: ["a"], count: 4 });
+  // A claim may return fewer tasks than it asks for if they are in several shards.
+  const claimOne = () => workers.claimMany({ queues: ["a"], count: 1, waitSeconds: 10 });
+  const [b, c, d, e] = (await Promise.all([1, 2, 3, 4].map(claimOne))).flat();
   assert.ok(b && c && d && e);
   await workers.abandon(b.id, { leaseToken: b.leaseToken });
   const nacked = await workers.nack(c.id, { leaseToken: c.leaseToken, delaySeconds: "1h" });
@@ -122,7 +124,8 @@ async function callSchedulesAndWorkflows({ schedules, workflows }: Client): Prom
 }
 
 async function callCoordination({ elections, groups }: Client, seen: string[]): Promise<void> {
-  const elector = elections.createLeaderElector({ lock: "e", ttlSeconds: "1m" });
+  // A new cluster elects nobody for one lease.
+  const elector = elections.createLeaderElector({ lock: "e", ttlSeconds: "10s" });
   await elector.start();
   let token = 0;
   for await ({ token } of elections.watch("e")) if (token > 0) break;
