@@ -45,7 +45,12 @@ const layers = {
   "object-store": { src: ["platform/outbound\\.ts"] },
   config: { src: ["auth/", "platform/", "storage/(kv|node-files|store-directory)\\.ts"] },
   cluster: {
-    src: ["(config|edge/grpc|platform|router|shard|storage|transport)/", "ops/(backup|recover)/"],
+    src: [
+      "(config|edge/grpc|platform|router|shard|storage|transport)/",
+      "ops/(backup|recover)/",
+      // Placement compares the membership of a group with its assignment.
+      "raft/(types|conf-change)\\.ts",
+    ],
   },
   monitoring: {
     src: [
@@ -124,6 +129,7 @@ const impureFeatureFiles = [
   "features/[^/]+/(index|queries|service|jobs|metrics|schema|[^/]*routes)\\.ts",
   "features/limits/(demand-job|allocation/(key-allocator|planner))\\.ts",
   "features/batches/reconcile\\.ts",
+  "features/placement/(admin|report)\\.ts",
   "features/steps/(items|json)\\.ts",
   "features/(schedules/calendar/|webhooks/delivery/)",
 ];
