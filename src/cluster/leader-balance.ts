@@ -63,7 +63,7 @@ export function startLeaderBalance(deps: LeaderBalanceDeps): { stop(): void } {
 
 function preferredLeader({ id, group }: Shard, { nodes, shards }: PlacementTable): StoreId | null {
   // A transfer would abort the snapshot, or delay the change.
-  if (group.outgoingSnapshot || group.isChanging()) return null;
+  if (group.isSendingSnapshot || group.isChanging()) return null;
   // A single shard needs no balancing, but leaves a node that is being emptied.
   const isLeaving = (node: PlacementNode) =>
     node.storeId === group.selfId && node.state !== "active";

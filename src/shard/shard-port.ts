@@ -155,19 +155,13 @@ export interface ShardGroup {
    * @throws QueueError invalid_argument, and those of `addMember`
    */
   changeMembers(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void>;
-  /** Leader only. The snapshot that is being sent to a member; null if none is. */
-  readonly outgoingSnapshot: SnapshotProgress | null;
+  /** Leader only. Whether a snapshot is being sent to a member. */
+  readonly isSendingSnapshot: boolean;
   /**
    * Leader only. Resolves once the current membership is durable on a quorum.
    * @throws QueueError no_leader
    */
   waitUntilFinal(): Promise<void>;
-}
-
-export interface SnapshotProgress {
-  readonly to: StoreId;
-  readonly sentBytes: number;
-  readonly totalBytes: number;
 }
 
 /** A grant, or a promise of one that resolves with null if the tasks were removed meanwhile. */

@@ -49,7 +49,6 @@ export class ReplicaHost {
   private readonly replicas = new Map<number, Replica>();
   /** The shards that are being created or dropped. */
   private readonly pending = new Map<ShardId, Promise<void>>();
-  private readonly subscribers = new Set<(shard: ShardId) => void>();
   private startOf: InitialLogs = () => null;
   private map: ClusterMap | null = null;
   /** Null until the replicas on disk have started. */
@@ -128,12 +127,6 @@ export class ReplicaHost {
     return (this.deps.shards[shard] && this.replicas.get(shard)) ?? null;
   }
 
-  /** Subscribes to changes of the elements of `shards`. Returns a function that unsubscribes. */
-  onChange(listener: (shard: ShardId) => void): () => void {
-    this.subscribers.add(listener);
-    return () => this.subscribers.delete(listener);
-  }
-
   private publish(id: ShardId): void {
     const { shards, storeId } = this.deps;
     const shard = this.replicas.get(id)?.shard;
@@ -142,7 +135,6 @@ export class ReplicaHost {
     const affected = usable ?? shards[id];
     if (!affected || shards[id] === usable) return;
     shards[id] = usable;
-    for (const subscriber of this.subscribers) subscriber(id);
     this.listener?.leadership(affected, usable?.leads ?? false);
   }
 

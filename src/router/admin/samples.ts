@@ -169,7 +169,7 @@ export class LoadSampler {
   }
 
   /** Returns the activity of the queues since the previous call. */
-  async collectWork(sinceMs = stepMs): Promise<readonly QueueWork[]> {
+  private async collectWork(sinceMs: number): Promise<readonly QueueWork[]> {
     const found = new Map<string, QueueWork>();
     const { routes, isQuiet } = this.deps;
     const remote = isQuiet?.() ? null : await readRemoteLoads(routes, "").catch(ignoreQueueError);

@@ -21,7 +21,7 @@ import type {
 } from "../../raft/types.ts";
 import type { Tombstone } from "../../storage/replica-file.ts";
 import type { AppliedPoint } from "../checkpoint.ts";
-import type { ShardGroup, ShardOptions, SnapshotProgress } from "../shard-port.ts";
+import type { ShardGroup, ShardOptions } from "../shard-port.ts";
 import type { AppendWriter } from "./append-writer.ts";
 import { DiskStallDetector, mostUpToDateVoter } from "./disk-stall.ts";
 import type { LogStore } from "./log-store.ts";
@@ -59,7 +59,7 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
   readonly loop: RaftLoop;
   readonly reads: ReadBarrier;
   readonly membership: MembershipProposer;
-  outgoingSnapshot: SnapshotProgress | null = null;
+  isSendingSnapshot = false;
   private readonly deps: ConsensusDeps;
   private readonly options: ShardOptions;
   private tickTimer: TimerHandle | null = null;
@@ -268,18 +268,13 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
   /** Records that a snapshot of the last durable checkpoint is being sent to a member. */
   snapshotOffered(to: StoreId, bytes: number): void {
     this.snapshots.offered(to, bytes);
-    this.outgoingSnapshot = { to, sentBytes: 0, totalBytes: bytes };
-  }
-
-  snapshotChunkSent(bytes: number): void {
-    const { outgoingSnapshot: known } = this;
-    this.outgoingSnapshot = known && { ...known, sentBytes: known.sentBytes + bytes };
+    this.isSendingSnapshot = true;
   }
 
   /** Reports the outcome of a snapshot transfer to Raft. */
   snapshotSent(to: StoreId, ok: boolean): void {
     if (this.stopped) return;
-    this.outgoingSnapshot = null;
+    this.isSendingSnapshot = false;
     if (!ok) this.snapshots.failed(to);
     this.raft.reportSnapshot(to, ok);
     this.loop.pump();

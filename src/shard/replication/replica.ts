@@ -166,7 +166,6 @@ export class Replica implements GroupReceiver {
       storePath: store.path,
       savedPoint: () => consensus.savedPoint,
       offered: (to, bytes) => consensus.snapshotOffered(to, bytes),
-      chunkSent: (bytes) => consensus.snapshotChunkSent(bytes),
       pacer: this.deps.pacer,
       finished: (to, ok) => consensus.snapshotSent(to, ok),
     });

@@ -23,7 +23,6 @@ export interface SnapshotSenderDeps extends Pick<Effects, "timers" | "random" | 
   /** Returns the log position of the last durable checkpoint. */
   readonly savedPoint: () => AppliedPoint | null;
   readonly offered: (to: StoreId, bytes: number) => void;
-  readonly chunkSent?: (bytes: number) => void;
   /** If absent, the rate is unlimited. */
   readonly pacer?: SnapshotPacer | undefined;
   readonly finished: (to: StoreId, ok: boolean) => void;
@@ -175,7 +174,6 @@ export class SnapshotSender {
     }
     transfer.at += bytes.length;
     transfer.sent++;
-    this.deps.chunkSent?.(bytes.length);
     this.sendMore(transfer);
   }
 
