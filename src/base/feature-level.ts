@@ -42,6 +42,11 @@ export const featureLevels = {
 /** The newest level that this build reads and writes. */
 export const newestFeatureLevel = 11;
 
+/** Returns whether a node's release supports the placement table and the frames that came with it. */
+export function readsPlacement({ reads }: NodeLevels): boolean {
+  return reads >= featureLevels.placement;
+}
+
 /** Returns whether a shard's state has reached a level. */
 export function hasLevel(
   { counters }: { readonly counters: { readonly featureLevel: number } },

@@ -11,7 +11,7 @@ import { type StoreId, toStoreId } from "../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
-import { featureLevels, type NodeLevels } from "../base/feature-level.ts";
+import { featureLevels, type NodeLevels, readsPlacement } from "../base/feature-level.ts";
 import { ConfigError } from "../config/config.ts";
 import { bootstrapLogStart, emptyLogStart } from "../shard/recovery.ts";
 import type { LogStart } from "../shard/replication/log-store.ts";
@@ -35,7 +35,7 @@ import {
 } from "../transport/transport.ts";
 import type { HashLayout } from "./hash-layout.ts";
 import { type Eligibility, eligibilities, mayTakeOver } from "./leader-eligibility.ts";
-import { PeerMap, type PeerMapDeps, readsPlacement } from "./placement/peer-map.ts";
+import { PeerMap, type PeerMapDeps } from "./placement/peer-map.ts";
 import { initialTable } from "./placement/planner.ts";
 import {
   holdersOf,

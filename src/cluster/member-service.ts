@@ -27,7 +27,7 @@ import type { NodeAddress, NodeIdentity } from "../transport/transport.ts";
 import type { ClusterMembership } from "./cluster.ts";
 import type { PlacementStore } from "./placement/cluster-map.ts";
 import { addNode, editTable, removeNode, replaceStore, updateNode } from "./placement/edits.ts";
-import { isListed, isSoleHolder, type PlacementTable } from "./placement/table.ts";
+import { formerVotersOf, isListed, isSoleHolder, type PlacementTable } from "./placement/table.ts";
 
 export interface MemberServiceDeps extends Pick<Effects, "clock" | "timers"> {
   readonly cluster: ClusterMembership;
@@ -91,8 +91,7 @@ export class MemberService implements MembersAdmin {
     const reported = shards[shard]?.group.reportedMembers();
     const assignment = cluster.isLegacy ? undefined : cluster.map.table?.shards[shard];
     if (reported || !assignment) return reported ?? { voters: [], learners: [] };
-    const { voters, learners, leaving, joining = [] } = assignment;
-    return { voters: [...voters.filter((id) => !joining.includes(id)), ...leaving], learners };
+    return { voters: formerVotersOf(assignment), learners: assignment.learners };
   }
 
   private nameOf(members: readonly GroupMember[], id: StoreId): string {

@@ -1,11 +1,11 @@
 /** Finds each shard's leader: by the local replica if there is one, and else by announcements. */
 import type { StoreId } from "../base/brand.ts";
+import { readsPlacement } from "../base/feature-level.ts";
 import type { RemoteLeader } from "../router/shard-routes.ts";
 import type { GroupMember } from "../shard/replication/members.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import type { NodeIdentity } from "../transport/transport.ts";
 import type { ClusterMap } from "./placement/cluster-map.ts";
-import { readsPlacement } from "./placement/peer-map.ts";
 import { isListed, isSoleHolder } from "./placement/table.ts";
 
 export interface ShardLeadersDeps {

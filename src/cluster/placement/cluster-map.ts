@@ -20,6 +20,14 @@ export interface NodeAnnouncement {
   readonly led: readonly LedShard[];
 }
 
+/** Stands for a healthy node that has announced nothing, as in a plan. */
+export const blankAnnouncement: NodeAnnouncement = {
+  tableVersion: 0,
+  zone: "",
+  isDiskFull: false,
+  led: [],
+};
+
 export interface ClusterMap {
   /** The newest table that this node has seen; null until it has joined. It never goes back. */
   readonly table: PlacementTable | null;

@@ -8,7 +8,12 @@ import { QueueError } from "../../base/errors.ts";
 import type { ClusterMap, PlacementStore } from "./cluster-map.ts";
 import type { Announcements } from "./layout.ts";
 import { type NewNode, toPlacementNodes } from "./planner.ts";
-import type { PlacementNode, PlacementTable, ReplicaCount } from "./table.ts";
+import {
+  formerVotersOf,
+  type PlacementNode,
+  type PlacementTable,
+  type ReplicaCount,
+} from "./table.ts";
 
 /**
  * Applies an edit to the current table, commits the result and adopts it.
@@ -122,8 +127,8 @@ export function removeNode(
 ): PlacementTable {
   const stores = storesOf(table, nodeId);
   if (successorsOf(table, nodeId) === 0) throw refusal("the last voter cannot be removed");
-  const lost = table.shards.findIndex(({ voters, joining = [], leaving }) => {
-    const members = [...voters.filter((id) => !joining.includes(id)), ...leaving];
+  const lost = table.shards.findIndex((shard) => {
+    const members = formerVotersOf(shard);
     const down = members.filter((id) => !peers.announcementOf(id));
     return 2 * down.length >= members.length && stores.some((one) => down.includes(one.storeId));
   });

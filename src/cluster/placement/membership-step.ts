@@ -7,7 +7,7 @@
  */
 import type { StoreId } from "../../base/brand.ts";
 import type { MemberChange } from "../../raft/types.ts";
-import type { ShardAssignment } from "./table.ts";
+import { type ShardAssignment, without } from "./table.ts";
 
 /** A group whose membership is final and not joint, as its leader sees it. */
 export interface LedGroup {
@@ -62,8 +62,4 @@ export function nextStep(
     ),
   ];
   return { kind: "change", changes };
-}
-
-function without(ids: readonly StoreId[], others: readonly StoreId[]): readonly StoreId[] {
-  return ids.filter((id) => !others.includes(id));
 }

@@ -7,7 +7,7 @@ import type { StoreId } from "../../base/brand.ts";
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Timers } from "../../base/effects.ts";
-import { featureLevels, type NodeLevels } from "../../base/feature-level.ts";
+import { type NodeLevels, readsPlacement } from "../../base/feature-level.ts";
 import { nodeFrames } from "../../shard/replication/replica-frames.ts";
 import type { Files } from "../../storage/files.ts";
 import { StorageError } from "../../storage/kv.ts";
@@ -162,11 +162,6 @@ export class PeerMap implements ClusterMap {
     } else return false;
     return true;
   }
-}
-
-/** Returns whether a node's release knows the placement table and its frames. */
-export function readsPlacement({ reads }: NodeLevels): boolean {
-  return reads >= featureLevels.placement;
 }
 
 function encodeAnnouncement(announcement: NodeAnnouncement): Buffer {

@@ -2,6 +2,7 @@
 import type { StoreId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { GroupMember } from "../../shard/replication/members.ts";
+import { blankAnnouncement } from "./cluster-map.ts";
 import { type Announcements, type LayoutNode, type LayoutShard, ShardLayout } from "./layout.ts";
 import {
   holdersOf,
@@ -9,6 +10,7 @@ import {
   type PlacementTable,
   type ReplicaCount,
   type ShardAssignment,
+  without,
 } from "./table.ts";
 
 export type NewNode = GroupMember & Partial<PlacementNode>;
@@ -55,8 +57,7 @@ export function initialTable(
   const empty = { version: 0, voters, learners: [], leaving: [], isMoving: false, leader };
   const shards = new Array<ShardAssignment>(shardCount).fill(empty);
   const table = { clusterId, version: 0, replicas, isPaused: false, nodes, shards };
-  const healthy = { tableVersion: 0, zone: "", isDiskFull: false, led: [] };
-  const layout = new ShardLayout(table, { announcementOf: () => healthy });
+  const layout = new ShardLayout(table, { announcementOf: () => blankAnnouncement });
   const assign = (shard: LayoutShard) => ({
     ...empty,
     voters: storeIdsOf(shard.voters),
@@ -217,5 +218,3 @@ function largestZoneOf(voters: readonly LayoutNode[]): number {
 
 const storeIdsOf = (nodes: readonly Pick<GroupMember, "storeId">[]) =>
   nodes.map(({ storeId }) => storeId);
-const without = (ids: readonly StoreId[], others: readonly StoreId[]) =>
-  ids.filter((id) => !others.includes(id));

@@ -17,7 +17,7 @@ import type { Shard, ShardListener } from "../../shard/shard-port.ts";
 import { StorageError } from "../../storage/kv.ts";
 import type { ReplicaDirectories, ShardDirectory } from "../../storage/store-directory.ts";
 import type { ClusterMap } from "./cluster-map.ts";
-import { holdersOf } from "./table.ts";
+import { holdersOf, isListed } from "./table.ts";
 
 /** Returns the initial log state of a shard that a node holds from the start, and otherwise null. */
 export type InitialLogs = (shard: ShardId) => LogStart | null;
@@ -167,10 +167,10 @@ export class ReplicaHost {
     const replica = this.replicas.get(shard);
     if (runs?.(shard) === false) return replica ? () => this.release(replica).close() : null;
     const assignment = this.map?.table?.shards[shard];
-    const isListed = assignment !== undefined && holdersOf(assignment).includes(storeId);
-    if (replica) return !isListed && this.mayDrop(replica) ? () => this.drop(replica) : null;
+    const isAssigned = assignment !== undefined && holdersOf(assignment).includes(storeId);
+    if (replica) return !isAssigned && this.mayDrop(replica) ? () => this.drop(replica) : null;
     const found = directories.find(shard);
-    if (!found && !isListed) return null;
+    if (!found && !isAssigned) return null;
     return async () => {
       const directory = found ?? (await this.create(shard));
       const opened = directory && (await this.openReplica(directory));
@@ -187,7 +187,7 @@ export class ReplicaHost {
   private mayDrop({ shard }: Replica): boolean {
     const { storeId } = this.deps;
     const table = this.map?.table;
-    if (!table?.version || !table.nodes.some((node) => node.storeId === storeId)) return false;
+    if (!table?.version || !isListed(table, storeId)) return false;
     const { membership } = shard.group.status();
     return !isSingleMember(membership) || !membership.voters.includes(storeId);
   }

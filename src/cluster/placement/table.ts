@@ -72,6 +72,15 @@ export function holdersOf({ voters, learners, leaving }: ShardAssignment): reado
   return [...voters, ...learners, ...leaving];
 }
 
+/** Returns the voters from before the move in progress, if there is one. */
+export function formerVotersOf({ voters, joining = [], leaving }: ShardAssignment): StoreId[] {
+  return [...without(voters, joining), ...leaving];
+}
+
+export function without(ids: readonly StoreId[], others: readonly StoreId[]): readonly StoreId[] {
+  return ids.filter((id) => !others.includes(id));
+}
+
 /** Returns whether a store is one of the table's nodes. */
 export function isListed({ nodes }: PlacementTable, storeId: StoreId): boolean {
   return nodes.some((node) => node.storeId === storeId);

@@ -14,7 +14,7 @@
 import { type StoreId, toStoreId } from "../../base/brand.ts";
 import { ByteReader } from "../../base/bytes.ts";
 import type { Effects } from "../../base/effects.ts";
-import { featureLevels, type NodeLevels } from "../../base/feature-level.ts";
+import { type NodeLevels, readsPlacement } from "../../base/feature-level.ts";
 import { isWorkFrame } from "../../router/claims/work-frames.ts";
 import { RpcClient } from "../../router/remote/rpc-client.ts";
 import type { ClusterView, PeerFrames, PeerReceiver } from "../../router/shard-routes.ts";
@@ -142,7 +142,7 @@ export class ProcessPeers implements PeerFrames {
   /** @param process - which of this node's processes has connected; 0 for another node */
   connected({ storeId, levels }: Pick<NodeIdentity, "storeId" | "levels">, process = 0): void {
     // Such a node is no member of a cluster whose shard processes have replicas (assignment.ts).
-    if (this.process > 0 && storeId !== this.self && levels.reads < featureLevels.placement) return;
+    if (this.process > 0 && storeId !== this.self && !readsPlacement(levels)) return;
     const node = this.nodes.get(storeId) ?? { storeId, levels, addresses: new Map() };
     this.nodes.set(storeId, node);
     this.announce(node);
@@ -189,7 +189,7 @@ export class ProcessPeers implements PeerFrames {
   private announce({ storeId, levels }: PeerNode): void {
     const owners = this.owners.get(this.self);
     if (!owners || this.process > 0 || storeId === this.self) return;
-    if (levels.reads < featureLevels.placement) return;
+    if (!readsPlacement(levels)) return;
     const body = [Uint8Array.from(owners)];
     this.deps.transport?.send(storeId, "control", nodeGroup, nodeFrames.processes, body);
   }

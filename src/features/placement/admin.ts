@@ -2,6 +2,7 @@
 import type { Static } from "typebox";
 import { toStoreId } from "../../base/brand.ts";
 import { QueueError } from "../../base/errors.ts";
+import { blankAnnouncement } from "../../cluster/placement/cluster-map.ts";
 import * as edits from "../../cluster/placement/edits.ts";
 import type { Announcements } from "../../cluster/placement/layout.ts";
 import { initialTable } from "../../cluster/placement/planner.ts";
@@ -13,8 +14,7 @@ import type { planPlacementBody, updatePlacementBody } from "./schema.ts";
 type PlacementChange = Static<typeof updatePlacementBody> & Static<typeof planPlacementBody>;
 
 /** Stands for a standalone node, or for the node that a preview adds. */
-const imagined = { storeId: toStoreId(1), raft: "", http: "", grpc: "" };
-const healthy = { tableVersion: 0, zone: "", isDiskFull: false, led: [] };
+const placeholder = { storeId: toStoreId(1), raft: "", http: "", grpc: "" };
 
 export class PlacementAdmin {
   private readonly context: FeatureContext;
@@ -28,7 +28,7 @@ export class PlacementAdmin {
     const { placement, self, shards, admin } = this.context;
     const table = placement
       ? placement.map.table
-      : initialTable([{ ...imagined, nodeId: self.id }], shards.ids.length, 1, "");
+      : initialTable([{ ...placeholder, nodeId: self.id }], shards.ids.length, 1, "");
     if (!table) return null;
     if (placement && table.version > 0) return describePlacement(table, placement.map);
     // Neither a standalone node nor one of an earlier release makes announcements.
@@ -38,7 +38,7 @@ export class PlacementAdmin {
         const name = table.nodes.find(({ storeId }) => storeId === id)?.nodeId;
         const shardsLed = reachable.find((node) => node.id === name)?.shardsLed;
         const led = shardsLed?.map((shard) => ({ shard, term: 0, reachedVersion: 0 }));
-        return led ? { ...healthy, led } : null;
+        return led ? { ...blankAnnouncement, led } : null;
       },
     });
     return placement ? report : { ...report, problems: [] };
@@ -55,7 +55,8 @@ export class PlacementAdmin {
   async preview(change: PlacementChange): Promise<PlacementReport> {
     const { map, store } = this.cluster();
     const peers: Announcements = {
-      announcementOf: (id) => (id === imagined.storeId ? healthy : map.announcementOf(id)),
+      announcementOf: (id) =>
+        id === placeholder.storeId ? blankAnnouncement : map.announcementOf(id),
     };
     const current = await edits.editTable(store, map, (table) => table);
     return describePlacement(applyChange(current, change, peers), peers);
@@ -73,7 +74,7 @@ function applyChange(current: PlacementTable, change: PlacementChange, peers: An
   let table = current;
   if (replicas !== undefined) table = edits.setReplicas(table, replicas);
   if (paused !== undefined) table = edits.setPaused(table, paused);
-  if (add !== undefined) table = edits.addNode(table, { ...imagined, nodeId: add, zone });
+  if (add !== undefined) table = edits.addNode(table, { ...placeholder, nodeId: add, zone });
   if (undrain !== undefined) table = edits.undrainNode(table, undrain);
   if (drain !== undefined) table = edits.drainNode(table, drain);
   if (remove !== undefined) table = edits.removeNode(table, remove, peers);

@@ -10,7 +10,7 @@ import type { StoreId } from "../../base/brand.ts";
 import { DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { type Effects, oncePerIteration, type TimerHandle } from "../../base/effects.ts";
-import { featureLevels, type NodeLevels } from "../../base/feature-level.ts";
+import { type NodeLevels, readsPlacement } from "../../base/feature-level.ts";
 import type { Shard } from "../../shard/shard-port.ts";
 import type { LeaseCancellation } from "../router.ts";
 import type { PeerFrames, PeerReceiver } from "../shard-routes.ts";
@@ -121,7 +121,7 @@ export class WorkExchange implements PeerReceiver {
 
   connected(peer: StoreId, levels: NodeLevels): void {
     if (this.routes.isLegacy.has(peer)) this.disconnected(peer);
-    this.routes.isLegacy.set(peer, levels.reads < featureLevels.placement);
+    this.routes.isLegacy.set(peer, !readsPlacement(levels));
     this.deps.peersChanged();
   }
 

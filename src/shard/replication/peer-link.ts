@@ -7,7 +7,7 @@ import { assert } from "../../base/assert.ts";
 import type { StoreId } from "../../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import type { Timers } from "../../base/effects.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { readsPlacement } from "../../base/feature-level.ts";
 import type { NetworkMessage } from "../../raft/types.ts";
 import {
   type Channel,
@@ -216,7 +216,7 @@ export class PeerLink implements TransportListener {
   }
 
   connected(peer: NodeIdentity): void {
-    if (peer.levels.reads < featureLevels.placement) this.olderPeers.add(peer.storeId);
+    if (!readsPlacement(peer.levels)) this.olderPeers.add(peer.storeId);
     // The peer may have to catch up, or may allow a higher feature level.
     for (const receiver of this.groups.values()) receiver.keepalives?.wake();
     this.node?.peerConnected(peer);
