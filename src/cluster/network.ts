@@ -8,7 +8,6 @@ import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
 import { featureLevels } from "../base/feature-level.ts";
 import { ConfigError } from "../config/config.ts";
-import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import type { ShardRouter } from "../router/shard-router.ts";
 import type { ClusterView } from "../router/shard-routes.ts";
 import type { FeatureLevelSource } from "../shard/feature-level-manager.ts";
@@ -16,7 +15,7 @@ import { PeerLink } from "../shard/replication/peer-link.ts";
 import type { Shard, ShardListener } from "../shard/shard-port.ts";
 import { writeClusterFile } from "../storage/cluster-file.ts";
 import type { Files } from "../storage/files.ts";
-import type { Transport, UnreachablePeer } from "../transport/transport.ts";
+import type { Transport } from "../transport/transport.ts";
 import { type ClusterDeps, ClusterMembership, type ClusterOptions } from "./cluster.ts";
 import { memberLevels } from "./feature-levels.ts";
 import { startLeaderBalance } from "./leader-balance.ts";
@@ -144,7 +143,7 @@ export class Network {
       self: options.self,
     });
     this.leaders = leaders;
-    this.map.onChange(() => leaders.update());
+    this.map.onChange(() => this.updateRoutes());
     this.view = peers.viewOf(leaders, options.forward);
     this.members = new MemberService({
       ...deps,
@@ -165,16 +164,6 @@ export class Network {
     return this.cluster.isStray ? "" : this.cluster.clusterId;
   }
 
-  /** Returns the nodes that this one needs and is not connected to. */
-  unreachable(): readonly UnreachablePeer[] {
-    return this.cluster.unreachableMembers();
-  }
-
-  /** Handles a peer's membership request. */
-  handleRequest(request: PeerRequest): void {
-    this.members.handleRequest(request);
-  }
-
   /** Subscribes to peers connecting and disconnecting. Returns a function that unsubscribes. */
   onPeers(listener: () => void): () => void {
     return this.cluster.onPeers(listener);
@@ -191,7 +180,7 @@ export class Network {
       changed: (shard, topics) => router.changed(shard, topics),
       leadership: (shard) => {
         router.leadership(shard);
-        this.leaders.update();
+        this.updateRoutes();
         this.map.refresh();
       },
       members: () => {
@@ -232,6 +221,10 @@ export class Network {
     if (this.isPrimary && (rejoin || hash))
       this.jobs.push(startRejoin({ ...deps, cluster, calls, rejoin }));
     this.balance = startLeaderBalance({ ...deps, cluster, map });
+  }
+
+  private updateRoutes(): void {
+    if (this.leaders.update()) this.peers.notify();
   }
 
   private async openReplicas(): Promise<void> {

@@ -24,7 +24,6 @@ export class ShardLeaders {
   private announced: (RemoteLeader | undefined)[] = [];
   /** The routes at the last `update`, serialized. */
   private routes = "";
-  private readonly listeners = new Set<() => void>();
 
   constructor(deps: ShardLeadersDeps) {
     this.deps = deps;
@@ -42,21 +41,15 @@ export class ShardLeaders {
     return member ? leaderAt(this.deps.connected.get(leaderId) ?? member, shard, term) : null;
   }
 
-  /** See `ClusterView.onRoutes`. */
-  onRoutes(listener: () => void): () => void {
-    this.listeners.add(listener);
-    return () => this.listeners.delete(listener);
-  }
-
-  /** Call when the map, the local replicas or their leaders have changed. */
-  update(): void {
+  /** Call it when the map, the local replicas or their leaders change. Returns whether a route did. */
+  update(): boolean {
     this.announced = this.collect();
     const routes = this.deps.shards
       .map((replica, shard) => `${replica?.leads} ${this.leaderOf(shard)?.storeId}`)
       .join();
-    if (routes === this.routes) return;
+    if (routes === this.routes) return false;
     this.routes = routes;
-    for (const listener of this.listeners) listener();
+    return true;
   }
 
   private collect(): (RemoteLeader | undefined)[] {

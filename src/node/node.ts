@@ -236,7 +236,7 @@ export class QueueNode implements ManagedNode {
     this.processMetrics = this.host.startProcessMetrics?.(effects.metrics) ?? null;
     const peers = () => this.network?.transport.peers() ?? [];
     const foreignClusters = () => this.network?.splitBrain.warnings() ?? [];
-    const unreachable = () => this.network?.unreachable() ?? [];
+    const unreachable = () => this.network?.cluster.unreachableMembers() ?? [];
     const lowMemory = () => this.memory?.warnings ?? [];
     const node = { nodeId: this.nodeId, peers, foreignClusters, unreachable, lowMemory };
     this.sampler = startShardMetrics(effects, this.router, node);
@@ -258,7 +258,7 @@ export class QueueNode implements ManagedNode {
   private handlePeerRequest(request: PeerRequest): void {
     const handler = this.peerHandlers.get(request.kind);
     if (request.kind === rpcKinds.clock) replyWithClock(this.effects.clock, request);
-    else if (request.kind === rpcKinds.admin) this.network?.handleRequest(request);
+    else if (request.kind === rpcKinds.admin) this.network?.members.handleRequest(request);
     else if (handler) handler.handleRequest(request);
     else request.reject(new QueueError("no_leader", "the node is starting"));
   }

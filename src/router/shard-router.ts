@@ -199,7 +199,7 @@ export class ShardRouter implements Router, ShardListener {
       reportSurplus: (shard, queue) => this.exchange?.reportSurplus(shard, queue),
     });
     deps.cluster?.calls.handle((request) => this.handleRequest(request));
-    deps.cluster?.onRoutes?.(() => this.routesChanged());
+    deps.cluster?.onRoutes(() => this.routesChanged());
     if (this.exchange) deps.cluster?.peers?.handle(this.exchange);
   }
 
@@ -210,7 +210,7 @@ export class ShardRouter implements Router, ShardListener {
       timers,
       shards,
       self: peers.self,
-      addressOf: peers.addressOf?.bind(peers),
+      addressOf: peers.addressOf.bind(peers),
       send: (to, type, parts) => peers.send(to, type, parts),
       leaderOf: (shard) => cluster?.leaderOf(shard)?.storeId,
       available: (shard, queue) => this.waiters.availableRemotely(shard, queue),

@@ -22,11 +22,8 @@ export interface ClusterView {
   readonly forward: boolean;
   /** Returns the shard's leader if it is a known remote node, and otherwise null. */
   leaderOf(shard: number): RemoteLeader | null;
-  /**
-   * Subscribes to changes of any shard's leader, and to replicas that this node opens or drops.
-   * Returns a function that unsubscribes.
-   */
-  onRoutes?(listener: () => void): () => void;
+  /** Subscribes to changes of any shard's leader, and to replicas that this node opens or drops. */
+  onRoutes(listener: () => void): void;
   /** The connections over which claims find work in shards that have no local replica. */
   readonly peers?: PeerFrames;
 }
@@ -41,7 +38,7 @@ export interface PeerFrames {
    */
   send(to: StoreId, type: number, parts: readonly Uint8Array[]): boolean;
   /** Returns the peer that runs a node's replica, since each process of a node is a peer. */
-  addressOf?(storeId: StoreId, shard: number): StoreId | null;
+  addressOf(storeId: StoreId, shard: number): StoreId | null;
   /** Sets the receiver, and reports the peers that are already connected to it. */
   handle(receiver: PeerReceiver): void;
 }

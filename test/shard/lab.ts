@@ -162,7 +162,12 @@ export class LabNode {
       clock: life,
       timers: life,
       nodeId: this.name,
-      cluster: { calls, forward: lab.forward, leaderOf: (shard) => leaders.leaderOf(shard) },
+      cluster: {
+        calls,
+        forward: lab.forward,
+        leaderOf: (shard) => leaders.leaderOf(shard),
+        onRoutes: () => undefined,
+      },
     });
     for (const replica of this.replicas) replica.start(this.router);
     lab.online(this);

@@ -81,16 +81,12 @@ export class ProcessPeers implements PeerFrames {
    * choose a process, so a node with several always forwards.
    * @param nodes - the nodes that lead, including this one if another of its processes does
    */
-  viewOf(nodes: Pick<ClusterView, "leaderOf" | "onRoutes">, forward: boolean): ClusterView {
-    nodes.onRoutes?.(() => this.notify());
+  viewOf(nodes: Pick<ClusterView, "leaderOf">, forward: boolean): ClusterView {
     return {
       calls: this.calls,
       peers: this,
       forward: forward || this.deps.siblings !== null,
-      onRoutes: (listener) => {
-        this.listeners.add(listener);
-        return () => this.listeners.delete(listener);
-      },
+      onRoutes: (listener) => this.listeners.add(listener),
       leaderOf: (shard) => {
         const leader = nodes.leaderOf(shard);
         const storeId = leader && this.addressOf(leader.storeId, shard);
@@ -194,7 +190,8 @@ export class ProcessPeers implements PeerFrames {
     this.deps.transport?.send(storeId, "control", nodeGroup, nodeFrames.processes, body);
   }
 
-  private notify(): void {
+  /** Notifies the router that its routes may have changed. */
+  notify(): void {
     for (const listener of this.listeners) listener();
   }
 }

@@ -22,7 +22,7 @@ import { WorkSubscriber } from "./work-subscriber.ts";
 
 export interface WorkExchangeDeps extends WorkRoutesDeps, Pick<Effects, "clock" | "timers"> {
   readonly send: PeerFrames["send"];
-  readonly addressOf?: PeerFrames["addressOf"];
+  readonly addressOf: PeerFrames["addressOf"];
   /** Returns the number of a local queue's ready tasks that no local claim has requested. */
   available(shard: Shard, queue: WorkQueue): number;
   /** Called when a remote shard has work. */
@@ -96,9 +96,7 @@ export class WorkExchange implements PeerReceiver {
 
   /** Passes a leader's notice to the nodes that have no replica. Any of them may serve the worker. */
   leaseCanceled({ id, group }: Shard, notice: LeaseCancellation): void {
-    const holders = group.members.map(
-      ({ storeId }) => this.deps.addressOf?.(storeId, id) ?? storeId,
-    );
+    const holders = group.members.map(({ storeId }) => this.deps.addressOf(storeId, id) ?? storeId);
     for (const [peer, isLegacy] of this.routes.isLegacy) {
       if (isLegacy || holders.includes(peer)) continue;
       const pending = this.notices.get(peer) ?? [];

@@ -247,7 +247,7 @@ export class SimNode {
       nodeId: name,
       cluster: network.view,
       queries: featureQueries,
-      otherRequests: (request) => network.handleRequest(request),
+      otherRequests: (request) => network.members.handleRequest(request),
     });
     const running: Running = { proc, directory, network, router, shards, replicas };
     this.running = running;

@@ -83,11 +83,13 @@ class TestCluster {
           const hint = { shard, term: 1, leaderId: `n${owner}`, leaderHttp: "", leaderGrpc: "" };
           return owner === index ? null : { storeId: addressOf(owner), hint };
         },
-        onRoutes: (listener) => {
-          listeners.push(listener);
-          return () => undefined;
+        onRoutes: (listener) => listeners.push(listener),
+        peers: {
+          self,
+          send,
+          addressOf: (id) => id,
+          handle: (receiver) => receivers.push(receiver),
         },
-        peers: { self, send, handle: (receiver) => receivers.push(receiver) },
       },
     });
     const onRoutes = () => listeners.map((listener) => listener());

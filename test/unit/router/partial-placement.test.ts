@@ -57,7 +57,13 @@ class Node {
       timers,
       nodeId: `n${number}`,
       tenants: { ...defaultTenantQuotas, tasks: 100, queues: 10 },
-      cluster: { calls: this.calls, forward: true, leaderOf, peers },
+      cluster: {
+        calls: this.calls,
+        forward: true,
+        leaderOf,
+        onRoutes: () => undefined,
+        peers: { ...peers, addressOf: (id) => id },
+      },
     });
   }
 

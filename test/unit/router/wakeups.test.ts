@@ -139,7 +139,12 @@ describe("a node that forwards everything", () => {
   }
 
   function routerOf(shards: readonly Shard[]): ShardRouter {
-    const cluster = { calls: { handle: () => undefined }, forward: true, leaderOf: () => null };
+    const cluster = {
+      calls: { handle: () => undefined },
+      forward: true,
+      leaderOf: () => null,
+      onRoutes: () => undefined,
+    };
     const { clock, timers } = h.effects;
     const deps = { registry: moduleRegistry, shards, clock, timers, nodeId: "n1" };
     return new ShardRouter({ ...deps, cluster: cluster as unknown as ClusterView });

@@ -41,6 +41,7 @@ class Side {
         if (!this.lineIsFull) this.sent.push({ type, body: Buffer.concat(parts) });
         return !this.lineIsFull;
       },
+      addressOf: (id) => id,
       canceled: () => undefined,
       peersChanged: () => this.exchange.update(),
       available: (_, queue) =>
