@@ -35,7 +35,7 @@ interface Bucket {
   bytesMs: number;
 }
 
-/** The time that traffic takes to pay off, by bucket. */
+/** The cost of admitted traffic in ms of its rate, by bucket. */
 type Charges = readonly (readonly [key: string, cost: Bucket])[];
 
 function isSet({ requests, bytes }: RateRule): boolean {

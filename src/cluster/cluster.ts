@@ -583,7 +583,7 @@ export class ClusterMembership implements NodeReceiver {
     if (isSoleHolder(table, shard, this.self.nodeId)) return;
     this.deps.fatal(
       new ConfigError([
-        `hashRouting.selfId: this store was created or restored apart from the cluster, in which other nodes hold shard ${shard}; move its data directory aside, and start it with --rejoin`,
+        `hashRouting.selfId: this store was created or restored independently of the cluster, in which other nodes hold shard ${shard}; move its data directory aside, and start it with --rejoin`,
       ]),
     );
   }
@@ -605,7 +605,7 @@ export class ClusterMembership implements NodeReceiver {
     this.deps.onJoined();
   }
 
-  /** In a shard process, takes over what the primary has recorded. */
+  /** In a shard process, adopts the state that the primary has recorded. */
   mirror(file: ClusterFile, table: PlacementTable): void {
     this.file = file;
     this.map.adopt(table);
@@ -669,7 +669,7 @@ export class ClusterMembership implements NodeReceiver {
     if (shardCount === own) return true;
     const problem = `storage.numShards: the cluster has ${shardCount} shards, this node ${own}`;
     const advice = this.deps.adoptShardCount?.(shardCount)
-      ? "; its next start has that number"
+      ? "; it will use the cluster's number at its next start"
       : "";
     this.deps.fatal(new ConfigError([problem + advice]));
     return false;

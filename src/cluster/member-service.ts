@@ -469,7 +469,7 @@ export class MemberService implements MembersAdmin {
     const { group } = shard;
     const { voters, learners } = group.status().membership;
     if (action.kind !== "transfer" && !this.deps.cluster.isLegacy) {
-      throw new QueueError("overloaded", "the placement table has just taken over the membership");
+      throw new QueueError("overloaded", "the placement table now controls the membership");
     }
     switch (action.kind) {
       case "add": {

@@ -252,7 +252,9 @@ export class Network {
     const mayRenew = options.autoJoin && cluster.clusterId !== "";
     if (mayRenew && cluster.isRemoved && this.transport.peers().length === 0) {
       recordDamage(deps.files, options.root, removedReason);
-      deps.fatal(new ConfigError([`raft.autoJoin: ${removedReason}; its next start joins again`]));
+      deps.fatal(
+        new ConfigError([`raft.autoJoin: ${removedReason}; it will join again at its next start`]),
+      );
     }
   }
 

@@ -21,7 +21,7 @@ export function processCountOf(
   return Math.min(numShards, processes === "shards" ? Math.max(cores, 2) : processes);
 }
 
-/** @param heldShards - counts if it exceeds the configured shards, as on a hash-routed node with replicas */
+/** @param heldShards - used if it exceeds the configured number, as on a hash-routed node with replicas */
 export function budgetOf(
   config: Config,
   machine: MachineLimits = largeMachine,

@@ -33,7 +33,7 @@ export class ShardLeaders {
   leaderOf(shard: number): RemoteLeader | null {
     const announced = this.announced[shard] ?? null;
     const group = this.deps.shards[shard]?.group;
-    // A replica that has left its group does not hear of later terms.
+    // A replica that has left its group does not learn of later terms.
     if (!group || (announced && announced.hint.term > group.term)) return announced;
     const { leaderId, selfId, members, term } = group;
     if (leaderId === 0 || leaderId === selfId) return null;

@@ -219,7 +219,7 @@ export const configKeys = {
   "hashRouting.enabled": key(
     boolean(),
     false,
-    "spread tasks over hashRouting.nodes, one shard per node, without replication",
+    "spread tasks over hashRouting.nodes, initially one shard per node, without replication",
     {
       aliases: ["CLUSTER_ENABLED"],
     },

@@ -134,7 +134,7 @@ export class ShardRoutes {
   }
 
   /**
-   * Returns the nodes that must be told what happens in this node's shards: those that lead a shard,
+   * Returns the nodes that need reports about this node's shards: those that lead a shard,
    * unless they are known to hold all. Each comes with a shard by which `remote` reaches it.
    */
   observers(): Map<StoreId, number> {

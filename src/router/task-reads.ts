@@ -154,7 +154,7 @@ export class TaskReads {
     }
   }
 
-  /** Long-polls the shard's leader, and outlasts a change of leader. */
+  /** Long-polls the shard's leader, and continues across leader changes. */
   private async remoteResult(
     { tenant, id, shard, until }: RemoteWait,
     options: ResultOptions,

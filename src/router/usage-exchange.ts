@@ -3,8 +3,8 @@
  * leaders: at once when it admits something, so that the report usually arrives before the client's
  * next request, and periodically for all other changes.
  *
- * A leader begins with a report that replaces all earlier ones, and then sends only changes. A node
- * that has not seen that beginning rejects a change, and the leader begins again.
+ * A leader sends a full report first, and then only changes. A node that lacks the full report
+ * rejects a change, and the leader sends a full report again.
  */
 import type { StoreId } from "../base/brand.ts";
 import { DecodeError } from "../base/bytes.ts";
@@ -76,7 +76,7 @@ export class UsageExchange {
     this.timer?.cancel();
   }
 
-  /** Handles another leader's report. @throws DecodeError; QueueError if it must begin again */
+  /** Handles another leader's report. @throws DecodeError; QueueError if it needs a full one */
   serve(request: PeerRequest): void {
     const { reported } = this.deps.usage;
     const { from } = request;

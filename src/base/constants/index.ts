@@ -280,7 +280,7 @@ export const constants = {
   metricMembers: 1_000,
   /** How long a stopping node waits for in-flight work. */
   drainMs: 20_000,
-  /** Nodes of a cluster. At most 7 of them vote in one shard. */
+  /** Nodes of a cluster with a fixed number of replicas per shard. */
   peers: 128,
   /** How much longer than `drainMs` it waits for accepted commands to be applied. */
   drainAppliedMs: 2_000,

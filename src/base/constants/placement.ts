@@ -12,7 +12,7 @@ export const placementConstants = {
   dropDelayMs: 1_000,
   /** The pause after a replica could not be created, as on a full disk. */
   createRetryMs: 2_000,
-  /** The minimum interval between a node's notices that something happens in its shards. */
+  /** The minimum interval between a node's notices of activity in its shards. */
   activityNoticeMs: 1_000,
   /** The time without a notice after which jobs stop polling. It exceeds the longest job interval. */
   activityQuietMs: 15_000,
@@ -20,7 +20,7 @@ export const placementConstants = {
   relayWaitingBytes: 64 * 1024 * 1024,
   /** Relayed bytes for which a shard process gets credit at a time. */
   relayCreditBytes: 64 * 1024,
-  /** How often the processes of a node tell each other what they have charged to rate limits. */
+  /** How often the processes of a node exchange their charges against rate limits. */
   rateExchangeMs: 50,
   /** Size limit of the files that hold a table. One of 256 nodes and shards takes about 100 KiB. */
   placementFileBytes: 1024 * 1024,
@@ -32,6 +32,6 @@ export const placementConstants = {
   foundingPollMs: 25,
   /** Member polls for which an unlisted node is dialed after it has asked to join. */
   candidatePolls: 30,
-  /** Leadership transfers per node and balancing round. A target that hangs stalls only these. */
+  /** Leadership transfers per node and balancing round. A hung target stalls only these shards. */
   balanceTransfers: 4,
 } as const;

@@ -106,7 +106,7 @@ export const tenancyConstants = {
   smallTenantPoolBytes: 1 * MiB,
   /** The leases from which a tenant's claims are rejected under memory pressure. Each takes up to 1 KiB. */
   pressureLeases: 10_000,
-  /** The minimum interval between reports of usage, for each four nodes that get them. */
+  /** The minimum interval between reports of usage, per four recipients. */
   usageReportMs: 5,
   /** How often a leader finds changed usage, and how often it repeats all of it for older nodes. */
   usageScanMs: 200,

@@ -36,7 +36,7 @@ export async function runMember(
   const [id = ""] = args;
   const { raft = "", publicHttp, publicGrpc } = flags;
   if (flags.zone !== undefined && !flags.dryRun) {
-    throw usageError("--zone: only with --dry-run; a node announces its own setting zone");
+    throw usageError("--zone: only with --dry-run; otherwise set zone in the node's configuration");
   }
   if (flags.dryRun) return runPlacementPlan(session, { [verb]: id, zone: flags.zone });
   if (verb === "remove" && flags.yes !== true) {

@@ -94,7 +94,11 @@ async function waitFor(
       : [movesText(now), ...now.problems.map(({ text }) => text)];
     const text = printable(parts.join("; "));
     if (clock.monotonicMs() >= endMs) {
-      throw new CliError(cliExitCodes.tempFail, "timeout", `not finished, and continues: ${text}`);
+      throw new CliError(
+        cliExitCodes.tempFail,
+        "timeout",
+        `timed out; the moves continue in the background: ${text}`,
+      );
     }
     if (text !== last) session.terminal.note(`quorumq: waiting: ${text}`);
     last = text;

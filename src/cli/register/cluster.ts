@@ -109,7 +109,7 @@ function registerMembers({ program, act }: Registry): void {
 function registerPlacement({ program, act }: Registry): void {
   const group = program
     .command("placement")
-    .description("manage the nodes of each shard (operator)");
+    .description("manage the placement of shards on nodes (operator)");
   group
     .command("status", { isDefault: true })
     .description("print the nodes, the moves in progress, the plan, and what blocks it")
@@ -137,7 +137,7 @@ function registerPlacement({ program, act }: Registry): void {
     .action(act((session) => placement.runPlacementUpdate(session, { paused: true })));
   group
     .command("resume")
-    .description("end a pause")
+    .description("resume paused moves")
     .action(act((session) => placement.runPlacementUpdate(session, { paused: false })));
 }
 

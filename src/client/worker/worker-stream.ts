@@ -124,7 +124,7 @@ export function createWorkerStream(
     },
     connect: () => session.connect(),
     ready(count, freeSlots) {
-      // This is the moment at which no delivery is on its way.
+      // No delivery is in flight now, so a move loses none.
       if (!session.moveHome())
         session.write(encodeReady({ queues, leaseSeconds, count, freeSlots }));
     },

@@ -29,7 +29,7 @@ export const blankAnnouncement: NodeAnnouncement = {
 };
 
 export interface ClusterMap {
-  /** The newest table that this node has seen; null until it has joined. It never goes back. */
+  /** The newest table that this node has seen; null until it has joined. Its version only grows. */
   readonly table: PlacementTable | null;
   /** Adopts a committed table if it is newer: stores it durably, and passes it on to the peers. */
   adopt(table: PlacementTable): void;

@@ -1,6 +1,6 @@
 /**
- * Runs the planner on the leader of shard 0, and commits its steps. Its only state is since when
- * each node has been unreachable, so any node can take over. A deposed controller does no harm,
+ * Runs the planner on the leader of shard 0, and commits its steps. Its only state is the time
+ * at which each node became unreachable, so any node can take over. A deposed controller does no harm,
  * because every write is a compare-and-set.
  */
 import type { StoreId } from "../../base/brand.ts";
@@ -134,7 +134,7 @@ class PlacementController {
     return true;
   }
 
-  /** Returns a text that changes with everything that a step depends on. */
+  /** Returns a version tag of everything that a step depends on. */
   private summarize(table: PlacementTable): string {
     const progress = new Uint8Array(table.shards.length);
     const nodes = table.nodes.map((node) => {
@@ -153,8 +153,8 @@ class PlacementController {
     const { map, clock, repairMs } = this.deps;
     const zone = map.announcementOf(node.storeId)?.zone ?? node.zone;
     const since = this.unreachableSince.get(node.storeId);
-    const canDie = since !== undefined && replicas !== "all" && repairMs > 0;
-    const isDead = canDie && (node.isDead || clock.monotonicMs() - since >= repairMs);
+    const isRepairable = since !== undefined && replicas !== "all" && repairMs > 0;
+    const isDead = isRepairable && (node.isDead || clock.monotonicMs() - since >= repairMs);
     return zone === node.zone && isDead === node.isDead ? node : { ...node, zone, isDead };
   }
 

@@ -103,7 +103,9 @@ export function drainNode(table: PlacementTable, nodeId: string): PlacementTable
   const left = successorsOf(table, nodeId);
   if (left < needed) {
     const advice = needed > 1 ? "add a node or lower replicas first" : "add a node first";
-    throw refusal(`draining ${nodeId} needs ${needed} other active nodes, not ${left}; ${advice}`);
+    throw refusal(
+      `draining ${nodeId} needs ${needed} other active nodes, but there are ${left}; ${advice}`,
+    );
   }
   return changeNodes(table, isTarget, { state: "draining" });
 }
@@ -144,7 +146,7 @@ export function removeNode(
 export function setReplicas(table: PlacementTable, replicas: ReplicaCount): PlacementTable {
   const max = constants.memberChanges;
   if (replicas === "all" && table.nodes.length > max) {
-    throw refusal(`all is for at most ${max} nodes`, "replicas");
+    throw refusal(`all allows at most ${max} nodes`, "replicas");
   }
   return replicas === table.replicas ? table : { ...table, replicas };
 }

@@ -134,7 +134,7 @@ export class ShardLayout {
 
   /**
    * Returns the best node to take the place of `from`, or a new place. Returns null if there is
-   * none, or if the zones call for a node that is only disconnected.
+   * none, or if the best node is temporarily disconnected.
    */
   private receiverOf(shard: LayoutShard, from: LayoutNode | null, size: number) {
     const candidates = this.active.filter((node) => this.fits(shard, node));

@@ -1,6 +1,6 @@
 /**
  * The `ClusterMap` of a running node. Each node sends its announcement to a peer when they connect
- * and whenever it changes. A node that hears of a newer table requests it from one peer, so a change
+ * and whenever it changes. A node that learns of a newer table requests it from one peer, so a change
  * costs one copy per node.
  */
 import type { StoreId } from "../../base/brand.ts";
@@ -97,7 +97,7 @@ export class PeerMap implements ClusterMap {
     else this.exchange();
   }
 
-  /** Brings version 0 and the own announcement up to date, and reports any change. */
+  /** Brings version 0 and this node's announcement up to date, and reports any change. */
   update(hasChanged: boolean): void {
     const before = this.table;
     if (this.version === 0) {

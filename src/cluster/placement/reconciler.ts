@@ -63,15 +63,15 @@ export class Reconciler {
     const { term } = shard.group;
     const known = this.led.get(shard);
     if (known?.term === term) return known;
-    const begun = {
+    const created = {
       term,
       fenceVersion: Infinity,
       reachedVersion: 0,
       reachedMembers: null,
       isBusy: false,
     };
-    this.led.set(shard, begun);
-    return begun;
+    this.led.set(shard, created);
+    return created;
   }
 
   private tick(): void {
@@ -105,7 +105,7 @@ export class Reconciler {
     if (step.kind === "transfer") group.transferLeadership(step.to);
     else if (step.kind === "reached") {
       const { members } = group;
-      // The result is filed under this term, so it is void if leadership has changed meanwhile.
+      // The result is recorded for this term, so it is ignored if leadership has changed meanwhile.
       await shard.reads.barrier();
       state.reachedVersion = assignment.version;
       state.reachedMembers = members;

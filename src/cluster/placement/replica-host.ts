@@ -181,8 +181,8 @@ export class ReplicaHost {
   }
 
   /**
-   * A table that was derived, or that does not know this store, says nothing about its replicas. No
-   * move leaves a group of one behind, so that is the only copy of its data, whatever the table says.
+   * A table that was derived, or that does not know this store, is no reason to drop a replica.
+   * The sole member of a group is never dropped, because it has the only copy of its data.
    */
   private mayDrop({ shard }: Replica): boolean {
     const { storeId } = this.deps;

@@ -55,9 +55,9 @@ export interface ShardProcessApi {
   metrics(): Promise<string>;
   /** Serves a gRPC connection. */
   connection(body: null, socket: Socket | undefined): void;
-  /** Resolves when the process has taken over the state, and at the first time opened its replicas. */
+  /** Resolves when the process has applied the state and, the first time, opened its replicas. */
   mirror(state: MirroredState): Promise<void>;
-  /** Resolves when the process has opened or closed a shard's replica, as the last state demands. */
+  /** Resolves when the process has opened or closed a shard's replica, as the last state requires. */
   sync(shard: number): Promise<void>;
   reload(): Promise<void>;
   /** Resolves when the process has no more clients. */

@@ -137,7 +137,7 @@ export class ProcessPeers implements PeerFrames {
 
   /** @param process - which of this node's processes has connected; 0 for another node */
   connected({ storeId, levels }: Pick<NodeIdentity, "storeId" | "levels">, process = 0): void {
-    // Such a node is no member of a cluster whose shard processes have replicas (assignment.ts).
+    // An older node cannot be a member of a cluster whose shard processes have replicas (assignment.ts).
     if (this.process > 0 && storeId !== this.self && !readsPlacement(levels)) return;
     const node = this.nodes.get(storeId) ?? { storeId, levels, addresses: new Map() };
     this.nodes.set(storeId, node);

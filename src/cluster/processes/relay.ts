@@ -7,7 +7,7 @@
  *
  * Outbound, a frame counts against its channel's send buffer until the primary returns credit for
  * it, so the primary never has to drop one. Inbound, it drops the frames for a process that has
- * stopped reading, and resets their connections afterwards, which tells both ends of the loss.
+ * stopped reading, and resets their connections afterwards, so that both ends notice the loss.
  */
 import type { Duplex } from "node:stream";
 import type { StoreId } from "../../base/brand.ts";

@@ -15,7 +15,7 @@ import {
 } from "../../transport/transport.ts";
 import { byChannel, Pipe, type PipeHead, pipeHeadBytes, pipeMessages } from "./pipe.ts";
 
-/** The frames of `nodeGroup` that a shard process sends. With all others, the primary speaks for it. */
+/** The frames of `nodeGroup` that a shard process sends. The primary sends all others. */
 const ownFrames: ReadonlySet<number> = new Set([
   nodeFrames.heartbeats,
   nodeFrames.keepalive,
@@ -53,7 +53,7 @@ export class RelayedTransport implements Transport {
     this.stream = stream;
   }
 
-  /** Events since the primary's start have waited in the pipe. */
+  /** The pipe has buffered the events since the primary started. */
   async start(listener: TransportListener): Promise<void> {
     this.listener = listener;
     this.pipe = new Pipe(this.stream, this.effects.timers, (...all) => this.receive(...all));

@@ -70,7 +70,7 @@ export interface HttpDeps extends RoutedServices, Effects {
   /** Membership changes; null on a standalone node. */
   readonly members: MembersAdmin | null;
   /**
-   * Opens an archive of this node's shards.
+   * Opens an archive of all shards, or of those that this node holds.
    * @throws QueueError no_leader, overloaded
    */
   readonly openBackup: (scope: "cluster" | "node") => Promise<Readable & Recycler>;

@@ -39,7 +39,7 @@ export function startPlacementMonitor(context: FeatureContext): Job {
   }));
   gauge(
     "quorumq_placement_shards_at_risk",
-    "Shards with less fault tolerance",
+    "Shards with reduced fault tolerance",
     "reason",
     (now) => ({
       under_replicated: underReplicatedShards(now),
@@ -47,7 +47,7 @@ export function startPlacementMonitor(context: FeatureContext): Job {
     }),
   );
 
-  /** Since when this node has seen each move, by its description. */
+  /** When this node first saw each move, by its description. */
   let movingSince = new Map<string, number>();
   function checkHealth(): HealthWarning[] {
     if (!placement?.map.table?.version) return [];

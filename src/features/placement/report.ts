@@ -99,11 +99,11 @@ function findProblems(overview: Overview): PlacementReport["problems"] {
   const quorum = `${shardsText(stalled)} cannot serve or move without a majority: start ${idsOf((node) => !node.isConnected).join(", ")}`;
   add("no_quorum", stalled.length > 0, quorum);
   const dead = idsOf((node) => node.isDead && node.state !== "removing");
-  const death =
+  const deadText =
     "unreachable for longer than placement.repairSeconds: start it, or run quorumq member remove";
-  add("dead_node", dead.length > 0, `node ${dead.join(", ")}: ${death}`);
+  add("dead_node", dead.length > 0, `node ${dead.join(", ")}: ${deadText}`);
   const usable = idsOf((node) => node.state === "active" && !node.isDead).length;
-  const few = `shards have too few replicas, because ${replicas} need as many active nodes, not ${usable}: add a node, or run quorumq placement set --replicas`;
+  const few = `${replicas} replicas per shard need ${replicas} active nodes, but the cluster has ${usable}: add a node, or run quorumq placement set --replicas`;
   add("under_replicated", replicas !== "all" && usable < replicas, few);
   const full = idsOf((node) => node.isDiskFull && node.state === "active");
   add(
@@ -111,9 +111,9 @@ function findProblems(overview: Overview): PlacementReport["problems"] {
     full.length > 0,
     `a full disk gets no new replicas: free space on ${full.join(", ")}`,
   );
-  const crowded = unplanned(zoneMajorityShards(overview));
-  const zones = `one zone holds a majority of ${shardsText(crowded)}: add nodes with free space in other zones; it takes three zones to survive the loss of any one`;
-  add("zone_majority", crowded.length > 0, zones);
+  const concentrated = unplanned(zoneMajorityShards(overview));
+  const zones = `one zone holds a majority of ${shardsText(concentrated)}: add nodes with free space in other zones; surviving the loss of any zone requires three`;
+  add("zone_majority", concentrated.length > 0, zones);
   return problems;
 }
 

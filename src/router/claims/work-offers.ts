@@ -67,7 +67,7 @@ export class WorkOffers {
     }
     if (this.dirty.size + this.unsent.size > 0) timers.after(constants.workRetryMs, this.schedule);
     if (this.current.size === 0) return;
-    // No event says that local claims have taken the work.
+    // No event reports that local claims have taken the work.
     this.timer ??= timers.after(constants.watchIdleMs, () => {
       this.timer = null;
       this.checkAll();

@@ -1,4 +1,4 @@
-/** Who leads which shard, and so whom a node asks for work. */
+/** The leader of each shard, and the nodes that this one queries for work. */
 import type { StoreId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
 import { homeShardOfKey } from "../../base/task/home-shard.ts";

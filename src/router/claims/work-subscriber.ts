@@ -79,7 +79,7 @@ export class WorkSubscriber implements RemoteWork {
     return leader ? this.reported(leader, shard) : null;
   }
 
-  /** Reports are kept by node, because one may arrive before the news that its sender leads. */
+  /** Reports are kept by node, because one may arrive before its sender is known to lead. */
   private reported(storeId: StoreId, id: number): ReportedShard {
     const { shards } = this.peerOf(storeId);
     if (!shards.has(id)) shards.set(id, new ReportedShard(toShardId(id)));
@@ -102,8 +102,8 @@ export class WorkSubscriber implements RemoteWork {
   }
 
   /**
-   * Returns the nodes that should report a queue. In a large cluster they include one leader after
-   * the other, because nodes that do not reach the same peers may disagree about the directory.
+   * Returns the nodes that should report a queue. In a large cluster they also include each leader
+   * in rotation, because nodes that do not reach the same peers may disagree about the directory.
    */
   private peersFor(watch: Watch): readonly StoreId[] {
     const { routes } = this.deps;

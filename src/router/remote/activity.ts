@@ -1,6 +1,6 @@
 /**
- * Lets the jobs that poll remote shards rest while nothing happens in the cluster. A node in whose
- * shards something happens says so to the other leaders, at most once per `activityNoticeMs`.
+ * Lets the jobs that poll remote shards pause while the cluster is idle. A node with activity in its
+ * shards notifies the other leaders, at most once per `activityNoticeMs`.
  */
 import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
@@ -32,7 +32,7 @@ export class ClusterActivity {
     this.clock = clock;
   }
 
-  /** Records that something has happened on this node. */
+  /** Records activity on this node. */
   record(topic: Topic): void {
     const { routes } = this;
     const nowMs = this.clock.monotonicMs();
@@ -53,7 +53,7 @@ export class ClusterActivity {
   }
 
   /**
-   * Returns whether nothing has happened in any shard for `activityQuietMs`. False on a node that
+   * Returns whether no shard has had activity for `activityQuietMs`. False on a node that
    * gets no notices, or that needs none because all its reads are local.
    */
   isQuiet(topic: Topic): boolean {

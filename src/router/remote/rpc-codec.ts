@@ -35,12 +35,12 @@ export const rpcKinds = {
   workers: 15,
   /** The node is low on memory (monitoring/memory-monitor.ts). */
   memory: 34,
-  /** Something happens in the shards that the node leads (router/remote/activity.ts). */
+  /** Activity in the shards that the node leads (router/remote/activity.ts). */
   activity: 45,
-  /** Part of a backup of a shard (ops/backup/shard-copies.ts). */
-  copy: 55,
   /** What another process of this node has charged to rate limits (node/client-rate-limits.ts). */
   rates: 50,
+  /** Part of a backup of a shard (ops/backup/shard-copies.ts). */
+  copy: 55,
 } as const;
 
 /** The kinds of request that concern the node or the cluster membership instead of a shard. */

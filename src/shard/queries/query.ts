@@ -1,6 +1,6 @@
 /**
  * Queries: reads of one shard's state. A query is declared once and runs on the local replica or,
- * if this node has none, on the node that owns the shard (router/remote/remote-queries.ts).
+ * if this node has none, on the shard's leader (router/remote/remote-queries.ts).
  */
 
 import type { ShardId } from "../../base/brand.ts";

@@ -27,7 +27,7 @@ import type { ReplicaMessage } from "./replica-frames.ts";
 
 export interface RaftLoopDeps extends Pick<Effects, "timers" | "random"> {
   readonly raft: RaftNode;
-  /** Null if the shard is unreplicated. */
+  /** Null on a standalone node. */
   readonly link: GroupLink | null;
   readonly clock: LeaderClock;
   readonly clocks: WallClocks;

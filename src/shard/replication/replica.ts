@@ -66,7 +66,7 @@ export interface ReplicaDeps extends Pick<Effects, "clock" | "timers" | "random"
   readonly latestQueueMs?: ShardDeps["latestQueueMs"];
   readonly joinerClocks?: ShardDeps["joinerClocks"];
   readonly ignoresWallClock?: ShardDeps["ignoresWallClock"];
-  /** Null if the shard is unreplicated. */
+  /** Null on a standalone node. */
   readonly peers: PeerLink | null;
   readonly onFatal: (error: unknown) => void;
   /** Called with the new shard object after a snapshot has been installed. */

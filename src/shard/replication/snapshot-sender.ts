@@ -46,7 +46,7 @@ export class SnapshotPacer {
     return Math.min(constants.snapshotChunkBytes, Math.ceil(this.bytesPerSecond / 4));
   }
 
-  /** Calls back when it is the turn of a chunk of this size. */
+  /** Calls back when the rate allows a chunk of this size. */
   schedule(bytes: number, send: () => void): void {
     const now = this.deps.clock.monotonicMs();
     const waitMs = this.nextMs - now;
