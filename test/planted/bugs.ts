@@ -318,8 +318,8 @@ export const planted: readonly Planted[] = [
     id: "B10",
     what: "a learner stands for election",
     file: "src/raft/core.ts",
-    find: "return own !== undefined && !own.isLearner && this.log.unstable.snapshot === null;",
-    put: "return own !== undefined && this.log.unstable.snapshot === null;",
+    find: "own === undefined || own.isLearner || this.log.unstable.snapshot !== null",
+    put: "own === undefined || this.log.unstable.snapshot !== null",
   },
   {
     id: "B10b",

@@ -18,8 +18,8 @@ export const upgradeBugs: readonly Planted[] = [
     also: [
       {
         file: "src/cluster/feature-levels.ts",
-        find: "new Set([...ids, ...members.map(({ storeId }) => storeId)])",
-        put: "new Set(ids)",
+        find: "[self, ...cluster.members()]",
+        put: "[self, ...cluster.members().filter(({ storeId }) => ids.includes(storeId))]",
       },
     ],
   },
@@ -41,12 +41,8 @@ export const upgradeBugs: readonly Planted[] = [
     id: "U5",
     what: "a rejoining node's old store is removed first, so the level is raised without the node",
     file: "src/cluster/member-service.ts",
-    find: "    await this.admit(node);\n",
-    put: `    this.deps.cluster.invite(node);
-    for (const storeId of stores) {
-      if (storeId !== from) await this.runOnAllShards({ kind: "remove", storeId });
-    }
-    await this.admit(node);
-`,
+    find: 'await this.change([{ kind: "add", member }, ...removals],',
+    put: `this.deps.cluster.invite(node);
+    await this.change([...removals, { kind: "add", member }],`,
   },
 ];
