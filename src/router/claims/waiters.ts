@@ -57,9 +57,9 @@ export interface WaiterDeps {
   reportSurplus(shard: Shard, queue: WorkQueue): void;
 }
 
-/** If both local and remote shards have work, one in this many claims goes to a remote one. */
-const remoteEvery = 16;
-/** All claims go to the remote shard while it has more than this many times as many ready tasks. */
+/** If both local and remote shards have work, each kind gets at least one in this many claims. */
+const fixedShareEvery = 16;
+/** Other claims go to the remote shard while it has more than this many times as many ready tasks. */
 const remoteBacklogFactor = 4;
 /** The maximum number of times that a non-waiting claim polls the other nodes. */
 const maxPolls = 3;
@@ -214,13 +214,15 @@ export class Waiters implements WaiterOwner {
   /**
    * Chooses between a local and a remote shard. A local task needs no messages between nodes to be
    * claimed and settled: four shards on three nodes reach 72% of the rate of one, against 58% with
-   * plain round robin. So that remote shards do not starve when all workers use one node, they get
-   * a fixed share, and every claim while their backlog is much larger.
+   * plain round robin. A remote shard is preferred only while its backlog is much larger. Both
+   * kinds get a fixed share, so that no shard starves when all workers use one node.
    */
   private choose(local: Candidate, remote: Candidate): Candidate {
     if (local.priority !== remote.priority)
       return local.priority > remote.priority ? local : remote;
-    if (++this.choices % remoteEvery === 0) return remote;
+    const turn = ++this.choices % fixedShareEvery;
+    if (turn === 0) return remote;
+    if (turn === fixedShareEvery / 2) return local;
     return this.available(remote.queue) > remoteBacklogFactor * this.available(local.queue)
       ? remote
       : local;

@@ -207,6 +207,13 @@ describe("claims that find work on this node and on another", () => {
     assert.deepEqual([led().onTheWay.length, other().passedOn], [1, 3]);
   });
 
+  test("claim every sixteenth from this node, however large the other's backlog is", () => {
+    h.add(0, "q", 10);
+    h.add(1, "q", 200);
+    for (let i = 0; i < 48; i++) h.claim();
+    assert.deepEqual([led().onTheWay.length, other().passedOn], [3, 45]);
+  });
+
   test("use round robin over all shards while tasks have keys", () => {
     h.shards[0].create("q", 100, 0, "ann");
     h.shards[1].create("q", 100, 0, "bob");
