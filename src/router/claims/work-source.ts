@@ -150,15 +150,21 @@ export class ReportedShard {
 export class WorkIndex {
   private readonly shards = new Map<string, Set<number>>();
   private readonly sourceOf: (shard: number) => WorkSource | null;
+  /** The number of tenants at which those without work are forgotten. */
+  private sweepAt = 0;
 
   constructor(sourceOf: (shard: number) => WorkSource | null) {
     this.sourceOf = sourceOf;
   }
 
   add({ id }: WorkSource, { tenant: { name } }: WorkQueue): void {
-    const known = this.shards.get(name);
-    if (known) known.add(id);
-    else this.shards.set(name, new Set([id]));
+    if (this.shards.get(name)?.add(id)) return;
+    if (this.shards.size >= this.sweepAt) {
+      for (const tenant of this.shards.keys())
+        if (this.of(tenant).length === 0) this.shards.delete(tenant);
+      this.sweepAt = 2 * this.shards.size;
+    }
+    this.shards.set(name, new Set([id]));
   }
 
   /** Returns the shards with work, and forgets the others. */
