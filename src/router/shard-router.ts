@@ -528,8 +528,6 @@ export class ShardRouter implements Router, ShardListener {
     if (leaderName(this.deps, shard) !== "") this.caughtUp.has(shard);
     this.routesChanged();
     this.offerAll(shard);
-    // A new leader has missed the notices, and its predecessor may have left work undone.
-    if (shard.leads) for (const topic of Object.values(activityTopics)) this.activity.record(topic);
   }
 
   private routesChanged(): void {
@@ -542,6 +540,7 @@ export class ShardRouter implements Router, ShardListener {
     const { exchange, knownSources, waiters } = this;
     const lackedShards = exchange?.routes.lacksShards;
     exchange?.update();
+    this.activity.routesChanged();
     this.watchLeaderless();
     if (!this.servesClaims) waiters.failAll(() => this.nextLeader() ?? noLeader());
     let hasOtherReplicas = false;

@@ -144,10 +144,17 @@ export class ShardRoutes {
       if (storeId !== undefined) found.set(storeId, shard);
     }
     for (const id of found.keys()) {
-      const isMember = (member: { storeId: StoreId }) => member.storeId === id;
-      if (this.deps.shards.every((shard) => shard?.group.members.some(isMember))) found.delete(id);
+      if (this.deps.shards.every((shard) => shard && this.peerHolds(id, shard))) found.delete(id);
     }
     return found;
+  }
+
+  /** Returns whether a peer runs a member of a shard's group. Each process of a node is a peer. */
+  peerHolds(peer: StoreId, { id, group }: Shard): boolean {
+    const peers = this.deps.cluster?.peers;
+    return group.members.some(
+      ({ storeId }) => (peers?.addressOf?.(storeId, id) ?? storeId) === peer,
+    );
   }
 
   /** Returns all local replicas. */

@@ -20,7 +20,10 @@ import { noLeader, type ShardRoutes } from "./shard-routes.ts";
 import { namesIn, type TenantUsage, tasksIn, tenantsIn } from "./tenant-usage.ts";
 
 export interface UsageExchangeDeps extends Pick<Effects, "clock" | "timers"> {
-  readonly routes: Pick<ShardRoutes, "replicas" | "remote" | "observers" | "featureLevel">;
+  readonly routes: Pick<
+    ShardRoutes,
+    "replicas" | "remote" | "observers" | "peerHolds" | "featureLevel"
+  >;
   readonly usage: TenantUsage;
   readonly quotas: TenantQuotas;
 }
@@ -185,7 +188,7 @@ export class UsageExchange {
       failed();
       return;
     }
-    const [own, ...others] = this.takeRows(unsent);
+    const [own, ...others] = this.takeRows(id, unsent);
     const done = () => {
       recipient.isCalling = false;
       if (unsent.size > 0) this.scheduleSend();
@@ -196,14 +199,15 @@ export class UsageExchange {
     remote.request(rpcKinds.usage, body, () => null).then(done, failed);
   }
 
-  private takeRows(unsent: Map<string, boolean>): ShardReport[] {
+  private takeRows(to: StoreId, unsent: Map<string, boolean>): ShardReport[] {
+    // Commands in flight are not counted by shard, so they go with one whose report the peer uses.
+    const carrier = this.led.find((shard) => !this.deps.routes.peerHolds(to, shard)) ?? this.led[0];
     const reports = this.led.map(({ id }): ShardReport => ({ shard: id, tenants: [] }));
     let items = 0;
     for (const [tenant, hasQueues] of unsent) {
       unsent.delete(tenant);
       for (const [i, shard] of this.led.entries()) {
-        // Commands in flight are not counted by shard, so they go with the first.
-        const reserved = i === 0 ? this.deps.usage.reserved.get(tenant) : undefined;
+        const reserved = shard === carrier ? this.deps.usage.reserved.get(tenant) : undefined;
         const tasks = tasksIn(shard, tenant) + (reserved?.tasks ?? 0);
         const queues = hasQueues && this.sharesQueues ? new Set(reserved?.queues.keys()) : null;
         for (const part of queues ? namesIn(shard, tenant) : [])

@@ -46,6 +46,14 @@ export class ClusterActivity {
     }
   }
 
+  /**
+   * Ends the quiet after a change of leaders or connections. Notices may have been lost or sent
+   * elsewhere, and a former leader may have left work undone.
+   */
+  routesChanged(): void {
+    this.seenMs.fill(this.clock.monotonicMs());
+  }
+
   /** Handles another node's notice. */
   serve(request: PeerRequest): void {
     this.seenMs[request.body[0] ?? 0] = this.clock.monotonicMs();

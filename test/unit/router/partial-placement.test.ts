@@ -5,13 +5,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type StoreId, toStoreId } from "../../../src/base/brand.ts";
 import { constants } from "../../../src/base/constants/index.ts";
 import { defaultTenantQuotas } from "../../../src/base/constants/tenancy.ts";
-import { featureLevels } from "../../../src/base/feature-level.ts";
+import { featureLevels, localLevels } from "../../../src/base/feature-level.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
 import { activityTopics } from "../../../src/router/remote/activity.ts";
 import { callFrames, RpcClient } from "../../../src/router/remote/rpc-client.ts";
 import { rpcKinds } from "../../../src/router/remote/rpc-codec.ts";
 import { ShardRouter } from "../../../src/router/shard-router.ts";
+import type { PeerFrames, PeerReceiver } from "../../../src/router/shard-routes.ts";
 import { queueNamesQuery } from "../../../src/shard/queries/core-queries.ts";
 import type { Shard } from "../../../src/shard/shard-port.ts";
 import type { Transport } from "../../../src/transport/transport.ts";
@@ -28,11 +29,14 @@ let nodes: Node[];
 let leaders: number[];
 /** The kind of each request that a node has sent. */
 let requests: number[];
+/** The address of the process that runs a replica, if that is not its node's primary. */
+let aliasOf: (storeId: StoreId, shard: number) => StoreId | null;
 
 class Node {
   readonly shards: (Shard | null)[] = [null, null, null];
   readonly calls: RpcClient;
   readonly router: ShardRouter;
+  receiver: PeerReceiver | null = null;
 
   constructor(number: number) {
     const self = toStoreId(number + 1);
@@ -49,7 +53,14 @@ class Node {
       const hint = { shard, term: 1, leaderId: `n${leader}`, leaderHttp: "", leaderGrpc: "" };
       return leader === number ? null : { storeId: toStoreId(leader + 1), hint };
     };
-    const peers = { self, send: () => false, handle: () => undefined };
+    const peers: PeerFrames = {
+      self,
+      send: () => false,
+      addressOf: (storeId, shard) => aliasOf(storeId, shard) ?? storeId,
+      handle: (receiver) => {
+        this.receiver = receiver;
+      },
+    };
     this.router = new ShardRouter({
       registry: moduleRegistry,
       shards: this.shards,
@@ -117,6 +128,7 @@ beforeEach(async () => {
   store = await openShards(3);
   leaders = [0, 1, 2];
   requests = [];
+  aliasOf = () => null;
   nodes = [0, 1, 2].map((number) => new Node(number));
   for (const shard of [0, 1, 2]) place(shard, shard);
 });
@@ -173,6 +185,17 @@ describe("quotas", () => {
     assert.ok(node(0).router.admission.usage.hasQueue("t", "old"));
   });
 
+  test("count commands in flight on a node that holds only the sender's first shard", async () => {
+    place(0, 0, 1);
+    place(2, 0);
+    await scans();
+    const reservation = node(0).router.admission.usage.reserve("t", 7, ["new"], false);
+    await until(() => node(1).tasks === 7);
+    assert.ok(node(1).router.admission.usage.hasQueue("t", "new"));
+    reservation.release();
+    await until(() => node(1).tasks === 0);
+  });
+
   test("cause no message while nothing changes", async () => {
     await createInEach(1);
     await allCount(3);
@@ -219,4 +242,20 @@ test("a cluster is quiet until any leader logs an entry", async () => {
   assert.equal(isQuiet(), true);
   await node(2).router.cancel("t", id as Buffer);
   await until(() => !isQuiet());
+});
+
+test("a node is not quiet after a reconnection, because it may have missed a notice", () => {
+  const { router, receiver } = node(0);
+  const quiet = () => Object.values(activityTopics).map((topic) => router.activity.isQuiet(topic));
+  receiver?.disconnected(toStoreId(2));
+  skippedMs += constants.activityQuietMs + 1;
+  assert.deepEqual(quiet(), [true, true]);
+  receiver?.connected(toStoreId(2), localLevels(featureLevels.placement));
+  assert.deepEqual(quiet(), [false, false]);
+});
+
+test("the primary process of a node that holds every shard is told about those of its other processes", () => {
+  for (const shard of [0, 1, 2]) place(shard, shard, (shard + 1) % 3, (shard + 2) % 3);
+  aliasOf = (storeId, shard) => (storeId === 2 && shard === 0 ? toStoreId(100) : null);
+  assert.deepEqual([...node(0).router.routes.observers()], [[2, 1]]);
 });
