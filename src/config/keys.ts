@@ -183,7 +183,7 @@ export const configKeys = {
   "placement.bytesPerSecond": key(
     integer(0, 10 ** 12),
     64 * MiB,
-    "maximum bytes per second that this node sends in snapshots; 0: unlimited",
+    "maximum bytes per second that this node sends in snapshots, divided equally among its processes; 0: unlimited",
   ),
   rejoin: key(
     boolean(),
@@ -359,7 +359,7 @@ export const configKeys = {
   "tenants.poolBytes": key(
     integer(0, 10 ** 12),
     0,
-    "maximum memory per tenant and process for those objects; excess requests fail with overloaded; 0: only its share of limits.poolBytes",
+    "maximum memory per tenant and node for those objects, divided equally among the processes; excess requests fail with overloaded; 0: only its share of limits.poolBytes",
   ),
   "tenants.waitingBytes": key(
     integer(constants.proposerShareBytes, 256 * MiB),

@@ -153,7 +153,7 @@ export class ShardRoutes {
   peerHolds(peer: StoreId, { id, group }: Shard): boolean {
     const peers = this.deps.cluster?.peers;
     return group.members.some(
-      ({ storeId }) => (peers?.addressOf?.(storeId, id) ?? storeId) === peer,
+      ({ storeId }) => (peers?.addressOf(storeId, id) ?? storeId) === peer,
     );
   }
 

@@ -23,7 +23,7 @@ const testedElsewhere = Object.values({
   "worker/sandbox.test.ts": /\/workers\.md$/,
   "testing/runners.test.ts": /\/reference\/testing\.md$/,
   "operations.test.ts and long/containers.test.ts": /\/(running|backup|upgrading)\.md$/,
-  "cli/placement.test.ts and long/helm-scaling.test.ts": /\/(placement|kubernetes)\.md$/,
+  "cli/placement.test.ts": /\/placement\.md$/,
   "telemetry.test.ts": /\/tracing\.md$/,
   "identity-providers.test.ts": /\/identity-providers\.md$/,
 });

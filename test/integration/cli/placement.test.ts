@@ -3,9 +3,11 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Placement } from "../../../src/client/index.ts";
 import { Cluster } from "../cluster/cluster.ts";
+import { DocumentBlocks } from "../document-blocks.ts";
 import { runCli } from "./run.ts";
 
 const env = { QUORUMQ_REPLICAS: "3", QUORUMQ_STORAGE_NUM_SHARDS: "4" };
+const blocks = new DocumentBlocks("src/docs/operations/placement.md");
 let cluster: Cluster;
 
 before(async () => {
@@ -25,6 +27,21 @@ async function runJson(line: string, through?: string): Promise<Placement> {
   return JSON.parse(stdout) as Placement;
 }
 
+/** Runs commands in turn, and returns the output of the last. */
+async function runAll(lines: readonly string[]): Promise<Placement> {
+  for (const line of lines.slice(0, -1)) await runJson(line);
+  return runJson(lines.at(-1) ?? "");
+}
+
+/** Returns the command lines of the page's example that contains the text. */
+function example(text: string): string[] {
+  return blocks
+    .take("sh", text)
+    .replace(/^quorumq /gmu, "")
+    .trim()
+    .split("\n");
+}
+
 const replicasOf = ({ nodes }: Placement) => nodes.map(({ replicas }) => replicas);
 
 test("a change that lowers the fault tolerance needs confirmation, and a dry run changes nothing", async () => {
@@ -41,11 +58,12 @@ test("a change that lowers the fault tolerance needs confirmation, and a dry run
 
 test("a new node takes the share that the dry run has shown", async () => {
   const fourth = await cluster.prepare("n4", env);
-  const add = `member add n4 --raft 127.0.0.1:${fourth.raftPort}`;
-  assert.equal((await runJson(`${add} --dry-run`)).plan.length, 3);
+  const [dryRun = "", ...rest] = example("member add").map((line) =>
+    line.replace("10.0.0.4:7000", `127.0.0.1:${fourth.raftPort}`),
+  );
+  assert.equal((await runJson(dryRun)).plan.length, 3);
   await fourth.launch();
-  await runJson(add);
-  assert.deepEqual(replicasOf(await runJson("placement wait")), [3, 3, 3, 3]);
+  assert.deepEqual(replicasOf(await runAll(rest)), [3, 3, 3, 3]);
   assert.match((await run("status", "n4")).stdout, /^n4 +yes .* active +3$/mu);
 });
 
@@ -66,7 +84,9 @@ test("a node can be asked for its own removal, which returns once it holds nothi
 });
 
 test("more replicas than nodes are accepted, and reported", async () => {
-  const { replicas, problems } = await runJson("placement set --replicas 5");
+  const { replicas, problems } = await runAll(example("placement set"));
   assert.equal(replicas, 5);
   assert.ok(problems.some(({ kind }) => kind === "under_replicated"));
 });
+
+test("every block has a test", () => assert.deepEqual(blocks.left(), []));
