@@ -185,11 +185,14 @@ export class ClusterMembership implements NodeReceiver {
     return this.file?.founders.length ? (this.options.hash?.own ?? null) : null;
   }
 
-  /** Whether this is an empty hash-routed node whose shard, as far as it knows, no other holds. */
-  get mayFoundShard(): boolean {
-    const { hash } = this.options;
+  /**
+   * Whether this is an empty hash-routed node whose shard, as far as it knows, no other holds. Its
+   * knowledge may be incomplete, so a node that is told to rejoin never creates a shard.
+   */
+  private get mayFoundShard(): boolean {
+    const { hash, rejoin } = this.options;
     const { table, version } = this.map;
-    if (!hash || !table || this.file) return false;
+    if (!hash || !table || this.file || rejoin) return false;
     if (version > 0) return isSoleHolder(table, hash.own, this.self.nodeId);
     return this.deps.transport.unlistedAt().size === 0;
   }
@@ -590,10 +593,13 @@ export class ClusterMembership implements NodeReceiver {
 
   /** Logs advice once: a member with a wiped disk waits forever unless the operator acts. */
   private warnNotMember(): void {
-    if (this.file || this.options.rejoin || this.warnedNotMember) return;
+    const { rejoin, hash } = this.options;
+    if (this.file || (rejoin && !hash) || this.warnedNotMember) return;
     this.warnedNotMember = true;
     this.deps.logger.warn(
-      "this node's store is empty, and others belong to a cluster: add it as a member, or start it with --rejoin",
+      rejoin
+        ? "this node's store is empty, and it waits for its cluster: to create its shard empty instead, as in a new cluster, start it without --rejoin and raft.autoJoin"
+        : "this node's store is empty, and others belong to a cluster: add it as a member, or start it with --rejoin",
     );
   }
 

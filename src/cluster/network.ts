@@ -126,7 +126,7 @@ export class Network {
         onJoined: () => void this.openReplicas().catch(deps.fatal),
         onTick: () => this.tick(),
       },
-      { ...options, storedTable: isPrimary ? readTableFile(files, root) : null },
+      { ...options, storedTable: isPrimary ? readTableFile(files, root, deps.logger) : null },
     );
     this.cluster = cluster;
     this.splitBrain = cluster.splitBrain;

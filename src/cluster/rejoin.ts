@@ -3,6 +3,7 @@
  * cluster to add it again as a learner under a new store id. Losing the data is safe, because the
  * other members no longer count the old store towards a quorum.
  */
+import type { StoreId } from "../base/brand.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Logger } from "../base/effects.ts";
 import type { Config } from "../config/config.ts";
@@ -11,6 +12,7 @@ import {
   forceLock,
   initialLogStart,
   readAnyIdentity,
+  readOwnTable,
   type StoreAccess,
 } from "../ops/recover/recover.ts";
 import { damageText, ShardRecovery } from "../ops/recover/recover-shard.ts";
@@ -24,8 +26,7 @@ import { damagedName } from "../storage/store-directory.ts";
 import type { ClusterDeps, ClusterMembership } from "./cluster.ts";
 import { nodeIdOf } from "./hash-layout.ts";
 import { encodeMemberAction } from "./member-service.ts";
-import { readTableFile } from "./placement/peer-map.ts";
-import { isSoleHolder, type PlacementTable } from "./placement/table.ts";
+import type { PlacementTable } from "./placement/table.ts";
 
 /** The reason for `recordDamage` if the store is intact, but no longer a member. */
 export const removedReason = "this node was removed from the cluster";
@@ -62,8 +63,8 @@ export async function moveDamagedStoreAside(
   if (isNew || (!table && config.raft.peers.length < 2)) return;
   const nodeId = nodeIdOf(config);
   const isRemoved = table?.nodes.every((node) => node.nodeId !== nodeId) && config.raft.autoJoin;
-  // Only `recover` can save the only copy of a shard.
-  if (table?.shards.some((_, shard) => isSoleHolder(table, shard, nodeId))) return;
+  // A shard without its only voter has no leader to copy from.
+  if (table && mayVoteAlone(table, nodeId)) return;
   const lock = await forceLock(access, root);
   try {
     const reason = isRemoved ? removedReason : await findDamage(access, config);
@@ -88,16 +89,14 @@ export async function moveDamagedStoreAside(
   }
 }
 
-/** Returns the node's placement table; null if it has none, or none that is readable. */
-function readOwnTable(files: Files, root: string): PlacementTable | null {
-  try {
-    const table = readTableFile(files, root);
-    const clusterId = readClusterFile(files, root)?.clusterId;
-    return clusterId === undefined || table?.clusterId === clusterId ? table : null;
-  } catch (error) {
-    if (error instanceof StorageError && error.code === "corrupt") return null;
-    throw error;
-  }
+/** Returns whether a node may be a shard's only voter, which a standby or a move does not replace. */
+function mayVoteAlone({ nodes, shards }: PlacementTable, nodeId: string): boolean {
+  const isOwn = (id: StoreId) => nodes.some((n) => n.storeId === id && n.nodeId === nodeId);
+  return shards.some(
+    ({ voters, leaving, joining = [] }) =>
+      [...voters, ...leaving].some(isOwn) &&
+      voters.every((id) => isOwn(id) || joining.includes(id)),
+  );
 }
 
 /** Returns the recorded damage or the first one that the start-up checks find; "" if none. */
@@ -108,11 +107,10 @@ async function findDamage(access: StoreAccess, config: Config): Promise<string> 
     return files.readSync(`${root}/${damagedName}`, 0, constants.sealedFileBytes).toString().trim();
   }
   try {
-    readTableFile(files, root);
     const cluster = readClusterFile(files, root);
     const identity = readAnyIdentity(files, root);
-    const first = initialLogStart(identity, cluster);
     for (const number of heldShards(files, root, identity)) {
+      const first = initialLogStart(identity, cluster, number);
       const shard = new ShardRecovery({ ...access, root, identity, first }, number);
       await shard.check("start");
       const [damage] = shard.damages;
@@ -144,7 +142,7 @@ export function startRejoin(deps: RejoinDeps): { stop(): void } {
     if (stopped || (isAdmitted && (cluster.isLegacy || map.version > 0))) return;
     const peers = cluster.joinedPeers();
     const next = peers[attempts++ % Math.max(1, peers.length)];
-    if (!next || isAdmitted || (shard === null && (!deps.rejoin || cluster.mayFoundShard))) {
+    if (!next || isAdmitted || (shard === null && !deps.rejoin)) {
       retryLater();
       return;
     }

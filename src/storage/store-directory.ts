@@ -317,7 +317,8 @@ export async function createShardDirectory(
   writeCurrent(files, path, 1);
 }
 
-function finishRenames(
+/** Moves held shards into place whose creation was interrupted. @throws StorageError missing, io */
+export function finishRenames(
   files: Files,
   root: string,
   shards: readonly ShardId[],

@@ -77,6 +77,16 @@ test("a leader changes nothing by a table that is older than the stored one", as
   equal(leader.shard.group.members, members);
 });
 
+test("a store that the table does not list yet leaves its group alone", async () => {
+  const lab = await Lab.bootstrap(1);
+  const [restored, former] = [lab.nodes[0] as LabNode, await addEmpty(lab)];
+  const table = tableOf(lab, 2, [former]);
+  const { members } = restored.shard.group;
+  reconcile(restored, { ...table, nodes: table.nodes.filter((n) => n.storeId === former.storeId) });
+  await pass(lab, 2_000);
+  equal(restored.shard.group.members, members);
+});
+
 test("a leader that is cut off does not report an assignment as reached", async () => {
   const lab = await Lab.bootstrap(3);
   const leader = lab.leader() as LabNode;

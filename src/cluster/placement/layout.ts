@@ -162,8 +162,12 @@ export class ShardLayout {
   }
 
   private balanceVoters(movable: readonly LayoutShard[]): void {
-    if (this.table.replicas === "all") return;
-    const isHealthy = (shard: LayoutShard) => shard.voters.every((node) => node.isConnected);
+    const { replicas } = this.table;
+    if (replicas === "all") return;
+    // A shard that waits for its other voters stays, so that a restored node keeps the only copies,
+    // and with them its split-brain guard.
+    const isHealthy = ({ voters }: LayoutShard) =>
+      (voters.length > 1 || replicas === 1) && voters.every((node) => node.isConnected);
     const healthy = new Set(movable.filter(isHealthy));
     const nodes = this.active.filter((node) => node.isConnected);
     const allows = (shard: LayoutShard, from: LayoutNode, to: LayoutNode) =>

@@ -6,7 +6,7 @@
 import type { StoreId } from "../../base/brand.ts";
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import type { Timers } from "../../base/effects.ts";
+import type { Logger, Timers } from "../../base/effects.ts";
 import { type NodeLevels, readsPlacement } from "../../base/feature-level.ts";
 import { nodeFrames } from "../../shard/replication/replica-frames.ts";
 import type { Files } from "../../storage/files.ts";
@@ -196,11 +196,20 @@ export function writeTableFile(files: Files, root: string, table: PlacementTable
   writeSealedFile(files, root, fileName, fileVersion, table);
 }
 
-/** Returns null if there is no such file. @throws StorageError corrupt, newer_format, io */
-export function readTableFile(files: Files, root: string): PlacementTable | null {
+/**
+ * Returns null if there is no such file, or if it is corrupt: shard 0 and the peers have the table.
+ * @throws StorageError newer_format, io
+ */
+export function readTableFile(files: Files, root: string, logger?: Logger): PlacementTable | null {
   if (!files.existsSync(`${root}/${fileName}`)) return null;
-  const table = readSealedFile(files, root, fileName, fileVersion, bytesMax) as PlacementTable;
-  const field = invalidFieldOf(table);
-  if (field !== null) throw new StorageError("corrupt", `${root}/${fileName}: invalid ${field}`);
-  return table;
+  try {
+    const table = readSealedFile(files, root, fileName, fileVersion, bytesMax) as PlacementTable;
+    const field = invalidFieldOf(table);
+    if (field === null) return table;
+    throw new StorageError("corrupt", `${root}/${fileName}: invalid ${field}`);
+  } catch (error) {
+    if (!(error instanceof StorageError) || error.code !== "corrupt") throw error;
+    logger?.warn("fetching the placement table from the cluster", { reason: error.message });
+    return null;
+  }
 }

@@ -16,7 +16,7 @@ import type { GroupMembers } from "../../shard/replication/members.ts";
 import type { Shard, ShardGroup } from "../../shard/shard-port.ts";
 import type { ClusterMap, PlacementStore } from "./cluster-map.ts";
 import { type LedGroup, nextStep } from "./membership-step.ts";
-import type { PlacementTable, ShardAssignment } from "./table.ts";
+import { isListed, type PlacementTable, type ShardAssignment } from "./table.ts";
 
 export interface ReconcilerDeps extends Pick<Effects, "timers" | "logger"> {
   readonly shards: readonly (Shard | null)[];
@@ -85,6 +85,8 @@ export class Reconciler {
       if (state.isBusy || shard.group.isChanging()) continue;
       const isUnchanged = state.reachedMembers === shard.group.members;
       if (isUnchanged && state.reachedVersion === assignment.version) continue;
+      // A store that is about to take over a shard must not add its predecessor.
+      if (!isListed(table, shard.group.selfId)) continue;
       state.isBusy = true;
       this.step(shard, state, table)
         .catch((error: unknown) => {

@@ -28,7 +28,7 @@ import type { Files } from "../../storage/files.ts";
 import { readHeader, type StoreIdentity, writeHeader } from "../../storage/header-file.ts";
 import { type Kv, type KvBatch, StorageError } from "../../storage/kv.ts";
 import { checkAtStart } from "../../storage/scrub.ts";
-import { shardPath } from "../../storage/store-directory.ts";
+import { finishRenames, shardPath } from "../../storage/store-directory.ts";
 import { createVoteFile, initVoteFile, type Vote } from "../../storage/vote-file.ts";
 
 export interface ShardRecoveryDeps {
@@ -90,7 +90,8 @@ export class ShardRecovery {
   }
 
   private async readAll(depth: "all" | "start"): Promise<void> {
-    const { files, engine, identity } = this.deps;
+    const { files, engine, identity, root } = this.deps;
+    finishRenames(files, root, [this.shard], identity);
     const { shard: _, ...found } = readHeader(files, this.path);
     if (JSON.stringify(found) !== JSON.stringify(identity)) {
       throw new StorageError("corrupt", `${this.path}/header belongs to another store`);

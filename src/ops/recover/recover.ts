@@ -5,9 +5,12 @@
 import type { Clock, Random } from "../../base/effects.ts";
 import { logStartOf } from "../../cluster/cluster.ts";
 import { expectedIdentityOf } from "../../cluster/hash-layout.ts";
+import { readTableFile } from "../../cluster/placement/peer-map.ts";
+import { holdersOf, isListed, type PlacementTable } from "../../cluster/placement/table.ts";
 import { type Config, ConfigError } from "../../config/config.ts";
 import { formatAddress } from "../../config/value-types.ts";
 import type { ModuleRegistry } from "../../queue/registry.ts";
+import { memberIds } from "../../raft/conf-change.ts";
 import { forceGroup } from "../../shard/rebuild/force-group.ts";
 import { bootstrapLogStart } from "../../shard/recovery.ts";
 import type { LogStart } from "../../shard/replication/log-store.ts";
@@ -31,7 +34,7 @@ import {
   recoveringName,
 } from "../../storage/store-directory.ts";
 import { damageText, resumeNode, ShardRecovery } from "./recover-shard.ts";
-import { describePlan, type RecoverOptions, type RecoverPlan } from "./report.ts";
+import { describePlan, type RecoverOptions } from "./report.ts";
 
 export interface RecoverDeps extends StoreAccess {
   readonly random: Random;
@@ -92,6 +95,9 @@ export async function forceLock(
   }
 }
 
+const restoreHelp =
+  'help: "quorumq restore" with raft settings and the data directories of several nodes creates a new cluster from them';
+
 class Recovery {
   private readonly deps: RecoverDeps;
   private readonly config: Config;
@@ -127,21 +133,22 @@ class Recovery {
         `${lines.join("\n")}\nadd --accept-loss to continue without the damaged data`,
       );
     }
-    if (choice.forceNewCluster && !cluster && this.damages.length === 0) {
-      throw new ConfigError([`${root} does not belong to a cluster`]);
-    }
-    // A replica that still waits for its snapshot has an empty log.
-    const held = shards.filter(({ group }) => group?.last.index !== 0).length;
-    if (choice.forceNewCluster && held < identity.shardCount) {
-      throw new ConfigError([
-        `${root} holds only ${held} of ${identity.shardCount} shards`,
-        'help: "quorumq restore" with the data directories of several nodes creates a new cluster from them',
-      ]);
-    }
+    const isUnreadable = !cluster && this.config.raft.enabled && this.damages.length > 0;
+    const isForced = choice.forceNewCluster || isUnreadable;
+    // A replica that still waits for its snapshot has no entry.
+    const { compactedIndex } = initialLogStart(identity, cluster);
+    const held = shards.filter(({ group }) => !group || group.last.index > compactedIndex);
+    const stored = isForced || this.damages.length > 0 ? null : readOwnTable(deps.files, root);
+    const table = stored && isListed(stored, identity.storeId) ? stored : null;
+    // An intact replica of a larger group must stay identical to the others.
+    const isOwn = ({ group, storeId }: ShardRecovery) =>
+      !group || memberIds(group.membership).every((id) => id === storeId);
+    const changed = table ? held.filter(isOwn) : shards;
     for (const shard of shards) if (shard.damages.length > 0) await shard.salvage();
     const plan = { root, nodeId: identity.nodeId, choice, damages: this.damages, shards };
     try {
-      this.rejectIfReplicated(plan, cluster);
+      if (!choice.forceNewCluster) this.rejectIfReplicated(changed, cluster, table);
+      if (isForced) this.rejectIfPartial(identity, cluster, held.length);
       for (const line of describePlan(plan, asidePath(deps.files, root))) deps.print(line);
     } catch (error) {
       for (const shard of shards) shard.discard();
@@ -151,7 +158,7 @@ class Recovery {
       for (const shard of shards) shard.discard();
       return "planned";
     }
-    await this.apply(plan, identity, cluster);
+    await this.apply(changed, identity, cluster, isForced);
     return "done";
   }
 
@@ -186,42 +193,67 @@ class Recovery {
     identity: StoreIdentity,
     cluster: ClusterFile | null,
   ): Promise<readonly ShardRecovery[]> {
-    const deps = {
-      ...this.deps,
-      root: this.root,
-      identity,
-      first: initialLogStart(identity, cluster),
-    };
+    const { deps, root } = this;
     const shards: ShardRecovery[] = [];
-    for (const number of heldShards(deps.files, this.root, identity)) {
-      const shard = new ShardRecovery(deps, number);
+    for (const number of heldShards(deps.files, root, identity)) {
+      const first = initialLogStart(identity, cluster, number);
+      const shard = new ShardRecovery({ ...deps, root, identity, first }, number);
       await shard.check();
       shards.push(shard);
     }
     return shards;
   }
 
-  /** Refuses to accept data loss if other nodes hold replicas. */
-  private rejectIfReplicated({ shards }: RecoverPlan, cluster: ClusterFile | null): void {
-    if (this.choice.forceNewCluster) return;
-    const known = shards
-      .map(({ group, rebuilt }) => group?.membership ?? rebuilt?.start?.membership)
-      .filter((membership) => membership !== undefined);
-    const counts = known.map(({ voters, learners }) => voters.length + learners.length);
-    const listed =
-      cluster?.founders.length ?? (this.config.raft.enabled ? this.config.raft.peers.length : 1);
+  /** Refuses to change shards of which other nodes hold replicas. */
+  private rejectIfReplicated(
+    shards: readonly ShardRecovery[],
+    cluster: ClusterFile | null,
+    table: PlacementTable | null,
+  ): void {
+    const { raft } = this.config;
+    const counts = shards.flatMap(({ shard, storeId, group, rebuilt }) => {
+      // The membership of a damaged store is that of its last compaction, so the table is newer.
+      const assignment = table?.shards[shard];
+      if (assignment) return new Set([storeId, ...holdersOf(assignment)]).size;
+      const known = group?.membership ?? rebuilt?.start?.membership;
+      return known ? known.voters.length + known.learners.length : [];
+    });
+    const listed = cluster?.founders.length || (raft.enabled ? raft.peers.length : 1);
     const others = Math.max(...(counts.length > 0 ? counts : [listed])) - 1;
     if (others < 1) return;
     throw new ConfigError([
       `${this.root}: ${others} other nodes have replicas of this store: start this node with --rejoin ` +
         "to restore it from them; if a majority of them is permanently lost, add --force-new-cluster",
+      ...(table ? [`${restoreHelp}, also if this node was a shard's only voter`] : []),
+    ]);
+  }
+
+  /** Refuses a directory that cannot become a new cluster. @param held - its shards with data */
+  private rejectIfPartial(
+    identity: StoreIdentity,
+    cluster: ClusterFile | null,
+    held: number,
+  ): void {
+    const { root } = this;
+    // The former members would accept it, because the node list determines the cluster id.
+    if (identity.clusterNodes.length > 0) {
+      throw new ConfigError([`${root} is hash-routed, and cannot change its cluster`, restoreHelp]);
+    }
+    if (!cluster && this.damages.length === 0) {
+      throw new ConfigError([`${root} does not belong to a cluster`]);
+    }
+    if (held >= identity.shardCount) return;
+    throw new ConfigError([
+      `${root} holds only ${held} of ${identity.shardCount} shards`,
+      restoreHelp,
     ]);
   }
 
   private async apply(
-    { shards, choice }: RecoverPlan,
+    shards: readonly ShardRecovery[],
     identity: StoreIdentity,
     cluster: ClusterFile | null,
+    isForced: boolean,
   ): Promise<void> {
     const { root } = this;
     const { files, random, print, registry, clock } = this.deps;
@@ -233,9 +265,8 @@ class Recovery {
       files.makeDirectorySync(aside);
       shard.apply(`${aside}/shard-${shard.shard}`);
     }
-    const isUnreadable = cluster === null && this.config.raft.enabled && this.damages.length > 0;
     const first = initialLogStart(identity, cluster);
-    if (choice.forceNewCluster || isUnreadable) {
+    if (isForced) {
       for (const shard of shards) {
         await shard.withStore((kv, vote) =>
           forceGroup(kv, vote, first, identity.storeId, registry),
@@ -290,8 +321,24 @@ export function readAnyIdentity(files: Files, root: string): StoreIdentity {
 }
 
 /** Returns the log start of a store that has never been written to (cluster/cluster.ts). */
-export function initialLogStart({ storeId }: StoreIdentity, cluster: ClusterFile | null): LogStart {
-  return cluster ? logStartOf(cluster) : bootstrapLogStart([storeId], []);
+export function initialLogStart(
+  { storeId }: StoreIdentity,
+  cluster: ClusterFile | null,
+  shard = 0,
+): LogStart {
+  return cluster ? logStartOf(cluster, shard) : bootstrapLogStart([storeId], []);
+}
+
+/** Returns the node's placement table; null if it has none, or none that is readable. */
+export function readOwnTable(files: Files, root: string): PlacementTable | null {
+  try {
+    const table = readTableFile(files, root);
+    const clusterId = readClusterFile(files, root)?.clusterId;
+    return clusterId === undefined || table?.clusterId === clusterId ? table : null;
+  } catch (error) {
+    if (error instanceof StorageError && error.code === "corrupt") return null;
+    throw error;
+  }
 }
 
 /** Generates a new cluster id, so that former members are rejected if they come back. */

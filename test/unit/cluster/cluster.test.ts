@@ -165,3 +165,39 @@ test("a member is dialed at its recorded, suggested and configured addresses", (
   cluster.suggestAddress("n2", "suggested:1");
   assert.deepEqual(addresses(), [["n2:9000", "suggested:1", "configured:1"]]);
 });
+
+test("an empty hash-routed node whose peers are down creates its shard only without --rejoin", () => {
+  for (const rejoin of [false, true]) {
+    const ignore = () => undefined;
+    const warnings: string[] = [];
+    const deps = {
+      transport: {
+        setPeers: ignore,
+        setClusterId: ignore,
+        contacts: () => new Map([["n2", "down"]]),
+        unlistedAt: () => new Set(),
+      },
+      link: { setNode: ignore },
+      timers: { after: ignore },
+      logger: { warn: (text: string) => warnings.push(text) },
+      status: () => ({ zone: "", isDiskFull: false, led: [] }),
+      save: ignore,
+      onJoined: ignore,
+      shards: [null, null],
+    } as unknown as ClusterDeps;
+    const cluster = new ClusterMembership(deps, {
+      self: n1,
+      peers: [n2],
+      bootstrap: false,
+      rejoin,
+      levels: firstLevels,
+      storedTable: null,
+      replicas: 1,
+      hash: { clusterId, nodes: [n1, n2], own: 0 },
+      stored: null,
+    });
+    cluster.run();
+    assert.equal(cluster.foundedShard, rejoin ? null : 0);
+    assert.equal(/start it without --rejoin/.test(warnings.join()), rejoin);
+  }
+});

@@ -53,6 +53,12 @@ test("with one replica and a shard per node, shard k is on the k-th node", () =>
   assert.deepEqual(voters, [[1], [2], [3], [4]]);
 });
 
+test("shards that lack their other voters stay on the first node until a third one joins", () => {
+  const model = new Model(1, 6, 3).add(2).settle();
+  assert.deepEqual([model.voterCounts, heldBy(model, 1), heldBy(model, 2)], [[6, 0], 6, 1]);
+  assert.deepEqual(model.add(3).settle().sizes, ["3+0"]);
+});
+
 test("with all, the preferred leaders go round robin in the order of the node ids", () => {
   const leaders = new Model(3, 5, "all").table.shards.map(({ leader }) => leader);
   assert.deepEqual(leaders, [1, 2, 3, 1, 2]);
