@@ -12,7 +12,9 @@ type Placement = Static<typeof placementSchema>;
 const settleMs = 120_000;
 
 async function placementAt({ url }: ClusterNode): Promise<Placement | null> {
-  const response = await fetch(`${url}/v1/admin/placement`);
+  // A node that was just launched does not listen yet.
+  const response = await fetch(`${url}/v1/admin/placement`).catch(() => null);
+  if (!response) return null;
   const body = (await response.json()) as Placement;
   return response.ok ? body : null;
 }
