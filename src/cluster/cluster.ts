@@ -4,7 +4,7 @@
  *
  * A node with an empty store serves nothing until it has a cluster id. It gets one by bootstrapping
  * the cluster (`raft.bootstrap`), or from a member that lists it as an initial or added member. A
- * hash-routed node derives the id from its node list (see `maybeFoundShard`).
+ * hash-routed node derives the id from its node list (see `maybeBootstrapShard`).
  */
 
 import { type StoreId, toStoreId } from "../base/brand.ts";
@@ -181,7 +181,7 @@ export class ClusterMembership implements NodeReceiver {
   }
 
   /** The hash-routed shard that this store has created or restored by itself; otherwise null. */
-  get foundedShard(): number | null {
+  get bootstrappedShard(): number | null {
     return this.file?.founders.length ? (this.options.hash?.own ?? null) : null;
   }
 
@@ -189,7 +189,7 @@ export class ClusterMembership implements NodeReceiver {
    * Whether this is an empty hash-routed node whose shard, as far as it knows, no other holds. Its
    * knowledge may be incomplete, so a node that is told to rejoin never creates a shard.
    */
-  private get mayFoundShard(): boolean {
+  private get mayBootstrapShard(): boolean {
     const { hash, rejoin } = this.options;
     const { table, version } = this.map;
     if (!hash || !table || this.file || rejoin) return false;
@@ -227,7 +227,7 @@ export class ClusterMembership implements NodeReceiver {
   run(): void {
     this.map.onChange(() => this.mapChanged());
     this.map.update(true);
-    this.maybeFoundShard(0);
+    this.maybeBootstrapShard(0);
     this.scheduleTick();
   }
 
@@ -235,7 +235,7 @@ export class ClusterMembership implements NodeReceiver {
     if (this.stopped) return;
     this.maybeBootstrap();
     this.membersChanged();
-    this.checkFoundedShard();
+    this.checkBootstrappedShard();
   }
 
   private scheduleTick(): void {
@@ -557,7 +557,7 @@ export class ClusterMembership implements NodeReceiver {
    * Only a peer can know that, so the node first waits for each peer to respond or to prove
    * unreachable. If none responds, it cannot tell a lost disk from its first start, and serves.
    */
-  private maybeFoundShard(waitedMs: number): void {
+  private maybeBootstrapShard(waitedMs: number): void {
     const { hash, peers } = this.options;
     const { transport, timers } = this.deps;
     if (!hash || this.file || this.stopped) return;
@@ -565,22 +565,25 @@ export class ClusterMembership implements NodeReceiver {
     const contacts = transport.contacts();
     const isSettled = ({ nodeId }: NodeAddress) => {
       const peer = this.peer(nodeId);
-      if (!peer) return contacts.get(nodeId) === "down" || waitedMs >= constants.foundingWaitMs;
+      if (!peer)
+        return contacts.get(nodeId) === "down" || waitedMs >= constants.shardBootstrapWaitMs;
       if (!readsPlacement(peer.levels) || ![clusterId, ""].includes(peer.clusterId)) return true;
       return (this.map.announcementOf(peer.storeId)?.tableVersion ?? Infinity) <= this.map.version;
     };
     if (peers.every(isSettled)) {
-      if (this.mayFoundShard) this.join({ clusterId, founders: [this.self] });
+      if (this.mayBootstrapShard) this.join({ clusterId, founders: [this.self] });
       else if (this.map.version > 0 && this.isAdmitted) this.join({ clusterId, founders: [] });
       else this.warnNotMember();
     }
-    const { foundingPollMs } = constants;
-    timers.after(foundingPollMs, () => this.maybeFoundShard(waitedMs + foundingPollMs));
+    const { shardBootstrapPollMs } = constants;
+    timers.after(shardBootstrapPollMs, () =>
+      this.maybeBootstrapShard(waitedMs + shardBootstrapPollMs),
+    );
   }
 
   /** Stops a hash-routed node that has created or restored a shard that other nodes hold. */
-  private checkFoundedShard(): void {
-    const { foundedShard: shard } = this;
+  private checkBootstrappedShard(): void {
+    const { bootstrappedShard: shard } = this;
     const { table } = this.map;
     if (shard === null || !table || this.isAdmitted || this.isRemoved) return;
     if (isSoleHolder(table, shard, this.self.nodeId)) return;

@@ -137,7 +137,7 @@ export function startRejoin(deps: RejoinDeps): { stop(): void } {
   let lastLogged = "";
 
   function sendRequest(): void {
-    const { isAdmitted, foundedShard: shard, map } = cluster;
+    const { isAdmitted, bootstrappedShard: shard, map } = cluster;
     // A hash-routed node is in its own version 0, but perhaps not in the table that it gets later.
     if (stopped || (isAdmitted && (cluster.isLegacy || map.version > 0))) return;
     const peers = cluster.joinedPeers();

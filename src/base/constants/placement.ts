@@ -28,8 +28,8 @@ export const placementConstants = {
    * How long an empty hash-routed node waits for peers that neither connect nor refuse, before it
    * creates its shard, and how often it checks. A dial times out after 2 s.
    */
-  foundingWaitMs: 5_000,
-  foundingPollMs: 25,
+  shardBootstrapWaitMs: 5_000,
+  shardBootstrapPollMs: 25,
   /** Member polls for which an unlisted node is dialed after it has asked to join. */
   candidatePolls: 30,
   /** Leadership transfers per node and balancing round. A hung target stalls only these shards. */

@@ -47,7 +47,7 @@ export class ClusterActivity {
   }
 
   /**
-   * Ends the quiet after a change of leaders or connections. Notices may have been lost or sent
+   * Resumes polling after a change of leaders or connections. Notices may have been lost or sent
    * elsewhere, and a former leader may have left work undone.
    */
   routesChanged(): void {

@@ -197,7 +197,7 @@ test("an empty hash-routed node whose peers are down creates its shard only with
       stored: null,
     });
     cluster.run();
-    assert.equal(cluster.foundedShard, rejoin ? null : 0);
+    assert.equal(cluster.bootstrappedShard, rejoin ? null : 0);
     assert.equal(/start it without --rejoin/.test(warnings.join()), rejoin);
   }
 });
