@@ -8,6 +8,7 @@ import { defaultTenantQuotas } from "../../../src/base/constants/tenancy.ts";
 import { featureLevels, localLevels } from "../../../src/base/feature-level.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
+import { QueueFeed } from "../../../src/router/admin/queue-feed.ts";
 import { activityTopics } from "../../../src/router/remote/activity.ts";
 import { callFrames, RpcClient } from "../../../src/router/remote/rpc-client.ts";
 import { rpcKinds } from "../../../src/router/remote/rpc-codec.ts";
@@ -258,4 +259,14 @@ test("the primary process of a node that holds every shard is told about those o
   for (const shard of [0, 1, 2]) place(shard, shard, (shard + 1) % 3, (shard + 2) % 3);
   aliasOf = (storeId, shard) => (storeId === 2 && shard === 0 ? toStoreId(100) : null);
   assert.deepEqual([...node(0).router.routes.observers()], [[2, 1]]);
+});
+
+test("the feed of queues notices changes in every shard without a local replica", async () => {
+  const { router } = node(0);
+  const feed = new QueueFeed("t", { router, routes: router.routes, random: createRandom() });
+  for (let created = 1; created <= 6; created++) {
+    await store.create("t", [{ queue: "a" }]);
+    await feed.refresh();
+    assert.equal(feed.change, created);
+  }
 });
