@@ -26,6 +26,7 @@ import type { JobTicket, Shard } from "../shard/shard-port.ts";
 import type { SpaceLevel } from "../storage/free-space.ts";
 import { PoolGuard } from "./pool-guard.ts";
 import { RemoteShard, type ShardTarget } from "./remote/remote-shard.ts";
+import { noReplica } from "./shard-routes.ts";
 import { type Reservation, TenantUsage } from "./tenant-usage.ts";
 
 export interface AdmissionDeps {
@@ -366,7 +367,7 @@ export class Admission {
     const state = this.stateFor(target);
     const { tenant } = tasks;
     // The shard of an ordered key, and much else, was chosen without the queue's settings.
-    if (!state) throw noReplica;
+    if (!state) throw noReplica();
     if (tenant === systemTenant) return null;
     const footprint = footprintOf(state, tasks);
     const knowsQueues = replica || quotas.queues <= constants.usageReportQueues;
@@ -566,10 +567,6 @@ function capacityError(target: ShardTarget, tenant: string, bytes: number): Queu
 function quotaError(message: string): QueueError {
   return new QueueError("rate_limited", message, { retryAfterSeconds: 5 });
 }
-
-const noReplica = new QueueError("no_leader", "this node holds no shard: use another node", {
-  retryAfterSeconds: 1,
-});
 
 const tooManyLeases = new QueueError(
   "overloaded",

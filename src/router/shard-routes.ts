@@ -152,9 +152,7 @@ export class ShardRoutes {
   /** Returns whether a peer runs a member of a shard's group. Each process of a node is a peer. */
   peerHolds(peer: StoreId, { id, group }: Shard): boolean {
     const peers = this.deps.cluster?.peers;
-    return group.members.some(
-      ({ storeId }) => (peers?.addressOf(storeId, id) ?? storeId) === peer,
-    );
+    return group.members.some(({ storeId }) => (peers?.addressOf(storeId, id) ?? storeId) === peer);
   }
 
   /** Returns all local replicas. */
@@ -284,7 +282,8 @@ export class ShardRoutes {
   /** Returns the error for a shard that this node does not lead. */
   notLeader(shard: number): QueueError {
     const hint = this.deps.cluster?.leaderOf(shard)?.hint;
-    return hint ? notLeader(hint) : noLeader();
+    if (hint) return notLeader(hint);
+    return this.any() ? noLeader() : noReplica();
   }
 }
 
@@ -294,4 +293,10 @@ export function notLeader(leader: LeaderHint): QueueError {
 
 export function noLeader(): QueueError {
   return new QueueError("no_leader", "no leader is known at the moment", { retryAfterSeconds: 1 });
+}
+
+/** Returns the error of a node that is joining, drained or removed. */
+export function noReplica(): QueueError {
+  const text = "this node holds no shard: use another node";
+  return new QueueError("no_leader", text, { retryAfterSeconds: 1 });
 }

@@ -37,6 +37,8 @@ export interface LiveListener {
   /** Returns false while the reader applies backpressure. */
   isReady(): boolean;
   send(event: LiveEvent, position: string): void;
+  /** Ends the stream, because this node can no longer serve it. */
+  end(): void;
 }
 
 export type LiveEvents = Pick<LiveEventPoller, "listen">;
@@ -97,10 +99,13 @@ export class LiveEventPoller {
   /**
    * Starts sending updates, beginning with the current state of the task or single queue.
    * @returns a promise that resolves after the first update, and a function that unsubscribes
-   * @throws QueueError overloaded if there are too many listeners
+   * @throws QueueError overloaded if there are too many listeners; not_leader or no_leader for
+   *   queues on a node that holds no shard, and so does not know which are closed
    */
   listen(listener: LiveListener): { readonly first: Promise<void>; stop(): void } {
     const { tenant } = listener;
+    const { routes } = this.deps;
+    if (!listener.task && !routes.any()) throw routes.notLeader(0);
     if (this.shares.of(tenant) >= constants.liveListenersPerTenant || !this.shares.tryAdd(tenant)) {
       throw new QueueError("overloaded", "too many event listeners", { retryAfterSeconds: 5 });
     }
@@ -130,6 +135,7 @@ export class LiveEventPoller {
 
   private async poll(tenant: string, own: TenantListeners): Promise<void> {
     const { clock, routes, router } = this.deps;
+    if (!routes.any()) for (const { listener } of own.all) if (!listener.task) listener.end();
     const replicas = routes.replicas();
     const committed = replicas.reduce((sum, { group }) => sum + group.commitIndex, 0);
     if (committed !== own.committed) own.pollsLeft = pollsAfterCommit;
@@ -137,7 +143,8 @@ export class LiveEventPoller {
     const pollsRemote = !routes.holdsAll && !router.activity?.isQuiet(activityTopics.log);
     const isDue = clock.monotonicMs() - own.queuesAtMs >= own.queuesPauseMs;
     if (own.pollsLeft === 0 && !(pollsRemote && isDue)) return;
-    if (own.pollsLeft > 0) own.pollsLeft--;
+    // The last poll must include a scan of the queues.
+    if (own.pollsLeft > (isDue ? 0 : 1)) own.pollsLeft--;
     for (const subscriber of own.all) if (subscriber.listener.task) await this.sendTask(subscriber);
     if (!isDue) return;
     own.queuesAtMs = clock.monotonicMs();

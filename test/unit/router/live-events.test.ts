@@ -24,9 +24,9 @@ afterEach(async () => {
   await node.close();
 });
 
-function newsOf({ router, admin }: Shards): LiveEventPoller {
+function newsOf({ router, admin }: Shards, clock = createClock()): LiveEventPoller {
   const histories = new TaskHistoryRouter(router.routes);
-  const effects = { clock: createClock(), timers: createTimers(), random: createRandom() };
+  const effects = { clock, timers: createTimers(), random: createRandom() };
   return new LiveEventPoller({
     router,
     admin,
@@ -39,6 +39,7 @@ function newsOf({ router, admin }: Shards): LiveEventPoller {
 class Reader {
   readonly told: { news: LiveEvent; position: string }[] = [];
   isReady = true;
+  hasEnded = false;
   private wake: () => void = () => undefined;
 
   constructor(about: Partial<LiveListener>, from = live) {
@@ -47,6 +48,10 @@ class Reader {
       ...all,
       ...about,
       isReady: () => this.isReady,
+      end: () => {
+        this.hasEnded = true;
+        this.wake();
+      },
       send: (news, position) => {
         this.told.push({ news, position });
         this.wake();
@@ -153,4 +158,34 @@ test("a tenant whose reads wait does not delay the events of another", async (t)
   await node.claim("t", "a", 1);
   await reader.until((texts) => texts.includes("leased "));
   assert.deepEqual(busy.texts, []);
+});
+
+const bounded = { timeout: 20_000 };
+
+test("a change during the long pause after a slow scan is sent", bounded, async (t) => {
+  const real = createClock();
+  let skippedMs = 0;
+  const clock = { wallMs: () => real.wallMs(), monotonicMs: () => real.monotonicMs() + skippedMs };
+  const read = node.admin.queue.bind(node.admin);
+  t.mock.method(node.admin, "queue", (tenant: string, name: string) => {
+    skippedMs += 40;
+    return read(tenant, name);
+  });
+  const reader = new Reader({ queue: "a" }, newsOf(node, clock));
+  await reader.until((texts) => texts.length === 1);
+  for (const ready of [1, 2]) {
+    await node.create("t", [{ queue: "a" }]);
+    await reader.until((texts) => texts.includes(`a ${ready}`));
+  }
+});
+
+test("a node that has lost its last shard ends and refuses queue streams", bounded, async (t) => {
+  const reader = new Reader({ queue: "a" });
+  await reader.until((texts) => texts.length === 1);
+  t.mock.method(node.router.routes, "any", () => null);
+  assert.throws(() => new Reader({ queue: "a" }), {
+    code: "no_leader",
+    message: /holds no shard/u,
+  });
+  await reader.until(() => reader.hasEnded);
 });

@@ -123,7 +123,7 @@ class EventStream {
 
   /**
    * Streams the events of one task, of one queue or, if both are null, of all queues.
-   * @throws QueueError overloaded
+   * @throws QueueError no_leader, not_leader, overloaded
    */
   start(task: Uint8Array | null, queue: string | null): void {
     const { out, closing } = this;
@@ -136,6 +136,7 @@ class EventStream {
       after: this.lastEventId,
       isReady: () => !this.isFull && !out.destroyed,
       send: (event, id) => this.send(event, id),
+      end: () => closing.abort(),
     });
     request.waitMs = Number.MAX_SAFE_INTEGER;
     context.waits.add(closing);
