@@ -170,8 +170,10 @@ export class Network {
   }
 
   /** Returns the shard listener that notifies the router and the cluster. */
-  listener(router: ShardRouter): ShardListener {
+  listener(router: ShardRouter): Required<Omit<ShardListener, "shares">> & ShardListener {
     return {
+      ...(this.options.hash && { shares: router.shares }),
+      beforeEntry: router.beforeEntry,
       openTicket: router.openTicket,
       inSteps: (tenant, steps) => router.inSteps(tenant, steps),
       ready: (shard, queues) => router.ready(shard, queues),

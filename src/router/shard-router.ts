@@ -318,7 +318,9 @@ export class ShardRouter implements Router, ShardListener {
       const known = source.tenant(tenant)?.queues;
       return queues?.some((name) => known?.get(name)?.openTotal) ?? true;
     });
-    return this.nextLeader(withWork.map(({ id }) => id)) ?? this.nextLeader() ?? noLeader();
+    return (
+      this.nextLeader(withWork.map(({ id }) => id)) ?? this.nextLeader() ?? this.routes.notLeader(0)
+    );
   }
 
   private nextLeader(shards = [...this.deps.shards.keys()]): QueueError | null {
@@ -468,7 +470,8 @@ export class ShardRouter implements Router, ShardListener {
 
   readonly beforeEntry = (shard: Shard, pendingTasksOf: PendingTasksOf): void => {
     this.activity.record(activityTopics.log);
-    this.waiters.claimPending(shard, pendingTasksOf);
+    // Claims that share an entry with their tasks have been measured only without replication.
+    if (shard.group.members.length <= 1) this.waiters.claimPending(shard, pendingTasksOf);
   };
 
   ready(shard: Shard, queues: Iterable<QueueState>): void {

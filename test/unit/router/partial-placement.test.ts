@@ -74,7 +74,7 @@ class Node {
         forward: true,
         leaderOf,
         onRoutes: () => undefined,
-        peers: { ...peers, addressOf: (id) => id },
+        peers,
       },
     });
   }
