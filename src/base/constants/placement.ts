@@ -10,6 +10,8 @@ export const placementConstants = {
   reconcileMs: 200,
   /** How long the store of a dropped replica stays open for the reads in progress. */
   dropDelayMs: 1_000,
+  /** How long it stays at most for a backup that is reading it. The shard cannot return meanwhile. */
+  dropBackupWaitMs: 900_000,
   /** The pause after a replica could not be created, as on a full disk. */
   createRetryMs: 2_000,
   /** The minimum interval between a node's notices of activity in its shards. */

@@ -24,12 +24,12 @@ export async function runCompact(session: CliSession): Promise<number> {
   return cliExitCodes.ok;
 }
 
-/** Without replicas, one request reaches every store. */
+/** In an unreplicated hash-routed cluster, one request reaches every store. */
 async function clientsByNode(session: CliSession): Promise<[string, Client][]> {
   const endpoint = await session.client();
   const { nodes } = await endpoint.cluster.getNodes();
-  const { groups } = await endpoint.cluster.getRaftStatus();
+  const { enabled, groups } = await endpoint.cluster.getRaftStatus();
   const isReplicated = groups.some(({ voters, learners }) => voters.length + learners.length > 1);
-  if (!isReplicated) return [["all", endpoint]];
+  if (!isReplicated && (!enabled || nodes.length === 1)) return [["all", endpoint]];
   return Promise.all(nodes.map(async ({ id, http }) => [id, await session.client({ url: http })]));
 }

@@ -221,7 +221,9 @@ export class ReplicaHost {
     const { id: shard } = replica;
     logger.info("dropping a replica", { shard });
     const tombstone = await this.release(replica).abandon();
-    await this.sleep(constants.dropDelayMs);
+    let polls = constants.dropBackupWaitMs / constants.dropDelayMs;
+    do await this.sleep(constants.dropDelayMs);
+    while (replica.hasOpenCopy && !this.closed && --polls > 0);
     await replica.close();
     await directories.remove(shard, tombstone);
   }

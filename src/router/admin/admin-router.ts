@@ -495,9 +495,10 @@ export class AdminRouter implements Admin {
 
   async compaction(start: boolean): Promise<StoreCompaction> {
     const { enabled, groups } = this.raftStatus();
-    // The members of a Raft cluster are compacted one after another.
+    // The members of a cluster are compacted one after another, unless it is hash-routed.
+    const isOwnOnly = enabled || groups.some((one) => one.voters.length + one.learners.length > 1);
     const own = groups.filter(
-      ({ selfId, voters, learners }) => !enabled || [...voters, ...learners].includes(selfId),
+      ({ selfId, voters, learners }) => !isOwnOnly || [...voters, ...learners].includes(selfId),
     );
     const stores = await Promise.all(
       own.map(({ shard }) => this.deps.shards.queryStale(shard, compactionQuery, { start })),

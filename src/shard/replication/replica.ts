@@ -90,6 +90,7 @@ export class Replica implements GroupReceiver {
   private snapshots: SnapshotEndpoints | null = null;
   private listener: ShardListener | null = null;
   private replacing: Promise<void> | null = null;
+  private readonly copies = new Set<StoreCopy>();
   private closed = false;
 
   private constructor(deps: ReplicaDeps, options: ShardOptions) {
@@ -210,12 +211,20 @@ export class Replica implements GroupReceiver {
     return new Promise((resolve, reject) => {
       store.commit.betweenWrites(() => {
         try {
-          resolve(this.deps.copier.copy(store.path));
+          const copy = this.deps.copier.copy(store.path);
+          const close = () => this.copies.delete(copy) && copy.close();
+          this.copies.add(copy);
+          resolve({ files: copy.files, read: copy.read.bind(copy), close });
         } catch (error) {
           reject(error);
         }
       });
     });
+  }
+
+  /** Whether a copy from `copyStore` is open. Its files are in the replica's directory. */
+  get hasOpenCopy(): boolean {
+    return this.copies.size > 0;
   }
 
   start(listener: ShardListener): void {

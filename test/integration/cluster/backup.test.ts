@@ -135,6 +135,8 @@ test("a cluster whose nodes hold only some shards is restored from a backup or i
   const [whole, part] = [`${directory.path}/whole.tar.gz`, `${directory.path}/part.tar.gz`];
   const backUp = (...args: string[]) => runQuorumq(["backup", ...args, "--url", first.url]);
   assert.equal((await backUp(whole)).code, 0);
+  const compacted = await runQuorumq(["compact", "--url", first.url]);
+  assert.match(compacted.stdout, /n1 .*\nn2 .*\nn3 /u);
   await third.kill();
   assert.match((await backUp(part)).stderr, /shard \d cannot be copied/u);
   assert.equal((await backUp(part, "--local")).code, 0);

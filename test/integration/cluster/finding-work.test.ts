@@ -45,7 +45,9 @@ test("one worker on one node completes the tasks of every shard, also while one 
   let created = 0;
   // Idempotency keys scatter the tasks over the shards.
   const round = async () => {
-    const calls = Array.from({ length: 60 }, () => task.with(1, { idempotencyKey: `${created++}` }));
+    const calls = Array.from({ length: 60 }, () =>
+      task.with(1, { idempotencyKey: `${created++}` }),
+    );
     for (const { kind } of await client.tasks.enqueueMany(calls)) assert.notEqual(kind, "rejected");
     await cluster.until(`${created} tasks`, async () => completed.size === created || null);
   };
