@@ -58,6 +58,7 @@ export class MultiShardEnv {
     const routes = {
       shardCount: shards,
       leads: () => true,
+      replicas: () => this.engines,
       reads: (shard: number) => ({
         barrier: async () => undefined,
         query: async () => this.staleView(shard),

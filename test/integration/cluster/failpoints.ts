@@ -47,6 +47,8 @@ const send = "const sent = link.send(message, timeMs, this.deps.keptFrom());";
 const sinks = "this.deliverResult(this.callbacks?.[position], result);";
 const cut = "this.deps.compactLog(batch, applied.index as LogIndex);";
 
+const delivery = "this.deps.deliver(first.responses, first.isBuffered ? null : first.last);";
+
 export const failpoints: readonly Failpoint[] = [
   ...points(
     "leader at work",
@@ -86,14 +88,14 @@ export const failpoints: readonly Failpoint[] = [
     "leader at work",
     "src/shard/replication/append-writer.ts",
     ["leader before persist", "before", "const { entries, hardState, responses } = message;"],
-    ["leader persisted", "before", "this.deps.deliver(first.responses, first.last);"],
+    ["leader persisted", "before", delivery],
   ),
   ...points(
     "follower at work",
     "src/shard/replication/append-writer.ts",
     ["follower before persist", "before", "const { entries, hardState, responses } = message;"],
-    ["follower persisted", "before", "this.deps.deliver(first.responses, first.last);"],
-    ["follower answered", "after", "this.deps.deliver(first.responses, first.last);"],
+    ["follower persisted", "before", delivery],
+    ["follower answered", "after", delivery],
   ),
   ...points(
     "leader at work",

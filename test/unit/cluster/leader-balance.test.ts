@@ -14,7 +14,7 @@ function balanceOf({ isEligible }: { readonly isEligible: boolean }) {
   let nowMs = 0;
   const group = {
     selfId: 1,
-    members: [n1, n2],
+    isChanging: () => false,
     status: () => ({
       membership: { voters: [1, 2], votersOutgoing: [] },
       progress: [{ id: 2, recentActive: true, state: "replicate", match: 9 }],
@@ -25,11 +25,10 @@ function balanceOf({ isEligible }: { readonly isEligible: boolean }) {
   };
   const deps = {
     cluster: {
-      self: n1,
-      members: () => [n2],
       isConnected: () => true,
       isEligible: () => isEligible,
     },
+    map: { table: { nodes: [n1, n2], shards: [{ leader: 1 }, { leader: 2 }] } },
     shards: [{ id: 1, shardCount: 2, leads: true, group }],
     clock: { monotonicMs: () => nowMs },
     timers: { after: (_ms: number, callback: () => void) => due.push(callback) },

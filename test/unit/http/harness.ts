@@ -31,6 +31,7 @@ import { FakeLive } from "./fakes/live.ts";
 import { FakeMembers } from "./fakes/members.ts";
 import { fakeHistory, fakeOverview } from "./fakes/overview.ts";
 import { fakeOwners } from "./fakes/owners.ts";
+import { fakePlacement } from "./fakes/placement.ts";
 import { FakeRouter } from "./fakes/router.ts";
 import { FakeSchedules } from "./fakes/schedules.ts";
 import { fakeSteps } from "./fakes/steps.ts";
@@ -99,6 +100,7 @@ export class Harness {
         skip: () => Promise.resolve("01890a5d-ac96-774b-bcce-b30209900000"),
       },
       clock: { repair: () => Promise.resolve(0) },
+      placement: fakePlacement,
       limits: this.limits,
       elections: fakeElections,
       ownership: fakeOwners,

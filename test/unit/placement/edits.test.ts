@@ -54,7 +54,10 @@ test("the number of nodes is bounded", () => {
 
 test("a drain is refused if too few live nodes would remain", () => {
   assert.throws(() => drainNode(new Model(3, 1, 3).table, nameOf(1)), refused(/lower replicas/));
-  assert.throws(() => drainNode(new Model(4, 1, 3).kill(4).table, nameOf(1)), refused(/not 2/));
+  assert.throws(
+    () => drainNode(new Model(4, 1, 3).kill(4).table, nameOf(1)),
+    refused(/there are 2/),
+  );
   assert.throws(() => drainNode(new Model(1, 1, "all").table, nameOf(1)), refused(/add a node/));
 });
 
