@@ -97,7 +97,10 @@ export async function listenSockets(
       };
       target.events = accept(wrap(socket, forwarder));
     },
-    (address, reason) => rejected(unmapAddress(address), reason),
+    (address, reason) => {
+      // A peer hangs up if this node is slow to respond, which says nothing about its certificate.
+      if (!reason.endsWith("ECONNRESET")) rejected(unmapAddress(address), reason);
+    },
   );
   const accepted = new Set<NetSocket>();
   const server = createServer(socketOptions, (socket) => {

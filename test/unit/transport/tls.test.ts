@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { createConnection } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
@@ -124,6 +125,14 @@ test("a client without a certificate from the CA receives nothing", async () => 
   }
   rmSync(others, { recursive: true });
   await a.transport.close();
+});
+
+test("a peer that hangs up during the TLS handshake is not reported for its certificate", async () => {
+  const a = await start("a", "a");
+  const handshakeRecord = Buffer.of(0x16);
+  await once(createConnection(ports.a, listenHost).end(handshakeRecord).resume(), "close");
+  await meet(a, await start("b", "b"), "connected b");
+  assert.ok(!a.events.includes("certificate"));
 });
 
 test("5.3-01: a node without TLS is rejected, unless TLS is optional", async () => {
