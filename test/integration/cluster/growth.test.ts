@@ -1,5 +1,6 @@
 /** Clusters that start with one replica per shard: they grow, replicate, and survive lost disks. */
 import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
 import { afterEach, test } from "node:test";
 import { removeMember, votersAre } from "./admin.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
@@ -89,6 +90,12 @@ test("with raft.autoJoin an unlisted node takes its share, and after its removal
   const hasShard = () =>
     cluster.until("n3 leads", async () => (await n3.groups()).some((g) => g.isLeader) || null);
   await n3.start();
+  await hasShard();
+  // It fetches a corrupt placement table again, and keeps its shard.
+  await n3.kill();
+  writeFileSync(`${n3.path}/placement`, "corrupt");
+  await n3.start();
+  assert.match(n3.log, /fetching the placement table/);
   await hasShard();
   await removeMember(n1, "n3");
   await placedOn(n1, ["n1", "n1", "n2", "n2"]);
