@@ -86,10 +86,13 @@ test(
     let next = filled;
     const isLast = async () => {
       await disk.leaveAtMost(80);
-      return (await settle(filling[++next], { ok: true }, attacker)).status === 507;
+      if ((await settle(filling[++next], { ok: true }, attacker)).status !== 507) return false;
+      if ((await settle(held[1], undefined, bystander)).status === 200) return true;
+      // The store's own writes have taken the disk below the level at which all writes fail.
+      await disk.leave(90);
+      return false;
     };
-    await until(isLast, "short results are rejected");
-    assert.equal((await settle(held[1], undefined, bystander)).status, 200, "without a result");
+    await until(isLast, "short results are rejected, and settles without a result are accepted");
 
     await disk.leave(246); // 10 MiB below the reserve, of the 20 and more that the results take
     const purge = { states: ["completed"], limit: 1000 };

@@ -190,7 +190,8 @@ test("every admin action is logged with its caller, successful or not", async ()
     readonly paths: Readonly<Record<string, Readonly<Record<string, Operation>>>>;
   };
   const actions = Object.entries(paths)
-    .filter(([path]) => adminAction.test(path))
+    // A plan changes nothing.
+    .filter(([path]) => adminAction.test(path) && path !== "/admin/placement/plan")
     .flatMap(([path, methods]) =>
       Object.entries(methods).flatMap(([method, operation]) =>
         ["get", "servers"].includes(method)
