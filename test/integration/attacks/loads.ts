@@ -402,6 +402,11 @@ const clock: Load = {
   },
 };
 
+/** Only an operator can change the placement. Any token can have its plan computed. */
+const placement: Load = {
+  actions: { report: ({ tenant }) => tenant.send("GET /admin/placement") },
+};
+
 /** Keyed by the names in src/node/features.ts. */
 export const featureLoads: Readonly<Record<string, Load>> = {
   limits,
@@ -417,6 +422,7 @@ export const featureLoads: Readonly<Record<string, Load>> = {
   webhooks,
   topics,
   clock,
+  placement,
 };
 
 async function sendFrame({ grpcPort, tenant }: Attacker, frame: Buffer): Promise<void> {
