@@ -33,7 +33,8 @@ const actions = {
   exit: () => process.exit(3),
   uncaught: () => new Promise(() => setImmediate(parseInvoice)),
   heap() {
-    for (const all = []; ; ) all.push(new Array(10_000).fill(all.length));
+    // Most arrays are garbage, so that no single collection takes the heap far beyond its limit.
+    for (let all = [], i = 0; ; i++) all[i >> 3] = new Array(10_000).fill(i);
   },
   buffers() {
     const all = [];
