@@ -27,8 +27,8 @@ const isCi = process.env["CI"] === "true";
 
 /**
  * Integration tests that only `npm run test:nightly` runs, as path prefixes in test/integration.
- * They take minutes, or need Docker or other queue servers. Tests of partitions, kills and
- * membership changes do not belong here.
+ * They take minutes, or need Docker or other queue servers. The basic tests of partitions,
+ * kills and membership changes do not belong here.
  */
 const nightlyOnly = [
   "long/",
@@ -36,7 +36,9 @@ const nightlyOnly = [
   "exhaustion.",
   "fuzz.",
   "peers.",
+  "batches/modes.",
   "cluster/clock.",
+  "cluster/failpoints.",
   "cluster/full-disk.",
   "cluster/hashed.",
   "cluster/limit-sharing.",
