@@ -23,6 +23,7 @@ export interface ObservedGroup {
   readonly term: number;
   readonly lastIndex: number;
   readonly voters: readonly string[];
+  readonly learners: readonly string[];
   /** Replication progress. Only the leader reports it. */
   readonly followers: readonly {
     readonly id: string;
@@ -77,6 +78,18 @@ export function findPartitions(views: readonly NodeView[]): {
     }
   }
   return { problems: [...problems.values()], nodes };
+}
+
+/** Why a member without replicas is not ready. */
+export const noShardReason = "the node holds no shard";
+
+/** Returns whether a node is not ready only because it was drained, which needs no operator. */
+export function isDrained(
+  { id, reason }: { readonly id: string; readonly reason: string },
+  groups: readonly ObservedGroup[],
+): boolean {
+  const isMember = groups.some(({ voters, learners }) => [...voters, ...learners].includes(id));
+  return reason === noShardReason && !isMember;
 }
 
 /** Returns the node and shard problems that need an operator. */

@@ -1,4 +1,5 @@
 /** The readiness of a node, and the progress of its shards. */
+import { noShardReason } from "../base/cluster-problems.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import type { ReplicaHealth, RouterHealth } from "./router.ts";
 import type { ClusterView, ShardRoutes } from "./shard-routes.ts";
@@ -45,7 +46,7 @@ function notReady(sources: HealthSources): string {
   const { routes, caughtUp } = sources;
   const replicas = routes.replicas();
   if (replicas.length === 0) {
-    return routes.leaderOf(0) ? "the node holds no shard" : "the node has not joined a cluster yet";
+    return routes.leaderOf(0) ? noShardReason : "the node has not joined a cluster yet";
   }
   // A replica that is arriving or leaving must not take a serving node out of its load balancer.
   const voting = replicas.filter(({ group }) =>

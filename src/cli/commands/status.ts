@@ -4,6 +4,7 @@ import {
   compareTimeZones,
   findClusterProblems,
   findPartitions,
+  isDrained,
   leaderViews,
   type NodeView,
 } from "../../base/cluster-problems.ts";
@@ -15,7 +16,10 @@ import type { CliSession } from "../session.ts";
 import { printable } from "../terminal.ts";
 import { movesText, placementCells, placementColumns } from "./placement.ts";
 
-/** @returns 0, or 1 if a node is unreachable or not ready, or a shard has no leader or lags */
+/**
+ * @returns 0, or 1 if a node is unreachable, or is neither ready nor drained, or a shard has no
+ *   leader or lags
+ */
 export async function runStatus(session: CliSession): Promise<number> {
   const { output, terminal } = session;
   const client = await session.client();
@@ -92,7 +96,7 @@ function tasksLine(counts: Readonly<Record<string, number>>): string {
 }
 
 interface ClusterReport extends RaftStatus {
-  /** One line for each node that is not ready. */
+  /** One line for each node that is neither ready nor drained. */
   readonly notReady: readonly string[];
   /** Each responding node's view of the others. */
   readonly views: readonly NodeView<ClusterNode>[];
@@ -129,18 +133,22 @@ async function queryNodes(
   if (responding.length === 0)
     responding.push({ id: "", name: "the queried node", client: endpoint });
   const clients = responding.map(({ client }) => client);
-  const [statuses, views, notReady, warnings] = await Promise.all([
+  const [statuses, views, readiness, warnings] = await Promise.all([
     settled(clients.map((client) => client.cluster.getRaftStatus())),
     settled(
       responding.map(async ({ id, client }) => ({ id, ...(await client.cluster.getNodes()) })),
     ),
-    Promise.all(responding.map((one) => notReadyReason(session, one))),
+    Promise.all(
+      responding.map(async (one) => ({ ...one, reason: await notReadyReason(session, one) })),
+    ),
     collectWarnings(clients),
   ]);
+  const groups = leaderViews([first, ...statuses].flatMap((status) => status.groups));
+  const notReady = readiness.filter((node) => node.reason !== "" && !isDrained(node, groups));
   return {
     ...first,
-    groups: leaderViews([first, ...statuses].flatMap(({ groups }) => groups)),
-    notReady: notReady.filter((line) => line !== ""),
+    groups,
+    notReady: notReady.map(({ name, reason }) => `${name} is not ready: ${reason}`),
     views,
     warnings,
   };
@@ -163,13 +171,13 @@ async function settled<T>(promises: readonly Promise<T>[]): Promise<readonly T[]
 /**
  * Returns why a node is not ready, or "". Checks twice, so that a brief election is not reported.
  */
-async function notReadyReason(session: CliSession, { name, client }: NodeClient): Promise<string> {
+async function notReadyReason(session: CliSession, { client }: NodeClient): Promise<string> {
   // A node that does not respond is reported as unreachable elsewhere.
   const check = () => client.cluster.getReadiness().catch(() => ({ isReady: true, reason: "" }));
   if ((await check()).isReady) return "";
   await session.sleep(recheckMs);
   const { isReady, reason } = await check();
-  return isReady ? "" : `${name} is not ready: ${reason ?? "no reason given"}`;
+  return isReady ? "" : (reason ?? "no reason given");
 }
 
 /** Collects the health warnings of all nodes, without duplicates. */

@@ -9,6 +9,7 @@ import {
   compareTimeZones,
   findClusterProblems,
   findPartitions,
+  isDrained,
   leaderViews,
 } from "../../base/cluster-problems.ts";
 import type { Timers } from "../../base/effects.ts";
@@ -224,7 +225,7 @@ function clusterProblems(
   const seen = reports.flatMap((report) => report.nodes.filter(({ reachable }) => reachable));
   const views = [...reports, ...seen.map(({ id }) => ({ id, nodes: [] }))];
   const partitions = findPartitions(views);
-  const notReady = reports.filter(({ reason }) => reason !== "");
+  const notReady = reports.filter((report) => report.reason !== "" && !isDrained(report, groups));
   return [
     ...notReady.map(({ id, reason }) => `node ${id} is not ready: ${reason}`),
     ...partitions.problems,

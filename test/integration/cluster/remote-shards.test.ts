@@ -94,6 +94,8 @@ test("waits and quotas outlast a drain", async () => {
     return (await send<{ isSettled: boolean }>("/admin/placement")).isSettled || null;
   });
   assert.equal((await third.queues.get("q")).ready, 40);
+  const { problems } = await first.cluster.getOverview();
+  assert.doesNotMatch(problems.join(), /n3 is not ready/u);
   await assert.rejects(send("/tasks", { queue: "q", payload: 0 }), /429/u);
   for (const id of ids) await third.tasks.cancel(id);
   assert.deepEqual([...new Set(await Promise.all(waits))], [200]);

@@ -5,6 +5,8 @@ import {
   compareTimeZones,
   findClusterProblems,
   findPartitions,
+  isDrained,
+  noShardReason,
 } from "../../../src/base/cluster-problems.ts";
 import type { ClusterNode, RaftGroup } from "../../../src/client/http/types/cluster.ts";
 
@@ -62,6 +64,15 @@ test("reports a partition between running nodes instead of advising a restart", 
 test("lists the nodes needed for a quorum when there is no leader", () => {
   const [one = ""] = findClusterProblems(nodes, [groupWith({ leaderId: "", followers: [] })]);
   assert.match(one, /no leader: more than half of n1, n2, n3/u);
+});
+
+test("a node without shards counts as drained, unless a shard expects it or it has another problem", () => {
+  const groups = [groupWith({ learners: ["n4"] })];
+  const drained = (id: string, reason = noShardReason) => isDrained({ id, reason }, groups);
+  assert.equal(drained("n5"), true);
+  assert.equal(drained("n3"), false);
+  assert.equal(drained("n4"), false);
+  assert.equal(drained("n5", "the disk is full"), false);
 });
 
 test("differing time-zone rules are a problem, unknown ones are not", () => {
