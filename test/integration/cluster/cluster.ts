@@ -45,6 +45,9 @@ export interface GroupStatus {
 }
 
 const timeoutMs = 60_000;
+/** How long `describe` waits for a node, which may be paused, and how much of its log it shows. */
+const describeMs = 3_000;
+const describedLines = 20;
 
 function raftEnv(i: number, port: number, peers: readonly string[]): Env {
   return {
@@ -140,6 +143,18 @@ export class ClusterNode {
   /** The node's output since its last start. */
   get log(): string {
     return this.server?.output.stdout ?? "";
+  }
+
+  /** Returns the node's view of the placement and its groups, and its last events. */
+  async describe(): Promise<string> {
+    const get = (path: string) =>
+      fetch(`${this.url}/v1${path}`, { signal: AbortSignal.timeout(describeMs) })
+        .then((response) => response.text())
+        .catch(String);
+    const views = await Promise.all([get("/admin/placement"), get("/raft/status")]);
+    const events = this.log.split("\n").filter((line) => !line.includes('"requestId"'));
+    const lines = [...views, ...events.slice(-describedLines), this.server?.output.stderr];
+    return `${this.id}:\n${lines.filter(Boolean).join("\n")}`;
   }
 
   /** Damages a file of the store that every start reads; call it while the node is down. */
@@ -271,6 +286,11 @@ export class Cluster {
   async followers(shard = 0): Promise<readonly ClusterNode[]> {
     const leader = await this.leader(shard);
     return this.up.filter((node) => node !== leader);
+  }
+
+  /** Describes the running nodes, for the message of a failure. */
+  async describe(): Promise<string> {
+    return (await Promise.all(this.up.map((node) => node.describe()))).join("\n");
   }
 
   /** Polls until the callback returns a value. @throws after `withinMs` */

@@ -7,11 +7,7 @@
 import assert from "node:assert/strict";
 import { isNightly } from "../../prerequisites.ts";
 import type { Cluster } from "./cluster.ts";
-
-interface Reply {
-  readonly status: number;
-  readonly body: Readonly<Record<string, unknown>>;
-}
+import { isRetryable, type Reply, sendUntilServed } from "./requests.ts";
 
 /** Short, so that a paused node does not hold a client for long; a claim waits for a second. */
 const requestMs = 1_500;
@@ -167,8 +163,9 @@ export class Ledger {
     }
   }
 
+  /** Retries are safe, because creates carry an idempotency key and settles a lease token. */
   private mayRetry(response: Reply): boolean {
-    return mayRetry(response) || (this.mayBeFull && response.status === 507);
+    return isRetryable(response) || (this.mayBeFull && response.status === 507);
   }
 
   private problem(what: string, { status, body }: Reply): void {
@@ -182,10 +179,7 @@ export class Ledger {
     await this.cluster
       .until(`${more} more tasks are settled`, isThere, withinMs)
       .catch(async (error) => {
-        const groups = await Promise.all(
-          this.cluster.up.map((node) => node.groups().catch(String)),
-        );
-        throw new Error(`${String(error)}: ${JSON.stringify(groups)}`);
+        throw new Error(`${String(error)}; ${await this.describe()}`);
       });
   }
 
@@ -204,7 +198,7 @@ export class Ledger {
       const left = [...this.created.values()].filter((id) => !this.settled.has(id));
       const states = await Promise.all(left.slice(0, 5).map((id) => this.stateOf(id)));
       throw new Error(
-        `${String(error)}: ${left.length} are left: ${states.join(" ")}; ${this.problems.slice(0, 5).join("; ")}`,
+        `${String(error)}: ${left.length} are left: ${states.join(" ")}; ${await this.describe()}`,
       );
     } finally {
       this.over = true;
@@ -217,29 +211,24 @@ export class Ledger {
     const all = [...ids];
     await Promise.all(
       Array.from({ length: 8 }, async (_, lane) => {
-        for (let i = lane; i < all.length; i += 8) {
+        // A shard without a leader would delay each further read.
+        for (let i = lane; i < all.length && wrong.length === 0; i += 8) {
           const state = await this.stateOf(all[i] as string);
           if (state !== "completed") wrong.push(`${all[i]} ${state}`);
         }
       }),
     );
     // A settle may have succeeded although its response was lost, but every task must be completed.
-    assert.deepEqual(wrong, []);
+    if (wrong.length > 0) assert.fail(`${wrong.join("; ")}; ${await this.describe()}`);
   }
 
   private async stateOf(id: string): Promise<string> {
-    const response = await fetch(`${this.url()}/v1/tasks/${id}`);
-    return String(((await response.json()) as { state?: string }).state ?? response.status);
+    const { status, body } = await sendUntilServed(`${this.url()}/v1/tasks/${id}`);
+    return String(body["state"] ?? `${status} ${JSON.stringify(body)}`);
   }
-}
 
-/** Retries are safe, because creates carry an idempotency key and settles a lease token. */
-function mayRetry({ status, body }: Reply): boolean {
-  const code = String(body["code"]);
-  return (
-    status === 307 ||
-    ["no_leader", "not_leader", "overloaded", "draining", "unknown_outcome", "timeout"].includes(
-      code,
-    )
-  );
+  private async describe(): Promise<string> {
+    const problems = JSON.stringify(this.problems.slice(0, 5));
+    return `${this.pendingCreates} creates pending; problems: ${problems}\n${await this.cluster.describe()}`;
+  }
 }

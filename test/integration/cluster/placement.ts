@@ -6,6 +6,7 @@ import type { placementSchema } from "../../../src/features/placement/schema.ts"
 import type { Env } from "../process.ts";
 import { addMember } from "./admin.ts";
 import type { Cluster, ClusterNode } from "./cluster.ts";
+import { sendUntilServed } from "./requests.ts";
 
 type Placement = Static<typeof placementSchema>;
 
@@ -20,12 +21,8 @@ async function placementAt({ url }: ClusterNode): Promise<Placement | null> {
 }
 
 export async function changePlacement(via: ClusterNode, change: object): Promise<void> {
-  const response = await fetch(`${via.url}/v1/admin/placement`, {
-    method: "POST",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify(change),
-  });
-  assert.equal(response.status, 200, await response.text());
+  const { status, body } = await sendUntilServed(`${via.url}/v1/admin/placement`, change);
+  assert.equal(status, 200, `${JSON.stringify(change)} via ${via.id}: ${JSON.stringify(body)}`);
 }
 
 /** Returns the shards whose replicas are in a node's data directory. */
@@ -51,8 +48,11 @@ export async function untilPlacement(
     last = await placementAt(cluster.up[0] as ClusterNode);
     return last && last.version > 0 && holds(last) ? last : null;
   };
-  return cluster.until(what, poll, settleMs).catch((error: unknown) => {
-    throw new Error(`${String(error)}: ${JSON.stringify(last)}`);
+  return cluster.until(what, poll, settleMs).catch(async (error: unknown) => {
+    const stored = cluster.up.map((node) => `${node.id} stores [${shardsOnDisk(node)}]`).join(", ");
+    throw new Error(
+      `${String(error)}: ${JSON.stringify(last)}; ${stored}\n${await cluster.describe()}`,
+    );
   });
 }
 
