@@ -23,6 +23,13 @@ interface GcEntry extends PerformanceEntry {
   readonly detail?: { readonly kind: number };
 }
 
+/**
+ * V8 shrinks the young generation only in a collection that follows 5 s with less than 1 MB/s of
+ * allocation. An idle node would take minutes to fill a large one, so it is collected early.
+ */
+const shrinkMs = 10_000;
+const shrinkFromBytes = 16 * 1024 * 1024;
+
 /** @param youngBytes - the size beyond which the young generation must not grow */
 export function openMemoryProbe(youngBytes: number): MemoryProbe {
   const cgroup = findMemoryCgroup(readSystemFile);
@@ -43,6 +50,9 @@ export function openMemoryProbe(youngBytes: number): MemoryProbe {
     measure(kinds.includes(constants.NODE_PERFORMANCE_GC_MAJOR));
   });
   observer.observe({ entryTypes: ["gc"] });
+  const shrinker = setInterval(() => {
+    if (readHeap().youngBytes > shrinkFromBytes) exposeCollector()({ type: "minor" });
+  }, shrinkMs).unref();
   return {
     read: () => {
       try {
@@ -59,7 +69,10 @@ export function openMemoryProbe(youngBytes: number): MemoryProbe {
       exposeCollector()();
       measure(true);
     },
-    close: () => observer.disconnect(),
+    close: () => {
+      clearInterval(shrinker);
+      observer.disconnect();
+    },
   };
 }
 

@@ -32,8 +32,11 @@ export interface ResidentMemory {
   readonly mappedFiles: number;
 }
 
-/** CPU utilization (of one core) below which the process counts as idle. */
-const idleUtilization = 0.05;
+/**
+ * CPU utilization (of one core) below which the process counts as idle. It must exceed that of an
+ * idle node with many shards plus that of the sampling, or the sampling would keep itself running.
+ */
+const idleUtilization = 0.1;
 const pollMs = 500;
 
 /**
