@@ -499,7 +499,7 @@ export class LiveShard implements Shard, ShardData {
   }
 
   private flush(): void {
-    // The last full tick may be a second ago.
+    // The last full tick may be two seconds ago.
     if (this.consensus.isQuiescent) this.followSuspension();
     if (this.proposer.isEmpty || !this.serving || this.closed) return;
     // During a leadership transfer, commands wait: they are proposed if it fails, else rerouted.

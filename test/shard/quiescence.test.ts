@@ -39,10 +39,10 @@ function write({ shard }: LabNode): void {
 }
 
 describe("a quiescent group", () => {
-  it("keeps its leader with one round of heartbeats per second", async () => {
+  it("keeps its leader with one round of heartbeats every two seconds", async () => {
     const { lab, leader, followers } = await quiescentGroup();
     const { term } = leader.shard.group;
-    deepEqual(await framesIn(lab, 10_000), { heartbeats: 10 * 4, keepalives: 190 * 2 });
+    deepEqual(await framesIn(lab, 10_000), { heartbeats: 5 * 4, keepalives: 195 * 2 });
     equal(leader.shard.group.term, term);
     for (const { storeId } of followers) {
       ok(!leader.shard.group.isInactive(storeId));
@@ -53,7 +53,7 @@ describe("a quiescent group", () => {
   it("shares its frames with the other groups of the node", async () => {
     const lab = await Lab.bootstrap(3, { shards: 16 });
     await pass(lab, 2_000);
-    ok((await framesIn(lab, 1_000)).keepalives <= 19 * 6);
+    ok((await framesIn(lab, 1_000)).keepalives <= 20 * 6);
   });
 
   it("replaces a silent leader within the election timeout", async () => {

@@ -552,10 +552,10 @@ export const constants = {
   /** A group becomes quiescent after this many idle ticks, whose heartbeats carry the last commit. */
   quiescenceTicks: 3,
   /**
-   * The interval of a quiescent group's real heartbeats and periodic work. It must stay well below
+   * The interval of a quiescent group's real heartbeats and periodic work. Two of them must fit into
    * the 5 s for which a voter's wall clock reading is valid.
    */
-  fullTickMs: 1_000,
+  fullTickMs: 2_000,
   /** Interval between leader balancing rounds, and the minimum uptime of a node that takes part. */
   balanceMs: 1_000,
   balanceSteadyMs: 5_000,

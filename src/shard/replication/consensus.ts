@@ -6,7 +6,7 @@
  * heartbeats by *keepalives* (peer-link.ts), and all replicas skip their other periodic work. Raft's
  * timers keep running, so a failure is detected as quickly as in a busy group. Nothing has to wake
  * the group for a proposal or a read, because the leader checks at its next tick whether it is idle.
- * Once a second, a *full tick* sends real heartbeats, which carry the clocks.
+ * Every two seconds, a *full tick* sends real heartbeats, which carry the clocks.
  */
 import type { LogIndex, StoreId } from "../../base/brand.ts";
 import { constants } from "../../base/constants/index.ts";
