@@ -486,15 +486,16 @@ export class ClusterMembership implements NodeReceiver {
   private staleMember(shard: Shard): GroupMember | null {
     const { members } = shard.group;
     const { voters, learners } = shard.group.status().membership;
-    const ids = new Set([...voters, ...learners]);
     for (const node of [this.self, ...this.connected.values()]) {
-      if (!ids.has(node.storeId)) continue;
+      if (!voters.includes(node.storeId) && !learners.includes(node.storeId)) continue;
       const known = members.find(({ storeId }) => storeId === node.storeId);
       // Only other nodes can tell where this one is reachable, and its own setting may be stale.
-      const isSelfAmongOthers = node === this.self && ids.size > 1;
+      const isSelfAmongOthers = node === this.self && voters.length + learners.length > 1;
       const listed = isSelfAmongOthers ? (this.listedSelf ?? known) : undefined;
-      const current = memberOf({ ...node, raft: listed?.raft || node.raft });
-      if (!known || JSON.stringify(known) !== JSON.stringify(current)) return current;
+      const raft = listed?.raft || node.raft;
+      const isSame = known?.nodeId === node.nodeId && known.raft === raft;
+      if (isSame && known.http === node.http && known.grpc === node.grpc) continue;
+      return memberOf({ ...node, raft });
     }
     return null;
   }

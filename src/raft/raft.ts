@@ -36,6 +36,7 @@ import {
   LOCAL_APPEND,
   LOCAL_APPLY,
   NO_ONE,
+  type ProgressStatus,
   type ProposeOutcome,
   type RaftConfig,
   type RaftMessage,
@@ -226,7 +227,13 @@ class Node implements RaftNode {
 
   status(): RaftNodeStatus {
     const { core } = this;
-    const isLeader = core.role === "leader";
+    const progress: ProgressStatus[] = [];
+    if (core.role === "leader") {
+      for (const id of core.memberIds) {
+        const member = core.progress.get(id);
+        if (member) progress.push(member.status(id));
+      }
+    }
     return {
       id: core.id,
       role: core.role,
@@ -238,9 +245,7 @@ class Node implements RaftNode {
       lastIndex: core.log.lastIndex(),
       membership: core.membership,
       transferee: core.transferee,
-      progress: isLeader
-        ? core.memberIds.flatMap((id) => core.progress.get(id)?.status(id) ?? [])
-        : [],
+      progress,
     };
   }
 

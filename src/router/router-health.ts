@@ -18,20 +18,29 @@ interface HealthSources {
 /** @param nodeProblem - why the node as a whole cannot serve, or "" */
 export function healthOf(sources: HealthSources, nodeProblem: string): RouterHealth {
   const { routes } = sources;
-  const shards = routes.replicas().map((shard): ReplicaHealth => {
-    const { role, term, commit, applied } = shard.stats();
-    const leaderId = leaderName(sources, shard);
-    return { shard: shard.id, role, term, leaderId, commit, applied, lag: commit - applied };
-  });
+  const others = sources.otherProcesses?.() ?? [];
   let reason = nodeProblem || notReady(sources);
   let isLeader = routes.leadsAny;
-  for (const other of sources.otherProcesses?.() ?? []) {
-    shards.push(...other.shards);
+  for (const other of others) {
     isLeader ||= other.shards.some(({ role }) => role === "leader");
     reason ||= other.reason;
   }
-  shards.sort((a, b) => a.shard - b.shard);
-  return { ready: reason === "", reason, isLeader, shards };
+  return {
+    ready: reason === "",
+    reason,
+    isLeader,
+    // The periodic readiness checks do not read it.
+    get shards() {
+      const own = routes.replicas().map((shard) => replicaHealth(sources, shard));
+      return [...own, ...others.flatMap(({ shards }) => shards)].sort((a, b) => a.shard - b.shard);
+    },
+  };
+}
+
+function replicaHealth(sources: HealthSources, shard: Shard): ReplicaHealth {
+  const { role, term, commit, applied } = shard.stats();
+  const leaderId = leaderName(sources, shard);
+  return { shard: shard.id, role, term, leaderId, commit, applied, lag: commit - applied };
 }
 
 /** Returns the node id of the shard's leader, or "" if it is unknown. */

@@ -7,6 +7,7 @@ import { QueueError } from "../base/errors.ts";
 import { featureLevels } from "../base/feature-level.ts";
 import { type Precondition, staleETagMessage } from "../base/settings-etag.ts";
 import { encodeChange } from "../queue/command-codec.ts";
+import { hasLoggedSettings } from "../queue/commands/settings-log.ts";
 import type { Command } from "../queue/registry.ts";
 import { settingsChangesQuery, settingsVersionQuery } from "../shard/queries/core-queries.ts";
 import type { ShardReads } from "../shard/queries/query.ts";
@@ -116,5 +117,8 @@ export async function deliverRemaining(shards: ShardClient): Promise<boolean> {
 }
 
 export function startSettingsDelivery(deps: JobDeps): Job {
-  return startCrossShardJob(deps, (awaitIo) => awaitIo(deliverRemaining(deps.shards)));
+  return startCrossShardJob(deps, async (awaitIo) => {
+    const log = deps.shards.routes.replica(logShard);
+    return log !== null && hasLoggedSettings(log.state) && awaitIo(deliverRemaining(deps.shards));
+  });
 }

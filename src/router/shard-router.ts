@@ -352,12 +352,14 @@ export class ShardRouter implements Router, ShardListener {
 
   /** Sends the demand for these queues, by tenant, to the leaders of the shards. */
   *publishDemand(findQueues: Steps<ReadonlyMap<string, ReadonlySet<string>>>): Steps<void> {
-    const { cluster, shards, nodeId } = this.deps;
+    const { cluster, nodeId } = this.deps;
     if (!cluster) return;
     const queues = yield* findQueues;
     const hub = this.exchange?.routes.directoryOf("");
-    const all = hub ? [hub] : shards.flatMap((_, shard) => cluster.leaderOf(shard)?.storeId ?? []);
-    const leaders = new Set(all.filter((one) => one !== cluster.peers?.self));
+    const leaders = () => {
+      const all = hub ? [hub] : this.deps.shards.map((_, id) => cluster.leaderOf(id)?.storeId);
+      return new Set(all.flatMap((one) => (one && one !== cluster.peers?.self ? one : [])));
+    };
     // The processes of one node have the same node id, and different shards.
     const sender = `${nodeId} ${this.routes.any()?.id}`;
     yield* this.demand.publish(

@@ -75,13 +75,14 @@ export class WallClocks {
     for (const [id, { atMs }] of this.readings) {
       if (nowMs - atMs > readingMs) this.readings.delete(id);
     }
-    const times = voters.flatMap((id) => {
+    const times: number[] = [];
+    for (const id of voters) {
       const offsetMs = id === this.self ? null : this.readings.get(id)?.offsetMs;
-      if (offsetMs === undefined) return [];
+      if (offsetMs === undefined) continue;
       const timeMs = offsetMs === null ? ownMs : Math.round(nowMs + offsetMs);
       // Readings lag by the network's delay, so a clock close to the local one counts as equal.
-      return Math.abs(timeMs - ownMs) <= constants.clockToleranceMs ? ownMs : timeMs;
-    });
+      times.push(Math.abs(timeMs - ownMs) <= constants.clockToleranceMs ? ownMs : timeMs);
+    }
     // A restored node is the only voter at first, but its clock must not decide alone.
     const joiners = voters.length === 1 && voters[0] === this.self ? this.joiners() : [];
     for (const aheadMs of joiners) {

@@ -220,7 +220,7 @@ export const planted: readonly Planted[] = [
     id: "Q1",
     what: "a quiescent leader ignores a follower that asks for heartbeats",
     file: "src/shard/replication/peer-link.ts",
-    find: "    this.sendGroups(from, nodeFrames.keepaliveRejected, rejected);\n",
+    find: "    if (rejected) this.sendGroups(from, nodeFrames.keepaliveRejected, rejected);\n",
     put: "",
     test: "test/shard/quiescence.test.ts",
   },

@@ -75,7 +75,7 @@ export class Reconciler {
   }
 
   private tick(): void {
-    const { timers, shards, map, logger } = this.deps;
+    const { timers, shards, map } = this.deps;
     this.timer = timers.after(constants.reconcileMs, () => this.tick());
     for (const shard of shards) {
       const { table } = map;
@@ -87,16 +87,22 @@ export class Reconciler {
       if (isUnchanged && state.reachedVersion === assignment.version) continue;
       // A store that is about to take over a shard must not add its predecessor.
       if (!isListed(table, shard.group.selfId)) continue;
-      state.isBusy = true;
-      this.step(shard, state, table)
-        .catch((error: unknown) => {
-          if (!(error instanceof QueueError)) return shard.fail(error);
-          logger.debug("retrying a placement step", { shard: shard.id, reason: error.message });
-        })
-        .finally(() => {
-          state.isBusy = false;
-        });
+      this.startStep(shard, state, table);
     }
+  }
+
+  /** Separate from `tick`, in which these closures would cost an allocation per idle shard. */
+  private startStep(shard: Shard, state: Leadership, table: PlacementTable): void {
+    const { logger } = this.deps;
+    state.isBusy = true;
+    this.step(shard, state, table)
+      .catch((error: unknown) => {
+        if (!(error instanceof QueueError)) return shard.fail(error);
+        logger.debug("retrying a placement step", { shard: shard.id, reason: error.message });
+      })
+      .finally(() => {
+        state.isBusy = false;
+      });
   }
 
   private async step(shard: Shard, state: Leadership, table: PlacementTable): Promise<void> {

@@ -22,7 +22,7 @@ import { activityTopics } from "../../router/remote/activity.ts";
 import { ignoreQueueError, type ShardClient } from "../../router/shard-client.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
 import type { MoveBreakerCommand } from "./commands.ts";
-import { type BreakersArgs, type BreakerView, breakersQuery } from "./queries.ts";
+import { type BreakersArgs, type BreakerView, breakersQuery, hasBreakers } from "./queries.ts";
 
 /** One shard's part of a breaker. */
 interface Part extends BreakerView {
@@ -39,7 +39,11 @@ type ShardViews = readonly (BreakerView | null)[] | null;
 export function startBreakerCoordinator(deps: JobDeps & { readonly router: ShardRouter }): Job {
   const isQuiet = () => deps.router.activity.isQuiet(activityTopics.log);
   const coordinator = new BreakerCoordinator(deps.shards, isQuiet);
-  return startCrossShardJob(deps, (awaitIo) => coordinator.round(awaitIo));
+  return startCrossShardJob(deps, async (awaitIo) => {
+    // A round starts from the breakers of the first shard that this node leads.
+    const own = deps.shards.routes.any();
+    return own !== null && hasBreakers(own.state) && coordinator.round(awaitIo);
+  });
 }
 
 export class BreakerCoordinator {

@@ -81,6 +81,10 @@ export function viewBreakers(
   });
 }
 
+export function hasBreakers(state: State): boolean {
+  return limitersOf(state).breakers.lastSuccessMs.size > 0;
+}
+
 function pageOf(limiters: readonly Limiter[], page: number): readonly Limiter[] {
   const size = constants.breakerRoundQueues;
   const from = size * (page % Math.max(1, Math.ceil(limiters.length / size)));

@@ -13,6 +13,7 @@ import { WebhookFailures } from "./delivery/failures.ts";
 import { Notifier } from "./delivery/notifier.ts";
 import { secretsOf } from "./delivery/secrets.ts";
 import { WebhookSender } from "./delivery/sender.ts";
+import { hasSubscriptions } from "./subscription-commands.ts";
 
 export function startWebhookJobs(context: FeatureContext): Job[] {
   const { router, admin, config, budget, self, clock, timers, logger, metrics } = context;
@@ -36,8 +37,9 @@ export function startWebhookJobs(context: FeatureContext): Job[] {
     { nodeId: self.id, calls: sockets(constants.webhookSocketShare), bytes: budget.outboundBytes },
   );
   const isQuiet = () => router.activity.isQuiet(activityTopics.log);
+  const subscribed = () => replicas().filter(({ state }) => hasSubscriptions(state));
   const notifier = new Notifier(
-    { replicas, admin, isQuiet, sender, clock, timers, logger },
+    { replicas: subscribed, admin, isQuiet, sender, clock, timers, logger },
     sockets(constants.notifierSocketShare),
   );
   caller.start();

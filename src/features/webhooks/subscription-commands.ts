@@ -96,6 +96,10 @@ export function viewSubscriptions(state: State): readonly Subscription[] {
   return [...subscriptionsOf(state).byKey.values()];
 }
 
+export function hasSubscriptions(state: State): boolean {
+  return subscriptionsOf(state).byKey.size > 0;
+}
+
 /** Creates, renews or deletes a subscription. */
 export interface SubscribeCommand {
   readonly kind: "subscribe";

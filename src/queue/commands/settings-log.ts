@@ -150,6 +150,11 @@ export function changesAfter(state: State, after: number, nowMs: number): Settin
   return changes;
 }
 
+/** Returns whether the log has changes that some shard may still lack. */
+export function hasLoggedSettings(state: State): boolean {
+  return logOf(state).entries.size > 0;
+}
+
 export function setSettingsVersion(state: State, version: number): void {
   logOf(state).version = version;
   state.overlay.replace(versionKey, encodeRow(field.u64, version));

@@ -149,12 +149,13 @@ export class ClaimDemand {
   /**
    * Sends this node's demand to other nodes, unless it has none. Call it periodically.
    * @param queues - the queues that are subject to limits, by tenant
+   * @param peers - returns the recipients; called only if there is a report to send
    * @param asks - whether to send even an empty report, to get the demand of the others
    */
   *publish(
     node: string,
     queues: ReadonlyMap<string, ReadonlySet<string>>,
-    peers: Iterable<StoreId>,
+    peers: () => Iterable<StoreId>,
     send: SendReport,
     asks = false,
   ): Steps<void> {
@@ -168,7 +169,7 @@ export class ClaimDemand {
     this.own = { node, ageMs: 0, queues: found.slice(0, reportQueuesMax) };
     if (wasEmpty && found.length === 0 && !asks) return;
     const body = Buffer.from(JSON.stringify([this.own]));
-    for (const peer of peers) {
+    for (const peer of peers()) {
       if (this.calling.has(peer)) continue;
       this.calling.add(peer);
       send(peer, body, {

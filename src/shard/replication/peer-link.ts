@@ -83,7 +83,7 @@ export class PeerLink implements TransportListener {
   private node: NodeReceiver | null = null;
   private readonly heartbeats = new Map<StoreId, Heartbeat[]>();
   /** The groups whose keepalives are about to be sent, by peer. */
-  private readonly keepalives = new Map<StoreId, number[]>();
+  private readonly keepalives = new Map<StoreId, ByteWriter>();
   /** The connected peers that do not know keepalives. */
   private readonly olderPeers = new Set<StoreId>();
   private readonly isOlder = (id: StoreId) => this.olderPeers.has(id);
@@ -149,9 +149,12 @@ export class PeerLink implements TransportListener {
   private queueKeepalives(members: readonly StoreId[], group: number): void {
     for (const to of members) {
       if (this.keepalives.size === 0) this.deps.timers.soon(() => this.flushKeepalives());
-      const groups = this.keepalives.get(to);
-      if (groups) groups.push(group);
-      else this.keepalives.set(to, [group]);
+      let groups = this.keepalives.get(to);
+      if (!groups) {
+        groups = new ByteWriter(this.groups.size);
+        this.keepalives.set(to, groups);
+      }
+      groups.u8(group);
     }
   }
 
@@ -160,10 +163,10 @@ export class PeerLink implements TransportListener {
     this.keepalives.clear();
   }
 
-  private sendGroups(to: StoreId, type: number, groups: readonly number[]): void {
+  private sendGroups(to: StoreId, type: number, groups: ByteWriter): void {
     // An older peer may have connected since the keepalives were queued.
     if (groups.length === 0 || this.isOlder(to)) return;
-    this.transport.send(to, "control", nodeGroup, type, [Buffer.from(groups)]);
+    this.transport.send(to, "control", nodeGroup, type, [groups.finish()]);
   }
 
   // Transport events
@@ -190,14 +193,18 @@ export class PeerLink implements TransportListener {
   }
 
   private receiveKeepalives(from: StoreId, groups: Buffer): void {
-    const accepted: number[] = [];
-    const rejected: number[] = [];
+    const accepted = new ByteWriter(groups.length);
+    let rejected: ByteWriter | undefined;
     for (const group of groups) {
       const receiver = this.groups.get(group)?.keepalives;
-      if (receiver) (receiver.acceptKeepalive(from) ? accepted : rejected).push(group);
+      if (receiver?.acceptKeepalive(from)) accepted.u8(group);
+      else if (receiver) {
+        rejected ??= new ByteWriter(groups.length);
+        rejected.u8(group);
+      }
     }
     this.sendGroups(from, nodeFrames.keepaliveAccepted, accepted);
-    this.sendGroups(from, nodeFrames.keepaliveRejected, rejected);
+    if (rejected) this.sendGroups(from, nodeFrames.keepaliveRejected, rejected);
   }
 
   private receiveHeartbeats(from: StoreId, body: Buffer): void {

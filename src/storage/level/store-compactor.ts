@@ -117,6 +117,7 @@ export class StoreCompactor implements CompactionControl {
     // All stores check at the same instants, so that an idle process wakes up once for them.
     const sinceMs = this.deps.clock.monotonicMs() % constants.compactCheckMs;
     this.timer = this.deps.timers.after(constants.compactCheckMs - sinceMs, () => {
+      if (this.hasNothingToCheck()) return this.schedule();
       this.work = this.check().then(
         () => this.schedule(),
         (error: unknown) => {
@@ -125,6 +126,13 @@ export class StoreCompactor implements CompactionControl {
         },
       );
     });
+  }
+
+  /** Another round would find the same as the last, unless space has become low. */
+  private hasNothingToCheck(): boolean {
+    const { kv, clock } = this.deps;
+    const isUnchanged = kv.writtenBytes === this.writtenAtEmptyRound;
+    return isUnchanged && this.requested === "no" && clock.monotonicMs() < this.nextRoundMs;
   }
 
   private async check(): Promise<void> {
@@ -136,9 +144,7 @@ export class StoreCompactor implements CompactionControl {
     }
     const startedMs = clock.monotonicMs();
     const { writtenBytes } = kv;
-    // Another round would find the same, unless space has become low.
     const isUnchanged = writtenBytes === this.writtenAtEmptyRound;
-    if (isUnchanged && startedMs < this.nextRoundMs) return;
     const isUrgent = this.candidates.size > 0 && isLowOnSpace();
     if (!(isUrgent ? this.isUrgentRoundDue(startedMs) : startedMs >= this.nextRoundMs)) return;
     if (isUrgent) this.deletedAtUrgentRound = kv.deleted.count;

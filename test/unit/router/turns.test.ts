@@ -85,8 +85,11 @@ test("a claim yields to a worker on another node, but not for long", () => {
   other.wait("b", 2);
   const queues = new Map([[tenant, new Set(["a", "b"])]]);
   finishSteps(
-    other.h.waiters.demand.publish("n2", queues, [toStoreId(1)], (_, body) =>
-      h.waiters.demand.serve({ body, reply: () => true } as unknown as PeerRequest),
+    other.h.waiters.demand.publish(
+      "n2",
+      queues,
+      () => [toStoreId(1)],
+      (_, body) => h.waiters.demand.serve({ body, reply: () => true } as unknown as PeerRequest),
     ),
   );
   wait("a", 3);

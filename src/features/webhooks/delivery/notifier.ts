@@ -17,7 +17,7 @@ import type { WebhookSender } from "./sender.ts";
 import { Shares } from "./shares.ts";
 
 export interface NotifierDeps extends Pick<Effects, "clock" | "timers" | "logger"> {
-  /** Returns the local replicas. */
+  /** Returns the local replicas that may have subscriptions. */
   readonly replicas: () => readonly Pick<Shard, "leads" | "reads">[];
   readonly admin: Pick<Admin, "queue">;
   /** Returns whether no shard has changed lately. */
