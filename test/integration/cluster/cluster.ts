@@ -101,7 +101,9 @@ export class ClusterNode {
 
   /** The settings for commands that work on the node's directory. */
   get settings(): Env {
-    return { QUORUMQ_DEV: "true", ...this.env, QUORUMQ_STORAGE_PATH: this.path };
+    // The backoff after a few lost claims would otherwise outlast a test's wait for the task.
+    const defaults = { QUORUMQ_DEV: "true", BACKOFF_MAX_SECONDS: "5" };
+    return { ...defaults, ...this.env, QUORUMQ_STORAGE_PATH: this.path };
   }
 
   async launch(more: Env = {}): Promise<void> {
