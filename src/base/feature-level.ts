@@ -24,6 +24,8 @@
  *   the indexes of failures and of keyed tasks by time.
  * - steps: durable steps, signals, child tasks and batches.
  * - placement: the placement table, and nodes that hold only some of the shards.
+ * - transactions: single-shard queues with their transactions, values and event logs, retention by
+ *   count, attributes, and updates of tasks.
  */
 export const featureLevels = {
   first: 1,
@@ -37,10 +39,11 @@ export const featureLevels = {
   diagnostics: 9,
   steps: 10,
   placement: 11,
+  transactions: 12,
 } as const;
 
 /** The newest level that this build reads and writes. */
-export const newestFeatureLevel = 11;
+export const newestFeatureLevel = 12;
 
 /** Returns whether a node's release supports the placement table and the frames that came with it. */
 export function readsPlacement({ reads }: NodeLevels): boolean {

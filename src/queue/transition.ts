@@ -54,6 +54,16 @@ export interface Operation {
   readonly countsAsFinish: boolean;
 }
 
+/** What a command adds to the moves of a `Transition`. They apply only in a single-shard queue. */
+export interface MoveOptions {
+  /** Whether a task that becomes ready goes before the others of its priority and rank. */
+  readonly front?: boolean | undefined;
+  /** The JSON object that the event of each move gets as its `data`. */
+  readonly eventData?: Uint8Array | undefined;
+  /** The retention of a task that finishes, in place of its own. */
+  readonly retentionMs?: number | undefined;
+}
+
 const { removed, delayed, ready, leased, completed, failed, dead, canceled, expired } = taskState;
 const queued = [delayed, ready];
 const unfinished = [...queued, leased];
@@ -140,6 +150,7 @@ export const operations = {
 export class Transition {
   private readonly state: State;
   private readonly block: TaskBlock;
+  readonly options: MoveOptions | null;
   /** Pairs of a time and the change in the number of tasks that belong to its index row. */
   private readonly dueChanges: number[] = [];
   private readonly retentionChanges: number[] = [];
@@ -163,9 +174,10 @@ export class Transition {
   /** Whether the series creates, claims or completes tasks to which no feature applies. */
   private isPlain = false;
 
-  constructor(state: State, block: TaskBlock) {
+  constructor(state: State, block: TaskBlock, options: MoveOptions | null = null) {
     this.state = state;
     this.block = block;
+    this.options = options;
   }
 
   /** Makes a task ready if `dueMs` has passed, and otherwise delays it until then. */

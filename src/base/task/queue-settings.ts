@@ -56,6 +56,25 @@ export interface QueueSettings
    * tasks until an operator intervenes, and `skip` lets them run. Default: `block`.
    */
   readonly onDead?: (typeof onDeadRules)[number];
+  /**
+   * Whether all tasks of the queue are stored in one shard. Such a queue has a total order, and
+   * supports transactions, ranks, values and ordered lists.
+   */
+  readonly singleShard?: boolean;
+  /** The approximate number of events that the queue's log keeps. Requires `singleShard`. */
+  readonly eventLogSize?: number;
+  /**
+   * The number of completed tasks to retain. With 0, a task is removed as soon as it completes. A
+   * higher value requires `singleShard`.
+   */
+  readonly maxCompleted?: number;
+  /** The same for the tasks that finish in any other state. */
+  readonly maxFailed?: number;
+  /**
+   * Whether a task whose lease expires is ready again at once, without using an attempt. Only
+   * `maxCrashes` then bounds its expiries.
+   */
+  readonly requeueExpiredLeases?: boolean;
 }
 
 export const onDeadRules = ["block", "skip"] as const;
@@ -126,6 +145,11 @@ const jsonSettingNames = [
   "deadLetterQueue",
   "ordered",
   "onDead",
+  "singleShard",
+  "eventLogSize",
+  "maxCompleted",
+  "maxFailed",
+  "requeueExpiredLeases",
   // See topics.ts.
   "topic",
   // See webhook-secrets.ts.

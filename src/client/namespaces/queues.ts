@@ -139,6 +139,11 @@ const settingNames = namesOf<Queues.QueueSettingsRecord>()([
   "deadLetterQueue",
   "ordered",
   "onDead",
+  "singleShard",
+  "eventLogSize",
+  "maxCompleted",
+  "maxFailed",
+  "requeueExpiredLeases",
   "warnings",
 ]);
 

@@ -67,6 +67,14 @@ export const col = {
   POSITION: 18,
   /** Which rows of steps the task has, and whether it is suspended (task-steps.ts); 0 = none. */
   STEPS: 19,
+  /** In a single-shard queue: the task's rank within its priority, smallest first. */
+  RANK: 20,
+  /** In a single-shard queue: the queue time of the last claim; 0 = none since the last redrive. */
+  STARTED_AT: 21,
+  /** In a single-shard queue: the leases that have expired since the last redrive. */
+  EXPIRED_LEASES: 22,
+  /** In a single-shard queue: the task's position in the index by state; 0 = none. */
+  INDEX_POSITION: 23,
 } as const;
 
 /** A task that finished in the current command (`State.finishedTasks`). */
@@ -77,7 +85,7 @@ export interface FinishedTask {
 
 /** The number of columns that every block has. The optional ones are added on first use. */
 export const columnCount = 12;
-export const columnCountMax = 20;
+export const columnCountMax = 24;
 
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;
