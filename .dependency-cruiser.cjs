@@ -131,6 +131,7 @@ const impureFeatureFiles = [
   "features/batches/reconcile\\.ts",
   "features/placement/(admin|report)\\.ts",
   "features/steps/(items|json)\\.ts",
+  "features/transactions/(calls|request|submission)\\.ts",
   "features/(schedules/calendar/|webhooks/delivery/)",
 ];
 

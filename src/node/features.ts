@@ -12,6 +12,7 @@ import { placementFeature } from "../features/placement/index.ts";
 import { schedulesFeature } from "../features/schedules/index.ts";
 import { stepsFeature } from "../features/steps/index.ts";
 import { topicsFeature } from "../features/topics/index.ts";
+import { transactionsFeature } from "../features/transactions/index.ts";
 import { uniqueFeature } from "../features/unique/index.ts";
 import { webhooksFeature } from "../features/webhooks/index.ts";
 import { workflowsFeature } from "../features/workflows/index.ts";
@@ -32,6 +33,7 @@ export const features: readonly Feature[] = [
   uniqueFeature,
   stepsFeature,
   webhooksFeature,
+  transactionsFeature,
   topicsFeature,
   clockFeature,
   placementFeature,

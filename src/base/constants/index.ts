@@ -15,6 +15,7 @@ import { scheduleConstants } from "./schedules.ts";
 import { stepConstants } from "./steps.ts";
 import { telemetryConstants } from "./telemetry.ts";
 import { tenancyConstants } from "./tenancy.ts";
+import { transactionConstants } from "./transactions.ts";
 import { webhookConstants } from "./webhooks.ts";
 import { workflowConstants } from "./workflows.ts";
 
@@ -641,6 +642,7 @@ export const constants = {
   ...webhookConstants,
   ...workflowConstants,
   ...stepConstants,
+  ...transactionConstants,
   ...placementConstants,
 } as const;
 

@@ -46,6 +46,14 @@ export class TaskSerializer {
     return length > bytesMax ? this.write(task, `"payloadBytes":${length}`, "") : this.task(task);
   }
 
+  /** Serializes a task of a single-shard queue with its result, or with `ids` without its payload. */
+  inQueue(task: TaskView, view: "ids" | "full", stored: Buffer | null): string {
+    if (view === "ids") return this.write(task, "", "");
+    const { result } = splitResult(stored);
+    const more = result !== null && result.length > 0 ? `,${this.resultValue(result)}` : "";
+    return this.write(task, this.payload(task.payload), more);
+  }
+
   /** Serializes a task with its progress and attempt history. */
   withHistory(task: TaskView, history: TaskHistoryView | null): string {
     const more = history === null ? "" : exceptionMember(task, history) + historyMembers(history);
@@ -62,7 +70,7 @@ export class TaskSerializer {
     // Webhook deliveries belong to the system tenant, in a queue named after the client's tenant.
     const isDelivery = task.tenant === systemTenant;
     const [queue, tenant] = isDelivery ? [webhookQueue, task.queue] : [task.queue, task.tenant];
-    let json = `{"id":"${task.id}","queue":"${queue}",${payload}`;
+    let json = `{"id":"${task.id}","queue":"${queue}"${payload && ","}${payload}`;
     json += `,"priority":${task.priority},"state":"${task.state}"`;
     json += `,"attempts":${task.attempts},"maxAttempts":${task.maxAttempts}`;
     if (task.workerId !== "") json += `,"workerId":${JSON.stringify(task.workerId)}`;

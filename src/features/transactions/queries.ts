@@ -1,0 +1,112 @@
+/** Reads tasks of a single-shard queue. The replica serializes them, so they are copied only once. */
+import { JsonReader } from "../../api/json/reader.ts";
+import { latin1Bytes } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
+import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
+import { TaskSerializer } from "../../edge/http/task-json.ts";
+import { col, type TaskBlock } from "../../queue/state/block.ts";
+import { type Query, type ShardData, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import {
+  completeRead,
+  findBlock,
+  fixedOutcome,
+  headOf,
+  readOutcome,
+  readTask,
+  type TaskRead,
+} from "../../shard/queries/task-reads.ts";
+import { wire } from "../../shard/queries/wire.ts";
+import { type QueueName, requireSingleShardQueue } from "./single-shard.ts";
+
+/** Where a task is stored in its shard. */
+export interface TaskAddress {
+  readonly blockKey: string;
+  readonly offset: number;
+}
+
+/** `ids` leaves out payload, attributes and result. */
+export type TaskDetail = "ids" | "full";
+
+export interface QueueTasksArgs extends QueueName {
+  readonly addresses: readonly TaskAddress[];
+  readonly view: TaskDetail;
+  /** Selects only the tasks that are leased with this token. A claim has bounded their size. */
+  readonly leaseToken?: number;
+}
+
+/** The reader only checks that payloads are JSON, for which it needs no secret seed. */
+const serializer = new TaskSerializer(new JsonReader(0), "v1");
+const noBytes = Buffer.alloc(0);
+const id = Buffer.alloc(taskIdBytes);
+
+/**
+ * Returns the JSON of each task, or null if the queue does not have it. The list ends early once the
+ * tasks reach `constants.listBytes`.
+ * @throws QueueError precondition_failed
+ */
+export async function readQueueTasks(
+  shard: ShardData,
+  args: QueueTasksArgs,
+): Promise<(string | null)[]> {
+  const { tenant, view, leaseToken } = args;
+  const queue = requireSingleShardQueue(shard.state, args);
+  const reads: (TaskRead | null)[] = [];
+  let bytes = 0;
+  for (const { blockKey, offset } of args.addresses) {
+    const block = findBlock(shard, blockKey);
+    let read: TaskRead | null = null;
+    if (block?.queue === queue && offset < block.count) {
+      if (view === "ids") read = await readWithoutRecord(shard, block, offset);
+      else
+        read = tryRead(shard, block, offset) ?? (await readTask(shard, tenant, blockKey, offset));
+    }
+    reads.push(leaseToken === undefined || read?.leaseToken === leaseToken ? read : null);
+    if (read !== null && leaseToken === undefined) bytes += sizeOf(read);
+    if (bytes >= constants.listBytes) break;
+  }
+  return reads.length === 0 ? [] : shard.inSteps(tenant, serializeTasks(shard, args, reads));
+}
+
+/** Returns null if the task is not entirely in memory. */
+function tryRead(shard: ShardData, block: TaskBlock, offset: number): TaskRead | null {
+  const head = headOf(shard.state.wall, block, offset);
+  const outcome = fixedOutcome(block.get(col.RESULT, offset));
+  const records = head && outcome && shard.records.tryRead(block);
+  return records ? completeRead(head, records, offset, outcome) : null;
+}
+
+async function readWithoutRecord(shard: ShardData, block: TaskBlock, offset: number) {
+  const head = headOf(shard.state.wall, block, offset);
+  if (head === null) return null;
+  const reference = head.state === "completed" ? 0 : block.get(col.RESULT, offset);
+  const error = (await readOutcome(shard, reference))?.error ?? "";
+  return { ...head, payload: noBytes, error, metadata: block.rules?.bytes ?? null, result: null };
+}
+
+function sizeOf({ payload, metadata, result, error }: TaskRead): number {
+  return payload.length + (metadata?.length ?? 0) + (result?.result?.length ?? 0) + error.length;
+}
+
+function* serializeTasks(
+  shard: ShardData,
+  { addresses, view }: QueueTasksArgs,
+  reads: readonly (TaskRead | null)[],
+): Steps<(string | null)[]> {
+  const texts: (string | null)[] = [];
+  for (const [i, read] of reads.entries()) {
+    const { blockKey, offset } = addresses[i] as TaskAddress;
+    writeTaskId(latin1Bytes(blockKey), offset, shard.id, shard.shardCount, id);
+    const result = read?.result?.result ?? null;
+    texts.push(read && serializer.inQueue({ id: formatTaskId(id), ...read }, view, result));
+    yield;
+  }
+  return texts;
+}
+
+export const queueTasksQuery: Query<QueueTasksArgs, readonly (string | null)[]> = {
+  number: subtypedQueryNumber,
+  subtype: "queueTasks",
+  result: wire.list(wire.nullable(wire.utf8)),
+  run: readQueueTasks,
+};

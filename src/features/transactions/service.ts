@@ -1,0 +1,36 @@
+/** Calls on single-shard queues, all of which go to the queue's home shard. */
+import { QueueError } from "../../base/errors.ts";
+import { featureLevels } from "../../base/feature-level.ts";
+import type { ShardClient } from "../../router/shard-client.ts";
+import type { Query } from "../../shard/queries/query.ts";
+import type { FeatureContext } from "../feature.ts";
+import type { QueueName } from "./single-shard.ts";
+
+const notUpgraded = new QueueError(
+  "upgrading",
+  `single-shard queues need the cluster's feature level ${featureLevels.transactions}`,
+);
+
+export class TransactionService {
+  readonly context: FeatureContext;
+  readonly shards: ShardClient;
+
+  constructor(context: FeatureContext) {
+    this.context = context;
+    this.shards = context.shards;
+  }
+
+  /** Returns the queue's home shard. @throws QueueError upgrading */
+  homeOf({ tenant, queue }: QueueName): number {
+    if (this.shards.routes.featureLevel < featureLevels.transactions) throw notUpgraded;
+    return this.shards.shardOf(tenant, queue);
+  }
+
+  /** Runs a linearizable query on the queue's home shard. @throws QueueError upgrading */
+  async query<Args extends QueueName, Result>(
+    query: Query<Args, Result>,
+    args: NoInfer<Args>,
+  ): Promise<Result> {
+    return this.shards.query(this.homeOf(args), query, args);
+  }
+}
