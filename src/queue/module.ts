@@ -20,6 +20,7 @@ import type { LimiterHost, Limiters } from "./limiters.ts";
 import type { Growth, MemoryUse, ReducedCommand } from "./pools.ts";
 import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";
+import type { Queue } from "./state/queue.ts";
 import type { State, WallPositions } from "./state/state.ts";
 import type { StepHooks } from "./state/task-steps.ts";
 
@@ -201,6 +202,8 @@ export interface QueueModule {
   /** Creates the batches of a shard (batch-members.ts). At most one module provides this. */
   readonly createBatchMembers?: (state: State) => BatchMembers;
   readonly createRebuilder?: (put: PutRow) => BlockRebuilder;
+  /** Called after the settings of a queue have been replaced. */
+  settingsChanged?(state: State, queue: Queue): void;
   /**
    * Called offline after a restore or a recovery (shard/rebuild/resume.ts). Invalidates whatever
    * clients may have seen replaced in the lost history. The token at `at` is higher than all of it.

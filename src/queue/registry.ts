@@ -20,6 +20,7 @@ import { adminModule } from "./commands/admin.ts";
 import { closedQueuesModule } from "./commands/closed-queues.ts";
 import { deadLetterModule } from "./commands/dead-letters.ts";
 import { dropIdleQueuesModule } from "./commands/drop-idle-queues.ts";
+import { eventLogModule } from "./commands/event-log.ts";
 import { exceptionsModule } from "./commands/exceptions.ts";
 import { progressModule } from "./commands/progress.ts";
 import { queueSettingsModule } from "./commands/queue-settings.ts";
@@ -56,6 +57,7 @@ const coreModules = [
   timeAnchorModule,
   wallClockModule,
   sharedSlotsModule,
+  eventLogModule,
 ] as const;
 
 /**
@@ -165,6 +167,7 @@ export class ModuleRegistry {
   createState(isEmpty: boolean): State {
     const state = new State(isEmpty, this.createLimiters);
     state.guards = this.modules.flatMap(({ guard }) => guard ?? []);
+    state.settingsHooks = this.modules.flatMap(({ settingsChanged }) => settingsChanged ?? []);
     state.wallPositions = this.modules.flatMap(({ wallPositions }) => wallPositions ?? []);
     for (const { createKeyOrder, createStepHooks, createBatchMembers } of this.modules) {
       state.order = createKeyOrder?.(state) ?? state.order;

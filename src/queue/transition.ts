@@ -23,9 +23,11 @@ import {
   type TaskBlock,
   taskState,
   untilItsTurn,
+  untilResumed,
 } from "./state/block.ts";
 import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
+import { storedOutcome } from "./state/outcome.ts";
 import type { State } from "./state/state.ts";
 import { dropHistory } from "./state/task-history.ts";
 import { usesSteps } from "./state/task-steps.ts";
@@ -34,6 +36,8 @@ import { wallDueBase } from "./state/wall-time.ts";
 
 /** A reason for a task to change state, with the moves that it allows and their side effects. */
 export interface Operation {
+  /** Its name in a queue's event log; null = not logged. Defaults to its name in `operations`. */
+  readonly logName: string | null;
   /** Bit masks: bit s stands for `taskState` value s. */
   readonly from: number;
   readonly to: number;
@@ -72,6 +76,7 @@ const finished = [completed, failed, dead, canceled, expired];
 function operation(from: number[], to: number[], effects: Partial<Operation> = {}): Operation {
   const mask = (states: number[]) => states.reduce((bits, state) => bits | (1 << state), 0);
   return {
+    logName: "",
     from: mask(from),
     to: mask(to),
     attempts: "keep",
@@ -84,6 +89,13 @@ function operation(from: number[], to: number[], effects: Partial<Operation> = {
   };
 }
 
+function withLogNames<Table extends Record<string, Operation>>(table: Table): Readonly<Table> {
+  const named = Object.entries(table).map(([name, operation]) => {
+    return [name, operation.logName === "" ? { ...operation, logName: name } : operation];
+  });
+  return Object.fromEntries(named) as Table;
+}
+
 /** Beyond this many changed due times, one pass over the block is faster than one per time. */
 const countedTimesMin = 8;
 
@@ -92,7 +104,7 @@ const reported = { startDeadline: "clear" } as const;
 const handedBack = { ...reported, attempts: "refund" } as const;
 
 /** Every way in which a task can change state. */
-export const operations = {
+export const operations = withLogNames({
   create: operation([removed], queued, { startDeadline: "restart", event: "created" }),
   claim: operation([ready], [leased], { attempts: "count" }),
 
@@ -122,7 +134,7 @@ export const operations = {
   /** The expiry of a provisional lease that no worker confirmed. */
   lostGrant: operation([leased], queued, { ...handedBack, event: "lease_expired" }),
   missedStart: operation(queued, [expired]),
-  retentionEnd: operation(finished, [removed]),
+  retentionEnd: operation(finished, [removed], { logName: null }),
 
   // Operators and features
   cancel: operation(unfinished, [canceled], { revokesLease: true }),
@@ -141,7 +153,7 @@ export const operations = {
   resume: operation([delayed], queued, { startDeadline: "restart" }),
   /** The earlier tasks of a task's key have finished. */
   takeTurn: operation([delayed], [ready], { startDeadline: "restart" }),
-} as const;
+});
 
 /**
  * Moves tasks of one block. Call `move` for each task, and then `commit`. Columns change at once,
@@ -254,6 +266,7 @@ export class Transition {
     const { block, state } = this;
     const dueMs = isFinished(to) ? this.retentionEnd(offset, to) : untilMs;
     this.extendSeries(operation, offset, from, to, dueMs);
+    if (block.queue.settings?.eventLogSize) this.logMove(operation, offset, from, to, dueMs);
     const needsHooks = block.queue.limiter !== null || operation.revokesLease;
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
@@ -279,6 +292,24 @@ export class Transition {
     }
     if (isFailedOrDead(to)) indexFailure(state, block, offset);
     if (isFinished(to)) onTaskFinished(state, block, offset);
+  }
+
+  /** The command has already stored the result or error of a task that finishes. */
+  private logMove(operation: Operation, offset: number, from: number, to: number, dueMs: number) {
+    const { block, state } = this;
+    if (operation.logName === null) return;
+    const outcome = isFinished(to) ? storedOutcome(state, block.get(col.RESULT, offset)) : null;
+    state.eventLogs.append(block.queue, {
+      operation: operation.logName,
+      block,
+      offset,
+      from,
+      to,
+      runAtMs: to === delayed && dueMs < untilResumed ? state.wall.ofDue(dueMs) : 0,
+      result: outcome?.result,
+      error: outcome?.error,
+      data: this.options?.eventData,
+    });
   }
 
   /** A finished task that keeps its position blocks its key, and must not expire meanwhile. */

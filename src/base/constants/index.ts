@@ -12,6 +12,7 @@ import { identityConstants } from "./identity.ts";
 import { outboundConstants } from "./outbound.ts";
 import { placementConstants } from "./placement.ts";
 import { scheduleConstants } from "./schedules.ts";
+import { eventLogConstants } from "./event-log.ts";
 import { stepConstants } from "./steps.ts";
 import { telemetryConstants } from "./telemetry.ts";
 import { tenancyConstants } from "./tenancy.ts";
@@ -643,6 +644,7 @@ export const constants = {
   ...workflowConstants,
   ...stepConstants,
   ...transactionConstants,
+  ...eventLogConstants,
   ...placementConstants,
 } as const;
 

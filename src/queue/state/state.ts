@@ -37,6 +37,7 @@ import {
 } from "./block.ts";
 import { decodeBlock } from "./block-codec.ts";
 import { DueIndex } from "./due-index.ts";
+import { EventLogs } from "./event-log.ts";
 import { followUpPrefixes, prefixes, u32String, u64String } from "./keys.ts";
 import { Overlay } from "./overlay.ts";
 import { addOverridden } from "./priority-overrides.ts";
@@ -160,6 +161,9 @@ export class State {
   readonly revoked: RevokedLeases = new RevokedLeases(this);
   /** The modules' guards, which transition.ts consults. */
   guards: readonly RedriveGuard<State>[] = [];
+  /** The modules' `settingsChanged`. Set once, by the registry. */
+  settingsHooks: readonly ((state: State, queue: Queue) => void)[] = [];
+  readonly eventLogs: EventLogs = new EventLogs(this);
   /** The keys of ordered queues. Set once, by the registry. */
   order: KeyOrder = noKeyOrder;
   /** The hooks of steps and child tasks. Set once, by the registry. */
@@ -440,6 +444,14 @@ export class State {
   /** Returns the next sequence number. These order ready rows and identify result rows. */
   nextSeq(): number {
     return this.counters.nextSeq++;
+  }
+
+  /**
+   * Returns a number that is higher than all earlier ones. Like a lease token, it is also higher than
+   * those of a lost history, because the token offset then rises by more than that history used.
+   */
+  nextRevision(): number {
+    return this.counters.tokenOffset * constants.entryCommands + this.nextSeq();
   }
 
   /**

@@ -1,0 +1,111 @@
+/** Reads of a queue's values. */
+import { constants } from "../../base/constants/index.ts";
+import type { Steps } from "../../base/fair-scheduler.ts";
+import { endOfPrefix, keyBytes } from "../../queue/state/keys.ts";
+import type { Queue } from "../../queue/state/queue.ts";
+import { rowKeysIn } from "../../queue/state/row-range.ts";
+import { type Query, type ShardData, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import { readValue, reservedKeyMark, storedValueKey, valueRowPrefix } from "./values.ts";
+
+/** A value as the API returns it. The property names are wire names. */
+export interface ValueView {
+  readonly key: string;
+  readonly value: string;
+  readonly revision: number;
+  readonly ttlMs?: number;
+}
+
+interface QueueName {
+  readonly tenant: string;
+  readonly queue: string;
+}
+
+/** Returns a value at the shard's current time; null if it is absent. */
+export function viewValue(shard: ShardData, queue: Queue, key: string): ValueView | null {
+  const nowMs = Math.max(shard.now(), shard.state.counters.timeMs);
+  const found = readValue(shard.state, queue, key, nowMs);
+  if (!found) return null;
+  const view = { key, value: found.value.toString(), revision: found.revision };
+  return found.expiresAtMs === 0 ? view : { ...view, ttlMs: Math.ceil(found.expiresAtMs - nowMs) };
+}
+
+/** Reads values until their texts reach `constants.listBytes`. */
+function* viewValues(
+  shard: ShardData,
+  queue: Queue | undefined,
+  keys: readonly string[],
+): Steps<(ValueView | null)[]> {
+  const views: (ValueView | null)[] = [];
+  for (let bytes = 0; views.length < keys.length && bytes < constants.listBytes; ) {
+    const view = queue ? viewValue(shard, queue, keys[views.length] as string) : null;
+    bytes += view?.value.length ?? 0;
+    if (views.push(view) % 64 === 0) yield;
+  }
+  return views;
+}
+
+/** Returns values in the order of `keys`; null if absent. It ends early at `constants.listBytes`. */
+export const valuesQuery: Query<
+  QueueName & { readonly keys: readonly string[] },
+  (ValueView | null)[]
+> = {
+  number: subtypedQueryNumber,
+  subtype: "values",
+  run: (shard, { tenant, queue, keys }) =>
+    viewValues(shard, shard.state.findQueue(tenant, queue), keys),
+};
+
+export interface ValuePageArgs extends QueueName {
+  readonly prefix: string;
+  /** The page starts after this key; "" = at the start. */
+  readonly after: string;
+  readonly limit: number;
+}
+
+export interface ValuePageView {
+  readonly values: readonly ValueView[];
+  /** The last key that was examined, if more may follow. */
+  readonly next: string | null;
+}
+
+/** Returns a page of values in the order of their keys' bytes; null unless `singleShard` is set. */
+export const valuePageQuery: Query<ValuePageArgs, ValuePageView | null> = {
+  number: subtypedQueryNumber,
+  subtype: "valuePage",
+  async run(shard, args) {
+    const queue = shard.state.findQueue(args.tenant, args.queue);
+    if (!queue?.settings?.singleShard) return null;
+    const candidates = await listKeys(shard, queue, args);
+    const keys = candidates.slice(0, args.limit);
+    const views = await shard.inSteps(args.tenant, viewValues(shard, queue, keys));
+    return {
+      values: views.filter((view) => view !== null),
+      next: views.length < candidates.length ? (keys[views.length - 1] as string) : null,
+    };
+  },
+};
+
+/** Returns the first keys of a page, and one more if there is one. Their values may be absent. */
+async function listKeys(
+  { state: { overlay }, kv }: ShardData,
+  queue: Queue,
+  { prefix, after, limit }: ValuePageArgs,
+): Promise<string[]> {
+  const rows = valueRowPrefix(queue.id);
+  const start = rows + storedValueKey(prefix);
+  const next = `${rows}${storedValueKey(after)}\0`;
+  const range = {
+    gte: next > start ? next : start,
+    lt: prefix === "" ? rows + reservedKeyMark : endOfPrefix(start),
+    limit: limit + 1,
+  };
+  if (range.gte >= range.lt) return [];
+  // A checkpoint during the read takes rows out of the overlay that the read may not see.
+  const unsaved = rowKeysIn(overlay, range, []);
+  const stored = await kv.range({ ...range, gte: keyBytes(range.gte), lt: keyBytes(range.lt) });
+  const rowKeys = new Set([...unsaved, ...stored.map(({ key }) => key.toString("latin1"))]);
+  return [...rowKeys]
+    .sort()
+    .slice(0, limit + 1)
+    .map((rowKey) => Buffer.from(rowKey.slice(rows.length), "latin1").toString());
+}

@@ -1,0 +1,108 @@
+/** The upkeep of the event logs (state/event-log.ts). */
+import { assert } from "../../base/assert.ts";
+import { asBuffer, ByteReader } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
+import { featureLevels } from "../../base/feature-level.ts";
+import { encodeRow, field, structCodec } from "../field-codec.ts";
+import {
+  type CommandType,
+  type DoneResult,
+  doneCodec,
+  doneResult,
+  type LeaderJob,
+  type QueueModule,
+} from "../module.ts";
+import { decodeEvent } from "../state/event-codec.ts";
+import {
+  chunkHeaderBytes,
+  type EventLog,
+  eventLogHeaderCodec,
+  eventLogPrefixes,
+} from "../state/event-log.ts";
+import { readU32 } from "../state/keys.ts";
+import type { State } from "../state/state.ts";
+
+/** Deletes chunks that a trim, or a lower `eventLogSize`, has left behind. */
+export interface SweepEventsCommand {
+  readonly kind: "sweepEvents";
+  readonly queueId: number;
+}
+
+const sweepEvents: CommandType<SweepEventsCommand, DoneResult> = {
+  ...structCodec<SweepEventsCommand>("sweepEvents", { queueId: field.varint }),
+  number: 185,
+  level: featureLevels.transactions,
+  admission: "leader",
+  result: doneCodec,
+  apply({ eventLogs }, { queueId }) {
+    const log = eventLogs.byQueue.get(queueId);
+    if (log) eventLogs.sweep(log, constants.sweepRows);
+    return doneResult;
+  },
+};
+
+const leaderJob: LeaderJob<SweepEventsCommand> = {
+  admission: "settle",
+  freesSpace: true,
+  wait: ({ eventLogs }) => (eventLogs.excessive.size > 0 ? 0 : Number.POSITIVE_INFINITY),
+  command({ eventLogs }) {
+    const [log] = eventLogs.excessive;
+    return { kind: "sweepEvents", queueId: log?.queueId ?? 0 };
+  },
+};
+
+export const eventLogModule = {
+  commands: [sweepEvents],
+  // `recover` drops the logs, because a log cannot have gaps. Readers learn of it from the new epoch.
+  rows: [
+    {
+      prefix: eventLogPrefixes.header,
+      memory: { boundedBy: "one per queue with settings, whose charge includes it" },
+      load: (state, key, row) => state.eventLogs.load(readU32(key, 1), row),
+    },
+    { prefix: eventLogPrefixes.chunk },
+  ],
+  leaderJob,
+  settingsChanged({ eventLogs }, queue) {
+    const log = eventLogs.byQueue.get(queue.id);
+    if (log) eventLogs.trim(log, log.size === 0 ? 0 : Number.POSITIVE_INFINITY);
+  },
+  historyLost(state) {
+    for (const log of state.eventLogs.byQueue.values()) {
+      log.header.epoch = state.nextRevision();
+      log.header.epochStart = log.header.end;
+      state.eventLogs.touch(log);
+    }
+  },
+  check(state, rows) {
+    let expected = 0;
+    for (const log of state.eventLogs.byQueue.values()) expected += checkLog(state, log, rows);
+    const { header, chunk } = eventLogPrefixes;
+    const stored = [...rows.keys()].filter((key) => key[0] === header || key[0] === chunk).length;
+    assert(stored === expected, "every row of an event log is known", stored, expected);
+  },
+} as const satisfies QueueModule;
+
+/** Checks a log against its rows, and returns their number. */
+function checkLog(state: State, log: EventLog, rows: ReadonlyMap<string, Uint8Array>): number {
+  const { header, queueId } = log;
+  const row = rows.get(log.key);
+  assert(row !== undefined && encodeRow(eventLogHeaderCodec, header).equals(row), "log", queueId);
+  const isListed = state.eventLogs.excessive.has(log);
+  assert(!isListed || log.hasExcess, "a log that waits for a sweep has excess", queueId);
+  assert(log.size > 0 || isListed, "a log that was turned off is being deleted", queueId);
+  const lastChunk = header.tailChunk - (header.end === header.tailStart ? 1 : 0);
+  let [number, bytes] = [log.startOf(header.firstChunk), 0];
+  assert(number <= header.dropped && header.dropped <= header.end, "dropped events", queueId);
+  for (let chunk = header.firstChunk; chunk <= lastChunk; chunk++) {
+    const stored = rows.get(log.chunkKey(chunk));
+    assert(stored !== undefined && log.startOf(chunk) === number, "chunks have no gaps", chunk);
+    const input = new ByteReader(asBuffer(stored), chunkHeaderBytes);
+    for (; input.left > 0; number++) decodeEvent(input);
+    if (chunk === header.tailChunk) break;
+    bytes += stored.length;
+    assert(chunk > header.firstChunk || number === header.firstChunkEnd, "first chunk", queueId);
+  }
+  assert(number === header.end && bytes === header.bytes, "a log's totals", number, bytes);
+  return 2 + lastChunk - header.firstChunk;
+}
