@@ -170,6 +170,7 @@ export type Op =
   | SignalTaskCommand
   | RetryFromStepCommand
   | ContinueStepsCommand
+  | Extract<Command, { readonly kind: "sweepEvents" | "expireValues" | "sweepValues" }>
   | CreateUniqueCommand
   | Extract<Command, { readonly kind: `${string}Batch` | "raiseBatchRevision" | "acceptBatchLoss" }>
   | LimitOp

@@ -41,6 +41,9 @@ const kinds = [
   "signalTask",
   "retryFromStep",
   "continueSteps",
+  "sweepEvents",
+  "expireValues",
+  "sweepValues",
 ] as const;
 
 export function isOutsideModel(op: Op): op is Extract<Op, { kind: (typeof kinds)[number] }> {

@@ -2,11 +2,13 @@ import type { Feature } from "../feature.ts";
 import { queueTasksQuery } from "./queries.ts";
 import { transactionRoutes } from "./routes.ts";
 import { TransactionService } from "./service.ts";
+import { valuesModule } from "./value-commands.ts";
+import { valuePageQuery, valuesQuery } from "./value-queries.ts";
 
 export const transactionsFeature: Feature<TransactionService> = {
   name: "transactions",
-  modules: [],
-  queries: [queueTasksQuery],
+  modules: [valuesModule, ],
+  queries: [valuesQuery, valuePageQuery, queueTasksQuery],
   createService: (context) => new TransactionService(context),
   routes: [...transactionRoutes],
 };
