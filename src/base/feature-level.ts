@@ -6,6 +6,7 @@
  * Every build reads all levels up to its newest. The level at which a shard writes is part of its
  * replicated state (shard/feature-level-manager.ts) and only increases.
  */
+import { QueueError } from "./errors.ts";
 
 /**
  * Levels by name. Append-only, because the numbers are stored in logs and stores.
@@ -41,6 +42,12 @@ export const featureLevels = {
   placement: 11,
   transactions: 12,
 } as const;
+
+/** Returns the error for a field of a request that needs the level `transactions`. */
+export function upgradingError(field: string): QueueError {
+  const text = `${field} needs feature level ${featureLevels.transactions}: upgrade every node first`;
+  return new QueueError("upgrading", text, { field });
+}
 
 /** The newest level that this build reads and writes. */
 export const newestFeatureLevel = 12;

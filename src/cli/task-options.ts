@@ -2,9 +2,10 @@
 import { Option } from "commander";
 import {
   describeFieldRule,
+  fieldValuesOf,
   findInvalidField,
   type TaskField,
-  type TaskFields,
+  type TaskFieldValues,
   taskFieldList,
 } from "../base/task/fields.ts";
 import { usageError } from "./exit-codes.ts";
@@ -28,6 +29,7 @@ function optionOf(field: TaskField): Option {
     const doc = `${field.doc}; comma-separated or repeated`;
     return new Option(`${flag} <list>`, doc).argParser(append);
   }
+  if (field.form === "object") return new Option(`${flag} <json>`, field.doc);
   if (isDuration(field)) {
     return new Option(`${flag} <duration>`, field.doc.replace(/,? in seconds/u, ""));
   }
@@ -40,7 +42,7 @@ function append(text: string, before: readonly string[] = []): readonly string[]
 
 /** The fields that a producer can set. Only the server sets the others. */
 export const producerFields = taskFieldList.filter(
-  ({ name }) => name !== "parentId" && name !== "followsBatch",
+  ({ name }) => name !== "parentId" && name !== "followsBatch" && name !== "externalId",
 );
 
 /** Adds an option for each field. */
@@ -57,7 +59,7 @@ export function addTaskOptions(
  * @param flags - parsed options, under Commander's attribute names
  * @throws CliError usage
  */
-export function taskFieldsOf(flags: object): TaskFields {
+export function taskFieldsOf(flags: object): TaskFieldValues {
   const fields: Record<string, unknown> = {};
   for (const field of taskFieldList) {
     const given = (flags as Readonly<Record<string, unknown>>)[optionOf(field).attributeName()];
@@ -71,5 +73,5 @@ export function taskFieldsOf(flags: object): TaskFields {
   }
   const broken = findInvalidField(fields);
   if (broken !== null) throw usageError(`${flagOf(broken)}: ${describeFieldRule(broken)}`);
-  return fields;
+  return fieldValuesOf(fields);
 }

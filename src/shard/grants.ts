@@ -34,7 +34,7 @@ export function grantOf(
   const draft = draftOf(shard, claimed, workerId);
   const records = shard.records.tryRead(claimed.block);
   let grant: PendingGrant = records
-    ? withRecords(draft, claimed, records)
+    ? withRecords(draft, claimed, records, true)
     : grantFromStore(shard, draft, claimed);
   if (claimed.block.rules === null || hooks === undefined) return grant;
   for (const { extendGrant } of hooks) if (extendGrant) grant = extendGrant(shard, claimed, grant);
@@ -44,7 +44,7 @@ export function grantOf(
 /** Resolves to null if the block was removed in the meantime. */
 function grantFromStore(shard: ShardData, draft: GrantDraft, claimed: ClaimedTasks): PendingGrant {
   return shard.records.read(claimed.block).then((records) => {
-    return records ? withRecords(draft, claimed, records) : null;
+    return records ? withRecords(draft, claimed, records, false) : null;
   });
 }
 
@@ -83,10 +83,19 @@ function draftOf(shard: ShardData, claimed: ClaimedTasks, workerId: string): Gra
   };
 }
 
-/** Scans the records once, relying on the offsets of one claimed ready row being ascending. */
-function withRecords(grant: GrantDraft, { block, offsets }: ClaimedTasks, records: Buffer): Grant {
+/**
+ * Scans the records once, relying on the offsets of one claimed ready row being ascending.
+ * @param isCurrent - false if an update may have moved the records since they were read, so that the
+ *   block's cached position does not apply to them
+ */
+function withRecords(
+  grant: GrantDraft,
+  { block, offsets }: ClaimedTasks,
+  records: Buffer,
+  isCurrent: boolean,
+): Grant {
   const { count, payloadFrom, payloadTo } = grant;
-  const resumes = block.recordOffset <= (offsets[0] as number);
+  const resumes = isCurrent && block.recordOffset <= (offsets[0] as number);
   const cursor = new RecordCursor(records, resumes ? block.recordAt : 0);
   let offset = resumes ? block.recordOffset - 1 : -1;
   for (let i = 0; i < count; i++) {
@@ -101,8 +110,10 @@ function withRecords(grant: GrantDraft, { block, offsets }: ClaimedTasks, record
     grant.metadata ??= new Array<Buffer | null>(count).fill(null);
     grant.metadata[i] = own;
   }
-  block.recordOffset = offset + 1;
-  block.recordAt = cursor.at;
+  if (isCurrent) {
+    block.recordOffset = offset + 1;
+    block.recordAt = cursor.at;
+  }
   grant.payloads = records;
   return grant;
 }

@@ -59,6 +59,7 @@ export class RecordReader {
     const records = this.ahead.get(block);
     if (!records) return undefined;
     this.dropAhead(block, records);
+    if (block.recordUpdates > 0) return undefined;
     // Later claims need the block's other tasks.
     if (block.count > 1) this.cache.put(block.payloadKey, records);
     return records;
@@ -80,6 +81,8 @@ export class RecordReader {
     let bytes = 0;
     for (const block of blocks) {
       if (block.inlineRecords || block.recordBytes > smallReadBytes) continue;
+      // `takeAhead` cannot tell whether such records were read before or after the update.
+      if (block.recordUpdates > 0) continue;
       const key = block.payloadKey;
       if (this.state.overlay.get(key) !== undefined || this.cache.get(key)) continue;
       bytes += block.recordBytes + aheadEntryBytes;
@@ -131,7 +134,12 @@ export class RecordReader {
   }
 
   private async readNow(key: string): Promise<Buffer | undefined> {
+    const { overlay, recordUpdates } = this.state;
+    // The records may have been updated while the read was queued, or while it runs.
+    const unsaved = overlay.get(key);
+    if (unsaved) return asBuffer(unsaved);
     const records = await this.kv.get(keyBytes(key));
+    if (recordUpdates !== this.state.recordUpdates) return records;
     // An entry that was added meanwhile may belong to a new block with the same id.
     if (records && !this.cache.get(key)) this.cache.put(key, records);
     return records;

@@ -1,5 +1,5 @@
 /** Calls one handler as a worker would, but without a server. */
-import { type TaskFields, taskFields } from "../base/task/fields.ts";
+import { type TaskFieldValues, taskFields } from "../base/task/fields.ts";
 import { checkOptions, namesOf } from "../client/check-options.ts";
 import type { Client } from "../client/client.ts";
 import { invalidArgument } from "../client/errors.ts";
@@ -23,7 +23,9 @@ export interface RunHandlerOptions extends StepOptions {
   /** Defaults to 5, or to `attempt` if that is higher. */
   readonly maxAttempts?: number | undefined;
   /** Further fields of `context.task`, such as `id`, `priority` or `fairnessKey`. */
-  readonly task?: (TaskFields & { readonly id?: string; readonly priority?: number }) | undefined;
+  readonly task?:
+    | (TaskFieldValues & { readonly id?: string; readonly priority?: number })
+    | undefined;
   /** What the handlers in the definition's `after` have returned, by name. */
   readonly results?: Readonly<Record<string, unknown>> | undefined;
   /** The handler's `signal`. By default it is never aborted. */

@@ -8,7 +8,7 @@
  * that is not set. A duration such as "5m" becomes a number of seconds.
  *
  * Payloads and results are validated but not parsed. They are returned as slices of the body, so
- * they are preserved byte for byte.
+ * they are preserved byte for byte. A field `attributes` is returned as its JSON text.
  *
  * The cost is linear in the body's size for any content: unknown fields are skipped rather than
  * built, and keys are compared by seeded hashes (measured: 2 to 11 ms per MiB).
@@ -174,13 +174,15 @@ export class JsonReader extends JsonScanner {
         this.reject(`exceeds the limit of ${constants.bodyFields} fields`);
       this.skipSpace();
       const isKnown = this.shape.fields.has(name);
-      if (!isKnown || name === this.shape.rawField || (isField && name === "payload")) {
+      const isText = name === "attributes" && this.peek() !== 110;
+      if (!isKnown || isText || name === this.shape.rawField || (isField && name === "payload")) {
         const { bytes, at: from, depthMax } = this;
         this.depthMax = this.depth + constants.jsonDepth;
         this.begin();
         while (!this.walk(this.pauseAt)) yield;
         this.depthMax = depthMax;
-        if (isKnown) built[name] = { bytes, from, to: this.at } satisfies RawJson;
+        if (isKnown && isText) built[name] = bytes.toString("utf8", from, this.at);
+        else if (isKnown) built[name] = { bytes, from, to: this.at } satisfies RawJson;
         else if (this.shape.keepUnknown) built[name] = null;
       } else if (this.peek() === openBracket && (isField || this.mayNest())) {
         built[name] = yield* this.buildList();

@@ -80,6 +80,7 @@ const producerHelloAck = event<Events.ProducerHelloAck>("hello_ack", controlArms
   ...clusterInfo,
   uniqueTasks: [25, "bool", "optional"],
   batchIds: [27, "bool", "optional"],
+  attributes: [28, "bool", "optional"],
 });
 
 const workerHelloAck = event<Events.WorkerHelloAck>("hello_ack", controlArms.hello, {

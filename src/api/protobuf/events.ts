@@ -90,6 +90,8 @@ export interface ProducerHelloAck extends WireCluster {
   readonly uniqueTasks?: boolean;
   /** Whether the node knows `batch_id`. Older servers would create tasks outside the batch. */
   readonly batchIds?: boolean;
+  /** Whether the node knows `attributes`. Older servers would drop them. */
+  readonly attributes?: boolean;
 }
 
 export interface WorkerHelloAck extends WireCluster {

@@ -23,6 +23,8 @@ export const exampleTime = "2026-03-05T08:09:10.011Z";
 
 const clampedComment = "/v1/codeq clamps a value that is out of range.";
 
+const verbatimComment = "Stored verbatim.";
+
 interface Range {
   readonly minimum: number;
   readonly maximum: number;
@@ -102,6 +104,10 @@ export const apiField = {
   raw: (description: string) =>
     plain(Type.Unsafe<RawJson>({ description: `${description}: any JSON value, stored verbatim` })),
 
+  /** An object that the JSON reader returns as its text. The handler must check that it is one. */
+  objectText: (description: string) =>
+    plain(Type.Unsafe<string>({ type: "object", $comment: verbatimComment, description })),
+
   /** An integer whose range only `v1` enforces. The handler must clamp it. */
   clamped: (minimum: number, maximum: number, description: string) =>
     Type.Integer({ minimum, maximum, $comment: clampedComment, description }),
@@ -135,6 +141,7 @@ export function namedObject<P extends Type.TProperties>(
 export function forDialect(schema: object, dialect: Dialect): object {
   const { description, title, $comment, ...rules } = schema as Record<string, unknown>;
   delete rules[referenceKeyword];
+  if ($comment === verbatimComment) return {};
   if (dialect === "codeq") {
     delete rules["additionalProperties"];
     if ($comment === clampedComment) return { type: rules["type"] };

@@ -78,6 +78,24 @@ const settings = {
     onDeadRules,
     "Whether a dead or failed task blocks its key in an ordered queue (default) or is skipped",
   ),
+  singleShard: apiField.boolean(
+    "Store all tasks in one shard, for a total order, transactions and an event log",
+  ),
+  eventLogSize: apiField.integer(
+    "Approximate number of events that the queue's log keeps; requires singleShard",
+    { minimum: 1, maximum: constants.eventLogSizeMax },
+  ),
+  maxCompleted: apiField.integer(
+    "Number of completed tasks to retain; more than 0 requires singleShard",
+    { minimum: 0, maximum: constants.retainedCountMax },
+  ),
+  maxFailed: apiField.integer(
+    "Number of other finished tasks to retain; more than 0 requires singleShard",
+    { minimum: 0, maximum: constants.retainedCountMax },
+  ),
+  requeueExpiredLeases: apiField.boolean(
+    "Make a task whose lease expires ready at once, without using an attempt",
+  ),
 };
 
 const settingFields = {

@@ -2,8 +2,14 @@
 
 import Type, { Optional } from "typebox";
 import { constants } from "../../base/constants/index.ts";
+import type { TaskAttributes } from "../../base/task/attributes.ts";
 import { exceptionBounds } from "../../base/task/exception.ts";
-import { type TaskField, type TaskFields, taskFieldList } from "../../base/task/fields.ts";
+import {
+  type TaskField,
+  type TaskFields,
+  taskFieldList,
+  taskFields,
+} from "../../base/task/fields.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { duplicateRules, uniqueScopes } from "../../base/task/unique.ts";
 import { finalStates } from "../../base/webhooks.ts";
@@ -34,6 +40,7 @@ function schemaOf(field: TaskField) {
     const { minimum, maximum, isInteger } = field;
     return (isInteger ? apiField.integer : apiField.number)(description, { minimum, maximum });
   }
+  if (field.form === "object") return apiField.objectText(description);
   const { names, pattern, charsMax: maxLength } = field;
   if (field.form === "text") return naming(names, Type.String({ pattern, maxLength, description }));
   const items = naming(names, Type.String({ pattern, maxLength }));
@@ -43,9 +50,10 @@ function schemaOf(field: TaskField) {
 const taskFieldSchemas = schemasOfTaskFields(taskFieldList) as OptionalFieldSchemas<TaskFields>;
 
 const { followsBatch, parentId, ...inputFields } = taskFieldSchemas;
-const { schedule, scheduledAt, workflowId, workflowTask, batchId, ...optionFields } = inputFields;
+const { schedule, scheduledAt, workflowId, workflowTask, batchId, externalId, ...optionFields } =
+  inputFields;
 
-/** The task fields without those that name the schedule, workflow or batch of a task. */
+/** The task fields without those that name a task, or its schedule, workflow or batch. */
 export const taskOptionFields = optionFields;
 
 /** The fields that every way of creating a task accepts. */
@@ -214,6 +222,11 @@ export const taskSchema = namedObject(
       ),
     ),
     hasSteps: Optional(apiField.boolean("True if the task has stored steps or signals")),
+    rank: Optional(apiField.count("Within a priority, smaller ranks are claimed first; default 0")),
+    startedAt: Optional(apiField.time("In a single-shard queue: when the task was last claimed")),
+    expiredLeases: Optional(
+      apiField.count("In a single-shard queue: the leases that expired since the last redrive"),
+    ),
     progress: Optional(
       apiField.number("Fraction done, as reported by the worker", { minimum: 0, maximum: 1 }),
     ),
@@ -229,6 +242,9 @@ export const taskSchema = namedObject(
     createdAt: apiField.time("When the task was created"),
     updatedAt: apiField.time("When the task last changed"),
     ...taskFieldSchemas,
+    attributes: Optional(
+      Type.Unsafe<TaskAttributes>({ type: "object", description: taskFields.attributes.doc }),
+    ),
     tags: Optional(
       apiField.list(
         Type.String(),

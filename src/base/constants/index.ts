@@ -28,6 +28,12 @@ export const constants = {
   /** Default payload size limit. A task is a message, not a file. */
   payloadBytes: 1 * MiB,
   payloadBytesMax: 8 * MiB,
+  /** The JSON text of a task's attributes. They are rewritten with every update. */
+  attributesBytes: 256 * KiB,
+  /** The events that a queue's log may be set to keep. */
+  eventLogSizeMax: 1_000_000,
+  /** The finished tasks that a queue may be set to retain by count. */
+  retainedCountMax: 1_000_000_000,
   /** Size limit of a failed task's error. Its result has the limit of a payload. */
   errorBytes: 1 * MiB,
   /** Size limit of an HTTP body, on both single and batch routes. */
@@ -650,7 +656,10 @@ export const constants = {
 
 /** Returns the largest gRPC message that a node with this `limits.payloadBytes` accepts. */
 export function messageBytesFor(payloadBytes: number): number {
-  const largestItem = payloadBytes + constants.errorBytes + constants.httpEnvelopeBytes;
+  const largestItem =
+    payloadBytes +
+    Math.max(constants.errorBytes, constants.attributesBytes) +
+    constants.httpEnvelopeBytes;
   return Math.max(constants.grpcMessageBytes, largestItem);
 }
 

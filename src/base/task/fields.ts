@@ -4,6 +4,9 @@
  * CLI need to know about a field: the edges iterate over the table, and the layers in between pass
  * the encoded metadata through (metadata.ts).
  */
+import { exceedsBytes } from "../bytes.ts";
+import { constants } from "../constants/index.ts";
+import { isJsonObjectText, type TaskAttributes } from "./attributes.ts";
 import { type BackoffPolicy, backoffPolicies } from "./backoff-policies.ts";
 import type { Reference } from "./references.ts";
 
@@ -62,12 +65,41 @@ export interface TaskFields {
   readonly batchId?: string;
   /** ID of the batch whose `onSuccess` or `onFinish` this task is. Set by the server. */
   readonly followsBatch?: string;
+  /**
+   * The name under which a transaction created the task, unique within its queue. 1..512 visible
+   * ASCII characters. Only transactions set it.
+   */
+  readonly externalId?: string;
+  /** The JSON text of the task's attributes. */
+  readonly attributes?: string;
+}
+
+/** The task fields as an application reads them. */
+export interface TaskFieldValues extends Omit<TaskFields, "attributes"> {
+  /** A JSON object of at most 256 KiB beside the payload. Updates change it member by member. */
+  readonly attributes?: TaskAttributes;
+}
+
+/** Parses the attributes, if there are any. */
+export function fieldValuesOf(fields: TaskFields): TaskFieldValues {
+  if (fields.attributes === undefined) return fields as Omit<TaskFields, "attributes">;
+  return { ...fields, attributes: JSON.parse(fields.attributes) };
 }
 
 /** Task fields as an application supplies them, where unset fields may be undefined. */
 export type TaskFieldsInput = {
-  readonly [Name in keyof TaskFields]: TaskFields[Name] | undefined;
+  readonly [Name in keyof TaskFieldValues]: TaskFieldValues[Name] | undefined;
 };
+
+/** Task fields whose attributes are an object or its text. */
+type AnyFields = TaskFieldsInput | TaskFields;
+
+/** A JSON object in HTTP and the SDKs, and its text everywhere else. */
+interface ObjectRule {
+  readonly form: "object";
+  readonly names: "nothing";
+  readonly bytesMax: number;
+}
 
 interface StringRule {
   readonly form: "text";
@@ -137,7 +169,8 @@ const printable = "^[\\x20-\\x7e]+$";
 const tenYearsSeconds = 315_360_000;
 
 export const taskFields: {
-  readonly [Name in FieldName]-?: RuleOf<NonNullable<TaskFields[Name]>> & FieldSpec;
+  readonly [Name in FieldName]-?: FieldSpec &
+    (Name extends "attributes" ? ObjectRule : RuleOf<NonNullable<TaskFields[Name]>>);
 } = {
   webhook: {
     form: "text",
@@ -357,6 +390,27 @@ export const taskFields: {
     isCompared: false,
     doc: "ID of the batch whose follow-up task this is",
   },
+  externalId: {
+    form: "text",
+    names: "nothing",
+    kind: "visible ASCII",
+    charsMax: 512,
+    pattern: "^[\\x21-\\x7e]+$",
+    create: 48,
+    task: 48,
+    isCompared: true,
+    rule: "task",
+    doc: "Name under which a transaction created the task",
+  },
+  attributes: {
+    form: "object",
+    names: "nothing",
+    bytesMax: constants.attributesBytes,
+    create: 49,
+    task: 49,
+    isCompared: true,
+    doc: "JSON object that accompanies the payload",
+  },
 };
 
 /** Describes a duration field for which a queue can define a default. */
@@ -366,7 +420,7 @@ function secondsOf(minimum: number, maximum: number) {
 
 /** A row of `taskFields` with its name. */
 export type TaskField = { readonly name: FieldName } & FieldSpec &
-  (StringRule | StringListRule | NumberRule);
+  (StringRule | StringListRule | NumberRule | ObjectRule);
 
 export const taskFieldList: readonly TaskField[] = Object.entries(taskFields).map(
   ([name, row]) => ({ ...row, name: name as FieldName }),
@@ -381,7 +435,7 @@ export function taskFieldOf(from: TaskFields, { name }: TaskField): TaskFieldVal
 
 const patterns = new Map<string, RegExp>();
 for (const field of taskFieldList) {
-  if (field.form !== "number") patterns.set(field.pattern, new RegExp(field.pattern, "u"));
+  if ("pattern" in field) patterns.set(field.pattern, new RegExp(field.pattern, "u"));
 }
 
 const positions = new Map<string, number>(taskFieldList.map(({ name }, i) => [name, i]));
@@ -391,7 +445,7 @@ const noFields: readonly TaskField[] = [];
  * Returns the fields that an object sets, in the order of `taskFieldList`. Visiting the few
  * properties of a plain object takes a tenth of the time of looking up every field.
  */
-export function setFieldsOf(from: TaskFieldsInput): readonly TaskField[] {
+export function setFieldsOf(from: AnyFields): readonly TaskField[] {
   if (Object.getPrototypeOf(from) !== Object.prototype) {
     return taskFieldList.filter(({ name }) => from[name] !== undefined);
   }
@@ -408,11 +462,12 @@ export function setFieldsOf(from: TaskFieldsInput): readonly TaskField[] {
 }
 
 /** Extracts the task fields from an object. Returns null if it has none. */
-export function pickTaskFields(from: TaskFieldsInput): TaskFields | null {
+export function pickTaskFields(from: AnyFields): TaskFields | null {
   let fields: Record<string, unknown> | null = null;
-  for (const { name } of setFieldsOf(from)) {
+  for (const { name, form } of setFieldsOf(from)) {
+    const value = from[name];
     fields ??= {};
-    fields[name] = from[name];
+    fields[name] = form === "object" && typeof value !== "string" ? JSON.stringify(value) : value;
   }
   return fields;
 }
@@ -421,11 +476,15 @@ export function pickTaskFields(from: TaskFieldsInput): TaskFields | null {
  * Like `pickTaskFields`, for a task that a workflow, schedule or other feature creates. Such a task
  * cannot join a batch, and codeQ's dialect passes the fields that a schema lacks.
  */
-export function pickTaskOptions(from: TaskFieldsInput): TaskFields | null {
+export function pickTaskOptions(from: AnyFields): TaskFields | null {
   const fields = pickTaskFields(from);
   if (fields?.batchId === undefined && fields?.followsBatch === undefined) return fields;
-  return pickTaskFields({ ...fields, batchId: undefined, followsBatch: undefined });
+  const { batchId, followsBatch, ...options } = fields;
+  return pickTaskFields(options);
 }
+
+/** The reason why a create outside a transaction cannot have an `externalId`. */
+export const externalIdRule = "only a transaction sets it; to deduplicate, use an idempotency key";
 
 /** Describes the valid values of a field, such as "printable ASCII, at most 256 characters". */
 export function describeFieldRule(field: TaskField): string {
@@ -434,6 +493,8 @@ export function describeFieldRule(field: TaskField): string {
       return `${field.kind}, at most ${field.charsMax} characters`;
     case "texts":
       return `at most ${field.itemsMax} strings, each ${field.kind}, at most ${field.charsMax} characters`;
+    case "object":
+      return `a JSON object of at most ${field.bytesMax} bytes`;
     case "number":
       return `${field.isInteger ? "an integer" : "a number"} from ${field.minimum} to ${field.maximum}`;
   }
@@ -454,6 +515,10 @@ function isValid(field: TaskField, value: unknown): boolean {
         Array.isArray(value) &&
         value.length <= field.itemsMax &&
         value.every((item) => isValidString(field, item))
+      );
+    case "object":
+      return (
+        typeof value === "string" && !exceedsBytes(value, field.bytesMax) && isJsonObjectText(value)
       );
     case "number":
       return (

@@ -130,6 +130,7 @@ export function decodeMetadata(metadata: Buffer): TaskFields {
 function decodeValue({ form }: TaskField, item: ByteReader): unknown {
   switch (form) {
     case "text":
+    case "object":
       return item.utf8();
     case "texts": {
       const input = new ByteReader(item.sized());
@@ -183,6 +184,23 @@ function asciiItemIn(metadata: Buffer | null | undefined, number: number): strin
   return input ? input.string(input.varint()) : "";
 }
 
+/** Returns the task field `externalId` without decoding the others; "" = none. */
+export function externalIdIn(metadata: Buffer | null | undefined): string {
+  return asciiItemIn(metadata, taskFields.externalId.create);
+}
+
+/** Returns the text of the task field `attributes` without decoding the others. */
+export function attributesIn(metadata: Buffer | null): string | undefined {
+  return (metadata && findItem(metadata, taskFields.attributes.create))?.utf8();
+}
+
+/** Returns a copy of the metadata with other attributes, or null if nothing remains of it. */
+export function withAttributes(metadata: Buffer | null, text: string | undefined): Buffer | null {
+  const others = metadata && selectFields(metadata, exceptAttributes);
+  if (text === undefined) return others;
+  return withItem(others, taskFields.attributes.create, Buffer.from(text));
+}
+
 /** Returns the task field `leaseSeconds` without decoding the others. */
 export function leaseSecondsIn(metadata: Buffer | null | undefined): number | undefined {
   const item = metadata && itemIn(metadata, taskFields.leaseSeconds.create);
@@ -213,10 +231,11 @@ function numbersOf(isKept: (field: TaskField) => unknown): ReadonlySet<number> {
 
 const headNumbers = headNames.map((name) => taskFields[name].create);
 const ruleNumbers = numbersOf(({ name, rule }) => rule || name === "webhook");
+const exceptAttributes = { has: (number: number) => number !== taskFields.attributes.create };
 const comparedNumbers = numbersOf(({ isCompared }) => isCompared);
 
 /** Returns only the fields with these numbers: null if there are none, `metadata` if all. */
-function selectFields(metadata: Buffer, numbers: ReadonlySet<number>): Buffer | null {
+function selectFields(metadata: Buffer, numbers: Pick<ReadonlySet<number>, "has">): Buffer | null {
   const input = new ByteReader(metadata);
   scratch.reset();
   for (const number of headNumbers) {

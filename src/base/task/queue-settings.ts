@@ -77,6 +77,19 @@ export interface QueueSettings
   readonly requeueExpiredLeases?: boolean;
 }
 
+const transactionSettings = [
+  "singleShard",
+  "eventLogSize",
+  "maxCompleted",
+  "maxFailed",
+  "requeueExpiredLeases",
+] as const;
+
+/** Returns the name of a setting that is set and needs the feature level `transactions`. */
+export function transactionSettingOf(settings: QueueSettings | null): string | undefined {
+  return transactionSettings.find((name) => settings?.[name] !== undefined);
+}
+
 export const onDeadRules = ["block", "skip"] as const;
 
 /**
@@ -145,11 +158,7 @@ const jsonSettingNames = [
   "deadLetterQueue",
   "ordered",
   "onDead",
-  "singleShard",
-  "eventLogSize",
-  "maxCompleted",
-  "maxFailed",
-  "requeueExpiredLeases",
+  ...transactionSettings,
   // See topics.ts.
   "topic",
   // See webhook-secrets.ts.

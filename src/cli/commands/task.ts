@@ -1,6 +1,6 @@
 /** `quorumq task`: inspects and cancels tasks. */
 
-import { taskFieldList } from "../../base/task/fields.ts";
+import { pickTaskFields, taskFieldList } from "../../base/task/fields.ts";
 import { shortTaskId } from "../../base/task/id.ts";
 import { type TaskState, taskStates } from "../../base/task/state.ts";
 import type { Client } from "../../client/client.ts";
@@ -188,13 +188,16 @@ function taskFields(
   worker: TaskWorker | null = null,
 ): readonly (readonly [string, Cell | undefined])[] {
   const payload = task.payloadBase64 ?? compactJson(task.payloadText ?? "null");
+  const fields = pickTaskFields(task) ?? {};
   return [
     ["id", task.id],
     ["queue", task.queue],
     ["state", task.state],
     [task.payloadBase64 === undefined ? "payload" : "payload, base64", payload],
     ["priority", task.priority],
+    ["rank", task.rank],
     ["attempts", `${task.attempts} of ${task.maxAttempts}`],
+    ["expired leases", task.expiredLeases],
     ["worker", task.workerId],
     ["worker's address", worker ? `${worker.address}, at node ${worker.node}` : undefined],
     ["worker's client", worker?.client ? printable(worker.client) : undefined],
@@ -204,9 +207,10 @@ function taskFields(
     ["progress", progressOf(task)],
     ["error", task.error],
     ["to run it again", redriveCommand(task)],
-    ...taskFieldList.map(({ name }) => [wordsOf(name), cellOf(task[name])] as const),
+    ...taskFieldList.map(({ name }) => [wordsOf(name), cellOf(fields[name])] as const),
     ["tenant", task.tenant],
     ["created", task.createdAt],
+    ["started", task.startedAt],
     ["updated", task.updatedAt],
   ];
 }

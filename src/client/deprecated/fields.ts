@@ -1,5 +1,5 @@
 /** The old names of task options and task fields. */
-import type { TaskFields } from "../../base/task/fields.ts";
+import type { TaskFieldValues } from "../../base/task/fields.ts";
 import { invalidArgument } from "../errors.ts";
 import type { TaskOptions } from "../producer/create-input.ts";
 
@@ -63,7 +63,7 @@ export function withCurrentTaskNames<T extends object>(options: T): T {
 }
 
 /** Adds the old names of its fields to a task. */
-export function withOldTaskFields<T extends TaskFields>(task: T): T & DeprecatedTaskFields {
+export function withOldTaskFields<T extends TaskFieldValues>(task: T): T & DeprecatedTaskFields {
   const { fairnessKey: key, workflowId: workflow, workflowTask: step } = task;
   if (!key && !workflow && !step) return task;
   return Object.assign(task, key && { key }, workflow && { workflow }, step && { step });

@@ -63,6 +63,7 @@ export class OutboundFrame implements SentFrame {
   readonly blockKey: Uint8Array | null;
   readonly isUnique: boolean;
   readonly hasBatchId: boolean;
+  readonly hasAttributes: boolean;
   /** When it was last sent while it certainly had had no effect, in monotonic ms. */
   certainUntilMs = 0;
   private readonly forgotten: (frame: OutboundFrame) => void;
@@ -95,6 +96,7 @@ export class OutboundFrame implements SentFrame {
     this.done = done;
     this.isUnique = parts[0]?.options.group === uniqueGroup;
     this.hasBatchId = parts.some(({ options }) => options.task.fields?.batchId !== undefined);
+    this.hasAttributes = parts.some(({ options }) => options.task.fields?.attributes !== undefined);
     this.count = countOf(parts);
     this.payloadBytes = payloadBytesOf(parts);
   }
@@ -163,7 +165,10 @@ export function checkFrameParts(parts: readonly StreamPart[]): boolean {
 }
 
 /** What the connected node knows. It would ignore any other field. */
-export type NodeSupport = Pick<ProducerHelloAck, "uniqueTasks" | "multipleRuns" | "batchIds">;
+export type NodeSupport = Pick<
+  ProducerHelloAck,
+  "uniqueTasks" | "multipleRuns" | "batchIds" | "attributes"
+>;
 
 /** Returns why the frame must not be sent now, or null. */
 export function frameError(
@@ -177,6 +182,9 @@ export function frameError(
   };
   if (frame.hasBatchId && !node.batchIds) {
     return unsupported("batchId: this server does not support batches: upgrade it");
+  }
+  if (frame.hasAttributes && !node.attributes) {
+    return unsupported("attributes: this server does not support them: upgrade it");
   }
   if (!frame.isUnique) return null;
   if (!node.uniqueTasks) {

@@ -7,6 +7,7 @@ import type { Clock } from "../../base/effects.ts";
 import { parseTime } from "../../base/rfc3339.ts";
 import {
   describeFieldRule,
+  externalIdRule,
   findInvalidField,
   pickTaskFields,
   setFieldsOf,
@@ -57,7 +58,14 @@ export interface ItemOf<Queue extends string, Payload> extends TaskOptions {
 }
 
 const fieldNames = taskFieldList.map(({ name }) => name);
-const originNames = ["schedule", "scheduledAt", "workflowId", "workflowTask", "parentId"];
+const originNames = [
+  "schedule",
+  "scheduledAt",
+  "workflowId",
+  "workflowTask",
+  "parentId",
+  "externalId",
+];
 const batchNames = ["batchId", "followsBatch"];
 
 /** The names of the options of a task. */
@@ -149,7 +157,7 @@ export function encodeOptions(
 ): EncodedOptions {
   const options = checkOptions(given, known ?? enqueueOptionNames);
   const unique = pickUniqueFields(options);
-  const fields = pickTaskFields(options);
+  const fields = pickTaskFields(options.attributes === undefined ? options : withText(options));
   if (unique !== null) {
     const task = checkUnique(queue, options, { fields, unique }, clock);
     // A replacement that is sent again must not replace a later one.
@@ -164,6 +172,12 @@ export function encodeOptions(
   const key = fields?.fairnessKey ?? "";
   const task = { shared, fields, unique, delayMs: 0 };
   return { task, fields: encode(task), group, key, orderKey: key && `${queue} ${key}` };
+}
+
+/** @throws QuorumQError invalid_argument if JSON would lose a part of the attributes */
+function withText(options: TaskOptions): TaskFields {
+  const attributes = toJson("attributes", options.attributes, rejectDataLoss);
+  return { ...pickTaskFields({ ...options, attributes: undefined }), attributes };
 }
 
 function checkUnique(
@@ -218,6 +232,7 @@ function sharedInput(
     const name = fields.parentId === undefined ? "followsBatch" : "parentId";
     throw invalidArgument(`${name}: only the server sets it`);
   }
+  if (fields?.externalId !== undefined) throw invalidArgument(`externalId: ${externalIdRule}`);
   const invalidField = fields && findInvalidField(fields);
   if (invalidField)
     throw invalidArgument(`${invalidField.name}: ${describeFieldRule(invalidField)}`);

@@ -6,6 +6,7 @@
 import type { CreateAcks } from "../../api/protobuf/received-ack-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import { formatTime } from "../../base/rfc3339.ts";
+import { fieldValuesOf } from "../../base/task/fields.ts";
 import type { UniqueOutcome } from "../../base/task/unique.ts";
 import { asQuorumQError } from "../error-text.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
@@ -188,7 +189,7 @@ function fieldsOf({ shared, fields, unique, delayMs }: CheckedTask): object {
   const { runAtMs, ...own } = shared;
   const runAt = runAtMs === undefined ? undefined : formatTime(runAtMs);
   const delaySeconds = unique && delayMs > 0 ? delayMs / 1000 : own.delaySeconds;
-  return { ...own, ...fields, ...unique, runAt, delaySeconds };
+  return { ...own, ...(fields && fieldValuesOf(fields)), ...unique, runAt, delaySeconds };
 }
 
 function enqueuedOf(item: unknown): Enqueued {

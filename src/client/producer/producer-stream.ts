@@ -249,7 +249,8 @@ class RawProducerStream implements ProducerStream {
   }
 
   /** Only `transmit` checks a frame. */
-  private mayShare({ isUnique, hasBatchId }: OutboundFrame): boolean {
+  private mayShare({ isUnique, hasBatchId, hasAttributes }: OutboundFrame): boolean {
+    if (hasAttributes && !this.cluster.attributes) return false;
     return !isUnique && (!hasBatchId || this.cluster.batchIds === true);
   }
 

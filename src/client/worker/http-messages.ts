@@ -5,14 +5,14 @@ import type { ReceivedTask } from "../../api/protobuf/task-coder.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { DependencyResult } from "../../base/task/dependency-results.ts";
 import { boundException, type TaskException } from "../../base/task/exception.ts";
-import { pickTaskFields, type TaskFields } from "../../base/task/fields.ts";
+import { pickTaskFields, type TaskFieldValues } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
 import { base64Bytes, utf8Bytes } from "../host.ts";
 import { withValue } from "../http/encode.ts";
 import type { Claim, DeliveredTasks, WorkerTransport } from "./transport.ts";
 
 /** A task in the response to a claim. `payloadText` is added by http/json-source.ts. */
-interface ClaimedJson extends TaskFields {
+interface ClaimedJson extends TaskFieldValues {
   readonly id: string;
   readonly queue: string;
   readonly payloadText?: string;

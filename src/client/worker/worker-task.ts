@@ -5,7 +5,7 @@ import { constants } from "../../base/constants/index.ts";
 import type { DependencyResult } from "../../base/task/dependency-results.ts";
 import type { Duration } from "../../base/task/duration.ts";
 import type { TaskException } from "../../base/task/exception.ts";
-import type { TaskFields } from "../../base/task/fields.ts";
+import { fieldValuesOf, type TaskFieldValues } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
 import {
   type DeprecatedOutcomeFields,
@@ -40,7 +40,9 @@ export type WorkerTask<Tasks extends object = AnyTasks> = {
 }[QueueOf<Tasks>];
 
 /** A claimed task of one specific queue. */
-export interface TaskOf<Queue extends string, Payload> extends TaskFields, DeprecatedTaskFields {
+export interface TaskOf<Queue extends string, Payload>
+  extends TaskFieldValues,
+    DeprecatedTaskFields {
   readonly id: string;
   readonly queue: Queue;
   /** The payload's bytes exactly as enqueued; empty for a null payload. In the web build it is a Uint8Array. */
@@ -122,7 +124,7 @@ export interface TaskContext {
    * The task's W3C Trace Context. To continue the trace, pass it on as options:
    * `client.tasks.enqueue(next, payload, context.trace)`.
    */
-  readonly trace: Pick<TaskFields, "traceParent" | "traceState">;
+  readonly trace: Pick<TaskFieldValues, "traceParent" | "traceState">;
 }
 
 /**
@@ -187,7 +189,9 @@ export function toWorkerTask(task: ReceivedTask, reporter: ProgressReporter): Wo
     progress: (share, text = "") => reporter.progress(share, text),
     log: (line) => reporter.log(line),
   };
-  return task.fields === null ? view : withOldTaskFields(Object.assign(view, task.fields));
+  return task.fields === null
+    ? view
+    : withOldTaskFields(Object.assign(view, fieldValuesOf(task.fields)));
 }
 
 const noResults = Object.freeze({});

@@ -7,6 +7,7 @@ import { constants, KiB } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import {
   describeFieldRule,
+  externalIdRule,
   findInvalidField,
   protoNameOf,
   type TaskField,
@@ -34,6 +35,7 @@ const fieldErrors = {
   runAt: fieldError("run_at", "at most ten years from now"),
   delay: fieldError("delay_seconds", `0 to ${constants.delaySecondsMax}`),
   delayMs: fieldError("delay_ms", `0 to ${constants.delaySecondsMax * 1000}`),
+  externalId: fieldError("external_id", externalIdRule),
   followsBatch: fieldError("follows_batch", "only the server sets it"),
   parent: fieldError("parent_id", "only the server sets it"),
   key: fieldError("idempotency_key", `at most ${constants.idempotencyKeyBytes} bytes`),
@@ -155,6 +157,7 @@ function fillMetadata(draft: TaskDraft, frame: CreateFrame, rules: CreateRules):
   }
   if (fields.parentId !== undefined) return fieldErrors.parent;
   if (fields.followsBatch !== undefined) return fieldErrors.followsBatch;
+  if (fields.externalId !== undefined) return fieldErrors.externalId;
   const invalid = findInvalidField(fields);
   if (invalid !== null)
     return (

@@ -17,6 +17,7 @@ import { present } from "../../base/assert.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
 import type { WorkStep } from "../../base/fair-scheduler.ts";
+import { featureLevels, upgradingError } from "../../base/feature-level.ts";
 import type { CreateBatch, CreateResults } from "../../router/router.ts";
 import { findCreateDenial } from "./field-rights.ts";
 import { createDraft, fillDraft, isSmall } from "./fields.ts";
@@ -48,6 +49,8 @@ const noResults = {
 
 /** Processes a frame in short steps. After it yields "suspend", it must arrange for `resume`. */
 type FrameSteps<Result = void> = Generator<"suspend" | undefined, Result, void>;
+
+const attributesTooEarly = upgradingError("attributes");
 
 export class ProducerHandler {
   readonly core: StreamCore<ProducerClientEvent>;
@@ -88,6 +91,7 @@ export class ProducerHandler {
       encodeProducerHelloAck({
         multipleRuns: true,
         batchIds: true,
+        attributes: true,
         tenant: identity.tenant,
         subject: identity.subject,
         nodeId: node.nodeId,
@@ -119,6 +123,11 @@ export class ProducerHandler {
         this.core.fail(event.error);
         return;
     }
+  }
+
+  private checkLevel({ fields }: CreateFrame): QueueError | null {
+    if (fields?.attributes === undefined) return null;
+    return this.deps.router.featureLevel < featureLevels.transactions ? attributesTooEarly : null;
   }
 
   private receiveSingle(frame: CreateFrame): void {
@@ -308,7 +317,9 @@ export class ProducerHandler {
   private addTask(batch: CreateBatch, frame: CreateFrame, nowMs: number): void {
     const identity = present(this.core.identity, "the stream is authenticated");
     const error =
-      fillDraft(this.draft, frame, this.deps.rules, nowMs) ?? findCreateDenial(identity, frame);
+      fillDraft(this.draft, frame, this.deps.rules, nowMs) ??
+      findCreateDenial(identity, frame) ??
+      this.checkLevel(frame);
     const { buffer, payloadFrom, payloadTo } = frame;
     if (frame.maxAttempts <= 0) {
       const { draft, tenant, deps } = this;

@@ -2,8 +2,10 @@
 
 import type { RawJson } from "../../api/json/reader.ts";
 import { apiField } from "../../api/schemas/common.ts";
+import { exceedsBytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
+import { featureLevels, upgradingError } from "../../base/feature-level.ts";
 import { parseTime } from "../../base/rfc3339.ts";
 import { parseTaskId } from "../../base/task/id.ts";
 import { keepsKeyOrder, resolveMaxAttempts } from "../../base/task/queue-settings.ts";
@@ -168,18 +170,38 @@ interface NewTaskBody {
   readonly priority?: number;
   readonly maxAttempts?: number;
   readonly webhook?: string;
+  readonly attributes?: string;
+}
+
+/** @throws QueueError upgrading unless the cluster supports what the field asks for */
+export function requireTransactionsLevel({ deps }: HttpCall, field: string): void {
+  if (deps.router.featureLevel < featureLevels.transactions) throw upgradingError(field);
 }
 
 /**
- * Checks the payload and the webhook of a new task.
+ * Checks the text of a field `attributes`, which the JSON reader has validated.
+ * @throws QueueError invalid_argument, payload_too_large, upgrading
+ */
+export function checkAttributes(call: HttpCall, text: string, path: string): void {
+  const field = fieldPath(path, "attributes");
+  if (!text.startsWith("{")) throw fieldError(field, "must be a JSON object");
+  if (exceedsBytes(text, constants.attributesBytes)) {
+    throw fieldTooLarge(field, constants.attributesBytes, "attributes");
+  }
+  requireTransactionsLevel(call, field);
+}
+
+/**
+ * Checks the payload, the attributes and the webhook of a new task.
  * @param path - the task's path in its batch, or ""
  */
 export function validateNewTask(
   call: HttpCall,
-  { payload, webhook }: NewTaskBody,
+  { payload, webhook, attributes }: NewTaskBody,
   path: string,
 ): void {
   checkPayload(payload, call.context.options.payloadBytes, path);
+  if (attributes !== undefined) checkAttributes(call, attributes, path);
   if (webhook !== undefined) requireCallableUrl(call, webhook, fieldPath(path, "webhook"));
 }
 

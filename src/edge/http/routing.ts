@@ -207,8 +207,9 @@ function bodyLimitOf(
   options: HttpOptions,
 ): number {
   if (typeof bodyBytes === "number") return bodyBytes;
-  const errorBytes = bodyBytes === "result" ? constants.jsonCharBytes * constants.errorBytes : 0;
-  const itemBytes = options.payloadBytes + errorBytes + constants.httpEnvelopeBytes;
+  const errorBytes = constants.jsonCharBytes * constants.errorBytes;
+  const otherBytes = bodyBytes === "result" ? errorBytes : constants.attributesBytes;
+  const itemBytes = options.payloadBytes + otherBytes + constants.httpEnvelopeBytes;
   return item ? Math.max(itemBytes, options.bodyBytes) : itemBytes;
 }
 

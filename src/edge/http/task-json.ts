@@ -78,10 +78,13 @@ export class TaskSerializer {
     if (task.runAtMs !== 0) json += `,"runAt":"${formatTime(task.runAtMs)}"`;
     if (task.waitsFor) json += `,"waitsFor":"${task.waitsFor}"`;
     if (task.hasSteps) json += ',"hasSteps":true';
+    if (task.rank) json += `,"rank":${task.rank}`;
+    if (task.expiredLeases) json += `,"expiredLeases":${task.expiredLeases}`;
+    if (task.startedAtMs) json += `,"startedAt":"${formatTime(task.startedAtMs)}"`;
     if (task.error !== "") json += `,"error":${JSON.stringify(task.error)}`;
     json += `,"tenantId":"${tenant}","createdAt":"${formatTime(task.createdAtMs)}"`;
     json += `,"updatedAt":"${formatTime(task.updatedAtMs)}"`;
-    if (task.metadata !== null) json += membersOf(decodeMetadata(task.metadata));
+    if (task.metadata !== null) json += fieldMembers(task.metadata);
     return `${json}${more}}`;
   }
 
@@ -183,6 +186,13 @@ function historyMembers({ progress, attempts }: TaskHistoryView): string {
     }),
   );
   return membersOf({ ...report, ...(attemptHistory.length > 0 && { attemptHistory }) });
+}
+
+/** Serializes a task's optional fields, each preceded by a comma. The attributes are verbatim. */
+export function fieldMembers(metadata: Buffer): string {
+  const fields = decodeMetadata(metadata);
+  if (fields.attributes === undefined) return membersOf(fields);
+  return `${membersOf({ ...fields, attributes: undefined })},"attributes":${fields.attributes}`;
 }
 
 /** Serializes an object's fields, each preceded by a comma. */

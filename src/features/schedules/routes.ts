@@ -25,6 +25,7 @@ import {
 } from "../../edge/http/fields.ts";
 import { inSteps, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
+import { fieldMembers } from "../../edge/http/task-json.ts";
 import type { CreateResults } from "../../router/router.ts";
 import {
   backfillBody,
@@ -242,7 +243,6 @@ function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
     priority: view.priority,
     maxAttempts: effectiveAttempts(call, view.queue, maxAttempts),
     ...(maxAttempts >= inheritsAttempts && { inheritsMaxAttempts: true }),
-    ...(metadata && decodeMetadata(metadata)),
     ...specOf(JSON.parse(view.when) as ScheduleSpec),
     spreadSeconds: view.spreadMs / 1000,
     overlap: view.overlap,
@@ -258,7 +258,8 @@ function scheduleJson(call: HttpCall, view: ScheduleView): JsonText {
       .filter((run) => !run.isMoved || call.identity.queues === null)
       .map(runResponse),
   });
-  return new JsonText(`${head.slice(0, -1)},${call.json.payload(payload)},${tail.slice(1)}`);
+  const task = call.json.payload(payload) + (metadata ? fieldMembers(metadata) : "");
+  return new JsonText(`${head.slice(0, -1)},${task},${tail.slice(1)}`);
 }
 
 function stateOf({ isPaused, isHeld, nextMs, blockedReason }: ScheduleView): string {

@@ -146,9 +146,7 @@ export function create(
   }
   const queue = found ?? state.addQueue(command.tenant, command.queue);
   const isRandom = key.length === taskIdBytes && hasLevel(state, "layout");
-  const inline =
-    command.count === 1 &&
-    command.records.length <= (isRandom ? randomInlineBytesMax : inlineBytesMax);
+  const inline = fitsInline(state, { key, count: command.count }, command.records);
   const block = new TaskBlock({
     key,
     count: command.count,
@@ -171,6 +169,16 @@ export function create(
   const runAt = enqueue(state, block, command.records, at === null);
   if (at !== null && queue.settings?.copyTo) createCopies(state, block, command, at);
   return { kind: "created", code: 0, duplicate: false, createdAt: state.wallMs, runAt };
+}
+
+/** Returns whether a block's records belong in its own row. */
+export function fitsInline(
+  state: State,
+  { key, count }: Pick<TaskBlock, "key" | "count">,
+  records: Buffer,
+): boolean {
+  const isRandom = key.length === taskIdBytes && hasLevel(state, "layout");
+  return count === 1 && records.length <= (isRandom ? randomInlineBytesMax : inlineBytesMax);
 }
 
 /** Returns an unused key for a block that the state machine creates. */
@@ -238,13 +246,13 @@ export function createCopy(state: State, command: CreateCommand): void {
 }
 
 /**
- * Removes the original's webhook and batch, and those of its settings that the copy's queue has itself. The
+ * Removes the original's webhook, batch and external id, and those of its settings that the copy's queue has itself. The
  * producer chose them for another queue.
  */
 function asCopyIn(state: State, command: CreateCommand): CreateCommand {
   const settings = state.findQueue(command.tenant, command.queue)?.settings ?? {};
   const replaced = queueSettingFields.map(({ name }) => name).filter((name) => name in settings);
-  const dropped: readonly string[] = ["webhook", "batchId", ...replaced];
+  const dropped: readonly string[] = ["webhook", "batchId", "externalId", ...replaced];
   const kept = (metadata: Buffer | null | undefined) => {
     const fields = Object.entries(metadata ? decodeMetadata(metadata) : {});
     return encodeMetadata(Object.fromEntries(fields.filter(([name]) => !dropped.includes(name))));

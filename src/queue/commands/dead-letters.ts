@@ -162,8 +162,16 @@ function copyToDeadLetterQueue(
 
 /** Drops the fields that apply only to the original task, such as its webhook. */
 function copiedFields(fields: TaskFields): TaskFields {
-  const { webhook, startWithinSeconds, workflowId, workflowTask, parentId, batchId, ...kept } =
-    fields;
+  const {
+    webhook,
+    startWithinSeconds,
+    workflowId,
+    workflowTask,
+    parentId,
+    batchId,
+    externalId,
+    ...kept
+  } = fields;
   return kept;
 }
 

@@ -11,6 +11,7 @@ import {
   encodeQueueSettings,
   hasDeadLetterCycle,
   type QueueSettings,
+  transactionSettingOf,
 } from "../../base/task/queue-settings.ts";
 import { noTopic, settingsWithTopic } from "../../base/topics.ts";
 import { keepSecretGeneration } from "../../base/webhook-secrets.ts";
@@ -44,6 +45,8 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
   kind: "setQueue",
   number: 16,
   level: featureLevels.second,
+  levelOf: ({ settings }) =>
+    transactionSettingOf(settings) ? featureLevels.transactions : featureLevels.second,
   admission: (_, { queue, settings }) =>
     settings ? footprintOfQueues([queue, ...targetQueuesOf(settings)]) : noFootprint,
   encode(out, { tenant, queue, settings }) {

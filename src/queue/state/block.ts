@@ -143,7 +143,7 @@ export class TaskBlock {
    * its retention row may hold a copy of it (shard/retention-copies.ts).
    */
   readonly hasSequentialLayout: boolean;
-  readonly recordBytes: number;
+  recordBytes: number;
   /** The number of tasks that have not been removed. */
   live: number;
   /** Whether it has changed since it was last put into a checkpoint. */
@@ -157,6 +157,8 @@ export class TaskBlock {
   /** A cache: a task's offset and the start of its record, from which the next claim continues. */
   recordOffset = 0;
   recordAt = 0;
+  /** Counts the updates of its records since it entered memory. Not replicated. */
+  recordUpdates = 0;
 
   constructor(fields: BlockFields) {
     this.key = fields.key;

@@ -185,6 +185,8 @@ export class State {
   readonly recentFinishes = new RecentFinishes();
   /** Event counts since this replica started, for metrics. Not replicated. */
   readonly tallies = new Map<string, number>();
+  /** Counts the updates of task records, which outdate reads in progress. Not replicated. */
+  recordUpdates = 0;
   blockBytes = 0;
   /** Rises by one for each half of the cache that is evicted early (shard/checkpoint.ts). */
   blockEpoch = 0;

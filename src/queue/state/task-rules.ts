@@ -3,7 +3,13 @@
 import { featureLevels } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
-import { batchIdIn, decodeMetadata, internalItems, itemIn } from "../../base/task/metadata.ts";
+import {
+  batchIdIn,
+  decodeMetadata,
+  externalIdIn,
+  internalItems,
+  itemIn,
+} from "../../base/task/metadata.ts";
 
 export interface TaskRules {
   /** As logged and stored: metadata (base/task/metadata.ts) with only the fields that are rules. */
@@ -35,7 +41,8 @@ const recentBytesMax = 160;
 export function readRules(encoded: Buffer): TaskRules {
   const unique = itemIn(encoded, internalItems.unique)?.toString("latin1") ?? null;
   const parent = itemIn(encoded, internalItems.parent)?.toString("latin1") ?? null;
-  const isShared = unique === null && parent === null && encoded.length <= recentBytesMax;
+  const isOwn = unique !== null || parent !== null || externalIdIn(encoded) !== "";
+  const isShared = !isOwn && encoded.length <= recentBytesMax;
   const name = isShared ? encoded.toString("latin1") : "";
   const known = recent.get(name);
   if (known) return known;
@@ -45,7 +52,8 @@ export function readRules(encoded: Buffer): TaskRules {
   const isOnlyBatch = batch !== null && Object.keys(fields).length === 1;
   const isKept = isShared && workflow === null;
   // A copy from Node's pool would keep 8 KiB alive.
-  const bytes = isKept ? kept.copy(encoded) : Buffer.from(encoded);
+  const bytes =
+    isKept || fields.externalId !== undefined ? kept.copy(encoded) : Buffer.from(encoded);
   const rules = { bytes, fields, workflow, unique, parent, batch, isOnlyBatch };
   if (!isKept) return rules;
   if (recent.size === recentMax) recent.clear();
@@ -55,5 +63,6 @@ export function readRules(encoded: Buffer): TaskRules {
 
 /** Returns the lowest feature level at which tasks with these rules may be created. */
 export function levelOfRules(encoded: Buffer): number {
+  if (externalIdIn(encoded) !== "") return featureLevels.transactions;
   return batchIdIn(encoded) === "" ? featureLevels.second : featureLevels.steps;
 }

@@ -1,6 +1,6 @@
 /** The queries on tasks and queues. Features declare theirs in features/<name>/queries.ts. */
 
-import type { ByteReader, ByteWriter } from "../../base/bytes.ts";
+import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { firstByName } from "../../base/fair-scheduler.ts";
 import { taskStates } from "../../base/task/state.ts";
@@ -39,7 +39,13 @@ import {
   type VersionTagArgs,
   versionTagOf,
 } from "./task-history.ts";
-import { findBlock, type ResultView, type TaskRead } from "./task-reads.ts";
+import {
+  findBlock,
+  type ResultView,
+  type SingleShardColumns,
+  type TaskRead,
+  withoutZeros,
+} from "./task-reads.ts";
 import {
   readTotals,
   readWorkers,
@@ -80,8 +86,10 @@ export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> 
   run: (shard, { filter, bounds }) => scanTasks(shard, filter, bounds),
 };
 
+type TaskTail = Pick<TaskRead, "waitsFor" | "hasSteps"> & SingleShardColumns;
+
 /** One task. The message must end with `writeTaskTails`. */
-export const taskReadCodec: WireCodec<TaskRead> = struct<Omit<TaskRead, "waitsFor" | "hasSteps">>({
+export const taskReadCodec: WireCodec<TaskRead> = struct<Omit<TaskRead, keyof TaskTail>>({
   tenant: latin1,
   queue: latin1,
   priority: wire.u8,
@@ -109,8 +117,9 @@ export const taskReadCodec: WireCodec<TaskRead> = struct<Omit<TaskRead, "waitsFo
 const nullableTaskCodec = nullable(taskReadCodec);
 
 /**
- * Writes the rest of the tasks' metadata (metadata-codec.ts), their `waitsFor` as list 1, and
- * `hasSteps` as list 2.
+ * Writes the rest of the tasks' metadata (metadata-codec.ts), their `waitsFor` as list 1,
+ * `hasSteps` as list 2, and the columns of single-shard queues as list 3. No task has those below the
+ * feature level `transactions`.
  */
 export function writeTaskTails(out: ByteWriter, tasks: readonly (TaskRead | null)[]): void {
   writeMetadataTails(out, [tasks.map((task) => task?.metadata ?? null)]);
@@ -122,6 +131,13 @@ export function writeTaskTails(out: ByteWriter, tasks: readonly (TaskRead | null
   for (const [index, task] of tasks.entries()) {
     if (task?.waitsFor) write(1, index, task.waitsFor);
     if (task?.hasSteps) write(2, index, "");
+    const { rank = 0, startedAtMs = 0, expiredLeases = 0 } = task ?? {};
+    if (rank + startedAtMs + expiredLeases === 0) continue;
+    const columns = new ByteWriter(24);
+    for (const value of [rank, startedAtMs, expiredLeases]) columns.varint(value);
+    out.varint(3);
+    out.varint(index);
+    out.sized(columns.finish());
   }
 }
 
@@ -131,12 +147,17 @@ export function readTaskTails(
   tasks: readonly (TaskRead | null)[],
 ): (TaskRead | null)[] {
   const metadata = tasks.map((task) => task?.metadata ?? null);
-  const more = new Map<number, Pick<TaskRead, "waitsFor" | "hasSteps">>();
+  const more = new Map<number, TaskTail>();
   readMetadataTails(
     input,
     [metadata],
     (i, name) => more.set(i, { ...more.get(i), waitsFor: name.toString() }),
     (i) => more.set(i, { ...more.get(i), hasSteps: true }),
+    (i, tail) => {
+      const columns = new ByteReader(tail);
+      const values = withoutZeros(columns.varint(), columns.varint(), columns.varint());
+      more.set(i, { ...more.get(i), ...values });
+    },
   );
   return tasks.map((task, i) => task && { ...task, metadata: metadata[i] ?? null, ...more.get(i) });
 }

@@ -44,6 +44,10 @@ export interface TaskRead {
   /** The name of the limit that holds back a ready task, `waitsForEarlierTask`, or `suspensionOf`. */
   readonly waitsFor?: string;
   readonly hasSteps?: true;
+  /** These three are kept only in single-shard queues, and are absent if 0. */
+  readonly rank?: number;
+  readonly startedAtMs?: number;
+  readonly expiredLeases?: number;
   readonly error: string;
   /** The encoded task fields (base/task/metadata.ts), or null. */
   readonly metadata: Buffer | null;
@@ -59,8 +63,8 @@ const stateNames: readonly (TaskState | null)[] = [null, ...taskStates];
 const readAttempts = 5;
 
 /**
- * Reads one task. The columns are read synchronously, the payload and result rows afterwards. Those
- * never change, but if one has been removed meanwhile, the read starts over.
+ * Reads one task. The columns are read synchronously, the payload and result rows afterwards. If one
+ * has been removed meanwhile, the read starts over.
  * @returns null if the tenant has no such task
  */
 export async function readTask(
@@ -139,6 +143,30 @@ export function headOf(wall: WallTime, block: TaskBlock, offset: number): Head |
     ...(state === "ready" && block.queue.limiter && heldBy(block, offset)),
     ...(isHeld(block, offset) && { waitsFor: waitsForEarlierTask }),
     ...(stepNumberOf(block, offset) > 0 && stepsOf(block, offset)),
+    ...(block.hasOptionalColumns && singleShardColumns(wall, block, offset)),
+  };
+}
+
+export type SingleShardColumns = Pick<TaskRead, "rank" | "startedAtMs" | "expiredLeases">;
+
+function singleShardColumns(wall: WallTime, block: TaskBlock, offset: number): SingleShardColumns {
+  const startedAt = block.getOptional(col.STARTED_AT, offset);
+  return withoutZeros(
+    block.getOptional(col.RANK, offset),
+    startedAt && wall.of(startedAt),
+    block.getOptional(col.EXPIRED_LEASES, offset),
+  );
+}
+
+export function withoutZeros(
+  rank: number,
+  startedAtMs: number,
+  expiredLeases: number,
+): SingleShardColumns {
+  return {
+    ...(rank > 0 && { rank }),
+    ...(startedAtMs > 0 && { startedAtMs }),
+    ...(expiredLeases > 0 && { expiredLeases }),
   };
 }
 

@@ -5,8 +5,9 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import {
+  fieldValuesOf,
   pickTaskFields,
-  type TaskFields,
+  type TaskFieldValues as TaskFields,
   taskFieldList,
   taskFields,
 } from "../../../src/base/task/fields.ts";
@@ -20,8 +21,8 @@ import { exampleOf, serverFields } from "../../task-fields.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 
 const settable = taskFieldList.filter(({ name }) => !serverFields.includes(name));
-const sentFields: TaskFields = Object.fromEntries(
-  settable.map((one) => [one.name, exampleOf(one)]),
+const sentFields: TaskFields = fieldValuesOf(
+  Object.fromEntries(settable.map((one) => [one.name, exampleOf(one)])),
 );
 
 let cluster: Cluster;
@@ -48,7 +49,7 @@ function grpcOf({ ports }: ClusterNode): string {
 }
 
 function fieldsOf(task: TaskFields | undefined): TaskFields | null {
-  return task === undefined ? null : pickTaskFields(task);
+  return task === undefined ? null : fieldValuesOf(pickTaskFields(task) ?? {});
 }
 
 test("fields set over HTTP appear in every response and reach the worker", async () => {
@@ -91,7 +92,10 @@ test("a repeated key conflicts only if a compared field differs", async () => {
   const first = { ...sentFields, idempotencyKey: "one" };
   const { id } = await http.create("keyed", 1, first);
   for (const field of settable) {
-    const again = http.create("keyed", 1, { ...first, [field.name]: exampleOf(field, 2) });
+    const again = http.create("keyed", 1, {
+      ...first,
+      ...fieldValuesOf({ [field.name]: exampleOf(field, 2) }),
+    });
     if (field.isCompared) await assert.rejects(again, { code: "idempotency_conflict" });
     else assert.equal((await again).id, id, field.name);
   }

@@ -23,7 +23,7 @@ import { encodeTaskRecord } from "../../../src/queue/state/task-record.ts";
 import { requestHash } from "../../../src/router/request-hash.ts";
 import { anyFields, exampleFields, exampleOf, serverFields } from "../../task-fields.ts";
 
-const protoTypes = { text: "string", texts: "repeated string", number: "double" };
+const protoTypes = { object: "string", text: "string", texts: "repeated string", number: "double" };
 
 describe("each row", () => {
   for (const field of taskFieldList) {

@@ -1,7 +1,12 @@
 /** The frames in which a producer sends the tasks of one key. */
 import { deepEqual } from "node:assert/strict";
 import { test } from "node:test";
-import { findInvalidField, type TaskFields, taskFieldList } from "../../../src/base/task/fields.ts";
+import {
+  fieldValuesOf,
+  findInvalidField,
+  type TaskFields,
+  taskFieldList,
+} from "../../../src/base/task/fields.ts";
 import { encodeMetadata, rulesIn } from "../../../src/base/task/metadata.ts";
 import {
   CallPart,
@@ -60,12 +65,12 @@ test("different keys, and tasks without a key, are sent at once", () => {
 
 test("tasks share a frame exactly if the server stores them in one block", () => {
   for (const field of taskFieldList.filter(({ name }) => !serverFields.includes(name))) {
-    const strings = ["https://a.example/", "2026-01-01T00:00:00Z", "fixed", "a"];
+    const strings = ["https://a.example/", "2026-01-01T00:00:00Z", "fixed", "a", "{}"];
     const options = [2, ["a"], ...strings]
       .map((value): TaskFields => ({ [field.name]: value }))
       .find((one) => findInvalidField(one) === null) as TaskFields;
     const isApart = rulesIn(encodeMetadata(options) as Buffer) !== null;
-    deepEqual(roundTrips([{}, options]), [isApart ? "0 1" : "0,1"], field.name);
+    deepEqual(roundTrips([{}, fieldValuesOf(options)]), [isApart ? "0 1" : "0,1"], field.name);
   }
 });
 

@@ -168,6 +168,7 @@ test("HelloAck contains tenant, subject, node, shards and nodes", async () => {
     uniqueTasks: true,
     multipleRuns: true,
     batchIds: true,
+    attributes: true,
     shards: 1,
     nodes: [{ id: "n1", grpcAddr: "127.0.0.1:1", httpAddr: "http://127.0.0.1:2", shardsLed: [0] }],
   });

@@ -1,7 +1,7 @@
 /** Tasks and results as the HTTP client returns them. */
 
 import type { TaskException } from "../../../base/task/exception.ts";
-import type { TaskFields } from "../../../base/task/fields.ts";
+import type { TaskFieldValues } from "../../../base/task/fields.ts";
 import type { TaskState } from "../../../base/task/state.ts";
 import type { UniqueOutcome } from "../../../base/task/unique.ts";
 import type { TaskOutcomes } from "../../worker/worker-task.ts";
@@ -11,7 +11,7 @@ export type { TaskState };
 /**
  * The current state of a task. Unset fields are undefined, and all times are in RFC 3339 format.
  */
-export interface TaskRecord extends TaskFields {
+export interface TaskRecord extends TaskFieldValues {
   readonly id: string;
   readonly queue: string;
   /** The payload as a JSON value, or undefined if it is not JSON (see `payloadBase64`). */
@@ -43,6 +43,12 @@ export interface TaskRecord extends TaskFields {
   readonly waitsFor: string | undefined;
   /** True if the task has steps or signals. */
   readonly hasSteps?: boolean;
+  /** Within a priority, smaller ranks are claimed first. Absent if 0. */
+  readonly rank?: number;
+  /** In a single-shard queue: when the task was last claimed. Absent after a redrive. */
+  readonly startedAt?: string;
+  /** In a single-shard queue: the leases that have expired since the last redrive. Absent if 0. */
+  readonly expiredLeases?: number;
   /**
    * The completed fraction, 0..1, as reported by the worker. Like `attemptHistory`, it is set only
    * when a single task is fetched.

@@ -1,7 +1,7 @@
 /** Types of the HTTP client's calls for schedules, which create tasks at given times. */
 
 import type { Duration } from "../../../base/task/duration.ts";
-import type { TaskFields } from "../../../base/task/fields.ts";
+import type { TaskFieldValues } from "../../../base/task/fields.ts";
 import type { CallOptions, TimeInput } from "./common.ts";
 
 /** When a schedule runs. Set exactly one of `cron`, `rrule`, `everySeconds` and `times`. */
@@ -85,7 +85,7 @@ export interface RequestRunOptions extends CallOptions {
 /** The settings and the current state of a schedule. */
 export interface ScheduleRecord
   extends Omit<
-    TaskFields,
+    TaskFieldValues,
     | "schedule"
     | "scheduledAt"
     | "workflowId"
@@ -93,6 +93,7 @@ export interface ScheduleRecord
     | "parentId"
     | "batchId"
     | "followsBatch"
+    | "externalId"
   > {
   readonly name: string;
   readonly queue: string;

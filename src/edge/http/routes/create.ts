@@ -13,7 +13,7 @@ import { itemErrorJson, toQueueError } from "../../../api/wire-errors.ts";
 import { constants } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
 import type { Steps, WorkStep } from "../../../base/fair-scheduler.ts";
-import { pickTaskFields } from "../../../base/task/fields.ts";
+import { externalIdRule, pickTaskFields } from "../../../base/task/fields.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
 import { encodeMetadata } from "../../../base/task/metadata.ts";
 import {
@@ -290,6 +290,8 @@ function toNewTask(
 ): TaskToCreate {
   const fields = pickTaskFields(body.traceParent === undefined ? withTrace(call, body) : body);
   validateNewTask(call, body, path);
+  if (body.externalId !== undefined)
+    throw fieldError(fieldPath(path, "externalId"), `is not allowed: ${externalIdRule}`);
   const idempotencyKey = idempotencyKeyOf(body.idempotencyKey, keyFromHeader, path);
   return {
     queue: body.queue,
