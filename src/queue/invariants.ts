@@ -22,6 +22,7 @@ import {
 import { readyByPriority } from "./state/priority-overrides.ts";
 import type { Queue } from "./state/queue.ts";
 import { ReadyList, ReadyWindows } from "./state/ready-list.ts";
+import { sectionKeyOf } from "./state/section-index.ts";
 import { resultKey, type State } from "./state/state.ts";
 import { historyKeys } from "./state/task-history.ts";
 import { diagnosticCountsOf, failureKeys } from "./state/time-indexes.ts";
@@ -39,6 +40,7 @@ const ownPrefixes: ReadonlySet<string> = new Set([
   prefixes.dead,
   prefixes.history,
   prefixes.failure,
+  prefixes.section,
 ]);
 
 /**
@@ -183,6 +185,8 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
     if (current === taskState.dead)
       wanted.add(prefixes.dead + u32String(block.queue.id) + block.key);
     for (const key of [...historyKeys(block, i), ...failureKeys(block, i)]) wanted.add(key);
+    const sectionKey = sectionKeyOf(block, i);
+    if (sectionKey !== null) wanted.add(sectionKey);
     const result = block.get(col.RESULT, i);
     if (result >= 256) wanted.add(resultKey(Math.floor(result / 256)));
   }

@@ -32,6 +32,7 @@ import { postponeModule } from "./commands/settle.ts";
 import { sharedSlotsModule } from "./commands/shared-slots.ts";
 import { timeAnchorModule } from "./commands/time-anchor.ts";
 import { timedPauseModule } from "./commands/timed-pause.ts";
+import { trimFinishedModule } from "./commands/trim-finished.ts";
 import { wallClockModule } from "./commands/wall-clock.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
 import type { CommandType, FollowUp, QueueModule, ResultCodec, RowType } from "./module.ts";
@@ -58,6 +59,7 @@ const coreModules = [
   wallClockModule,
   sharedSlotsModule,
   eventLogModule,
+  trimFinishedModule,
 ] as const;
 
 /**

@@ -25,9 +25,17 @@ import {
   untilItsTurn,
   untilResumed,
 } from "./state/block.ts";
+import { endExemption, retainByCount } from "./state/count-retention.ts";
 import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
 import { storedOutcome } from "./state/outcome.ts";
+import type { QueueSections } from "./state/queue-sections.ts";
+import {
+  enterSection,
+  leaveSection,
+  nextIndexPosition,
+  nextReadySeq,
+} from "./state/section-index.ts";
 import type { State } from "./state/state.ts";
 import { dropHistory } from "./state/task-history.ts";
 import { usesSteps } from "./state/task-steps.ts";
@@ -106,6 +114,8 @@ const handedBack = { ...reported, attempts: "refund" } as const;
 /** Every way in which a task can change state. */
 export const operations = withLogNames({
   create: operation([removed], queued, { startDeadline: "restart", event: "created" }),
+  /** An import of a task that finished elsewhere. It has no webhook and no event. */
+  createFinished: operation([removed], [completed, failed]),
   claim: operation([ready], [leased], { attempts: "count" }),
 
   // Workers
@@ -169,6 +179,8 @@ export class Transition {
   /** The ready row that the moved tasks enter, and their number. */
   private readySeq = 0;
   private readyCount = 0;
+  /** In a single-shard queue: the tasks that become ready, each in a row of its own. */
+  private placed: number[] | null = null;
   private deadChange = 0;
   private hasFinished = false;
   private isChanged = false;
@@ -216,7 +228,12 @@ export class Transition {
       return;
     }
     const isOrdered = block.queue.settings?.ordered === true || this.hasPosition(offset);
-    if (isOrdered && state.order.beforeMove(block, offset, to) && to === ready) {
+    if (
+      isOrdered &&
+      operation !== operations.createFinished &&
+      state.order.beforeMove(block, offset, to) &&
+      to === ready
+    ) {
       this.execute(operation, offset, from, delayed, untilItsTurn);
     } else this.execute(operation, offset, from, to, untilMs);
   }
@@ -272,17 +289,22 @@ export class Transition {
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
     if (usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
     if (isFailedOrDead(from)) unindexFailure(state, block, offset);
+    const { sections, settings } = block.queue;
+    const isIndexed = sections !== null && settings?.singleShard === true;
+    // Before the task leaves its section, which may restart the counters at the number that it has.
+    const seq = to === ready ? this.nextSeq(offset, isIndexed) : 0;
+    if (sections !== null) leaveSection(state, block, offset);
     if (to === removed) {
       this.remove(offset);
       return;
     }
-    if (to === ready && this.readyCount++ === 0) this.readySeq = state.nextSeq();
+    block.set(col.SEQ, offset, seq);
     block.set(col.STATE, offset, to);
-    block.set(col.SEQ, offset, to === ready ? this.readySeq : 0);
     block.set(col.DUE, offset, dueMs);
     block.set(col.UPDATED, offset, state.counters.timeMs);
     if (isQueued(to)) block.set(col.WORKER, offset, 0);
     if (operation.attempts !== "keep") this.changeAttempts(operation, offset);
+    if (isIndexed) this.addToIndex(sections, operation, offset, to);
     // A held task has no start deadline, whichever operation moved it.
     if (block.hasOptionalColumns || block.rules !== null || block.queue.settings !== null) {
       if (operation.startDeadline !== "keep" || untilMs === untilItsTurn) {
@@ -291,7 +313,30 @@ export class Transition {
       this.indexStartDeadline(offset, 1);
     }
     if (isFailedOrDead(to)) indexFailure(state, block, offset);
-    if (isFinished(to)) onTaskFinished(state, block, offset);
+    if (!isFinished(to)) return;
+    if (operation !== operations.createFinished) onTaskFinished(state, block, offset);
+    if (settings !== null) retainByCount(state, block, offset);
+  }
+
+  /** Returns the sequence number of the ready row that a task enters. */
+  private nextSeq(offset: number, isIndexed: boolean): number {
+    if (!isIndexed) {
+      if (this.readyCount++ === 0) this.readySeq = this.state.nextSeq();
+      return this.readySeq;
+    }
+    if (this.placed === null) this.placed = [offset];
+    else this.placed.push(offset);
+    return nextReadySeq(this.state, this.block, offset, this.options?.front === true);
+  }
+
+  /** Writes the columns and the index row that only a single-shard queue has. */
+  private addToIndex(sections: QueueSections, { event }: Operation, offset: number, to: number) {
+    const { block, state } = this;
+    state.setOptional(block, col.INDEX_POSITION, offset, nextIndexPosition(state, sections, to));
+    enterSection(state, block, offset);
+    if (to === leased) block.set(col.STARTED_AT, offset, state.counters.timeMs);
+    if (event === "lease_expired")
+      block.set(col.EXPIRED_LEASES, offset, block.get(col.EXPIRED_LEASES, offset) + 1);
   }
 
   /** The command has already stored the result or error of a task that finishes. */
@@ -314,7 +359,8 @@ export class Transition {
 
   /** A finished task that keeps its position blocks its key, and must not expire meanwhile. */
   private retentionEnd(offset: number, to: number): number {
-    return this.hasPosition(offset) ? never : this.state.retentionEnd(this.block, to);
+    if (this.hasPosition(offset)) return never;
+    return this.state.retentionEnd(this.block, to, this.options?.retentionMs);
   }
 
   /** Changes when a task's lease or retention ends. Its state stays the same. */
@@ -326,6 +372,8 @@ export class Transition {
     this.index(block.get(col.STATE, offset), before, -1);
     this.index(block.get(col.STATE, offset), dueMs, 1);
     block.set(col.DUE, offset, dueMs);
+    if (before === never && isFinished(block.get(col.STATE, offset)))
+      endExemption(this.state, block, offset);
   }
 
   /** Updates the indexes and counts. The transition must not be used afterwards. */
@@ -340,6 +388,10 @@ export class Transition {
     this.updateRows(state.due, this.dueChanges);
     this.updateRows(state.retention, this.retentionChanges);
     if (this.readyCount > 0) state.addReady(block, this.readySeq, this.readyCount);
+    if (this.placed !== null) {
+      for (const offset of this.placed)
+        state.enterReady(block, block.priorityOf(offset), block.get(col.SEQ, offset), 1);
+    }
     if (this.deadChange !== 0) state.deadChanged(block, this.deadChange);
     if (this.hasFinished) state.finished(block);
     if (block.live === 0) state.dropBlock(block);
@@ -369,6 +421,8 @@ export class Transition {
     block.set(col.ATTEMPTS, offset, 0);
     block.set(col.ABANDONS, offset, 0);
     state.setOptional(block, col.CRASHES, offset, 0);
+    state.setOptional(block, col.STARTED_AT, offset, 0);
+    state.setOptional(block, col.EXPIRED_LEASES, offset, 0);
     state.setResult(block, offset, 0);
   }
 
@@ -537,8 +591,9 @@ export function moveTask(
   block: TaskBlock,
   offset: number,
   to: number,
+  options: MoveOptions | null = null,
 ): void {
-  const transition = new Transition(state, block);
+  const transition = new Transition(state, block, options);
   transition.move(operation, offset, to);
   transition.commit();
 }
@@ -550,8 +605,9 @@ export function enqueueTasks(
   block: TaskBlock,
   offsets: readonly number[],
   dueMs = 0,
+  options: MoveOptions | null = null,
 ): void {
-  const transition = new Transition(state, block);
+  const transition = new Transition(state, block, options);
   for (const offset of offsets) transition.enqueue(operation, offset, dueMs);
   transition.commit();
 }
@@ -569,7 +625,11 @@ export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Pref
  * together, unless a guard defers them. No task may be given twice.
  * @returns for each group, the number of its tasks that were refused
  */
-export function redriveTasks(state: State, groups: readonly TaskGroup[]): number[] {
+export function redriveTasks(
+  state: State,
+  groups: readonly TaskGroup[],
+  options: MoveOptions | null = null,
+): number[] {
   const guards = hasLevel(state, "rules") ? state.guards : [];
   let allowed = groups;
   for (const guard of guards) {
@@ -580,7 +640,7 @@ export function redriveTasks(state: State, groups: readonly TaskGroup[]): number
   }
   return allowed.map(({ block, offsets }, i) => {
     const isDeferred = guards.some((guard) => guard.defers(block));
-    enqueueTasks(state, operations.redrive, block, offsets, isDeferred ? never : 0);
+    enqueueTasks(state, operations.redrive, block, offsets, isDeferred ? never : 0, options);
     return (groups[i] as TaskGroup).offsets.length - offsets.length;
   });
 }

@@ -93,11 +93,12 @@ export class BacklogReader {
   private async extend(list: ReadyList): Promise<void> {
     const { kv, state } = this.host;
     const { thaws } = state.overlay;
+    const { truncations } = list;
     const limit = this.limits.readyRows;
     this.extending.add(list);
     const rows = await readReadyRows(kv, list, limit);
     this.extending.delete(list);
-    if (this.isCurrent(thaws) && !list.isEvicted)
+    if (this.isCurrent(thaws) && !list.isEvicted && truncations === list.truncations)
       list.load(state.overlay, rows, rows.length < limit);
   }
 

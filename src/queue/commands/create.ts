@@ -29,12 +29,12 @@ import type { CreateCommand, CreateResult } from "../command.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../footprint.ts";
 import type { LogPosition } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
-import { col, TaskBlock } from "../state/block.ts";
+import { col, columnCount, columnCountMax, TaskBlock } from "../state/block.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
 import { readRules } from "../state/task-rules.ts";
 import { isIndexedByCreation } from "../state/time-indexes.ts";
-import { operations, Transition } from "../transition.ts";
+import { type MoveOptions, operations, Transition } from "../transition.ts";
 import { checkQueueAccepts } from "./closed-queues.ts";
 
 /** A single task's record up to this size is stored in the block's row, which saves a row. */
@@ -119,6 +119,14 @@ export interface CreateOrigin extends LogPosition {
   readonly blockCount: number;
 }
 
+/** What a create in a single-shard queue may add. Copies do not get it. */
+export interface CreateOptions extends MoveOptions {
+  /** 0 to `rankMax`. */
+  readonly rank?: number | undefined;
+  /** Creates the tasks in this state, completed or failed, without a webhook, an event or copies. */
+  readonly finishedAs?: number | undefined;
+}
+
 /**
  * Creates a block, and its copies if the queue has `copyTo`.
  * @param key - the command's block key as a latin1 string
@@ -130,6 +138,7 @@ export function create(
   command: CreateCommand,
   key: string,
   at: CreateOrigin | null,
+  options: CreateOptions | null = null,
 ): CreateResult {
   const existing = state.block(key);
   if (existing && command.requestHash !== null) return repeated(state, existing, command);
@@ -155,7 +164,7 @@ export function create(
     createdAt: state.counters.timeMs,
     requestHash: command.requestHash,
     rules,
-    columns: state.columns.allocate(command.count),
+    columns: state.columns.allocate(command.count, queue.sections ? columnCountMax : columnCount),
     inlineRecords: inline ? state.kept.copy(command.records) : null,
     hasTimedPayload: isRandom && (!inline || hasLevel(state, "diagnostics")),
     hasSequentialLayout: hasLevel(state, "sequential"),
@@ -166,8 +175,9 @@ export function create(
   if (block.hasPayloadRow)
     state.overlay.put(block.payloadKey, inline ? noRecords : command.records);
   if (!isIndexedByCreation(block)) queue.addUnindexed(1, block.createdAt);
-  const runAt = enqueue(state, block, command.records, at === null);
-  if (at !== null && queue.settings?.copyTo) createCopies(state, block, command, at);
+  const runAt = enqueue(state, block, command.records, at === null, options);
+  if (at !== null && queue.settings?.copyTo && !options?.finishedAs)
+    createCopies(state, block, command, at);
   return { kind: "created", code: 0, duplicate: false, createdAt: state.wallMs, runAt };
 }
 
@@ -288,13 +298,14 @@ function enqueue(
   block: TaskBlock,
   records: Buffer,
   isCopy: boolean,
+  options: CreateOptions | null,
 ): Float64Array | null {
   const now = state.counters.timeMs;
   const { settings } = block.queue;
   // For a copy, the original's value is only a default (see `asCopyIn`).
   const inherits = isCopy && hasLevel(state, "rules") ? inheritsAttempts : 0;
   const cursor = new RecordCursor(records);
-  const transition = new Transition(state, block);
+  const transition = new Transition(state, block, options);
   let runAt: Float64Array | null = null;
   for (let i = 0; i < block.count; i++) {
     cursor.next();
@@ -305,7 +316,9 @@ function enqueue(
     }
     block.set(col.MAX_ATTEMPTS, i, resolveMaxAttempts(cursor.maxAttempts | inherits, settings));
     block.set(col.SIZE, i, cursor.size);
-    transition.enqueue(operations.create, i, due);
+    if (options?.rank) state.setOptional(block, col.RANK, i, options.rank);
+    if (options?.finishedAs) transition.move(operations.createFinished, i, options.finishedAs);
+    else transition.enqueue(operations.create, i, due);
   }
   assert(cursor.at === records.length, "records fill the command", cursor.at, records.length);
   transition.commit();

@@ -25,6 +25,7 @@ import {
 } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
+import { endExemption } from "../state/count-retention.ts";
 import {
   deadLetterPrefix,
   pendingCopies,
@@ -85,6 +86,7 @@ const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
       const copied = dead.filter((offset) => !block?.isSuperseded(offset));
       if (block && copied.length > 0)
         copyToDeadLetterQueue(state, block, copied, { ...at, blockCount });
+      if (block) for (const offset of dead) endExemption(state, block, offset);
     }
     return doneResult;
   },

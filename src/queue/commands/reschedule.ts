@@ -1,10 +1,16 @@
-/** Operator commands that give tasks another start time or another priority. */
+/** Operator commands that give tasks another start time, priority or rank. */
 
 import { featureLevels } from "../../base/feature-level.ts";
 import type { RedriveResult } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../state/block.ts";
+import {
+  enterSection,
+  leaveSection,
+  nextIndexPosition,
+  nextReadySeq,
+} from "../state/section-index.ts";
 import type { State } from "../state/state.ts";
 import { stepFlags, stepFlagsOf, suspendedFlags } from "../state/task-steps.ts";
 import { enqueueTasks, operations } from "../transition.ts";
@@ -97,14 +103,60 @@ const setPriority: CommandType<SetPriorityCommand, RedriveResult> = {
  * ready.
  */
 function changePriority(state: State, block: TaskBlock, offset: number, priority: number): void {
-  const before = block.priorityOf(offset);
-  state.setOptional(block, col.PRIORITY, offset, priority === block.priority ? 0 : priority + 1);
+  reorder(
+    state,
+    block,
+    offset,
+    col.PRIORITY,
+    priority === block.priority ? 0 : priority + 1,
+    false,
+  );
+}
+
+/**
+ * Changes the rank of a task of a single-shard queue, in any state. A ready one moves to the back or
+ * the front of that rank. It logs no event.
+ * @param rank - 0 to `rankMax`
+ */
+export function setRank(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  rank: number,
+  isFront: boolean,
+): void {
+  reorder(state, block, offset, col.RANK, rank, isFront);
+}
+
+/** Sets a column that determines a task's place among the ready tasks. */
+function reorder(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  column: number,
+  value: number,
+  isFront: boolean,
+): void {
   state.touch(block);
-  if (block.get(col.STATE, offset) !== taskState.ready) return;
-  const [left, seq] = [block.get(col.SEQ, offset), state.nextSeq()];
-  block.set(col.SEQ, offset, seq);
+  if (block.get(col.STATE, offset) !== taskState.ready) {
+    state.setOptional(block, column, offset, value);
+    return;
+  }
+  const { sections, settings } = block.queue;
+  const [before, left] = [block.priorityOf(offset), block.get(col.SEQ, offset)];
+  leaveSection(state, block, offset);
+  state.setOptional(block, column, offset, value);
+  // A ranked task may get its old number again, so that row is removed first.
+  const plainSeq = settings?.singleShard ? 0 : state.nextSeq();
+  block.set(col.SEQ, offset, plainSeq);
   state.leaveReady(block, before, left, 1);
-  state.enterReady(block, priority, seq, 1);
+  const seq = plainSeq || nextReadySeq(state, block, offset, isFront);
+  block.set(col.SEQ, offset, seq);
+  state.enterReady(block, block.priorityOf(offset), seq, 1);
+  if (sections === null || !settings?.singleShard) return;
+  const position = nextIndexPosition(state, sections, taskState.ready);
+  state.setOptional(block, col.INDEX_POSITION, offset, position);
+  enterSection(state, block, offset);
 }
 
 export const rescheduleModule = {

@@ -342,8 +342,8 @@ export class ColumnAllocator {
   private slab = new Float64Array(0);
   private used = 0;
 
-  allocate(count: number): Float64Array {
-    const size = columnCount * count;
+  allocate(count: number, width = columnCount): Float64Array {
+    const size = width * count;
     if (count > smallBlockTasks) return new Float64Array(size);
     if (this.used + size > this.slab.length) {
       this.slab = new Float64Array(columnCount * slabTasks);

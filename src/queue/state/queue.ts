@@ -3,6 +3,7 @@
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
 import { stringBytes, valueBytes } from "../pools.ts";
 import { QueueNames } from "./queue-names.ts";
+import { QueueSections } from "./queue-sections.ts";
 import { packedOldest, type ReadyList } from "./ready-list.ts";
 
 export class Tenant {
@@ -99,6 +100,8 @@ export class Queue {
   packed = "";
   /** null if the queue has no limits, no breakers and no tasks with a key. */
   limiter: QueueLimiter | null = null;
+  /** null unless the queue is or was a single-shard queue. */
+  sections: QueueSections | null = null;
   private ownSettings: QueueSettings | null = null;
   dirty = false;
 
@@ -150,6 +153,7 @@ export class Queue {
     this.tenant.names.settingsChanged(this.ownSettings, settings);
     this.ownSettings = settings;
     if (settings !== null) this.tenant.hasSettings = true;
+    if (settings?.singleShard) this.sections ??= new QueueSections();
   }
 
   /** Whether the queue can be dropped without losing anything. */
@@ -259,8 +263,11 @@ export const tenantBytes = 900;
 
 /** Returns the memory of a queue, including its counts, its activity and the end of a pause. */
 export function queueBytes(name: string, settings: QueueSettings | null = null): number {
+  const sections = settings?.singleShard ? 200 : 0;
   // Key weights are also kept in a map.
-  return 800 + stringBytes(name) + valueBytes(settings) + valueBytes(settings?.keyWeights);
+  return (
+    800 + sections + stringBytes(name) + valueBytes(settings) + valueBytes(settings?.keyWeights)
+  );
 }
 
 export function setClaimable(queue: Queue, priority: number): void {

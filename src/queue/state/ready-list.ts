@@ -1,6 +1,7 @@
 /**
- * The ready tasks of one queue and priority, in FIFO order. A window of the first ready rows is in
- * memory. Later rows are in the overlay and the store.
+ * The ready tasks of one queue and priority, in the order of their sequence numbers: FIFO, except
+ * in a single-shard queue (ranks.ts). A window of the first ready rows is in memory. Later
+ * rows are in the overlay and the store.
  *
  * Invariant: every ready row with seq ≤ `loadedTo` is in the window. If `complete` is set, all rows
  * are.
@@ -108,6 +109,8 @@ export class ReadyList {
   isEvicted = false;
   /** The sequence up to which blocks have been read ahead (shard/backlog-reader.ts). */
   readAheadTo = 0;
+  /** Counts how often the window's end moved back, after which earlier reads would leave a gap. */
+  truncations = 0;
   private readonly prefix: string;
   private readonly windows: ReadyWindows;
   private items: Segment[] = noSegments;
@@ -162,45 +165,63 @@ export class ReadyList {
     this.complete = true;
   }
 
-  /** Appends a row. `seq` must be higher than all earlier ones. */
-  append(overlay: Overlay, seq: number, blockKey: string, readyAt: number): void {
-    overlay.put(this.keyOf(seq), encodeReadyRow(blockKey, readyAt));
-    if (!this.complete) return;
-    if (this.rows >= (this.windows.isTight ? listRowsTight : listRowsMax)) {
-      this.complete = false;
-      return;
-    }
-    this.push({ seq, blockKey, readyAt, from: 0, gone: false });
-  }
-
-  /** Adds a row at an earlier position. The list must have no row with this `seq`. */
+  /**
+   * Adds a row, usually at the end. The list must have no row with this `seq`. A full window does
+   * not grow: its last row makes room.
+   */
   insert(overlay: Overlay, seq: number, blockKey: string, readyAt: number): void {
     overlay.put(this.keyOf(seq), encodeReadyRow(blockKey, readyAt));
+    if (seq <= this.readAheadTo) this.readAheadTo = seq - 1;
     if (!this.complete && seq > this.loadedTo) return;
-    let at = this.head;
-    while (at < this.items.length && (this.items[at] as Segment).seq < seq) at++;
-    // The window may still hold the removed row that had this position.
-    const removed = this.items[at]?.seq === seq ? 1 : 0;
+    const isFull = this.rows >= (this.windows.isTight ? listRowsTight : listRowsMax);
+    const lastSeq = this.rows === 0 ? 0 : (this.items[this.items.length - 1] as Segment).seq;
+    if (seq > lastSeq && isFull) {
+      this.endWindowAt(lastSeq);
+      return;
+    }
     const segment = { seq, blockKey, readyAt, from: 0, gone: false };
-    this.items = this.items.toSpliced(at, removed, segment);
-    this.loadedTo = Math.max(this.loadedTo, seq);
-    this.windows.rows += 1 - removed;
+    if (seq > lastSeq) this.push(segment);
+    else if (this.place(segment) && isFull) {
+      this.items.pop();
+      this.windows.rows--;
+      this.endWindowAt(lastSeq - 1);
+    }
+  }
+
+  /** Puts a row before the window's last one, or in its place. Returns whether the window grew. */
+  private place(segment: Segment): boolean {
+    const at = this.positionOf(segment.seq);
+    // The window may still hold the removed row that had this position.
+    if ((this.items[at] as Segment).seq === segment.seq) {
+      this.items[at] = segment;
+      return false;
+    }
+    if (at === this.head && at > 0) this.items[--this.head] = segment;
+    else this.items.splice(at, 0, segment);
+    this.windows.rows++;
+    return true;
+  }
+
+  private endWindowAt(seq: number): void {
+    if (seq < this.loadedTo) this.truncations++;
+    this.loadedTo = seq;
+    this.complete = false;
   }
 
   private push(segment: Segment): void {
     // Pushing to an empty array would reserve space for 16 more items.
     if (this.items.length === 0) this.items = [segment];
     else this.items.push(segment);
-    this.loadedTo = segment.seq;
+    if (segment.seq > this.loadedTo) this.loadedTo = segment.seq;
     this.windows.rows++;
   }
 
   /** Removes a row after its last task has left it. */
   remove(overlay: Overlay, seq: number): void {
     overlay.remove(this.keyOf(seq));
-    const at = this.indexOf(seq);
-    if (at < 0) return;
-    (this.items[at] as Segment).gone = true;
+    const segment = this.items[this.positionOf(seq)];
+    if (segment?.seq !== seq) return;
+    segment.gone = true;
     this.trim();
   }
 
@@ -218,17 +239,16 @@ export class ReadyList {
     }
   }
 
-  private indexOf(seq: number): number {
+  /** Returns the index in `items` of the first row whose sequence is at least `seq`. */
+  private positionOf(seq: number): number {
     let low = this.head;
-    let high = this.items.length - 1;
-    while (low <= high) {
+    let high = this.items.length;
+    while (low < high) {
       const middle = (low + high) >> 1;
-      const at = (this.items[middle] as Segment).seq;
-      if (at === seq) return middle;
-      if (at < seq) low = middle + 1;
-      else high = middle - 1;
+      if ((this.items[middle] as Segment).seq < seq) low = middle + 1;
+      else high = middle;
     }
-    return -1;
+    return low;
   }
 
   /** Returns the i-th row of the window, which may be `gone`; undefined beyond the window. */

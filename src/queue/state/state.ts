@@ -42,10 +42,12 @@ import { followUpPrefixes, prefixes, u32String, u64String } from "./keys.ts";
 import { Overlay } from "./overlay.ts";
 import { addOverridden } from "./priority-overrides.ts";
 import { clearClaimable, Queue, queueBytes, setClaimable, Tenant, tenantBytes } from "./queue.ts";
+import { rankOfSeq } from "./ranks.ts";
 import { RateMeters } from "./rate-meters.ts";
 import { ReadyList, ReadyWindows } from "./ready-list.ts";
 import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
+import { enterSection, leaveSection } from "./section-index.ts";
 import { noStepHooks, type StepHooks } from "./task-steps.ts";
 import { WallTime, wallDueBase } from "./wall-time.ts";
 
@@ -177,6 +179,8 @@ export class State {
   closed: Set<string> | null = null;
   /** Empty queues, with the queue time of their last change. Not replicated. */
   readonly emptySince = new Map<Queue, number>();
+  /** The queues that may have tasks left for retention by count to remove. Not replicated. */
+  readonly untrimmed = new Set<Queue>();
   /** Not replicated. */
   readonly rates = new RateMeters();
   /** Not replicated. */
@@ -385,6 +389,7 @@ export class State {
     queue.tenant.queues.delete(queue.name);
     while (queue.lists !== null) this.windows.drop(queue.lists);
     this.dirtyQueues.delete(queue);
+    this.untrimmed.delete(queue);
     this.overlay.remove(prefixes.queue + u32String(queue.id));
     queue.tenant.names.queueChanged(queue.name, -1);
     if (queue.tenant.queues.size === 0 && hasLevel(this, "admission"))
@@ -413,6 +418,7 @@ export class State {
     queue.tenant.queues.set(queue.name, queue);
     this.chargeQueue(queue, 1);
     this.trackEmpty(queue);
+    if (queue.sections?.hasExcess) this.untrimmed.add(queue);
     for (let p = 0; p < 10; p++) {
       if (!queue.paused && (queue.ready[p] as number) > 0) setClaimable(queue, p);
     }
@@ -469,7 +475,7 @@ export class State {
   enterReady(block: TaskBlock, priority: number, seq: number, count: number): void {
     const { queue } = block;
     if (block.rules !== null) this.limiters.openKeyQueue(block, priority);
-    this.listOf(block, priority).append(this.overlay, seq, block.key, this.counters.timeMs);
+    this.listOf(block, priority).insert(this.overlay, seq, block.key, this.counters.timeMs);
     const before = queue.setReady(priority, (queue.ready[priority] as number) + count);
     if (queue.limiter !== null) this.limiters.readyChanged(block, priority, count);
     else if (before === 0 && !queue.paused) setClaimable(queue, priority);
@@ -499,9 +505,15 @@ export class State {
    */
   takePlace(block: TaskBlock, seq: number, readyAt: number): void {
     const list = this.listOf(block, block.priorityOf(0));
+    const position = block.getOptional(col.INDEX_POSITION, 0);
+    leaveSection(this, block, 0);
     list.insert(this.overlay, seq, block.key, readyAt);
     list.remove(this.overlay, block.get(col.SEQ, 0));
     block.set(col.SEQ, 0, seq);
+    if (position === 0) return;
+    block.set(col.RANK, 0, rankOfSeq(seq));
+    block.set(col.INDEX_POSITION, 0, position);
+    enterSection(this, block, 0);
   }
 
   /** Returns the list that holds the block's ready tasks of a priority. */
@@ -557,14 +569,15 @@ export class State {
   /**
    * Returns the end of retention for a task that finishes now in this state. It is rounded up, so
    * that tasks share retention rows.
+   * @param retentionMs - replaces the retention that the task's settings give it
    */
-  retentionEnd(block: TaskBlock, state: number): number {
+  retentionEnd(block: TaskBlock, state: number, retentionMs?: number): number {
     assert(isFinished(state), "retention of a finished task", state);
     // A workflow's tasks are removed together, some time after the last one has finished.
     if (block.rules !== null && block.rules.workflow !== null) return never;
     if (block.rules?.batch && this.batches.retains(block)) return never;
     const { deadRetentionMs, doneRetentionMs } = effectiveSettings(this.settings, block);
-    const length = state === taskState.dead ? deadRetentionMs : doneRetentionMs;
+    const length = retentionMs ?? (state === taskState.dead ? deadRetentionMs : doneRetentionMs);
     const step = length >= 3_600_000 ? 60_000 : 1_000;
     return Math.ceil((this.counters.timeMs + length) / step) * step;
   }

@@ -66,7 +66,7 @@ describe("ready list", () => {
         let seq = 0;
         for (const { kind, n } of all) {
           if (kind === "append") {
-            list.append(overlay, ++seq, "r".repeat(14), n);
+            list.insert(overlay, ++seq, "r".repeat(14), n);
             wanted.push(seq);
           } else if (kind === "remove" && wanted.length > 0) {
             const gone = wanted[n % wanted.length] as number;
@@ -94,7 +94,7 @@ describe("ready list", () => {
     const list = new ReadyList(queueOf(1), 0, windows, true);
     const empty = windows.rows;
     for (let seq = 1; seq <= 5000; seq++) {
-      list.append(overlay, seq, "r".repeat(14), 0);
+      list.insert(overlay, seq, "r".repeat(14), 0);
       if (seq % 1000 === 0) save(overlay, store);
     }
     assert.equal(windows.rows, empty + 2048);
@@ -117,7 +117,7 @@ describe("ready list", () => {
     const windows = new ReadyWindows();
     for (let queue = 1; queue <= 120; queue++) {
       const list = new ReadyList(queueOf(queue), 0, windows, true);
-      for (let seq = 1; seq <= 1000; seq++) list.append(overlay, seq, "r", 0);
+      for (let seq = 1; seq <= 1000; seq++) list.insert(overlay, seq, "r", 0);
     }
     assert.ok(windows.rows <= 100_000 + 1500 + 20 * 16, `${windows.rows} rows`);
   });
@@ -129,7 +129,7 @@ describe("ready list", () => {
     let seq = 0;
     const append = (queue: Queue, priority: number): void => {
       const { overlay } = state;
-      state.list(queue, priority).append(overlay, ++seq, "r".repeat(14), queue.id - 1);
+      state.list(queue, priority).insert(overlay, ++seq, "r".repeat(14), queue.id - 1);
       queue.setReady(priority, (queue.ready[priority] as number) + 1);
     };
     for (const queue of queues) for (const p of [0, 9, 0, 5]) append(queue, p);

@@ -1,0 +1,128 @@
+/**
+ * Retention by count. Tasks are removed in a follow-up of the command that made them superfluous,
+ * after all other follow-ups. What exceeds its budget is left to a leader job.
+ *
+ * A task that a feature still needs is exempt. It counts among the newest tasks like any other, but
+ * is passed over when its turn comes, and removed by `endExemption`.
+ */
+import { asBuffer } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
+import { featureLevels } from "../../base/feature-level.ts";
+import { field, structCodec } from "../field-codec.ts";
+import {
+  type CommandType,
+  type DoneResult,
+  doneCodec,
+  doneResult,
+  type FollowUp,
+  type LeaderJob,
+  type QueueModule,
+} from "../module.ts";
+import { col, isFinished, never, type TaskBlock, taskState } from "../state/block.ts";
+import { pendingRemovals, scheduleRemoval, scheduleTrim } from "../state/count-retention.ts";
+import { followUpPrefixes, u64String } from "../state/keys.ts";
+import { pendingOffsets, webhookOf } from "../state/on-finish.ts";
+import type { Queue } from "../state/queue.ts";
+import type { QueueSections } from "../state/queue-sections.ts";
+import { decodeSectionRow, finishedSectionOf, sectionPrefix } from "../state/section-index.ts";
+import type { State } from "../state/state.ts";
+import { moveTask, operations } from "../transition.ts";
+
+/**
+ * Limits the section of a task that has just finished to its newest `count` tasks. With 0, it removes
+ * only that task. That happens at once unless the task has a webhook; all other removals
+ * happen after the command. Call it after `Transition.commit`.
+ */
+export function keepAtMost(state: State, block: TaskBlock, offset: number, count: number): void {
+  const finished = block.get(col.STATE, offset);
+  if (!isFinished(finished)) return;
+  if (count > 0) scheduleTrim(state, block.queue, finished, count);
+  else if (webhookOf(block) !== undefined) scheduleRemoval(state, block, offset);
+  else removeUnlessExempt(state, block, offset);
+}
+
+function isExempt(state: State, block: TaskBlock, offset: number): boolean {
+  if (block.get(col.DUE, offset) === never || block.rules?.workflow) return true;
+  const isDead = block.get(col.STATE, offset) === taskState.dead;
+  return isDead && pendingOffsets(state, block.key)?.includes(offset) === true;
+}
+
+function removeUnlessExempt(state: State, block: TaskBlock, offset: number): void {
+  if (isFinished(block.get(col.STATE, offset)) && !isExempt(state, block, offset))
+    moveTask(state, operations.retentionEnd, block, offset, taskState.removed);
+}
+
+/**
+ * Removes the excess of a queue's finished sections, oldest first.
+ * @param budget - the number of positions that may be read
+ * @returns what remains of the budget
+ */
+function trim(state: State, queue: Queue, budget: number): number {
+  const sections = queue.sections as QueueSections;
+  let left = budget;
+  for (const finished of [taskState.completed, taskState.failed]) {
+    const section = finishedSectionOf(sections, finished);
+    const prefix = sectionPrefix(queue.id, finished);
+    for (; section.excess > 0 && left > 0; left--) {
+      const row = state.readRow(prefix + u64String(section.head++));
+      if (!row) continue;
+      section.count--;
+      section.excess--;
+      const { blockKey, offset } = decodeSectionRow(asBuffer(row));
+      state.loadBlock(blockKey);
+      removeUnlessExempt(state, state.block(blockKey) as TaskBlock, offset);
+    }
+  }
+  state.touchQueue(queue);
+  // Reinserted at the end, so that queues take turns.
+  state.untrimmed.delete(queue);
+  if (sections.hasExcess) state.untrimmed.add(queue);
+  return left;
+}
+
+const followUp: FollowUp = {
+  prefix: followUpPrefixes.retention,
+  prefetch: () => null,
+  apply(state) {
+    if (state.pendingFollowUps.size > 0) {
+      state.pendingFollowUps.add(followUpPrefixes.retention);
+      return;
+    }
+    const { tasks, queues } = pendingRemovals(state);
+    for (const { block, offset } of tasks.splice(0)) removeUnlessExempt(state, block, offset);
+    let budget: number = constants.stepTasks;
+    for (const queue of queues) budget = trim(state, queue, budget);
+    queues.clear();
+  },
+};
+
+export interface TrimFinishedCommand {
+  readonly kind: "trimFinished";
+  readonly queueId: number;
+}
+
+const trimFinished: CommandType<TrimFinishedCommand, DoneResult> = {
+  ...structCodec<TrimFinishedCommand>("trimFinished", { queueId: field.varint }),
+  number: 180,
+  level: featureLevels.transactions,
+  admission: "leader",
+  result: doneCodec,
+  apply(state, { queueId }) {
+    const queue = state.queues.get(queueId);
+    if (queue?.sections) trim(state, queue, constants.stepTasks);
+    return doneResult;
+  },
+};
+
+const leaderJob: LeaderJob<TrimFinishedCommand> = {
+  admission: "settle",
+  freesSpace: true,
+  wait: ({ untrimmed }) => (untrimmed.size > 0 ? 0 : Number.POSITIVE_INFINITY),
+  command: ({ untrimmed: [queue] }) => ({ kind: "trimFinished", queueId: queue?.id ?? 0 }),
+};
+
+export const trimFinishedModule = {
+  commands: [trimFinished],
+  followUp,
+  leaderJob,
+} as const satisfies QueueModule;
