@@ -29,7 +29,8 @@ export function isCrashExcused(block: TaskBlock, offset: number, leased: number)
 }
 
 function isNextCrashFatal(block: TaskBlock, offset: number, crashes: number): boolean {
+  const usesAttempt = block.queue.settings?.requeueExpiredLeases !== true;
   const isLastAttempt = block.get(col.ATTEMPTS, offset) + 1 >= block.get(col.MAX_ATTEMPTS, offset);
   const maxCrashes = effectiveRule(block, "maxCrashes");
-  return isLastAttempt || (maxCrashes > 0 && crashes + 1 >= maxCrashes);
+  return (usesAttempt && isLastAttempt) || (maxCrashes > 0 && crashes + 1 >= maxCrashes);
 }

@@ -141,6 +141,12 @@ export const operations = withLogNames({
     outcome: "failure",
     event: "lease_expired",
   }),
+  /** The expiry of a lease in a queue with `requeueExpiredLeases`. */
+  leaseRequeue: operation([leased], [ready], {
+    ...handedBack,
+    outcome: "failure",
+    event: "lease_expired",
+  }),
   /** The expiry of a provisional lease that no worker confirmed. */
   lostGrant: operation([leased], queued, { ...handedBack, event: "lease_expired" }),
   missedStart: operation(queued, [expired]),

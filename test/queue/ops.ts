@@ -283,6 +283,7 @@ export type Op =
   | CopyDeadLettersCommand
   | AdvanceKeysCommand
   | Extract<Command, { readonly kind: "loadOrderedKeys" | "wakeKeys" | "evictPools" | "parkKeys" }>
+  | Extract<Command, { readonly kind: "trimFinished" }>
   | SkipHeadCommand
   | SubscribeCommand
   | EndSubscriptionsCommand

@@ -27,6 +27,7 @@ const kinds = [
   "wakeKeys",
   "evictPools",
   "parkKeys",
+  "trimFinished",
   "skipHead",
   "publishChange",
   "adoptChanges",

@@ -3,10 +3,13 @@
  * leases are treated as a nack with reason LEASE_EXPIRED, delayed tasks become ready, and tasks
  * that missed their start deadline expire. Then tasks whose retention has ended are removed.
  *
+ * In a single-shard queue, tasks with the same due time keep their order (`TimedTask`).
+ *
  * A command stops before the block that would exceed its limit, and the leader logs another one.
  */
 
 import { assert } from "../../base/assert.ts";
+import { asBuffer } from "../../base/bytes.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import { isProvisional } from "../../base/task/provisional-lease.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
@@ -15,13 +18,30 @@ import type { Prefetch } from "../prefetch.ts";
 import { effectiveRule, effectiveSettings } from "../rules.ts";
 import { col, isFinished, leaseExpiredResult, type TaskBlock, taskState } from "../state/block.ts";
 import type { DueIndex, DueNode } from "../state/due-index.ts";
+import { u48String } from "../state/keys.ts";
+import { rangeAfter, rowKeysIn } from "../state/row-range.ts";
+import { decodeSectionRow, sectionPrefix } from "../state/section-index.ts";
 import type { State } from "../state/state.ts";
 import { recordAttempt } from "../state/task-history.ts";
 import { wallDueBase } from "../state/wall-time.ts";
 import { isCrashExcused } from "../suspects.ts";
-import { operations, Transition } from "../transition.ts";
+import { type MoveOptions, moveTask, operations, Transition } from "../transition.ts";
 
 const noError = new Uint8Array(0);
+const toFront: MoveOptions = { front: true };
+
+/**
+ * An indexed task whose delay ends, or whose lease is requeued. It moves after the other tasks of its
+ * due time, in the order of the index instead of that of the block keys.
+ */
+interface TimedTask {
+  readonly block: TaskBlock;
+  readonly offset: number;
+  /** Negative for leases: each goes to the front, so the oldest must move last. */
+  readonly order: number;
+  /** See `expireLease`. */
+  readonly leased: number;
+}
 
 export interface ExpirePlan {
   readonly due: DueNode[];
@@ -30,20 +50,58 @@ export interface ExpirePlan {
   /** The number of tasks that the plan affects. */
   tasks: number;
   more: boolean;
+  /** If the plan may end within a due time: the index rows of the delays that end at that time. */
+  firstDelays: string[] | null;
 }
 
 export function planExpire(state: State, command: ExpireCommand): ExpirePlan {
-  const plan: ExpirePlan = { due: [], retention: [], prefetch: [], tasks: 0, more: false };
+  const plan: ExpirePlan = {
+    due: [],
+    retention: [],
+    prefetch: [],
+    tasks: 0,
+    more: false,
+    firstDelays: null,
+  };
   const { wall, retention } = state;
   collect(state, plan, pendingRows(state, plan), plan.due, command.limit, (block, due) => {
     return block.countDue(due) + block.countDue(wall.wallDueAt(due));
   });
+  if (plan.prefetch.length === 0 && plan.more) planFirstDelays(state, plan);
   if (plan.prefetch.length === 0 && !plan.more) {
     let i = 0;
     const next = () => dueRow(retention, i++, state.counters.timeMs, plan);
     collect(state, plan, next, plan.retention, command.limit, countRetainedAt);
   }
   return plan;
+}
+
+/**
+ * More tasks may be due at the plan's last time than the plan has. For each single-shard queue, this
+ * replaces its delayed tasks of that time by as many of those that were delayed first.
+ */
+function planFirstDelays(state: State, plan: ExpirePlan): void {
+  const lastDue = plan.due.at(-1)?.due ?? 0;
+  const counts = new Map<string, number>();
+  for (const { due, blockKey } of plan.due) {
+    const block = due === lastDue ? state.block(blockKey) : undefined;
+    for (let i = 0; block?.queue.sections && i < block.count; i++) {
+      const own = block.get(col.DUE, i);
+      const isDue = own === due || own === state.wall.wallDueAt(due);
+      const isIndexed = block.getOptional(col.INDEX_POSITION, i) > 0;
+      if (!isDue || !isIndexed || block.get(col.STATE, i) !== taskState.delayed) continue;
+      const prefix = sectionPrefix(block.queue.id, taskState.delayed) + u48String(own);
+      counts.set(prefix, (counts.get(prefix) ?? 0) + 1);
+    }
+  }
+  if (counts.size === 0) return;
+  plan.firstDelays = [];
+  for (const [prefix, count] of counts) {
+    const range = rangeAfter(state.overlay, prefix, "", count);
+    const stored = state.loadedRanges.get(range.gte);
+    if (stored) plan.firstDelays.push(...rowKeysIn(state.overlay, range, stored).slice(0, count));
+    else plan.prefetch.push({ kind: "range", ...range });
+  }
 }
 
 /** Returns the queue time of the next `expire`, or a lower bound on it. */
@@ -121,8 +179,14 @@ function collect(
 }
 
 export function expire(state: State, plan: ExpirePlan): ExpireResult {
-  for (const node of plan.due) {
-    expireBlock(state, state.block(node.blockKey) as TaskBlock, node.due);
+  let timed: TimedTask[] = [];
+  for (const [i, { blockKey, due }] of plan.due.entries()) {
+    expireBlock(state, state.block(blockKey) as TaskBlock, due, timed);
+    const next = plan.due[i + 1];
+    if (timed.length === 0 || next?.due === due) continue;
+    if (!next && plan.firstDelays) timed = withDelaysOf(state, timed, plan.firstDelays);
+    moveInOrder(state, timed);
+    timed = [];
   }
   for (const node of plan.retention) {
     removeFinished(state, state.block(node.blockKey) as TaskBlock, node.due);
@@ -130,7 +194,34 @@ export function expire(state: State, plan: ExpirePlan): ExpireResult {
   return { kind: "expired", count: plan.tasks, more: plan.more };
 }
 
-function expireBlock(state: State, block: TaskBlock, due: number): void {
+/** Replaces the delayed tasks by those of these index rows, unless they have moved since. */
+function withDelaysOf(state: State, timed: TimedTask[], rowKeys: readonly string[]): TimedTask[] {
+  const tasks = timed.filter(({ order }) => order < 0);
+  for (const rowKey of rowKeys) {
+    const row = state.readRow(rowKey);
+    if (!row) continue;
+    const { blockKey, offset } = decodeSectionRow(asBuffer(row));
+    state.loadBlock(blockKey);
+    const block = state.block(blockKey) as TaskBlock;
+    tasks.push({ block, offset, order: block.get(col.INDEX_POSITION, offset), leased: 0 });
+  }
+  return tasks;
+}
+
+function moveInOrder(state: State, tasks: TimedTask[]): void {
+  for (const { block, offset, order, leased } of tasks.sort((a, b) => a.order - b.order)) {
+    if (order > 0) {
+      moveTask(state, operations.delayEnd, block, offset, taskState.ready);
+      continue;
+    }
+    const transition = new Transition(state, block, toFront);
+    expireLease(state, transition, block, offset, leased);
+    transition.commit();
+  }
+}
+
+/** @param timed - receives the tasks that must move in order */
+function expireBlock(state: State, block: TaskBlock, due: number, timed: TimedTask[]): void {
   const transition = new Transition(state, block);
   const { leased } = block.queue;
   const wallDue = state.wall.wallDueAt(due);
@@ -142,10 +233,21 @@ function expireBlock(state: State, block: TaskBlock, due: number): void {
   for (let i = 0; i < block.count; i++) {
     if (!isDue(block.get(col.DUE, i))) continue;
     const current = block.get(col.STATE, i);
-    if (current === taskState.delayed) transition.move(operations.delayEnd, i, taskState.ready);
-    else if (current === taskState.leased) expireLease(state, transition, block, i, leased);
+    const position = block.queue.sections === null ? 0 : block.getOptional(col.INDEX_POSITION, i);
+    if (current === taskState.delayed) {
+      if (position > 0) timed.push({ block, offset: i, order: position, leased });
+      else transition.move(operations.delayEnd, i, taskState.ready);
+    } else if (current === taskState.leased) {
+      if (position > 0 && requeues(block))
+        timed.push({ block, offset: i, order: -position, leased });
+      else expireLease(state, transition, block, i, leased);
+    }
   }
   transition.commit();
+}
+
+function requeues({ queue }: TaskBlock): boolean {
+  return queue.settings?.requeueExpiredLeases === true;
 }
 
 /** @param leased - the number of leases in the queue before the block's first one expired */
@@ -159,7 +261,7 @@ function expireLease(
   const now = state.counters.timeMs;
   const isExcused = isCrashExcused(block, offset, leased);
   state.setResult(block, offset, leaseExpiredResult);
-  if (wasNeverStarted(state, block, offset)) {
+  if (!requeues(block) && wasNeverStarted(state, block, offset)) {
     // A lost grant counts as an abandon, with the same growing backoff.
     const abandons = block.get(col.ABANDONS, offset) + 1;
     block.set(col.ABANDONS, offset, abandons);
@@ -171,9 +273,13 @@ function expireLease(
   const attempts = block.get(col.ATTEMPTS, offset);
   if (
     countCrash(state, block, offset, isExcused) ||
-    attempts >= block.get(col.MAX_ATTEMPTS, offset)
+    (!requeues(block) && attempts >= block.get(col.MAX_ATTEMPTS, offset))
   ) {
     transition.move(operations.leaseExpiry, offset, taskState.dead);
+    return;
+  }
+  if (requeues(block)) {
+    transition.move(operations.leaseRequeue, offset, taskState.ready);
     return;
   }
   const settings = effectiveSettings(state.settings, block);

@@ -33,6 +33,9 @@ import {
 } from "../../queue/state/keys.ts";
 import { readyByPriority } from "../../queue/state/priority-overrides.ts";
 import type { Queue } from "../../queue/state/queue.ts";
+import { QueueSections } from "../../queue/state/queue-sections.ts";
+import { shardSeqOf } from "../../queue/state/ranks.ts";
+import { countInSection, encodeSectionRow, sectionKeyOf } from "../../queue/state/section-index.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
@@ -82,6 +85,7 @@ const indexPrefixes = [
   prefixes.retention,
   prefixes.dead,
   prefixes.failure,
+  prefixes.section,
 ] as const;
 
 export async function rebuildBlocks(
@@ -276,6 +280,7 @@ class BlocksRebuild {
       }
       if (state === taskState.dead) keys.add(prefixes.dead + u32String(block.queue.id) + block.key);
       for (const key of failureKeys(block, i)) keys.add(key);
+      await this.putInSection(block, i);
     }
     for (const key of keys) await this.putIndex(key, noValue);
     this.keyQueues.count(block);
@@ -284,6 +289,18 @@ class BlocksRebuild {
       const since = (await this.readySince(key, block.key)) ?? updatedMs;
       await this.putIndex(key, keyBytes(u48String(since) + block.key));
     }
+  }
+
+  private async putInSection(block: TaskBlock, offset: number): Promise<void> {
+    const position = block.getOptional(col.INDEX_POSITION, offset);
+    if (position === 0) return;
+    // The queue's row may be older than the block.
+    block.queue.sections ??= new QueueSections();
+    countInSection(block, offset);
+    const { report } = this;
+    if (isPending(block.get(col.STATE, offset))) report.maxSeq = Math.max(report.maxSeq, position);
+    const key = sectionKeyOf(block, offset);
+    if (key !== null) await this.putIndex(key, encodeSectionRow(block, offset));
   }
 
   private async putIndex(key: string, value: Buffer): Promise<void> {
@@ -314,7 +331,7 @@ class BlocksRebuild {
     addDiagnosticCounts(block);
     report.tasks += block.live;
     for (let i = 0; i < block.count; i++) {
-      report.maxSeq = Math.max(report.maxSeq, block.get(col.SEQ, i));
+      report.maxSeq = Math.max(report.maxSeq, shardSeqOf(block.get(col.SEQ, i)));
       report.maxTimeMs = Math.max(report.maxTimeMs, block.get(col.UPDATED, i), block.createdAt);
       const claim = Math.floor(block.get(col.TOKEN, i) / constants.entryCommands);
       report.maxClaimIndex = Math.max(report.maxClaimIndex, claim);
@@ -372,6 +389,7 @@ function resetCounts(queue: Queue): Queue {
   queue.completed = 0;
   queue.failed = 0;
   queue.addUnindexed(-queue.unindexed);
+  if (queue.sections !== null) queue.sections = new QueueSections();
   return queue;
 }
 
