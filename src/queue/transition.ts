@@ -115,7 +115,7 @@ const handedBack = { ...reported, attempts: "refund" } as const;
 export const operations = withLogNames({
   create: operation([removed], queued, { startDeadline: "restart", event: "created" }),
   /** An import of a task that finished elsewhere. It has no webhook and no event. */
-  createFinished: operation([removed], [completed, failed]),
+  createFinished: operation([removed], [completed, failed], { logName: null }),
   claim: operation([ready], [leased], { attempts: "count" }),
 
   // Workers
@@ -143,6 +143,7 @@ export const operations = withLogNames({
   }),
   /** The expiry of a lease in a queue with `requeueExpiredLeases`. */
   leaseRequeue: operation([leased], [ready], {
+    logName: "leaseExpiry",
     ...handedBack,
     outcome: "failure",
     event: "lease_expired",

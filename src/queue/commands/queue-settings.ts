@@ -19,7 +19,6 @@ import { field, structCodec } from "../field-codec.ts";
 import { footprintOfQueues, noFootprint } from "../footprint.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
 import { queuePool } from "../pools.ts";
-import { retentionChanged } from "../state/count-retention.ts";
 import { queueBytes } from "../state/queue.ts";
 import { targetQueuesOf } from "../state/queue-names.ts";
 import type { State } from "../state/state.ts";
@@ -88,7 +87,6 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
     state.limiters.settingsChanged(queue);
     state.order.settingsChanged(queue);
     for (const hook of state.settingsHooks) hook(state, queue);
-    retentionChanged(state, queue);
     state.touchQueue(queue);
     return { kind: "queueSet", code: 0 };
   },
