@@ -128,6 +128,7 @@ const impureFeatureFiles = [
   "features/[^/]+\\.ts",
   "features/[^/]+/(index|queries|service|jobs|metrics|schema|[^/]*routes)\\.ts",
   "features/limits/(demand-job|allocation/(key-allocator|planner))\\.ts",
+  "features/transactions/[^/]+-(queries|schema)\\.ts",
   "features/batches/reconcile\\.ts",
   "features/placement/(admin|report)\\.ts",
   "features/steps/(items|json)\\.ts",

@@ -5,12 +5,18 @@ import type { Steps } from "../base/fair-scheduler.ts";
 import { featureLevels } from "../base/feature-level.ts";
 import { fnvModOfString } from "../base/fnv1a64.ts";
 import type { Command, CommandResult, ResultOf } from "../queue/registry.ts";
-import { type PageArgs, pageLength, type Query, type ShardData } from "../shard/queries/query.ts";
+import {
+  type PageArgs,
+  pageLength,
+  type Query,
+  type ShardData,
+  type WaitingQuery,
+} from "../shard/queries/query.ts";
 import type { Admission } from "./admission.ts";
 import { errorOfCode } from "./create-batch.ts";
-import { remoteReads } from "./remote/remote-queries.ts";
+import { remoteReads, waitRemotely } from "./remote/remote-queries.ts";
 import type { ForwardPolicy, ShardRoutes } from "./shard-routes.ts";
-import type { TopicWatch, TopicWatches } from "./watches.ts";
+import type { TopicWatch, TopicWatches, WaitOptions } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
 
 /** The parts of the router that the client uses. */
@@ -19,6 +25,8 @@ interface ShardClientDeps extends Pick<ShardData, "inSteps"> {
   readonly watches: TopicWatches;
   readonly writes: WriteTracker | null;
   readonly admission: Pick<Admission, "submit">;
+  /** Returns monotonic time in ms. */
+  nowMs(): number;
 }
 
 /** The commands whose result is a `Result`. */
@@ -138,6 +146,29 @@ export class ShardClient {
       if (!this.router.writes?.isAppliedBy(this.routes.replica(shard))) throw error;
     }
     return reads.query(query, args);
+  }
+
+  /** Runs a linearizable query until its result ends the wait, and returns the last result. */
+  async queryWaiting<Args extends object, Result>(
+    shard: number,
+    query: WaitingQuery<Args, Result>,
+    args: NoInfer<Args>,
+    { waitMs, signal }: WaitOptions,
+  ): Promise<Result> {
+    const { routes, router } = this;
+    const untilMs = router.nowMs() + waitMs;
+    for (let current = args, leftMs = waitMs; ; ) {
+      const [replica, reads] = [routes.replica(shard), routes.reads(shard)];
+      const wait = { waitMs: leftMs, signal };
+      const isDropped = () => routes.replica(shard) !== replica;
+      const result = await (replica
+        ? router.watches.repeatQuery(reads, query, current, wait, isDropped)
+        : waitRemotely(reads, query, current, wait));
+      const next = query.continueWith(current, result);
+      leftMs = untilMs - router.nowMs();
+      if (next === null || leftMs <= 0 || signal?.aborted === true) return result;
+      current = next;
+    }
   }
 
   /** Runs a query without a barrier, so the local replica may return stale data. */

@@ -71,7 +71,7 @@ import {
 import { locateTask, type ResultOptions, TaskReads } from "./task-reads.ts";
 import { UniqueBatch } from "./unique-batch.ts";
 import { UsageExchange } from "./usage-exchange.ts";
-import { TopicWatches } from "./watches.ts";
+import { claimableTopic, TopicWatches } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
 
 export interface RouterDeps extends Pick<Effects, "clock" | "timers"> {
@@ -162,7 +162,7 @@ export class ShardRouter implements Router, ShardListener {
     this.idempotentIds = new IdempotentIds(this.routes, timers);
     this.deferredSends = new DeferredSends(this.scheduler);
     this.watches = new TopicWatches(clock, timers, buffers.watchedElections, this.isLowOnMemory);
-    this.queryServer = new QueryServer(deps.queries ?? [], inSteps);
+    this.queryServer = new QueryServer(deps.queries ?? [], inSteps, this.watches);
     this.reads = new TaskReads({
       waitsMax: buffers.waitingReads,
       routes: this.routes,
@@ -480,6 +480,9 @@ export class ShardRouter implements Router, ShardListener {
     const isServed = shard.leads || this.routes.shouldForward([], "ifLeading");
     for (const queue of queues) {
       this.index.add(shard, queue);
+      if (queue.settings?.singleShard) {
+        this.watches.changed([claimableTopic(queue.tenant.name, queue.name)]);
+      }
       if (!isServed || this.deps.shards[shard.id] !== shard) continue;
       this.waiters.wake(shard, queue);
       this.readyListeners.get(queue.tenant.name)?.(shard, queue);

@@ -5,6 +5,7 @@
 import { constants } from "../base/constants/index.ts";
 import type { Clock, Timers } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
+import { type ShardReads, tenantOfQuery, type WaitingQuery } from "../shard/queries/query.ts";
 import { TenantShares } from "./tenant-shares.ts";
 
 export interface WaitOptions {
@@ -22,6 +23,11 @@ export interface TopicWatch<T> extends TopicWait {
   readonly isRemote: () => boolean;
   /** Reads the changes that the caller has not seen yet. */
   readonly readChanges: () => Promise<readonly T[]>;
+}
+
+/** Returns the topic that changes when a single-shard queue may have gained a task to claim. */
+export function claimableTopic(tenant: string, queue: string): string {
+  return `claimable\0${tenant}\0${queue}`;
 }
 
 export class TopicWatches {
@@ -100,6 +106,36 @@ export class TopicWatches {
         wait.end();
       }
     }
+  }
+
+  /**
+   * Runs a query on a local replica, and again after each change of its topic, until the wait is over.
+   * Returns the last result, which is at least as new as the call.
+   * @param isDropped - returns whether the replica is gone, which also ends the wait
+   */
+  async repeatQuery<Args, Result>(
+    reads: ShardReads,
+    query: WaitingQuery<Args, Result>,
+    args: Args,
+    wait: WaitOptions,
+    isDropped = () => false,
+  ): Promise<Result> {
+    await reads.barrier();
+    let [current, result] = [args, undefined as Result];
+    await this.watch({
+      ...wait,
+      tenant: tenantOfQuery(args),
+      topics: [query.topicOf(args)],
+      isRemote: () => false,
+      async readChanges() {
+        result = await reads.query(query, current);
+        const next = query.continueWith(current, result);
+        if (next === null || isDropped()) return [result];
+        current = next;
+        return [];
+      },
+    });
+    return result;
   }
 
   /** Wakes the watchers of topics that a shard has just changed. */

@@ -12,6 +12,8 @@ export const eventLogConstants = {
   eventScanEvents: 16_384,
   /** The bytes of chunks that one read examines. It ends with the event that reaches them. */
   eventScanBytes: 2 * MiB,
+  /** How long each request of the SDK waits while it follows a log, in seconds. */
+  eventFollowSeconds: 20,
   /** Values per queue. They are on disk; the bound only stops a runaway client. */
   valuesPerQueue: 10_000_000,
   /** The chunks or values that one command deletes, and their bytes: a few ms. */

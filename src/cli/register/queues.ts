@@ -3,6 +3,7 @@ import type { Command } from "commander";
 import { queueSettingFields } from "../../base/task/queue-settings.ts";
 import { type QueueFlags, type QueueVerb, runQueue, runQueueList } from "../commands/queue.ts";
 import { type CloseFlags, runQueueClose, runQueueOpen } from "../commands/queue-close.ts";
+import { type QueueEventsFlags, runQueueEvents } from "../commands/queue-events.ts";
 import { runQueueBlocked, runQueueSkip } from "../commands/queue-order.ts";
 import { type ReplayFlags, runQueueReplay } from "../commands/queue-replay.ts";
 import { type QueueSetFlags, runQueueSet, runQueueSettings } from "../commands/queue-settings.ts";
@@ -39,6 +40,7 @@ export function registerQueues({ program, act }: Registry): void {
   registerClosing(queue, act);
   registerSettings(queue, act);
   registerOrdering(queue, act);
+  registerEvents(queue, act);
   const withFilter = (verb: QueueVerb, description: string) =>
     queue
       .command(`${verb} <name>`)
@@ -88,6 +90,16 @@ function registerOrdering(queue: Command, act: Registry["act"]): void {
     .command("skip <name> <fairness-key>")
     .description("let a blocked key continue without its dead or failed task")
     .action(act((session, args) => runQueueSkip(session, args)));
+}
+
+function registerEvents(queue: Command, act: Registry["act"]): void {
+  queue
+    .command("events <name>")
+    .description("print the event log of a queue with eventLogSize, oldest first")
+    .option("--after <cursor>", "only events after this one")
+    .option("--operation <name>", "only events of this operation, such as complete")
+    .option("-f, --follow", "keep printing new events")
+    .action(act<QueueEventsFlags>(runQueueEvents));
 }
 
 function registerSettings(queue: Command, act: Registry["act"]): void {

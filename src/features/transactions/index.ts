@@ -1,4 +1,6 @@
 import type { Feature } from "../feature.ts";
+import { claimableQuery, eventLogQuery } from "./event-queries.ts";
+import { eventRoutes } from "./event-routes.ts";
 import { queueTasksQuery } from "./queries.ts";
 import { transactionRoutes } from "./routes.ts";
 import { TransactionService } from "./service.ts";
@@ -7,8 +9,8 @@ import { valuePageQuery, valuesQuery } from "./value-queries.ts";
 
 export const transactionsFeature: Feature<TransactionService> = {
   name: "transactions",
-  modules: [valuesModule, ],
-  queries: [valuesQuery, valuePageQuery, queueTasksQuery],
+  modules: [valuesModule],
+  queries: [eventLogQuery, claimableQuery, valuesQuery, valuePageQuery, queueTasksQuery],
   createService: (context) => new TransactionService(context),
-  routes: [...transactionRoutes],
+  routes: [...transactionRoutes, ...eventRoutes],
 };

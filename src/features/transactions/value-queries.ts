@@ -5,6 +5,7 @@ import { endOfPrefix, keyBytes } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import { rowKeysIn } from "../../queue/state/row-range.ts";
 import { type Query, type ShardData, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import { type QueueName, requireSingleShardQueue } from "./single-shard.ts";
 import { readValue, reservedKeyMark, storedValueKey, valueRowPrefix } from "./values.ts";
 
 /** A value as the API returns it. The property names are wire names. */
@@ -13,11 +14,6 @@ export interface ValueView {
   readonly value: string;
   readonly revision: number;
   readonly ttlMs?: number;
-}
-
-interface QueueName {
-  readonly tenant: string;
-  readonly queue: string;
 }
 
 /** Returns a value at the shard's current time; null if it is absent. */
@@ -57,30 +53,30 @@ export const valuesQuery: Query<
 
 export interface ValuePageArgs extends QueueName {
   readonly prefix: string;
-  /** The page starts after this key; "" = at the start. */
+  /** The page starts after this key, as it is stored; "" = at the start. */
   readonly after: string;
   readonly limit: number;
 }
 
 export interface ValuePageView {
   readonly values: readonly ValueView[];
-  /** The last key that was examined, if more may follow. */
+  /** The last key that was examined, as it is stored, if more may follow. */
   readonly next: string | null;
 }
 
-/** Returns a page of values in the order of their keys' bytes; null unless `singleShard` is set. */
-export const valuePageQuery: Query<ValuePageArgs, ValuePageView | null> = {
+/** Returns a page of values in the order of their keys' bytes. @throws QueueError precondition_failed */
+export const valuePageQuery: Query<ValuePageArgs, ValuePageView> = {
   number: subtypedQueryNumber,
   subtype: "valuePage",
   async run(shard, args) {
-    const queue = shard.state.findQueue(args.tenant, args.queue);
-    if (!queue?.settings?.singleShard) return null;
+    const queue = requireSingleShardQueue(shard.state, args);
     const candidates = await listKeys(shard, queue, args);
     const keys = candidates.slice(0, args.limit);
     const views = await shard.inSteps(args.tenant, viewValues(shard, queue, keys));
     return {
       values: views.filter((view) => view !== null),
-      next: views.length < candidates.length ? (keys[views.length - 1] as string) : null,
+      next:
+        views.length < candidates.length ? storedValueKey(keys[views.length - 1] as string) : null,
     };
   },
 };
@@ -93,7 +89,7 @@ async function listKeys(
 ): Promise<string[]> {
   const rows = valueRowPrefix(queue.id);
   const start = rows + storedValueKey(prefix);
-  const next = `${rows}${storedValueKey(after)}\0`;
+  const next = `${rows}${after}\0`;
   const range = {
     gte: next > start ? next : start,
     lt: prefix === "" ? rows + reservedKeyMark : endOfPrefix(start),

@@ -45,7 +45,7 @@ export function encodeEvent(out: ByteWriter, event: NewEvent, atMs: number): voi
   out.u48(atMs);
   out.latin1(event.block?.key ?? "");
   out.u8(event.offset ?? 0);
-  out.latin1((event.block?.rules?.fields as { externalId?: string } | undefined)?.externalId ?? "");
+  out.latin1(event.block?.rules?.fields.externalId ?? "");
   out.u8(((event.from ?? 0) << 4) | (event.to ?? 0));
   out.varint(event.runAtMs ?? 0);
   writeOptional(out, event.result);

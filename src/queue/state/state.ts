@@ -66,7 +66,7 @@ export interface WallPositions {
 
 /** Events that `apply` reports to its node. They are not part of the state. */
 export interface ApplyEvents {
-  /** Tasks of this queue became ready. */
+  /** Tasks of this queue became ready, or may have become claimable. */
   readyAdded(queue: Queue): void;
   /** A claim took tasks of one row of this list. */
   claimedFrom(list: ReadyList): void;
@@ -526,6 +526,10 @@ export class State {
   addLeased(block: TaskBlock, count: number): void {
     block.queue.leased += count;
     if (block.queue.limiter !== null) this.limiters.leasedChanged(block, count);
+    // A claim with `maxLeased` may wait for this.
+    if (count < 0 && block.queue.settings?.singleShard && block.queue.readyTotal > 0) {
+      this.events.readyAdded(block.queue);
+    }
   }
 
   /** Sets an optional column, adding the optional columns to the block if needed. */

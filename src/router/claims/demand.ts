@@ -72,6 +72,8 @@ export class ClaimDemand {
   private readonly deps: DemandDeps;
   /** By `demandKey`. */
   private readonly recent = new Map<string, Activity>();
+  /** The tasks of `addWaiting`, by `demandKey`. */
+  private readonly watching = new Map<string, number>();
   private readonly peers = new Map<string, PeerDemand>();
   /** This node's last report. */
   private own: Report | null = null;
@@ -82,7 +84,10 @@ export class ClaimDemand {
   }
 
   /** Records that a claim has arrived, has got its turn after waiting, or has ended empty. */
-  record(request: ClaimRequest, event: "arrived" | "waited" | "missed"): void {
+  record(
+    request: Pick<ClaimRequest, "tenant" | "queues" | "count" | "freeSlots">,
+    event: "arrived" | "waited" | "missed",
+  ): void {
     const { tenant, queues } = request;
     if (!this.deps.hasLimits(tenant, anyQueue)) return;
     const nowMs = this.deps.nowMs();
@@ -102,6 +107,22 @@ export class ClaimDemand {
       activity.waited = tasksWantedBy(request);
       activity.waitedUntilMs = nowMs + waitedMs;
     }
+  }
+
+  /**
+   * Counts a worker that waits for a queue to become claimable, as if its claim waited.
+   * @returns a function to call once when the wait ends, with whether the worker will now claim
+   */
+  addWaiting(tenant: string, queue: string, count: number): (isClaimable: boolean) => void {
+    const [key, request] = [demandKey(tenant, queue), { tenant, queues: [queue], count }];
+    this.record(request, "arrived");
+    this.watching.set(key, (this.watching.get(key) ?? 0) + count);
+    return (isClaimable) => {
+      const left = (this.watching.get(key) ?? 0) - count;
+      if (left > 0) this.watching.set(key, left);
+      else this.watching.delete(key);
+      this.record(request, isClaimable ? "waited" : "missed");
+    };
   }
 
   readonly of: DemandOf = (tenant, queue) => this.sum(tenant, queue, true);
@@ -129,8 +150,9 @@ export class ClaimDemand {
   }
 
   private local(tenant: string, queue: string, nowMs: number, countsWaited: boolean): QueueDemand {
-    let waiting = this.deps.waitingFor(tenant, queue);
-    const activity = this.recent.get(demandKey(tenant, queue));
+    const key = demandKey(tenant, queue);
+    let waiting = this.deps.waitingFor(tenant, queue) + (this.watching.get(key) ?? 0);
+    const activity = this.recent.get(key);
     const claimedMs = waiting > 0 ? nowMs : (activity?.claimedMs ?? Number.NEGATIVE_INFINITY);
     if (activity && nowMs < activity.missedUntilMs) waiting = Math.max(waiting, activity.missed);
     if (activity && countsWaited && nowMs < activity.waitedUntilMs)

@@ -2,6 +2,7 @@
 
 import { assert } from "../../base/assert.ts";
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
+import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import {
   asRequested,
@@ -17,6 +18,7 @@ import {
   type ShardReads,
   subtypedQueryNumber,
   tenantOfQuery,
+  type WaitingQuery,
 } from "../../shard/queries/query.ts";
 import type { TaskRead } from "../../shard/queries/task-reads.ts";
 import {
@@ -28,6 +30,7 @@ import {
   wire,
 } from "../../shard/queries/wire.ts";
 import { runInStepsIfLong, type StepRunner } from "../scheduled-work.ts";
+import type { TopicWatches, WaitOptions } from "../watches.ts";
 import type { RemoteShard } from "./remote-shard.ts";
 import type { PeerRequest } from "./rpc-client.ts";
 import { rpcKinds } from "./rpc-codec.ts";
@@ -47,6 +50,25 @@ export function remoteReads(remote: RemoteShard, inSteps: StepRunner): ShardRead
   };
 }
 
+/** Lets another node wait for a query's result, for at most `constants.peerWaitMs`. */
+export function waitRemotely<Args extends object, Result>(
+  reads: ShardReads,
+  query: WaitingQuery<Args, Result>,
+  args: Args,
+  { waitMs, signal }: WaitOptions,
+): Promise<Result> {
+  if (signal?.aborted === true) return reads.query(query, args);
+  return new Promise((resolve, reject) => {
+    // The other node cannot be told to stop waiting, so a second request overtakes the first.
+    const overtake = () => reads.query(query, args).then(resolve, reject);
+    signal?.addEventListener("abort", overtake);
+    reads
+      .query(query, { ...args, waitMs: Math.ceil(Math.min(waitMs, constants.peerWaitMs)) })
+      .then(resolve, reject)
+      .finally(() => signal?.removeEventListener("abort", overtake));
+  });
+}
+
 function encodeQuery({ number, subtype, args: codec = wire.json() }: Query, args: unknown): Buffer {
   const out = new ByteWriter(256);
   out.u8(number);
@@ -58,8 +80,11 @@ function encodeQuery({ number, subtype, args: codec = wire.json() }: Query, args
 export class QueryServer {
   private readonly queries = new Map<number | string, Query>();
   private readonly inSteps: StepRunner;
+  private readonly watches: TopicWatches | undefined;
 
-  constructor(featureQueries: readonly Query[], inSteps: StepRunner) {
+  /** @param watches - without them, a `WaitingQuery` responds at once */
+  constructor(featureQueries: readonly Query[], inSteps: StepRunner, watches?: TopicWatches) {
+    this.watches = watches;
     this.inSteps = inSteps;
     for (const query of [...coreQueries, ...featureQueries]) {
       const key = query.subtype ?? query.number;
@@ -78,11 +103,20 @@ export class QueryServer {
     if (!query) throw new QueueError("upgrading", `this node does not support the query ${key}`);
     const args = (query.args ?? wire.json()).read(input);
     respond(request, async () => {
-      await reads.barrier();
-      const result = await reads.query(query, args);
+      const result = await this.run(reads, query, args);
       if (query.result) return encodeWith(query.result, result);
       return runInStepsIfLong(this.inSteps, tenantOfQuery(args), encodeJsonInSteps(result));
     });
+  }
+
+  private async run(reads: ShardReads, query: Query, args: unknown): Promise<unknown> {
+    if (this.watches && "topicOf" in query) {
+      const { waitMs = 0, ...own } = args as { readonly waitMs?: number };
+      if (waitMs > 0)
+        return this.watches.repeatQuery(reads, query as WaitingQuery, own, { waitMs });
+    }
+    await reads.barrier();
+    return reads.query(query, args);
   }
 }
 

@@ -40,6 +40,14 @@ export interface Query<Args = unknown, Result = unknown> {
   run(shard: ShardData, args: Args): Result | Promise<Result> | Steps<Result>;
 }
 
+/** A query whose caller can wait for a result (`ShardClient.queryWaiting`). Its arguments are JSON. */
+export interface WaitingQuery<Args = unknown, Result = unknown> extends Query<Args, Result> {
+  /** Returns the topic (router/watches.ts) that changes whenever the result may. */
+  topicOf(args: Args): string;
+  /** Returns the arguments with which to run it after the next change; null if the wait is over. */
+  continueWith(args: Args, result: Result): Args | null;
+}
+
 /** Runs a query on a local replica. */
 export async function runQuery<Args, Result>(
   shard: ShardData,

@@ -330,7 +330,16 @@ export interface SectionPage {
   readonly cursor?: string;
 }
 
-/** `GET /queues/:queue/values?prefix&limit&cursor`, in the order of the keys. */
+/** `GET /queues/:queue/values` */
+export interface ValueQuery {
+  /** Only keys that start with this. */
+  readonly prefix?: string | undefined;
+  /** 1 to 1,000. Defaults to 100. */
+  readonly limit?: number | undefined;
+  readonly cursor?: string | undefined;
+}
+
+/** Values in the order of their keys. A page may be short or empty even if more follow. */
 export interface ValuePage {
   readonly values: readonly QueueValue[];
   readonly cursor?: string;
@@ -363,13 +372,13 @@ export interface QueueLogEvent {
 /** `GET /queues/:queue/events` */
 export interface EventLogQuery {
   /** A cursor; `0` for the start of the log. Without it, the response has only the current cursor. */
-  readonly after?: string;
+  readonly after?: string | undefined;
   /** Only events with this operation. */
-  readonly operation?: string;
+  readonly operation?: string | undefined;
   /** 1 to 1,000. Defaults to 1,000. */
-  readonly limit?: number;
-  /** How long to wait for an event, 0 to 30. */
-  readonly waitSeconds?: number;
+  readonly limit?: number | undefined;
+  /** How long to wait for an event, in whole seconds from 0 to 60. */
+  readonly waitSeconds?: number | undefined;
 }
 
 export interface EventLogPage {
@@ -380,7 +389,18 @@ export interface EventLogPage {
   readonly isTruncated?: boolean;
 }
 
-/** `GET /queues/:queue/claimable?waitSeconds&maxLeased`: waits until a claim would get a task. */
+/** `GET /queues/:queue/claimable`: waits until a claim would get a task. */
+export interface ClaimableQuery {
+  /** In whole seconds from 0 to 60. Defaults to 0. */
+  readonly waitSeconds?: number | undefined;
+  /** See `QueueClaim.maxLeased`. */
+  readonly maxLeased?: number | undefined;
+  /** The tasks that the caller would claim, by which shared limits are divided. Defaults to 1. */
+  readonly count?: number | undefined;
+  /** Lists the caller as a connected worker with this id. */
+  readonly workerId?: string | undefined;
+}
+
 export interface ClaimableResponse {
   readonly isClaimable: boolean;
 }
