@@ -132,7 +132,7 @@ const impureFeatureFiles = [
   "features/batches/reconcile\\.ts",
   "features/placement/(admin|report)\\.ts",
   "features/steps/(items|json)\\.ts",
-  "features/transactions/(calls|request|submission)\\.ts",
+  "features/transactions/(calls|section-scan|request|submission)\\.ts",
   "features/(schedules/calendar/|webhooks/delivery/)",
 ];
 

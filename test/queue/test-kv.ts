@@ -43,8 +43,8 @@ export class TestKv implements Kv {
     const from = this.rows.lowerBound(range.gte.toString("latin1"));
     const end = this.rows.lowerBound(range.lt.toString("latin1"));
     const found: KvRow[] = [];
-    for (let i = from; i < end && found.length < range.limit; i++) {
-      const text = this.rows.keyAt(i);
+    for (let i = 0; i < end - from && i < range.limit; i++) {
+      const text = this.rows.keyAt(range.reverse ? end - 1 - i : from + i);
       found.push({ key: Buffer.from(text, "latin1"), value: this.rows.get(text) as Buffer });
     }
     this.interrupt();

@@ -15,4 +15,8 @@ export const transactionConstants = {
   transactionWorkBytes: 4 * MiB,
   /** The most that one transaction may store, or read and rewrite. It cannot be split. */
   transactionBytes: 12 * MiB,
+  /** The rows of a queue's index that a list or a count reads at once: about 2 ms. */
+  sectionReadRows: 2_048,
+  /** The number of such reads after which it returns a cursor. */
+  sectionReads: 16,
 } as const;

@@ -3,6 +3,8 @@ import { claimableQuery, eventLogQuery } from "./event-queries.ts";
 import { eventRoutes } from "./event-routes.ts";
 import { queueTasksQuery } from "./queries.ts";
 import { transactionRoutes } from "./routes.ts";
+import { sectionCountQuery, sectionPageQuery } from "./section-queries.ts";
+import { sectionRoutes } from "./section-routes.ts";
 import { TransactionService } from "./service.ts";
 import { valuesModule } from "./value-commands.ts";
 import { valuePageQuery, valuesQuery } from "./value-queries.ts";
@@ -10,7 +12,15 @@ import { valuePageQuery, valuesQuery } from "./value-queries.ts";
 export const transactionsFeature: Feature<TransactionService> = {
   name: "transactions",
   modules: [valuesModule],
-  queries: [eventLogQuery, claimableQuery, valuesQuery, valuePageQuery, queueTasksQuery],
+  queries: [
+    sectionPageQuery,
+    sectionCountQuery,
+    eventLogQuery,
+    claimableQuery,
+    valuesQuery,
+    valuePageQuery,
+    queueTasksQuery,
+  ],
   createService: (context) => new TransactionService(context),
-  routes: [...transactionRoutes, ...eventRoutes],
+  routes: [...sectionRoutes, ...transactionRoutes, ...eventRoutes],
 };
