@@ -6,6 +6,7 @@
  * `--nodes 3` compares clusters. Both load generators use this build's client; with
  * `--own-clients`, each uses the client of its own build. `--processes 2` runs this build with two
  * shards in two processes, and gives each build two generators. `--data` is as for `npm run bench`.
+ * In `http`, a build that predates the current field names is sent the old ones.
  *
  * Both builds run throughout, and their load generators alternate: one runs while the other is
  * paused. Changes in machine speed affect both equally, so the ratio is accurate to about 3 %.
@@ -35,14 +36,29 @@ const settleMs = 200;
 /** Long enough that the load generator never stops on its own. */
 const endlessMs = 3_600_000;
 
-type PlanOf = ((target: Target, shape: LoadShape) => StreamPlan | HttpPlan) | "protobuf";
+type Plan = StreamPlan | HttpPlan;
+type PlanOf = ((target: Target, shape: LoadShape) => Plan | Promise<Plan>) | "protobuf";
 
 const plans: Readonly<Record<string, PlanOf>> = {
   cycle: batchPlan,
   single: singlePlan,
-  http: (target, shape) => httpPlan(target, shape, [target.http]),
+  http: async (target, shape) => ({
+    ...httpPlan(target, shape, [target.http]),
+    usesOldNames: await needsOldNames(target),
+  }),
   protobuf: "protobuf",
 };
+
+/** Whether the node rejects a task that has `queue` instead of `command`. */
+async function needsOldNames({ http, token }: Target): Promise<boolean> {
+  const response = await fetch(`${http}/v1/tasks`, {
+    method: "POST",
+    headers: { authorization: `Bearer ${token}`, "content-type": "application/json" },
+    body: JSON.stringify({ queue: "probe", payload: {} }),
+  });
+  await response.arrayBuffer();
+  return response.status === 400;
+}
 
 interface Slice {
   /** Cycles per second, node CPU time in µs per cycle, and synced writes per 1,000 cycles. */
@@ -85,7 +101,7 @@ class Side {
     const leader = await this.system.leader();
     if (planOf === "protobuf") this.results.push(this.runProtobufClient(leader.target));
     for (let i = 0; i < loads && planOf !== "protobuf"; i++) {
-      const plan = { ...planOf(leader.target, shape), queue: `bench${i}` };
+      const plan = { ...(await planOf(leader.target, shape)), queue: `bench${i}` };
       const result = runLoad(plan, {
         serverPid: leader.pid,
         execArgv: [],
