@@ -63,19 +63,29 @@ class ConnectionIndex {
   /** A logical clock that orders the uses of all connections. */
   uses = 0;
 
-  add(connection: Connection, clientKey: string): Client {
+  add(connection: Connection): void {
     const { tenant } = connection;
     this.tenants.set(tenant, (this.tenants.get(tenant) ?? new Set<Connection>()).add(connection));
-    const client = this.clients.get(clientKey) ?? { key: clientKey, connections: 0 };
-    this.clients.set(clientKey, client);
+  }
+
+  delete(connection: Connection): void {
+    const own = this.tenants.get(connection.tenant);
+    own?.delete(connection);
+    if (own?.size === 0) this.tenants.delete(connection.tenant);
+  }
+
+  /** Counts one more connection of a client. */
+  join(key: string): Client {
+    let client = this.clients.get(key);
+    if (client === undefined) {
+      client = { key, connections: 0 };
+      this.clients.set(key, client);
+    }
     client.connections++;
     return client;
   }
 
-  delete(connection: Connection, client: Client): void {
-    const own = this.tenants.get(connection.tenant);
-    own?.delete(connection);
-    if (own?.size === 0) this.tenants.delete(connection.tenant);
+  leave(client: Client): void {
     if (--client.connections === 0) this.clients.delete(client.key);
   }
 }
@@ -88,6 +98,11 @@ class Connection implements ConnectionActivity {
   tenant = noTenant;
   calls = 0;
   private subject = "";
+  /**
+   * The tenant's previous subject on this connection, and its client key. A process that both
+   * creates and claims tasks may alternate between two subjects with every request.
+   */
+  private previous: { readonly subject: string; readonly key: string } | null = null;
   private lastUse = 0;
   /** Null once the connection is closed. */
   private client: Client | null;
@@ -99,16 +114,25 @@ class Connection implements ConnectionActivity {
     this.address = socket.remoteAddress ?? "";
     this.index = index;
     this.acceptedMs = acceptedMs;
-    this.client = index.add(this, this.address);
+    index.add(this);
+    this.client = index.join(this.address);
     this.touch();
   }
 
   identify({ tenant, subject }: { readonly tenant: string; readonly subject: string }): void {
     if (this.client === null || (tenant === this.tenant && subject === this.subject)) return;
-    this.index.delete(this, this.client);
-    this.tenant = tenant;
+    const { index, previous } = this;
+    const isSameTenant = tenant === this.tenant;
+    const isPrevious = isSameTenant && previous?.subject === subject;
+    this.previous = isSameTenant ? { subject: this.subject, key: this.client.key } : null;
+    if (!isSameTenant) {
+      index.delete(this);
+      this.tenant = tenant;
+      index.add(this);
+    }
     this.subject = subject;
-    this.client = this.index.add(this, `${this.address} ${tenant} ${subject}`);
+    index.leave(this.client);
+    this.client = index.join(isPrevious ? previous.key : `${this.address} ${tenant} ${subject}`);
   }
 
   addCalls(count: 1 | -1): void {
@@ -123,7 +147,8 @@ class Connection implements ConnectionActivity {
   /** Returns false if it had already been removed. */
   remove(): boolean {
     if (this.client === null) return false;
-    this.index.delete(this, this.client);
+    this.index.delete(this);
+    this.index.leave(this.client);
     this.client = null;
     return true;
   }

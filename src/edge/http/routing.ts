@@ -113,8 +113,8 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
     }),
     onRequest: (request, _reply, done) => {
       if (role === "none" || (link && authenticateLink(local, request, link))) return done();
-      whenTokenReady(local, request, done, () => {
-        authenticateRequest(local, request, role, scope);
+      whenTokenReady(local, request, done, (token) => {
+        authenticateRequest(local, request, token, role, scope);
         if (body) rejectQuery(request.query, dialect);
       });
     },
@@ -343,13 +343,14 @@ export function whenTokenReady(
   { deps }: HttpContext,
   request: FastifyRequest,
   done: (error?: Error) => void,
-  step: () => void,
+  step: (token: string | null) => void,
 ): void {
-  const verification = deps.authenticator.prepare(tokenOf(request));
+  const token = tokenOf(request);
+  const verification = deps.authenticator.prepare(token);
   if (verification === null) {
-    step();
+    step(token);
     done();
-  } else verification.then(step).then(() => done(), done);
+  } else verification.then(() => step(token)).then(() => done(), done);
 }
 
 /** Returns whether the token of a long-lived request still has the rights that it started with. */
@@ -368,7 +369,7 @@ export async function isStillAuthorized({ deps, request, route }: HttpCall): Pro
 /** Returns whether the request's token has `role`, and if so sets `request.identity`. */
 export function tryAuthenticate({ context, request }: HttpCall, role: RequiredRole): boolean {
   try {
-    authenticateRequest(context, request, role, null);
+    authenticateRequest(context, request, tokenOf(request), role, null);
     return true;
   } catch (thrown) {
     if (thrown instanceof QueueError) return false;
@@ -383,13 +384,14 @@ export function tryAuthenticate({ context, request }: HttpCall, role: RequiredRo
 function authenticateRequest(
   context: HttpContext,
   request: FastifyRequest,
+  token: string | null,
   role: RequiredRole,
   scope: Scope | null,
 ): void {
   const { authenticator, rates } = context.deps;
   const bytes = Number(request.headers["content-length"]) || 0;
   rates?.admitAddress(request.ip, bytes);
-  const identity = authenticator.authenticate(tokenOf(request), role);
+  const identity = authenticator.authenticate(token, role);
   context.deps.connectionTable.of(request.raw.socket).identify(identity);
   rates?.admitClient(identity, bytes);
   if (scope !== null && !identity.can(scope)) {

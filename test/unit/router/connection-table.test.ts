@@ -57,3 +57,14 @@ test("within a tenant, the client with the most loses its idle and least recentl
   for (let i = 0; i < 3; i++) clients.open("new", "a/w", true);
   assert.deepEqual(clients.closed, ["idle", "stream 0", "stream 1"]);
 });
+
+test("a connection that alternates between subjects counts for the latest one", () => {
+  const clients = new Clients();
+  for (let i = 0; i < 3; i++) clients.open("worker", "a/w");
+  for (let i = 0; i < 3; i++) clients.open("producer", "a/p");
+  clients.open("bystander", "b/p");
+  const shared = clients.open("shared", "b/p");
+  for (const subject of ["w", "p", "w", "p"]) shared.identify({ tenant: "a", subject });
+  clients.open("new", "b/p");
+  assert.deepEqual(clients.closed, ["producer"]);
+});
