@@ -35,14 +35,14 @@ const post = (lines: string, body: string) =>
   );
 
 test("5.1-05 a body whose declared length is over the limit gets 413 before it is sent, and the connection ends", async () => {
-  const response = await post("Content-Length: 1200000", "");
+  const response = await post("Content-Length: 1500000", "");
   assertRejected(response, 413, "payload_too_large");
   assert.equal(response.headers.get("connection"), "close");
 });
 
 test("5.1-05 a chunked body over the limit gets 413, and the connection ends", async () => {
   const chunk = `10000\r\n${"x".repeat(0x10000)}\r\n`;
-  const response = await post("Transfer-Encoding: chunked", chunk.repeat(18));
+  const response = await post("Transfer-Encoding: chunked", chunk.repeat(23));
   assertRejected(response, 413, "payload_too_large");
   assert.equal(response.headers.get("connection"), "close");
 });
