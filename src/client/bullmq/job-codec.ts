@@ -180,15 +180,15 @@ export function createOperationJson(job: JobRecord, placement: JobPlacement = {}
     eventData: { name: job.name, dueAt },
   };
   const rank = job.priority ?? opts.priority ?? 0;
-  if (rank > 0) operation.rank = rank;
-  if (placement.front) operation.front = true;
-  if (opts.group?.id !== undefined) operation.fairnessKey = toVisibleAscii(`${opts.group.id}`);
+  if (rank > 0) operation["rank"] = rank;
+  if (placement.front) operation["front"] = true;
+  if (opts.group?.id !== undefined) operation["fairnessKey"] = toVisibleAscii(`${opts.group.id}`);
   if (maxAttempts > 1) Object.assign(operation, backoffOf(opts));
   if (dueAt !== undefined) {
-    operation.runAt = runAtOf(dueAt, clockOffsetMs);
+    operation["runAt"] = runAtOf(dueAt, clockOffsetMs);
     if (clockOffsetMs !== 0) attributes.dueAt = dueAt;
   }
-  if (finished === "failed") operation.finished = { state: finished, error: job.failedReason };
+  if (finished === "failed") operation["finished"] = { state: finished, error: job.failedReason };
   const result =
     finished === "completed"
       ? `,"finished":{"state":"completed","result":${job.returnvalue ?? "null"}}`
