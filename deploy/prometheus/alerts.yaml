@@ -207,7 +207,7 @@ groups:
 
       - alert: QuorumQHealthWarning
         expr: >-
-          max by (kind, about) (quorumq_findings{kind=~"low_memory|connection_limit|foreign_cluster|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|undelivered_settings|blocked_keys|misplaced_keys|under_replicated|dead_node|stuck_move|zone_majority"}) > 0
+          max by (kind, about) (quorumq_findings{kind=~"low_memory|connection_limit|foreign_cluster|unreachable_node|unreachable_issuer|failing_webhooks|late_schedule|blocked_schedule|full_pool|undelivered_settings|blocked_keys|misplaced_keys|misplaced_tasks|under_replicated|dead_node|stuck_move|zone_majority"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -12,6 +12,7 @@ export type HealthWarningKind =
   | "hung_worker"
   | "blocked_keys"
   | "misplaced_keys"
+  | "misplaced_tasks"
   | "lost_leases"
   | "missing_limit"
   | "failing_webhooks"
@@ -30,6 +31,7 @@ const queueKinds: readonly HealthWarningKind[] = [
   "hung_worker",
   "blocked_keys",
   "misplaced_keys",
+  "misplaced_tasks",
   "lost_leases",
   "missing_limit",
   "failing_webhooks",

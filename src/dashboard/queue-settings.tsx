@@ -17,11 +17,16 @@ const editable: readonly FormField[] = [
   { name: "deadLetterQueue", label: "Dead-letter queue", kind: "text" },
   { name: "ordered", label: "Strict order per fairness key", kind: "boolean" },
   { name: "onDead", label: "When an ordered task dies", kind: "text", choices: ["block", "skip"] },
+  { name: "maxCompleted", label: "Completed tasks to keep", kind: "number" },
+  { name: "maxFailed", label: "Other finished tasks to keep", kind: "number" },
+  { name: "eventLogSize", label: "Events to keep in the log", kind: "number" },
+  { name: "requeueExpiredLeases", label: "Expired leases use no attempt", kind: "boolean" },
 ];
 
 /** The settings that the page of a queue shows. */
 export const shownSettings: readonly FormField[] = [
   ...editable,
+  { name: "singleShard", label: "All tasks in one shard", kind: "boolean" },
   { name: "priorities", label: "Allowed priorities", kind: "list" },
   {
     name: "keyBreakerFailures",

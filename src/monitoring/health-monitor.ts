@@ -20,6 +20,7 @@ import {
   findLostLeases,
   findLowSpace,
   findMisplacedKeys,
+  findMisplacedTasks,
   findMissingLimits,
   findSlowDisk,
   findSlowNodes,
@@ -148,6 +149,7 @@ export class HealthMonitor {
       ...found,
       ...shards().flatMap(findUndeliveredSettings),
       ...findMisplacedKeys(shards()),
+      ...shards().flatMap(findMisplacedTasks),
       // Logged only if it persists, because a deployment may set a queue before its limit.
       ...findMissingLimits(shards()[0]),
     ]);

@@ -8,6 +8,7 @@ import { formatAge } from "../base/age.ts";
 import { constants, MiB } from "../base/constants/index.ts";
 import { type HealthWarning, missingLimitsText } from "../base/health-warning.ts";
 import { formatTime } from "../base/rfc3339.ts";
+import { homeShardOfQueue } from "../base/task/home-shard.ts";
 import type { CertificateValidity } from "../platform/tls.ts";
 import { changesAfter } from "../queue/commands/settings-log.ts";
 import type { KeyOrder } from "../queue/key-order.ts";
@@ -177,6 +178,23 @@ export function findMisplacedKeys(
     const text = `queue ${name}: some tasks are outside their key's home shard, so they may run at the same time as its other tasks: they come from schedules, workflows or unique tasks, or predate the setting ordered; let them finish or cancel them, and remove the key from such schedules`;
     return { kind: "misplaced_keys", about, text };
   });
+}
+
+/** Finds the single-shard queues that have unfinished tasks in a shard that is not their home. */
+export function findMisplacedTasks({
+  leads,
+  state,
+}: Pick<Shard, "leads" | "state">): HealthWarning[] {
+  const { shard, shards } = state.home;
+  const found: HealthWarning[] = [];
+  for (const queue of leads && shards > 1 ? state.queues.values() : []) {
+    if (!queue.settings?.singleShard || queue.readyTotal + queue.delayed === 0) continue;
+    const { tenant, name } = queue;
+    if (homeShardOfQueue(tenant.name, name, shards) === shard) continue;
+    const text = `queue ${name}: some tasks are outside its home shard, where transactions do not see them: they come from a schedule, workflow or batch that predates the setting singleShard; run them with an ordinary worker or cancel them, and give their source another queue`;
+    found.push({ kind: "misplaced_tasks", about: `${tenant.name}/${name}`, text });
+  }
+  return found;
 }
 
 /** Finds the queues that name a limit that does not exist. Every shard has the same ones. */

@@ -33,6 +33,7 @@ import { sharedSlotsModule } from "./commands/shared-slots.ts";
 import { timeAnchorModule } from "./commands/time-anchor.ts";
 import { timedPauseModule } from "./commands/timed-pause.ts";
 import { trimFinishedModule } from "./commands/trim-finished.ts";
+import { updateModule } from "./commands/update.ts";
 import { wallClockModule } from "./commands/wall-clock.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
 import type { CommandType, FollowUp, QueueModule, ResultCodec, RowType } from "./module.ts";
@@ -54,6 +55,7 @@ const coreModules = [
   progressModule,
   exceptionsModule,
   rescheduleModule,
+  updateModule,
   dropIdleQueuesModule,
   timeAnchorModule,
   wallClockModule,
@@ -202,7 +204,6 @@ export class ModuleRegistry {
   levelOf(command: Command): number {
     if (command.kind === "create" && command.rules) return levelOfRules(command.rules);
     if (command.kind === "pause" && command.forMs) return featureLevels.second;
-    if (command.kind === "setQueue" && command.settings?.ordered) return featureLevels.rules;
     const type = this.byKind.get(command.kind);
     return type?.levelOf?.(command) ?? type?.level ?? featureLevels.first;
   }

@@ -2,6 +2,7 @@
  * Builds the creates of one frame. Tasks with the same queue and priority are encoded immediately
  * into drafts of up to 256 tasks. A task with an idempotency key, or a run with the client's id, becomes
  * a separate command. The tasks of one `key` go to its home shard, in the order of the frame.
+ * Those of a single-shard queue go to the home shard of the queue, whatever their key or run id.
  */
 
 import { assert } from "../base/assert.ts";
@@ -9,10 +10,11 @@ import { asBuffer, ByteWriter } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../base/errors.ts";
 import type { WorkStep } from "../base/fair-scheduler.ts";
-import { homeShardOfKey } from "../base/task/home-shard.ts";
+import { homeShardOfKey, homeShardOfQueue } from "../base/task/home-shard.ts";
 import {
   blockKeyBytes,
   isDerivedBlock,
+  keyedIdIn,
   runIdOfBlock,
   shardOfTask,
   shardOfTaskId,
@@ -88,6 +90,8 @@ class Group {
   items: number[] = [];
   /** The tasks' key; "" = none. */
   readonly key: string;
+  /** The home shard of their queue, if it is a single-shard queue among several shards. */
+  queueHome: number | null = null;
   /** Set for a task with an idempotency key. */
   idempotent: IdempotentCreate | null = null;
   /** The id that the client chose for its first task (`TaskToCreate.runId`), or null. */
@@ -119,6 +123,7 @@ class Group {
     for (let i = 0; i < count; i++) cursor.next();
     const part = (bytes: Buffer, items: readonly number[]) => {
       const group = new Group(this, this.rules, bytes.length);
+      group.queueHome = this.queueHome;
       group.writer.bytes(bytes);
       group.items.push(...items);
       return group;
@@ -234,7 +239,7 @@ export class CreateBatchBuilder implements CreateBatch {
     if (idempotencyKey !== null) {
       const group = this.newGroup(task, rules, bytes);
       this.hasIds = true;
-      group.idempotent = this.idempotentCreate(idempotencyKey, group.key);
+      group.idempotent = this.idempotentCreate(idempotencyKey, group);
       // Later tasks of its key must not join a group that is sent before it.
       if (group.key !== "") this.open?.delete(openBlockName(queue, priority, rules));
       return group;
@@ -255,9 +260,14 @@ export class CreateBatchBuilder implements CreateBatch {
   }
 
   /** Tasks of one batch with the same idempotency key share the id of the first. */
-  private idempotentCreate(idempotencyKey: string, key: string): IdempotentCreate {
+  private idempotentCreate(idempotencyKey: string, group: Group): IdempotentCreate {
+    const { idempotentIds, shardCount } = this.deps;
     const baseId = keyedTaskId(this.tenant, idempotencyKey);
-    const id = this.deps.idempotentIds.newId(baseId, key);
+    const home = group.queueHome;
+    // A repeat in a single-shard queue goes to the same shard, so the others need not be asked.
+    const key = home === null ? group.key : "";
+    const id =
+      home === null ? idempotentIds.newId(baseId, key) : keyedIdIn(baseId, home, shardCount);
     const create = { baseId, key, id, isFound: false, error: null };
     if (this.deps.shardCount === 1) return create;
     this.idempotent ??= new Map();
@@ -267,6 +277,7 @@ export class CreateBatchBuilder implements CreateBatch {
 
   private newGroup(task: TaskToCreate, rules: Buffer | null, bytes: number): Group {
     const group = new Group(task, rules, recordHeadBytes + (task.metadata?.length ?? 0) + bytes);
+    group.queueHome = queueHomeOf(this.deps, this.tenant, task.queue);
     if (group.key !== "") this.hasKeys = true;
     if (this.queues !== null && batchIdIn(rules) !== "") {
       this.access ??= new BatchAccess(this.tenant, this.queues);
@@ -382,7 +393,7 @@ export class CreateBatchBuilder implements CreateBatch {
     const { shardCount } = this.deps;
     const malformed = checkRunIdFormat(runId, shardCount);
     if (malformed) return malformed;
-    const home = group ? this.homeOf(group) : null;
+    const home = group?.queueHome === null ? this.homeOf(group) : null;
     if (
       group &&
       home !== null &&
@@ -398,17 +409,19 @@ export class CreateBatchBuilder implements CreateBatch {
   /** Returns whether tasks for shards with a remote leader are forwarded. */
   private shouldForward(runId: Uint8Array | null): boolean {
     const { routes } = this.deps;
-    if (runId)
-      return routes.shouldForward([shardOfTaskId(runId, 0, routes.shardCount)], this.forwardPolicy);
+    if (runId) {
+      const shard = this.groups[0]?.queueHome ?? shardOfTaskId(runId, 0, routes.shardCount);
+      return routes.shouldForward([shard], this.forwardPolicy);
+    }
     // A task without an id goes to a shard that this node leads, if there is one.
     if (this.hasUnkeyed && routes.leadsAny) return true;
     return routes.shouldForward(this.shardsOfIds(), this.forwardPolicy);
   }
 
   private *shardsOfIds(): Iterable<number> {
-    for (const { runId, idempotent } of this.groups) {
+    for (const { runId, idempotent, queueHome } of this.groups) {
       const id = runId ?? idempotent?.id;
-      if (id) yield shardOfTaskId(id, 0, this.deps.shardCount);
+      if (id) yield queueHome ?? shardOfTaskId(id, 0, this.deps.shardCount);
     }
   }
 
@@ -422,11 +435,12 @@ export class CreateBatchBuilder implements CreateBatch {
     return keepsKeyOrder(queue, (name) => this.deps.queueSettings(this.tenant, name));
   }
 
-  /** Returns the shard for tasks without an id. Those of an ordered key have no alternative. */
+  /** Returns the shard for tasks without an id. Ordered and single-shard queues have no alternative. */
   private targetOf(group: Group, bytes: number): ShardTarget {
     const { routes } = this.deps;
-    const home = this.homeOf(group);
-    if (home === null || !this.isOrdered(group)) return routes.targetForNewTasks(home, bytes);
+    const home = group.queueHome ?? this.homeOf(group);
+    const isFixed = home !== null && (group.queueHome !== null || this.isOrdered(group));
+    if (!isFixed) return routes.targetForNewTasks(home, bytes);
     return routes.target(home, routes.shouldForward([], "ifLeading"));
   }
 
@@ -460,8 +474,9 @@ export class CreateBatchBuilder implements CreateBatch {
       }
       const isKeyed = idempotent !== null;
       const key = idempotent?.id ?? asBuffer(id).subarray(0, blockKeyBytes);
+      // A block key is valid in every shard. Only the last byte of its tasks' ids differs.
       const shard = deps.routes.target(
-        shardOfTaskId(id, 0, deps.shardCount),
+        (isKeyed ? null : group.queueHome) ?? shardOfTaskId(id, 0, deps.shardCount),
         shouldForward || idempotent?.isFound === true,
       );
       callback.shard = shard;
@@ -491,6 +506,13 @@ export class CreateBatchBuilder implements CreateBatch {
       callback.failSoon(error);
     }
   }
+}
+
+/** Returns the home shard of a single-shard queue; null for any other, or if there is one shard. */
+export function queueHomeOf(deps: CreateDeps, tenant: string, queue: string): number | null {
+  const { shardCount } = deps;
+  if (shardCount === 1 || !deps.queueSettings(tenant, queue)?.singleShard) return null;
+  return homeShardOfQueue(tenant, queue, shardCount);
 }
 
 /**
@@ -646,7 +668,7 @@ const errorMessages: Partial<Record<string, string>> = {
   invalid_argument: invalidPriorityMessage,
   idempotency_conflict: "the key or run id was used for another request",
   overloaded: "too many queues in this shard",
-  no_leader: "no leader is known for the home shard of the key",
+  no_leader: "no leader is known for the home shard of the key or queue",
 };
 
 /** Returns the error for a result code of the state machine. */

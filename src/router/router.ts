@@ -18,6 +18,7 @@ import type { ProgressReport } from "../base/task/progress.ts";
 import type { QueueSettings } from "../base/task/queue-settings.ts";
 import type { TaskState } from "../base/task/state.ts";
 import type { UniqueOutcome, UniqueRule } from "../base/task/unique.ts";
+import type { UpdateTaskCommand } from "../queue/commands/update.ts";
 import type { RecordHeader } from "../queue/state/task-record.ts";
 import type { ResultView, TaskRead } from "../shard/queries/task-reads.ts";
 import type { ForwardPolicy } from "./shard-routes.ts";
@@ -273,6 +274,12 @@ export interface Router {
   ): SettleBatch;
   /** @throws QueueError not_found, already_settled */
   cancel(tenant: string, id: Uint8Array): Promise<TaskView>;
+  /** Changes a task's payload or attributes. @throws QueueError not_found, payload_too_large */
+  update(
+    tenant: string,
+    id: Uint8Array,
+    update: Pick<UpdateTaskCommand, "payload" | "attributes">,
+  ): Promise<TaskView>;
   /** @throws QueueError not_found */
   task(tenant: string, id: Uint8Array, consistency: ReadConsistency): Promise<TaskView>;
   /**

@@ -3,7 +3,7 @@
 import { QueueError } from "../base/errors.ts";
 import type { Steps } from "../base/fair-scheduler.ts";
 import { featureLevels } from "../base/feature-level.ts";
-import { fnvModOfString } from "../base/fnv1a64.ts";
+import { homeShardOfQueue } from "../base/task/home-shard.ts";
 import type { Command, CommandResult, ResultOf } from "../queue/registry.ts";
 import {
   type PageArgs,
@@ -81,7 +81,7 @@ export class ShardClient {
 
   /** Returns the shard that stores a named object, such as an election. */
   shardOf(tenant: string, name: string): number {
-    return fnvModOfString(`${tenant}\0${name}`, this.routes.shardCount);
+    return homeShardOfQueue(tenant, name, this.routes.shardCount);
   }
 
   /** Submits a command and resolves with its result once it is applied. */

@@ -409,6 +409,15 @@ export class ShardRouter implements Router, ShardListener {
     return this.task(tenant, id, "linearizable");
   }
 
+  async update(...[tenant, id, update]: Parameters<Router["update"]>): Promise<TaskView> {
+    const { shard, blockKey, offset } = locateTask(id, this.shardCount);
+    const command = { kind: "updateTask", tenant, blockKey, offset, ...update } as const;
+    const bytes = (update.payload?.length ?? 0) + (update.attributes?.length ?? 0);
+    const options = { forward: "ifConcerned", errors: updateErrors, bytes } as const;
+    await new ShardClient(this).submit(shard, command, options);
+    return this.task(tenant, id, "linearizable");
+  }
+
   task(tenant: string, id: Uint8Array, consistency: ReadConsistency): Promise<TaskView> {
     const { reads, routes, writes } = this;
     const read = reads.task(tenant, id, consistency);
@@ -624,6 +633,11 @@ export class ShardRouter implements Router, ShardListener {
     this.reads.wakeAll();
   }
 }
+
+const updateErrors = {
+  not_found: "no such task",
+  payload_too_large: `the attributes would exceed ${constants.attributesBytes} bytes, or the tasks that were created with this one ${constants.blockBytes} bytes`,
+};
 
 const cancelErrors = {
   already_settled: "the task has already finished",

@@ -1,6 +1,6 @@
 /**
  * Adds unique tasks to a batch of creates. Each becomes a command of features/unique in the shard
- * that its key hashes to. All other tasks are passed to the underlying batch, and are sent first.
+ * that its key hashes to, or in the home shard of a single-shard queue. All other tasks are passed to the underlying batch, and are sent first.
  */
 
 import { assert } from "../base/assert.ts";
@@ -21,6 +21,7 @@ import {
   CreateResultColumns,
   checkRunIdFormat,
   invalidPriorityMessage,
+  queueHomeOf,
 } from "./create-batch.ts";
 import { keyedTaskId } from "./request-hash.ts";
 import type { CreateBatch, CreateResults, TaskToCreate } from "./router.ts";
@@ -124,7 +125,8 @@ export class UniqueBatch implements CreateBatch {
       rules,
       key: null,
     } as const;
-    this.creates.push(new UniqueCreate(command, homeOf(command, deps.shardCount), this.count));
+    const shard = queueHomeOf(deps, tenant, queue) ?? homeOf(command, deps.shardCount);
+    this.creates.push(new UniqueCreate(command, shard, this.count));
   }
 
   addRejected(error: QueueError): void {

@@ -8,12 +8,15 @@ import { it } from "node:test";
 import fc from "fast-check";
 import { constants } from "../../src/base/constants/index.ts";
 import { newestFeatureLevel } from "../../src/base/feature-level.ts";
+import { storedRecords } from "../../src/queue/commands/update.ts";
 import { col, taskState } from "../../src/queue/state/block.ts";
+import { RecordCursor } from "../../src/queue/state/task-record.ts";
 import { iterations } from "../prerequisites.ts";
 import { Engine, type EngineOptions } from "./engine.ts";
 import { Model } from "./model/model.ts";
 import type { ModelQueue } from "./model/task.ts";
 import type { Op } from "./ops.ts";
+import { recordsOf } from "./ops.ts";
 import { type Event, type Step, steps, toOp } from "./sequences.ts";
 
 const startMs = 1_700_000_000_000;
@@ -125,6 +128,12 @@ class Pair {
       const want = [state, attempts, max, due, token, worker, leaseMs, updated, abandons];
       want.push(startBy, crashes, priority);
       assert.deepEqual(got, want, `task ${offset}`);
+      if (task.spec.size === undefined) {
+        const cursor = new RecordCursor(storedRecords(engine.state, block));
+        for (let i = 0; i <= offset; i++) cursor.next();
+        const record = cursor.records.subarray(cursor.at - cursor.size, cursor.at);
+        assert.ok(record.equals(recordsOf([task.spec])), `the record of task ${offset}`);
+      }
       assert.deepEqual(
         engine.trace(block, offset),
         task.trace,

@@ -72,6 +72,8 @@ export interface TaskSpec {
   readonly runAtMs: number;
   /** The size of its record, if that has more fields than these. */
   readonly size?: number;
+  /** The JSON text of its attributes. */
+  readonly attributes?: string | undefined;
 }
 
 export interface TaskName {
@@ -283,7 +285,7 @@ export type Op =
   | CopyDeadLettersCommand
   | AdvanceKeysCommand
   | Extract<Command, { readonly kind: "loadOrderedKeys" | "wakeKeys" | "evictPools" | "parkKeys" }>
-  | Extract<Command, { readonly kind: "trimFinished" }>
+  | Extract<Command, { readonly kind: "trimFinished" | "updateTask" }>
   | SkipHeadCommand
   | SubscribeCommand
   | EndSubscriptionsCommand
@@ -312,7 +314,7 @@ export type ElectionOutcome = Extract<
 export type OwnershipOutcome = Extract<CommandResult, { readonly kind: "holdings" | "resources" }>;
 
 export type Outcome =
-  | Extract<CommandResult, { readonly kind: "placementSet" }>
+  | Extract<CommandResult, { readonly kind: "placementSet" | "taskUpdated" }>
   | WorkflowResult
   | StepsChangedResult
   | StepActionResult
@@ -371,9 +373,10 @@ export function taskIdOf(task: TaskName): Buffer {
 
 export function recordsOf(tasks: readonly TaskSpec[]): Buffer {
   const out = new ByteWriter(256);
-  for (const { payload, max, delayMs, runAtMs } of tasks) {
+  for (const { payload, max, delayMs, runAtMs, attributes } of tasks) {
     const bytes = Buffer.from(payload);
-    const record = { maxAttempts: max, delayMs, runAtMs, metadata: null };
+    const metadata = attributes === undefined ? null : encodeMetadata({ attributes });
+    const record = { maxAttempts: max, delayMs, runAtMs, metadata };
     encodeTaskRecord(out, record, bytes, 0, bytes.length);
   }
   return out.finish();

@@ -108,6 +108,7 @@ export function toOp(
   }
   if (action < 27) return settleOp(step, model, lastTokens);
   if (action < 28) return { kind: "cancel", tenant, ...nameOf(step, model) };
+  if (action === 31) return updateOp(step, tenant, model);
   if (action < 32) return { kind: "expire", limit: pick([1, 3, 7, 1000], a) };
   if (action < 33) {
     const ids = a % 2 === 0 ? [] : [nameOf(step, model), nameOf({ ...step, b: c }, model)];
@@ -152,6 +153,22 @@ export function toOp(
   if (d % 8 === 2) return { kind: "setWallClock", offsetMs: ((step.a % 9) - 4) * 700 };
   if (d % 4 === 1) return { kind: "dropQueues", ids: [1, 2, 3, 4, 5, 6, 7, 8] };
   return d % 4 === 0 ? { kind: "raiseTokens" } : { kind: "configure", settings: settingsOf(step) };
+}
+
+function updateOp(step: Step, tenant: string, model: Model): Op {
+  const { key, offset } = nameOf(step, model);
+  // The model does not know the records of scheduled tasks.
+  const isOpaque = model.tasks().some(({ block, spec }) => block.key === key && spec.size);
+  // The longest payload moves an inline record into a row of its own.
+  const text = pick([null, ...texts, "y".repeat(1100)], step.c);
+  return {
+    kind: "updateTask",
+    tenant: isOpaque ? "nobody" : tenant,
+    blockKey: key,
+    offset,
+    payload: text === null ? null : Buffer.from(text),
+    attributes: pick([null, '{"a":1}', '{"b":{"c":[2]},"a":null}', '{"b":null}'], step.a >> 3),
+  };
 }
 
 function limitOp({ action, a, b, c, d }: Step, tenant: string, model: Model): Op {

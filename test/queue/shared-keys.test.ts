@@ -8,7 +8,7 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import type { LimitRule } from "../../src/base/limit-rules.ts";
-import { homeShardOfKey } from "../../src/base/task/home-shard.ts";
+import { homeShardOfKey, homeShardOfQueue } from "../../src/base/task/home-shard.ts";
 import { KeyAllocations, noPermits } from "../../src/features/limits/allocation/key-state.ts";
 import { homeOfLimit, limitKey } from "../../src/features/limits/limiter.ts";
 import { limitersOf } from "../../src/features/limits/state.ts";
@@ -83,6 +83,70 @@ test("a deleted limit blocks no key, and leaves no rows", async () => {
   await env.settle(1, 2);
   env.engines[1]?.check();
   equal(limitersOf((env.engines[1] as Engine).state).limits.size, 0);
+});
+
+/** Sets up a single-shard queue "q" with a per-key limit. Returns its home shard. */
+async function beginSingleShard(env: MultiShardEnv, perKey: LimitRule): Promise<number> {
+  const shards = env.engines.length;
+  const settings = { limits: [name], singleShard: true };
+  for (let shard = 0; shard < shards; shard++) {
+    await env.run(shard, { kind: "raiseLevel", level: newestFeatureLevel });
+    await env.run(shard, { kind: "setQueue", tenant, queue: "q", settings });
+    await env.run(shard, { kind: "setLimit", tenant, name, settings: { perKey }, shards });
+  }
+  return homeShardOfQueue(tenant, "q", shards);
+}
+
+for (const shards of [4, 12]) {
+  test(`a single-shard queue among ${shards} shards has its keys' permits without allocation`, async () => {
+    const env = new MultiShardEnv(1, shards);
+    const home = await beginSingleShard(env, { concurrency: 1 });
+    for (let i = 0; i < 60; i++) await env.create(home, 2, `key-${i}`);
+    equal(new Set(await env.claim(home, 1000)).size, 60);
+    const engine = env.engines[home] as Engine;
+    engine.checkpoint();
+    await engine.crash(true);
+    deepEqual(await env.claim(home, 1000), []);
+    equal(limitersOf(engine.state).limits.get(limitKey(tenant, name))?.remotePools.size, 0);
+    await env.settle(home, 60);
+    equal((await env.claim(home, 1000)).length, 60);
+    engine.check();
+  });
+}
+
+test("a key's running tasks still count when another queue joins a single-shard queue's limit", async () => {
+  const env = new MultiShardEnv(1, 4);
+  env.isGood = true;
+  const home = await beginSingleShard(env, { concurrency: 1 });
+  const key = keys.find((one) => homeShardOfKey(one, 4) !== home) ?? "";
+  const keyHome = homeShardOfKey(key, 4);
+  const setOther = async (settings: { limits: string[] } | null) => {
+    for (const shard of env.engines.keys())
+      await env.run(shard, { kind: "setQueue", tenant, queue: "other", settings });
+  };
+  const settleDown = async () => {
+    for (let round = 0; round < 5; round++) await env.allocate();
+    for (const engine of env.engines) {
+      engine.checkpoint();
+      await engine.crash(true);
+      engine.check();
+    }
+  };
+  await env.create(home, 2, key);
+  deepEqual(await env.claim(home, 2), [key]);
+  await setOther({ limits: [name] });
+  await env.create(keyHome, 1, key, "other");
+  await settleDown();
+  deepEqual(await env.claim(keyHome, 1), []);
+  await setOther(null);
+  await settleDown();
+  deepEqual(await env.claim(home, 1), []);
+  await env.settle(home, 1);
+  deepEqual(await env.claim(home, 1), [key]);
+  for (const { state } of env.engines) {
+    const shares = limitersOf(state).limits.get(limitKey(tenant, name))?.keyAllocations;
+    deepEqual([shares?.parts.size, shares?.ledgers.size], [0, 0]);
+  }
 });
 
 async function claim(

@@ -150,6 +150,7 @@ export const healthSchema = namedObject("Health", {
           "hung_worker",
           "blocked_keys",
           "misplaced_keys",
+          "misplaced_tasks",
           "lost_leases",
           "missing_limit",
           "failing_webhooks",

@@ -119,6 +119,13 @@ export const createTasksBody = strictObject({
   tasks: apiField.items(constants.batchItems, "The tasks to create"),
 });
 
+export const updateTaskBody = strictObject({
+  payload: Optional(apiField.raw("The new payload, other than null")),
+  attributes: Optional(
+    apiField.objectText("Members that replace the attributes of the same name; null removes one"),
+  ),
+});
+
 export const linkTaskBody = strictObject({
   seconds: Optional(
     apiField.integer(`Seconds until the link expires; default ${constants.linkSeconds}`, {

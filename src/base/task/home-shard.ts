@@ -9,3 +9,8 @@ import { fnvModOfString } from "../fnv1a64.ts";
 export function homeShardOfKey(key: string, shards: number): number {
   return shards === 1 ? 0 : fnvModOfString(key, shards);
 }
+
+/** Returns the shard that stores the tasks of a single-shard queue, like any other named object. */
+export function homeShardOfQueue(tenant: string, queue: string, shards: number): number {
+  return shards === 1 ? 0 : fnvModOfString(`${tenant}\0${queue}`, shards);
+}

@@ -24,6 +24,11 @@ export interface QueueSetFlags {
   readonly deadLetterQueue?: string;
   readonly ordered?: boolean;
   readonly onDead?: QueueSettings["onDead"];
+  readonly singleShard?: boolean;
+  readonly eventLogSize?: string;
+  readonly maxCompleted?: string;
+  readonly maxFailed?: string;
+  readonly requeueExpiredLeases?: boolean;
   readonly replace?: boolean;
 }
 
@@ -63,6 +68,8 @@ function settingsOf(flags: QueueSetFlags): QueueSettings {
   const failures = { min: breakerFailures.minimum, max: breakerFailures.maximum };
   const duration = { min: breakerSeconds.minimum, max: breakerSeconds.maximum };
   const attempts = { min: 1, max: constants.maxAttemptsMax };
+  const events = { min: 1, max: constants.eventLogSizeMax };
+  const retained = { min: 0, max: constants.retainedCountMax };
   return definedOf({
     ...taskFieldsOf(flags),
     limits,
@@ -72,6 +79,11 @@ function settingsOf(flags: QueueSetFlags): QueueSettings {
     webhookStates,
     ordered,
     onDead,
+    singleShard: flags.singleShard,
+    eventLogSize: parseCount("--event-log-size", flags.eventLogSize, events),
+    maxCompleted: parseCount("--max-completed", flags.maxCompleted, retained),
+    maxFailed: parseCount("--max-failed", flags.maxFailed, retained),
+    requeueExpiredLeases: flags.requeueExpiredLeases,
     priorities: flags.priorities?.map(priorityOf),
     deadLetterQueue: parseQueue(flags.deadLetterQueue),
     breakerFailures: parseCount("--breaker-failures", flags.breakerFailures, failures),

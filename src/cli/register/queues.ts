@@ -135,6 +135,16 @@ function registerSettings(queue: Command, act: Registry["act"]): void {
     .option("--ordered", "Run the tasks of each fairness key one at a time, in order of creation")
     .option("--no-ordered", "Stop ordering the tasks of each fairness key")
     .option("--on-dead <rule>", "What a dead task does to its ordered key: block (default) or skip")
+    .option("--single-shard", "Store all tasks in one shard; the queue must have none")
+    .option("--no-single-shard", "Spread tasks over the shards, and delete the queue's values")
+    .option("--event-log-size <n>", "Events that the log keeps; requires --single-shard")
+    .option("--max-completed <n>", "Completed tasks to retain; above 0 requires --single-shard")
+    .option("--max-failed <n>", "Other finished tasks to retain; above 0 requires --single-shard")
+    .option(
+      "--requeue-expired-leases",
+      "An expired lease requeues its task without using an attempt",
+    )
+    .option("--no-requeue-expired-leases", "An expired lease counts as a failed attempt")
     .option("--replace", "Reset omitted settings to the server's defaults");
   addTaskOptions(set, queueSettingFields).action(
     act<QueueSetFlags>((session, args, flags) => runQueueSet(session, args, flags)),

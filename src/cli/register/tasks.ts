@@ -17,6 +17,7 @@ import {
   runTaskSteps,
   type StepFlags,
 } from "../commands/task-steps.ts";
+import { runTaskUpdate, type UpdateFlags } from "../commands/task-update.ts";
 import type { WorkFlags } from "../commands/work.ts";
 import { runWorkerList } from "../commands/workers.ts";
 import type { Registry } from "../registry.ts";
@@ -130,7 +131,7 @@ function registerTask(registry: Registry): void {
   const { program, act } = registry;
   const task = program
     .command("task")
-    .description("inspect, signal, retry and cancel tasks")
+    .description("inspect, update, signal, retry and cancel tasks")
     .addHelpText("after", taskExamples);
   task
     .command("get [id]")
@@ -148,6 +149,12 @@ function registerTask(registry: Registry): void {
     .option("--idempotency-key <text>", "find the task by its idempotency key")
     .option("-w, --wait <duration>", "wait up to this long for the result")
     .action(act<TaskFlags>((session, args, flags) => runTask(session, "result", args, flags)));
+  task
+    .command("update <id> [payload]")
+    .description("replace a task's payload, or change its attributes")
+    .option("-f, --file <path>", "read the payload from a file, - for standard input")
+    .option("--attributes <json>", "members that replace those of the task; null removes one")
+    .action(act<UpdateFlags>((session, args, flags) => runTaskUpdate(session, args, flags)));
   task
     .command("cancel <id...>")
     .description("cancel tasks that have not finished")

@@ -27,6 +27,8 @@ export class ClusterRouter {
     getLog: this.byTask(({ tasks }) => tasks.getLog),
     getWorker: this.byTask(({ tasks }) => tasks.getWorker),
     cancel: this.byTask(({ tasks }) => tasks.cancel),
+    update: async (id, changes, options) =>
+      (await this.locate(id, options)).tasks.update(id, changes, options),
     signal: (...args) => this.signal(...args),
     steps: this.byTask(({ tasks }) => tasks.steps),
     getStep: async (id, name, options) =>

@@ -1,5 +1,6 @@
 /** The calls of `client.tasks` for one existing task. */
 
+import type { TaskAttributes } from "../../base/task/attributes.ts";
 import type { Duration } from "../../base/task/duration.ts";
 import { checkOptions } from "../check-options.ts";
 import { invalidArgument, QuorumQError } from "../errors.ts";
@@ -40,6 +41,17 @@ export interface TaskAccess {
    * @throws QuorumQError, such as already_settled or unknown_outcome
    */
   cancel(id: string, options?: CallOptions): Promise<Records.TaskRecord>;
+  /**
+   * Changes a task in any state, and returns it. A worker that holds the task keeps what it received.
+   * @param changes.payload - replaces the payload; any JSON value other than null
+   * @param changes.attributes - each member replaces the attribute of that name, and null removes it
+   * @throws QuorumQError payload_too_large if the attributes would exceed 256 KiB; upgrading
+   */
+  update(
+    id: string,
+    changes: { readonly payload?: unknown; readonly attributes?: TaskAttributes | undefined },
+    options?: CallOptions,
+  ): Promise<Records.TaskRecord>;
   /**
    * Sends a signal, which ends a `step.waitFor` of the task. It is kept until the handler waits for
    * it. Requires the role `producer` for the task's queue.
@@ -108,6 +120,11 @@ export function createTaskAccess(api: Api): TaskAccess {
       (await api.get("taskWorker", encodePath`/v1/tasks/${id}/worker`, callOf(options))).worker,
     cancel: async (id, options) =>
       api.post("task", encodePath`/v1/tasks/${id}/cancel`, callOf(options)),
+    async update(id, changes, options) {
+      const { payload, attributes } = checkOptions(changes, updateNames, "changes");
+      const body = withValue({ attributes }, "payload", payload);
+      return api.post("task", encodePath`/v1/tasks/${id}/update`, callOf(options), { body });
+    },
     signal: (...args) => sendSignal(api, ...args),
     steps: async (id, options) =>
       api.get("taskSteps", encodePath`/v1/tasks/${id}/steps`, read(options)),
@@ -134,6 +151,7 @@ export function createTaskAccess(api: Api): TaskAccess {
   };
 }
 
+const updateNames = new Set(["payload", "attributes"]);
 const keyNames = new Set(["idempotencyKey"]);
 
 async function sendSignal(

@@ -126,6 +126,11 @@ export function TaskDetailPage({ name: id }: { readonly name: string }) {
         <Panel title="Payload">
           <Value value={task.payload} base64={task.payloadBase64} />
         </Panel>
+        {task.attributes && (
+          <Panel title="Attributes">
+            <Value value={task.attributes} />
+          </Panel>
+        )}
         {result !== null && (state === "completed" || result.result !== undefined) && (
           <Panel title="Result">
             <Value value={result.result} base64={result.resultBase64} />
@@ -262,7 +267,11 @@ function Details({ task }: { readonly task: TaskData }) {
     <Facts
       of={[
         ["Id", <code key="id">{task.id}</code>],
+        ["External id", task.externalId && <code>{task.externalId}</code>],
         ["Priority", String(task.priority)],
+        ["Rank", task.rank?.toString()],
+        ["Last started", task.startedAt && <RelativeTime at={task.startedAt} />],
+        ["Expired leases", task.expiredLeases?.toString()],
         ["Worker", task.workerId],
         [
           "Lease ends",

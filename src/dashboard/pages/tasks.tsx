@@ -138,6 +138,11 @@ function columnsFor(queue?: string, state?: string): readonly Column<TaskJson>[]
       cell: (task) => (
         <>
           <TaskIdLink id={task.id} />
+          {task.externalId && (
+            <small class="external-id soft" title={`External id ${task.externalId}`}>
+              {task.externalId}
+            </small>
+          )}
           {!queue && (
             <small class="narrow soft" title={task.queue}>
               {task.queue}

@@ -222,6 +222,26 @@ export function rejectOrderedKey(
   throw fieldError(fieldPath(path, "fairnessKey"), `${rule}: omit it, or create an ordinary task`);
 }
 
+/**
+ * Checks a task that is stored with its schedule, workflow, parent or batch, in a shard that its
+ * queue does not determine.
+ * @param what - the kind of task, in the plural
+ * @throws QueueError invalid_argument if the queue needs its tasks in a certain shard
+ */
+export function checkAnyShardAllowed(
+  call: HttpCall,
+  task: { readonly queue: string; readonly fairnessKey?: string },
+  what: string,
+  path = "",
+): void {
+  const { router } = call.deps;
+  if (router.shardCount > 1 && router.queueSettings(call.tenant, task.queue)?.singleShard) {
+    const rule = `must not have the setting singleShard, because ${what} may be stored in any shard`;
+    throw fieldError(fieldPath(path, "queue"), `${rule}: use another queue, or an ordinary task`);
+  }
+  rejectOrderedKey(call, task, what, path);
+}
+
 export function priorityOf({ priority = 0 }: NewTaskBody): number {
   return Math.min(Math.max(priority, 0), constants.priorityMax);
 }

@@ -10,13 +10,13 @@ import { formatTaskId } from "../../base/task/id.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
 import { taskStates } from "../../base/task/state.ts";
 import {
+  checkAnyShardAllowed,
   choiceOf,
   delayMsOf,
   maxAttemptsOf,
   pathParameter,
   priorityOf,
   rejectDotSegment,
-  rejectOrderedKey,
   requestedWaitMs,
   validateNewTask,
   waitSecondsParameter,
@@ -180,7 +180,7 @@ function followUpOf(
 ): FollowUpTask | null {
   if (task === undefined) return null;
   validateNewTask(call, task, path);
-  rejectOrderedKey(call, task, "the follow-up tasks of a batch", path);
+  checkAnyShardAllowed(call, task, "the follow-up tasks of a batch", path);
   const metadata = encodeMetadata({ ...pickTaskOptions(task), followsBatch });
   const delayMs = delayMsOf(task.delaySeconds ?? 0);
   const header = { maxAttempts: maxAttemptsOf(call, task), delayMs, runAtMs: 0, metadata };

@@ -17,6 +17,7 @@ import {
   slackMsOf,
   windowMsOf,
 } from "../../base/limit-rules.ts";
+import { homeShardOfQueue } from "../../base/task/home-shard.ts";
 import { taskKeyIn } from "../../base/task/metadata.ts";
 import { type Pool, type PoolLedger, stringBytes, valueBytes } from "../../queue/pools.ts";
 import type { TaskBlock } from "../../queue/state/block.ts";
@@ -110,6 +111,19 @@ export class Limit {
   keyRule(key: string): LimitRule {
     return this.keys.get(key)?.rule ?? this.settings?.perKey ?? {};
   }
+}
+
+/** Returns what `KeyAllocations.isConfined` must be. */
+export function isConfined({ tenant, limiters, keyAllocations }: Limit): boolean {
+  const { shards } = keyAllocations.home;
+  let home = -1;
+  for (const { queue } of shards === 1 ? [] : limiters) {
+    if (!queue.settings?.singleShard) return false;
+    const own = homeShardOfQueue(tenant, queue.name, shards);
+    if (home >= 0 && home !== own) return false;
+    home = own;
+  }
+  return home >= 0;
 }
 
 /** Returns the permits that a rule allows; Infinity = unlimited. */

@@ -27,7 +27,7 @@ import type { ReadyList } from "../../queue/state/ready-list.ts";
 import type { ClaimPlan, QueueWalker } from "../../queue/state/ready-walker.ts";
 import { breakerRuleOf } from "../breakers/breaker.ts";
 import { Breakers } from "../breakers/state.ts";
-import { recordRunningTasks, saveAllocation, saveKey } from "./allocation/rows.ts";
+import { dropKeys, recordRunningTasks, saveAllocation, saveKey } from "./allocation/rows.ts";
 import { type Allocation, Ledger } from "./allocation/state.ts";
 import { LimitedClaim } from "./claim-planner.ts";
 import { KeyLock } from "./key-lock.ts";
@@ -36,6 +36,7 @@ import {
   type CostlyTask,
   compareKeyQueues,
   costOf,
+  isConfined,
   KeyQueue,
   keyQueueName,
   Limit,
@@ -516,8 +517,35 @@ export class ShardLimiters implements Limiters {
     for (const limit of limiter.limits) limit.limiters.add(limiter);
     limiter.pools = limiter.limits.map(({ all }) => all).filter((pool) => pool.isBounded);
     for (const pool of limiter.pools) this.lease(pool, queue.occupied);
+    for (const limit of [...before, ...limiter.limits]) this.updateConfinement(limit);
     this.relink(limiter.keyQueues.values());
     for (const limit of before) this.dropLimitIfUnused(limit);
+  }
+
+  /** Moves the permits of a limit's keys between their home shards and that of its queues. */
+  private updateConfinement(limit: Limit): void {
+    const { keyAllocations, remotePools, memory, tenant } = limit;
+    if (keyAllocations.isConfined === isConfined(limit)) return;
+    const { overlay, counters } = this.host;
+    for (const pool of limit.keys.values()) pool.expire(counters.timeMs);
+    keyAllocations.isConfined = !keyAllocations.isConfined;
+    // At startup the queues are loaded first, and must not remove the rows that follow them.
+    const { parts, ledgers, floors } = keyAllocations;
+    if (parts.size + ledgers.size + floors.length > 0) dropKeys(overlay, limit);
+    memory.charge(remoteKeyPool, tenant, -remoteKeyBytes * remotePools.size);
+    remotePools.clear();
+    for (const [key, pool] of limit.keys) {
+      if (keyAllocations.isRemote(key)) remotePools.add(pool);
+      if (remotePools.has(pool) && limit.settings && (pool.leased > 0 || !pool.window.isEmpty)) {
+        keyAllocations.recordRunning(key);
+        saveKey(overlay, limit, key);
+      }
+      pool.applyRule();
+      this.pools.add(pool);
+    }
+    memory.charge(remoteKeyPool, tenant, remoteKeyBytes * remotePools.size);
+    const limiters = [...limit.limiters].sort((a, b) => a.queue.id - b.queue.id);
+    if (limit.settings) for (const limiter of limiters) this.parking.unblockAll(limiter);
   }
 
   private relink(keyQueues: Iterable<KeyQueue>): void {

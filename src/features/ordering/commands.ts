@@ -185,8 +185,10 @@ const leaderJob: LeaderJob<AdvanceKeysCommand | LoadKeysCommand> = {
 /** A task cannot change its shard, so outside its key's home shard it would run out of order. */
 const guard: RedriveGuard<State> = {
   prefetch: () => null,
-  veto: (state) => (block) =>
-    block.queue.settings?.ordered === true && isMisplaced(state, taskKeyOf(block)),
+  veto: (state) => (block) => {
+    const { ordered = false, singleShard } = block.queue.settings ?? {};
+    return ordered && !singleShard && isMisplaced(state, taskKeyOf(block));
+  },
   defers: () => false,
 };
 

@@ -37,7 +37,11 @@ export class OrderingService {
    */
   async skip(tenant: string, queue: string, key: string): Promise<string> {
     const { ids } = this.shards;
-    const home = homeShardOfKey(key, ids.length);
+    const isSingleShard = this.shards.routes.any()?.state.findQueue(tenant, queue)
+      ?.settings?.singleShard;
+    const home = isSingleShard
+      ? this.shards.shardOf(tenant, queue)
+      : homeShardOfKey(key, ids.length);
     // Tasks of older schedules may be stored elsewhere.
     for (const shard of [home, ...ids.filter((other) => other !== home)]) {
       const command = { kind: "skipHead", tenant, queue, key } as const;

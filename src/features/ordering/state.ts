@@ -322,7 +322,9 @@ export class ShardKeyOrder implements KeyOrder {
   }
 
   misplacedQueues(): readonly Queue[] {
-    return [...this.misplaced.keys()].flatMap((id) => this.state.queues.get(id) ?? []);
+    const queues = [...this.misplaced.keys()].flatMap((id) => this.state.queues.get(id) ?? []);
+    // All tasks of such a queue's keys are in one shard, though not in the keys' own.
+    return queues.filter(({ settings }) => !settings?.singleShard);
   }
 
   countKey(queueId: number, key: string, change: 1 | -1): void {

@@ -12,6 +12,7 @@ import { formatTaskId } from "../../base/task/id.ts";
 import { decodeMetadata, encodeMetadata } from "../../base/task/metadata.ts";
 import { inheritsAttempts } from "../../base/task/queue-settings.ts";
 import {
+  checkAnyShardAllowed,
   checkPayload,
   effectiveAttempts,
   isNotFoundError,
@@ -19,7 +20,6 @@ import {
   pathParameter,
   priorityOf,
   rejectDotSegment,
-  rejectOrderedKey,
   timeFieldMs,
   validateNewTask,
 } from "../../edge/http/fields.ts";
@@ -77,7 +77,7 @@ export const scheduleRoutes = [
     async handle(call) {
       const name = requestedSchedule(call);
       rejectDotSegment("name", name);
-      rejectOrderedKey(call, call.body, "scheduled tasks");
+      checkAnyShardAllowed(call, call.body, "scheduled tasks");
       const schedule = toSchedule(call, name);
       return scheduleJson(call, visible(call, await call.service.set(call.tenant, schedule)));
     },

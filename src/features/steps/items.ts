@@ -10,13 +10,13 @@ import { blockKeyLength, parseTaskId, shardOfTask, taskIdBytes } from "../../bas
 import { encodeMetadata } from "../../base/task/metadata.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
 import {
+  checkAnyShardAllowed,
   delayMsOf,
   fieldTooLarge,
   leaseTokenOf,
   maxAttemptsOf,
   priorityOf,
   rejectDotSegment,
-  rejectOrderedKey,
   timeFieldMs,
   validateNewTask,
 } from "../../edge/http/fields.ts";
@@ -214,7 +214,7 @@ function untilMsOf({ deps }: HttpCall, text: string, field: string): number {
 function addChild(call: HttpCall, { task, taskId }: Item, change: Change, path: string): void {
   if (task === undefined) throw fieldError(path, "is required");
   validateNewTask(call, task, path);
-  rejectOrderedKey(call, task, "child tasks", path);
+  checkAnyShardAllowed(call, task, "child tasks", path);
   const header = {
     maxAttempts: maxAttemptsOf(call, task),
     delayMs: delayMsOf(task.delaySeconds ?? 0),

@@ -10,6 +10,7 @@ import { formatTaskId, parseTaskId } from "../../base/task/id.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
 import {
+  checkAnyShardAllowed,
   choiceOf,
   delayMsOf,
   leaseTokenOf,
@@ -17,7 +18,6 @@ import {
   pathParameter,
   priorityOf,
   rejectDotSegment,
-  rejectOrderedKey,
   validateNewTask,
 } from "../../edge/http/fields.ts";
 import { inSteps, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
@@ -266,7 +266,7 @@ function toItems(
     const path = `tasks[${i}]`;
     const task = parseItem<Type.Static<typeof workflowTaskBody>>(call, value, path);
     validateNewTask(call, task, path);
-    rejectOrderedKey(call, task, "workflow tasks", path);
+    checkAnyShardAllowed(call, task, "workflow tasks", path);
     const fields = { ...pickTaskOptions(task), workflowId, workflowTask: task.name };
     return {
       name: task.name,

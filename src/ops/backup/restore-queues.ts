@@ -141,6 +141,8 @@ function bodyOf(task: TaskRead, id: string): string | null {
     workflowTask: ___,
     batchId,
     followsBatch,
+    externalId,
+    attributes,
     ...fields
   } = decodeFields(task);
   if (workflow !== undefined || fields.parentId !== undefined || task.hasSteps) return null;
@@ -161,7 +163,8 @@ function bodyOf(task: TaskRead, id: string): string | null {
     ...(task.runAtMs > 0 && { runAt: formatTime(task.runAtMs) }),
   });
   // Insert the payload verbatim: parsing it would round long numbers.
-  return `${members.slice(0, -1)},"payload":${payload}}`;
+  const more = attributes === undefined ? "" : `,"attributes":${attributes}`;
+  return `${members.slice(0, -1)}${more},"payload":${payload}}`;
 }
 
 function decodeFields({ metadata }: TaskRead) {

@@ -5,7 +5,7 @@ import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { hasLevel } from "../../base/feature-level.ts";
-import { homeShardOfKey } from "../../base/task/home-shard.ts";
+import { homeShardOfKey, homeShardOfQueue } from "../../base/task/home-shard.ts";
 import {
   type BlockOrigin,
   derivedBlockKey,
@@ -89,13 +89,16 @@ export function createForClient(
 }
 
 /**
- * Rejects tasks of an ordered queue outside their key's home shard. A node sends them here only if
- * it has not applied the queue's settings yet and knows no leader of the home shard.
+ * Rejects tasks outside the home shard of their single-shard queue, or of their key in an ordered
+ * queue. A node sends them here only if it has not applied the queue's settings yet.
  */
 function checkHomeShard(state: State, { tenant, queue, rules }: CreateCommand): number {
   const { shard, shards } = state.home;
-  if (shards === 1 || !rules || state.findQueue(tenant, queue)?.settings?.ordered !== true)
-    return 0;
+  const settings = shards === 1 ? null : state.findQueue(tenant, queue)?.settings;
+  if (settings?.singleShard) {
+    return homeShardOfQueue(tenant, queue, shards) === shard ? 0 : errorCodes.no_leader.number;
+  }
+  if (!rules || !settings?.ordered) return 0;
   const key = taskKeyIn(rules);
   return key === "" || homeShardOfKey(key, shards) === shard ? 0 : errorCodes.no_leader.number;
 }

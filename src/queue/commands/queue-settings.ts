@@ -45,8 +45,10 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
   kind: "setQueue",
   number: 16,
   level: featureLevels.second,
-  levelOf: ({ settings }) =>
-    transactionSettingOf(settings) ? featureLevels.transactions : featureLevels.second,
+  levelOf({ settings }) {
+    if (transactionSettingOf(settings)) return featureLevels.transactions;
+    return settings?.ordered ? featureLevels.rules : featureLevels.second;
+  },
   admission: (_, { queue, settings }) =>
     settings ? footprintOfQueues([queue, ...targetQueuesOf(settings)]) : noFootprint,
   encode(out, { tenant, queue, settings }) {

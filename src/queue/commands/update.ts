@@ -4,12 +4,18 @@ import { assert } from "../../base/assert.ts";
 import { asBuffer, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import { mergeAttributes } from "../../base/task/attributes.ts";
 import { attributesIn, withAttributes } from "../../base/task/metadata.ts";
-import { col, type TaskBlock } from "../state/block.ts";
+import { field, nullable, structCodec } from "../field-codec.ts";
+import { footprintOfBytes } from "../footprint.ts";
+import type { CommandType, QueueModule } from "../module.ts";
+import { col, type TaskBlock, taskState } from "../state/block.ts";
+import { logEvent } from "../state/event-log.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
 import { fitsInline } from "./create.ts";
+import { prefetchBlock } from "./task-refs.ts";
 
 export interface TaskUpdate {
   /** Replaces the payload. The caller has checked its size. */
@@ -78,3 +84,48 @@ export function updatedRecords(records: Buffer, offset: number, update: TaskUpda
   out.range(records, cursor.at, records.length);
   return out.length > Math.max(records.length, constants.blockBytes) ? null : out.finish();
 }
+
+export interface UpdateTaskCommand {
+  readonly kind: "updateTask";
+  readonly tenant: string;
+  readonly blockKey: string;
+  readonly offset: number;
+  /** See `TaskUpdate`; null = unchanged. */
+  readonly payload: Buffer | null;
+  readonly attributes: string | null;
+}
+
+export interface UpdateTaskResult {
+  readonly kind: "taskUpdated";
+  /** 0, `not_found` or `payload_too_large`. */
+  readonly code: number;
+}
+
+const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
+  ...structCodec<UpdateTaskCommand>("updateTask", {
+    tenant: field.latin1,
+    blockKey: field.latin1,
+    offset: field.u8,
+    payload: nullable(field.sized),
+    attributes: nullable(field.utf8),
+  }),
+  number: 195,
+  level: featureLevels.transactions,
+  admission: (_, { payload, attributes }) =>
+    footprintOfBytes((payload?.length ?? 0) + (attributes?.length ?? 0)),
+  prefetch: (state, { blockKey }) => prefetchBlock(state, blockKey, null),
+  apply(state, { tenant, blockKey, offset, payload, attributes }) {
+    const block = state.block(blockKey);
+    const isOwn = block?.queue.tenant.name === tenant && offset < block.count;
+    if (!isOwn || block.get(col.STATE, offset) === taskState.removed) {
+      return { kind: "taskUpdated", code: errorCodes.not_found.number };
+    }
+    const update = { payload: payload ?? undefined, attributes: attributes ?? undefined };
+    const code = updateTask(state, block, offset, update);
+    if (code === 0) logEvent(state, block.queue, { operation: "update", block, offset });
+    return { kind: "taskUpdated", code };
+  },
+  result: { ...structCodec<UpdateTaskResult>("taskUpdated", { code: field.u8 }), number: 195 },
+};
+
+export const updateModule = { commands: [updateTaskCommand] } as const satisfies QueueModule;

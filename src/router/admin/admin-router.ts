@@ -90,6 +90,7 @@ import {
   type PlacementView,
   type StatusInputs,
 } from "./cluster-status.ts";
+import { checkSingleShard } from "./single-shard-rules.ts";
 
 export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   readonly shards: ShardClient;
@@ -482,6 +483,14 @@ export class AdminRouter implements Admin {
     given: QueueSettings,
     precondition: Precondition = [],
   ): Promise<void> {
+    await checkSingleShard(queue, given, {
+      shardCount: this.routes.shardCount,
+      queues: async () => (await this.settingsReplica()).tenant(tenant)?.queues,
+      countTasks: async () => {
+        const counts = await this.countsOf(await this.linearizableReaders(), tenant, queue);
+        return counts.reduce((sum, one) => sum + (one?.tasks ?? 0), 0);
+      },
+    });
     const settings = pickQueueSettings(given);
     const command = { kind: "setQueue", tenant, queue, settings } as const;
     const errors = { ...tooManyQueues, invalid_argument: deadLetterCycleMessage };

@@ -37,6 +37,8 @@ async function callTasks({ tasks, workers }: Client): Promise<void> {
   const nacked = await workers.nack(c.id, { leaseToken: c.leaseToken, delaySeconds: "1h" });
   assert.equal(nacked.state, "delayed");
   await workers.settleMany([{ taskId: d.id, leaseToken: d.leaseToken, state: "completed" }]);
+  const updated = await tasks.update(e.id, { payload: 2, attributes: { stage: "b" } });
+  assert.deepEqual([updated.payload, updated.attributes], [2, { stage: "b" }]);
   await tasks.cancel(e.id);
   assert.equal((await tasks.get(e.id)).state, "canceled");
   assert.deepEqual(await tasks.change({ action: "run-now", queue: "a", state: "delayed" }), {

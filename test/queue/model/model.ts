@@ -39,6 +39,7 @@ import {
   retentionEnd,
   ruleFor,
 } from "./task.ts";
+import { update } from "./update.ts";
 import { ModelWebhooks } from "./webhooks.ts";
 
 export type { ModelTask } from "./task.ts";
@@ -115,6 +116,8 @@ export class Model {
         return this.settle(op);
       case "cancel":
         return this.cancel(op);
+      case "updateTask":
+        return update(this.task({ key: op.blockKey, offset: op.offset }), op);
       case "expire":
         return this.expire(op.limit);
       case "redrive":

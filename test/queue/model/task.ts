@@ -19,7 +19,9 @@ export interface ModelTask {
   readonly block: ModelBlock;
   readonly offset: number;
   readonly max: number;
-  readonly size: number;
+  size: number;
+  /** What its record holds. */
+  spec: TaskSpec;
   state: number;
   attempts: number;
   /** Position in its queue: tasks that become ready together get the same number. */
@@ -195,6 +197,7 @@ export function newTask(
     block,
     offset,
     max: resolveMaxAttempts(spec.max, block.queue.settings),
+    spec,
     size: spec.size ?? recordsOf([spec]).length,
     state: waits ? taskState.delayed : taskState.ready,
     attempts: 0,

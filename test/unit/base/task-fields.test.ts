@@ -54,7 +54,9 @@ describe("each row", () => {
       const broken = field.form === "number" ? field.maximum + 1 : "\n";
       const value = field.form === "texts" ? [broken] : broken;
       assert.equal(findInvalidField({ [field.name]: value })?.name, field.name);
-      assert.equal(field.name in createTaskBody.properties, !serverFields.includes(field.name));
+      // The route rejects an external id itself, to say what sets it.
+      const isInSchema = field.name === "externalId" || !serverFields.includes(field.name);
+      assert.equal(field.name in createTaskBody.properties, isInSchema);
     });
   }
 });

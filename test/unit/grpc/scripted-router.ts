@@ -227,6 +227,9 @@ export class ScriptedRouter implements Router {
   cancel(): Promise<never> {
     return Promise.reject(new Error("not on a stream"));
   }
+  update(): Promise<never> {
+    return Promise.reject(new Error("not on a stream"));
+  }
   task(): Promise<never> {
     return Promise.reject(new Error("not on a stream"));
   }

@@ -190,7 +190,14 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
       async (node, route) => {
         const { params, body } = present((await lease(node))[0], "a lease");
         const own = route.endsWith("result") ? { ...body, state: "completed" } : body;
-        return { params, body: route.endsWith("cancel") ? {} : own };
+        return {
+          params,
+          body: /cancel|update/u.test(route)
+            ? route.endsWith("update")
+              ? { payload: 1 }
+              : {}
+            : own,
+        };
       },
     ],
     [
@@ -290,6 +297,7 @@ for (const { endpoint } of routes.filter(({ endpoint }) => !readOnly.test(endpoi
 
 for (const route of [
   "POST /tasks/:id/cancel",
+  "POST /tasks/:id/update",
   "POST /workflows",
   "PUT /schedules/:name",
   "POST /schedules/:name/pause",

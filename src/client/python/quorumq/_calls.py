@@ -10,7 +10,7 @@ from urllib.parse import quote, urlencode
 
 from ._definition import NewTask, Schema, TaskDefinition
 from ._errors import QuorumQError, TaskFailedError
-from ._options import Duration, encode_json, to_seconds
+from ._options import Duration, encode_json, encode_options, to_seconds
 from ._records import (
     Json,
     SentSignal,
@@ -173,6 +173,16 @@ async def _attempt_batch(
 
 async def get(transport: Transport, task_id: str) -> Task:
     return parse_task(await transport.request(Request("GET", task_path(task_id))))
+
+
+async def update(
+    transport: Transport, task_id: str, payload: object, attributes: Json | None
+) -> Task:
+    body = encode_options({"attributes": attributes})
+    if payload is not None:
+        body["payload"] = payload
+    request = Request("POST", task_path(task_id, "/update"), encode_json(body))
+    return parse_task(await transport.request(request))
 
 
 async def cancel(transport: Transport, task_id: str) -> Task:

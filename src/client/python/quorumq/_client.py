@@ -58,6 +58,12 @@ class Tasks:
         """Reads a task with its progress and attempt history."""
         return run_blocking(_calls.get(self._transport, task_id))
 
+    def update(
+        self, task_id: str, *, payload: object = None, attributes: Mapping[str, Any] | None = None
+    ) -> Task:
+        """Replaces a task's payload, or merges into its attributes, where None removes a member."""
+        return run_blocking(_calls.update(self._transport, task_id, payload, attributes))
+
     def cancel(self, task_id: str) -> Task:
         """Cancels a task. Fails with `already_settled` if it has finished."""
         return run_blocking(_calls.cancel(self._transport, task_id))
@@ -129,6 +135,11 @@ class AsyncTasks:
 
     async def get(self, task_id: str) -> Task:
         return await _calls.get(self._transport, task_id)
+
+    async def update(
+        self, task_id: str, *, payload: object = None, attributes: Mapping[str, Any] | None = None
+    ) -> Task:
+        return await _calls.update(self._transport, task_id, payload, attributes)
 
     async def cancel(self, task_id: str) -> Task:
         return await _calls.cancel(self._transport, task_id)

@@ -23,6 +23,7 @@ class EnqueueOptions(TypedDict, total=False):
     fairness_key: str | None
     cost: int | None
     tags: Sequence[str] | None
+    attributes: Mapping[str, Any] | None
     webhook: str | None
     trace_parent: str | None
     trace_state: str | None
@@ -112,6 +113,10 @@ def _encode_option(name: str, value: object) -> object:
         if isinstance(value, str) or not isinstance(value, Iterable):
             raise TypeError(f"tags: must be a list of strings, not {value!r}")
         return list(value)
+    if name == "attributes":
+        if not isinstance(value, Mapping):
+            raise TypeError(f"attributes: must be a mapping, not {value!r}")
+        return dict(value)
     return value
 
 

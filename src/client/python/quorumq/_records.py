@@ -59,13 +59,23 @@ class Task:
     state: TaskState
     payload: Any
     """The JSON value, or bytes for a payload that is not JSON."""
+    attributes: Json
+    """The JSON object that accompanies the payload; empty if there is none."""
+    external_id: str | None
+    """The name under which a transaction created the task."""
     priority: int
+    rank: int
+    """Within a priority, smaller ranks are claimed first."""
     attempts: int
     """The number of attempts so far, including a running one."""
     max_attempts: int
     created_at: datetime
     updated_at: datetime
     run_at: datetime | None
+    started_at: datetime | None
+    """In a single-shard queue, when the task was last claimed. Claims do not report it."""
+    expired_leases: int
+    """In a single-shard queue, the leases that have expired. Claims do not report it."""
     worker_id: str | None
     fairness_key: str | None
     tags: tuple[str, ...]
@@ -218,12 +228,17 @@ def parse_task(record: Json) -> Task:
         queue=record["queue"],
         state=record["state"],
         payload=value_of(record, "payload"),
+        attributes=record.get("attributes", {}),
+        external_id=record.get("externalId"),
         priority=record["priority"],
+        rank=record.get("rank", 0),
         attempts=record["attempts"],
         max_attempts=record["maxAttempts"],
         created_at=parse_time(record["createdAt"]),
         updated_at=parse_time(record["updatedAt"]),
         run_at=_time_of(record, "runAt"),
+        started_at=_time_of(record, "startedAt"),
+        expired_leases=record.get("expiredLeases", 0),
         worker_id=record.get("workerId"),
         fairness_key=record.get("fairnessKey"),
         tags=tuple(record.get("tags", ())),

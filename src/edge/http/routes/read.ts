@@ -1,4 +1,4 @@
-/** Routes that list, read and cancel tasks. */
+/** Routes that list, read, update and cancel tasks. */
 import type Type from "typebox";
 import { apiField, emptyBody, naming, plain } from "../../../api/schemas/common.ts";
 import { taskFilterBody } from "../../../api/schemas/queues.ts";
@@ -8,6 +8,7 @@ import {
   taskPageSchema,
   taskResultSchema,
   taskSchema,
+  updateTaskBody,
 } from "../../../api/schemas/tasks.ts";
 import { constants } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
@@ -21,6 +22,8 @@ import { keyedTaskId } from "../../../router/request-hash.ts";
 import type { ReadConsistency, TaskView } from "../../../router/router.ts";
 import { isTenantAdmin } from "../authorize.ts";
 import {
+  checkAttributes,
+  checkPayload,
   choiceOf,
   consistencyOf,
   consistencyQuery,
@@ -194,6 +197,26 @@ export const readRoutes = [
     async handle(call) {
       const id = requestedId(call);
       const task = await call.deps.router.cancel(call.tenant, id);
+      return heldJson(call, task.payload.length, () => call.json.task(task));
+    },
+  }),
+  route({
+    id: "updateTask",
+    endpoint: "POST /tasks/:id/update",
+    summary: "Replace a task's payload or change its attributes, in any state",
+    role: "producer",
+    body: updateTaskBody,
+    example: { attributes: { stage: "rendered" } },
+    bodyBytes: "payload",
+    response: [200, taskSchema, "The updated task"],
+    async handle(call) {
+      const { payload: raw, attributes = null } = call.body;
+      if (!raw && attributes === null) throw fieldError("payload", "or attributes is required");
+      if (raw) checkPayload(raw, call.context.options.payloadBytes, "");
+      if (attributes !== null) checkAttributes(call, attributes, "");
+      const payload = raw ? raw.bytes.subarray(raw.from, raw.to) : null;
+      const update = { payload, attributes };
+      const task = await call.deps.router.update(call.tenant, requestedId(call), update);
       return heldJson(call, task.payload.length, () => call.json.task(task));
     },
   }),

@@ -79,6 +79,11 @@ export class KeyAllocations {
   readonly turns = new Map<string, KeyTurn>();
   /** By home shard: allocations up to this version are obsolete, unless they are in `parts`. */
   readonly floors: number[] = [];
+  /**
+   * Whether the limit applies only to single-shard queues with the same home. That shard then has the
+   * permits of all keys, and nothing is allocated. Derived from the queues' settings.
+   */
+  isConfined = false;
 
   constructor(home: ShardPosition) {
     this.home = home;
@@ -86,7 +91,7 @@ export class KeyAllocations {
 
   isRemote(key: string): boolean {
     const { shard, shards } = this.home;
-    return shards > 1 && homeShardOfKey(key, shards) !== shard;
+    return shards > 1 && !this.isConfined && homeShardOfKey(key, shards) !== shard;
   }
 
   floorOf(key: string): number {

@@ -190,6 +190,10 @@ export class FakeRouter implements Router {
     return this.stubTask(tenant, formatTaskId(id));
   }
 
+  update(tenant: string, id: Uint8Array): Promise<TaskView> {
+    return this.stubTask(tenant, formatTaskId(id));
+  }
+
   task(tenant: string, id: Uint8Array, consistency: ReadConsistency): Promise<TaskView> {
     this.reads.push({ tenant, id: formatTaskId(id), consistency, waitMs: 0 });
     return this.stubTask(tenant, formatTaskId(id));
