@@ -38,7 +38,8 @@ export class Cursors {
 
   /** Returns the position, or null if `text` is not a cursor of this scope. */
   decode(scope: readonly string[], text: string): Buffer | null {
-    if (!/^[A-Za-z0-9_-]{12,320}$/u.test(text)) return null;
+    // The longest position is the key of a value, with 1,024 bytes.
+    if (!/^[A-Za-z0-9_-]{12,1440}$/u.test(text)) return null;
     const bytes = Buffer.from(text, "base64url");
     if (bytes[0] !== version || bytes.length <= headBytes + tagBytes) return null;
     if (bytes.toString("base64url") !== text) return null;

@@ -10,7 +10,7 @@ export const eventLogConstants = {
   eventLogBytes: 256 * MiB,
   /** The events that one read examines, so that a filter cannot make it long: about 2 ms. */
   eventScanEvents: 16_384,
-  /** The bytes of chunks that one read examines. It ends with the event that reaches them. */
+  /** The bytes that one read examines or returns. It ends with the event that reaches them. */
   eventScanBytes: 2 * MiB,
   /** How long each request of the SDK waits while it follows a log, in seconds. */
   eventFollowSeconds: 20,

@@ -79,9 +79,10 @@ function scan(state: State, log: EventLog, after: number, { operation, limit }: 
     if (input.left === 0) input = new ByteReader(log.readChunk(++chunk), chunkHeaderBytes);
     const { at } = input;
     const event = decodeEvent(input, operation);
-    bytes += input.at - at;
     number++;
-    if (event) texts.push(eventJson(state, event, formatEventCursor(epoch, number)));
+    const text = event && eventJson(state, event, formatEventCursor(epoch, number));
+    if (text !== null) texts.push(text);
+    bytes += Math.max(input.at - at, text?.length ?? 0);
   }
   return { json: texts.join(), number };
 }

@@ -107,6 +107,16 @@ async function callQueues({ queues, limits, webhooks }: Client): Promise<void> {
   await rejected(webhooks.rotateSecret(), "not_found");
 }
 
+async function callEventLog({ queues, tasks }: Client): Promise<void> {
+  await queues.set("logged", { singleShard: true, eventLogSize: 10 });
+  const { cursor: after } = await queues.readEventLog("logged");
+  const { id } = await tasks.enqueue("logged", 1);
+  assert.equal((await firstOf(queues.followEventLog("logged", { after })))?.taskId, id);
+  assert.equal(await queues.waitUntilClaimable("logged", { waitSeconds: "5s" }), true);
+  assert.deepEqual((await queues.listValues("logged", { prefix: "a" })).items, []);
+  await queues.purge("logged", { ids: [id] });
+}
+
 async function callSchedulesAndWorkflows({ schedules, workflows }: Client): Promise<void> {
   const task = { queue: "s", payload: 1 };
   await schedules.set("s", task, { cron: "@yearly" });
@@ -158,6 +168,7 @@ async function callCoordination({ elections, groups }: Client, seen: string[]): 
 export const featureCalls = [
   callTasks,
   callQueues,
+  callEventLog,
   callSchedulesAndWorkflows,
   callCoordination,
   callSteps,
