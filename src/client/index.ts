@@ -76,6 +76,7 @@ export type {
 } from "./namespaces/batches.ts";
 export type { ClusterCalls } from "./namespaces/cluster.ts";
 export type { ElectionAdmin } from "./namespaces/elections.ts";
+export type { EventLogCalls } from "./namespaces/event-log.ts";
 export type { GroupAdmin, ResourceEditCall } from "./namespaces/groups.ts";
 export type { LimitCalls, LimitKeyOptions, LimitOptions } from "./namespaces/limits.ts";
 export type { QueueCalls, QueueOptions, QueueScope } from "./namespaces/queues.ts";
