@@ -5,7 +5,11 @@ import { ClaimDemand } from "../../../src/router/claims/demand.ts";
 
 test("a wait for work counts as demand while it lasts, and briefly afterwards", () => {
   let nowMs = 0;
-  const demand = new ClaimDemand({ nowMs: () => nowMs, hasLimits: () => true, waitingFor: () => 0 });
+  const demand = new ClaimDemand({
+    nowMs: () => nowMs,
+    hasLimits: () => true,
+    waitingFor: () => 0,
+  });
   const [first, second] = [demand.addWaiting("t", "q", 3), demand.addWaiting("t", "q", 2)];
   nowMs = 100_000;
   demand.sweep();
