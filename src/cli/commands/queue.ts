@@ -2,11 +2,14 @@
 import { formatAge } from "../../base/age.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { QueueRecord, RerunResult } from "../../client/http/types/queues.ts";
+import type { QueueLogEvent } from "../../client/http/types/transactions.ts";
+import type { QueueCalls } from "../../client/namespaces/queues.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseCount, parseQueue, parseSeconds } from "../flags.ts";
-import type { Cell } from "../output.ts";
+import { type Cell, valueCell } from "../output.ts";
 import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
+import { printable } from "../terminal.ts";
 import { explainEmptyRedrive, explainRejected } from "./redrive-hint.ts";
 import { parseState } from "./task.ts";
 import { resolveTaskId } from "./task-id.ts";
@@ -187,4 +190,61 @@ function blockedText(queue: Omit<QueueRecord, "closed">): string {
 
 function rate(perSecond: number): string {
   return perSecond >= 10 || perSecond === 0 ? String(Math.round(perSecond)) : perSecond.toFixed(1);
+}
+
+export interface QueueEventsFlags {
+  readonly after?: string;
+  readonly operation?: string;
+  readonly follow?: boolean;
+}
+
+const eventColumns = ["CURSOR", "TIME", "OPERATION", "TASK", "STATE", "DETAIL"];
+
+/** Prints the event log of a single-shard queue. */
+export async function runQueueEvents(
+  session: CliSession,
+  args: readonly string[],
+  { after = "0", operation, follow }: QueueEventsFlags,
+): Promise<number> {
+  const queue = parseQueue(args[0] ?? "");
+  const { queues } = await session.client();
+  const { output, terminal } = session;
+  const onTruncated = () => terminal.note("some events were dropped before they were read");
+  const options = { after, operation, onTruncated };
+  if (!follow)
+    return output.list("events", eventsUntilNow(queues, queue, options), eventColumns, eventRow);
+  for await (const event of queues.followEventLog(queue, options)) {
+    output.print(event, () => [printable(eventRow(event).join("  ").trimEnd())]);
+  }
+  return cliExitCodes.ok;
+}
+
+/** Yields the events up to the end that the log has now, so that a busy queue cannot prolong it. */
+async function* eventsUntilNow(
+  queues: QueueCalls,
+  queue: string,
+  options: { after: string; operation: string | undefined; onTruncated(): void },
+): AsyncGenerator<QueueLogEvent> {
+  const numberOf = (cursor: string) => Number(cursor.split("-")[1]);
+  const end = numberOf((await queues.readEventLog(queue)).cursor);
+  for (let { after } = options; ; ) {
+    const page = await queues.readEventLog(queue, { after, operation: options.operation });
+    if (page.isTruncated) options.onTruncated();
+    yield* page.events;
+    if (page.cursor === after || numberOf(page.cursor) >= end) return;
+    after = page.cursor;
+  }
+}
+
+function eventRow(event: QueueLogEvent): string[] {
+  const { cursor, atMs, operation, from, to, runAtMs, error } = event;
+  const detail = error ?? JSON.stringify(event.result ?? event.data);
+  return [
+    cursor,
+    new Date(atMs).toISOString(),
+    operation,
+    event.externalId ?? event.taskId ?? "",
+    to ?? (from === undefined ? "" : "removed"),
+    runAtMs === undefined ? valueCell(detail) : `until ${new Date(runAtMs).toISOString()}`,
+  ];
 }

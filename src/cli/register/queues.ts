@@ -1,9 +1,15 @@
 /** Commands about queues. */
 import type { Command } from "commander";
 import { queueSettingFields } from "../../base/task/queue-settings.ts";
-import { type QueueFlags, type QueueVerb, runQueue, runQueueList } from "../commands/queue.ts";
+import {
+  type QueueEventsFlags,
+  type QueueFlags,
+  type QueueVerb,
+  runQueue,
+  runQueueEvents,
+  runQueueList,
+} from "../commands/queue.ts";
 import { type CloseFlags, runQueueClose, runQueueOpen } from "../commands/queue-close.ts";
-import { type QueueEventsFlags, runQueueEvents } from "../commands/queue-events.ts";
 import { runQueueBlocked, runQueueSkip } from "../commands/queue-order.ts";
 import { type ReplayFlags, runQueueReplay } from "../commands/queue-replay.ts";
 import { type QueueSetFlags, runQueueSet, runQueueSettings } from "../commands/queue-settings.ts";

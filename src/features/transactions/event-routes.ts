@@ -23,7 +23,7 @@ import type { QueueName } from "./single-shard.ts";
 import { valuePageQuery } from "./value-queries.ts";
 import { storedValueKey } from "./values.ts";
 
-export const eventRoutes = [
+export const eventLogRoutes = [
   queueRoute({
     id: "readEventLog",
     endpoint: "GET /queues/:queue/events",
@@ -80,7 +80,11 @@ export const eventRoutes = [
       const workerId = parseWorkerId(query.workerId);
       const claim = { tenant: args.tenant, queues: [args.queue], count, workerId };
       const leave = workerId && deps.workers.claimStarted(claim, () => originOfRequest(request));
-      const endDemand = call.service.context.router.demand.addWaiting(args.tenant, args.queue, count);
+      const endDemand = call.service.context.router.demand.addWaiting(
+        args.tenant,
+        args.queue,
+        count,
+      );
       let isClaimable = false;
       try {
         isClaimable = await poll(call, claimableQuery, args);

@@ -1,6 +1,6 @@
 import type { Feature } from "../feature.ts";
 import { claimableQuery, eventLogQuery } from "./event-queries.ts";
-import { eventRoutes } from "./event-routes.ts";
+import { eventLogRoutes } from "./event-routes.ts";
 import { queueTasksQuery } from "./queries.ts";
 import { transactionRoutes } from "./routes.ts";
 import { sectionCountQuery, sectionPageQuery } from "./section-queries.ts";
@@ -22,5 +22,5 @@ export const transactionsFeature: Feature<TransactionService> = {
     queueTasksQuery,
   ],
   createService: (context) => new TransactionService(context),
-  routes: [...sectionRoutes, ...transactionRoutes, ...eventRoutes],
+  routes: [...sectionRoutes, ...transactionRoutes, ...eventLogRoutes],
 };

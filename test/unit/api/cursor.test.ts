@@ -12,6 +12,11 @@ test("a cursor decodes to its position on every node with the same secret", () =
   assert.deepEqual(new Cursors("the nodes' secret").decode(scope, text), position);
 });
 
+test("a cursor holds the longest key of a value", () => {
+  const key = Buffer.alloc(1024, "k");
+  assert.deepEqual(cursors.decode(scope, cursors.encode(scope, key)), key);
+});
+
 test("a cursor shows nothing of its position, not even that two are equal", () => {
   const texts = [cursors.encode(scope, position), cursors.encode(scope, position)];
   assert.notEqual(texts[0], texts[1]);

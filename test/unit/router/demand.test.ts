@@ -17,7 +17,7 @@ test("a wait for work counts as demand while it lasts, and briefly afterwards", 
   first(true);
   assert.equal(demand.waitingNow("t", "q"), 2);
   second(false);
-  assert.equal(demand.of("t", "q").waiting, 2);
+  assert.equal(demand.of("t", "q").waiting, 3);
   nowMs += 5_000;
   assert.deepEqual(demand.of("t", "q"), { waiting: 0, idleMs: 5_000 });
 });

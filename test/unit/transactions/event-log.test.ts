@@ -205,6 +205,15 @@ describe("trimming", () => {
     assert.equal(read(driver, "start").isTruncated, false);
   });
 
+  test("a chunk that was saved while it was open is deleted from the store", async () => {
+    const driver = await start(1);
+    publish(driver, 1, 1);
+    driver.engine.checkpoint();
+    publish(driver, 2, 2 * chunk);
+    driver.engine.checkpoint();
+    driver.engine.check();
+  });
+
   test("a log is bounded in bytes", async () => {
     const driver = await start();
     const data = Buffer.alloc(constants.eventLogBytes / 32);
