@@ -5,9 +5,7 @@
  */
 import { assert } from "../base/assert.ts";
 import type { LogIndex } from "../base/brand.ts";
-import { constants } from "../base/constants/index.ts";
-import type { ClaimCommand } from "./command.ts";
-import { claim, planClaim } from "./commands/claim.ts";
+import { ClaimPlanner, claim } from "./commands/claim.ts";
 import { createForClient } from "./commands/create.ts";
 import { type ExpirePlan, expire, planExpire } from "./commands/expire.ts";
 import { prefetchSettle, settle } from "./commands/settle.ts";
@@ -15,7 +13,6 @@ import type { CommandType } from "./module.ts";
 import type { Prefetch } from "./prefetch.ts";
 import type { Command, CommandResult, ModuleRegistry } from "./registry.ts";
 import type { TaskBlock } from "./state/block.ts";
-import type { ClaimPlan } from "./state/ready-walker.ts";
 import type { State } from "./state/state.ts";
 
 /** Starts a log entry. Queue time advances to the leader's time, and never goes back. */
@@ -33,9 +30,7 @@ export class Applier {
   private planned: Command | null = null;
   /** The block of each group of the planned settle, so that keys are looked up only once. */
   private readonly settleBlocks: (TaskBlock | undefined)[] = [];
-  private claimPlan: ClaimPlan | null = null;
-  /** The number of keys that the planned claim may still unpark. Some may turn out to be blocked. */
-  private unparksLeft = 0;
+  private claimPlanner: ClaimPlanner | null = null;
   private expirePlan: ExpirePlan | null = null;
   /** The position of the last applied command. */
   private readonly at = { index: 0, position: 0, blockCount: 0 };
@@ -55,7 +50,7 @@ export class Applier {
 
   private begin(command: Command): void {
     this.planned = command;
-    if (command.kind === "claim") this.unparksLeft = command.count + constants.parkedKeysPerCommand;
+    if (command.kind === "claim") this.claimPlanner = new ClaimPlanner(this.state, command);
   }
 
   private findMissing(command: Command): Prefetch[] | null {
@@ -64,8 +59,7 @@ export class Applier {
       case "create":
         return null;
       case "claim":
-        this.claimPlan = this.planClaim(command);
-        return nullIfEmpty(this.claimPlan.prefetch);
+        return (this.claimPlanner as ClaimPlanner).prefetch();
       case "settle":
         this.settleBlocks.length = 0;
         return prefetchSettle(state, command, this.settleBlocks);
@@ -74,19 +68,6 @@ export class Applier {
         return nullIfEmpty(this.expirePlan.prefetch);
       default:
         return this.commandType(command).prefetch?.(state, command) ?? null;
-    }
-  }
-
-  /**
-   * Unparks the keys that a claim reaches. That changes the state, so it happens only for a plan
-   * without missing rows, which is the same on every replica.
-   */
-  private planClaim(command: ClaimCommand): ClaimPlan {
-    for (;;) {
-      const plan = planClaim(this.state, command);
-      if (!plan.limited?.needsKeys || plan.prefetch.length > 0 || this.unparksLeft === 0)
-        return plan;
-      this.unparksLeft -= plan.limited.unparkKeys(this.unparksLeft);
     }
   }
 
@@ -148,7 +129,11 @@ export class Applier {
       case "create":
         return createForClient(state, command, command.key.toString("latin1"), this.at);
       case "claim":
-        return claim(state, this.claimPlan as ClaimPlan, state.tokenAt(index, position));
+        return claim(
+          state,
+          (this.claimPlanner as ClaimPlanner).plan,
+          state.tokenAt(index, position),
+        );
       case "settle":
         return settle(state, command, this.settleBlocks);
       case "expire":

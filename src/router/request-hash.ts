@@ -50,6 +50,20 @@ export function keyedTaskId(tenant: string, key: string): Buffer {
   putPart("quorumq/1");
   putPart(tenant);
   putPart(key);
+  return idOfScratch();
+}
+
+/** Like `keyedTaskId`, with the queue and the external id in place of the key. */
+export function externalTaskId(tenant: string, queue: string, externalId: string): Buffer {
+  scratch.reset();
+  putPart("quorumq/1");
+  putPart(tenant);
+  putPart(queue);
+  putPart(externalId);
+  return idOfScratch();
+}
+
+function idOfScratch(): Buffer {
   const digest = digestScratch();
   const id = Buffer.allocUnsafe(taskIdBytes);
   for (let i = 0; i < taskIdBytes; i++) id[i] = digest.charCodeAt(i);

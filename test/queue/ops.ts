@@ -38,6 +38,11 @@ import type {
   StepActionResult,
   StepsChangedResult,
 } from "../../src/features/steps/commands.ts";
+import type {
+  ClaimInQueueCommand,
+  RequestResult,
+  TransactCommand,
+} from "../../src/features/transactions/commands.ts";
 import type { CreateUniqueCommand, UniqueResult } from "../../src/features/unique/commands.ts";
 import type {
   EndSubscriptionsCommand,
@@ -172,6 +177,8 @@ export type Op =
   | SignalTaskCommand
   | RetryFromStepCommand
   | ContinueStepsCommand
+  | TransactCommand
+  | ClaimInQueueCommand
   | Extract<Command, { readonly kind: "sweepEvents" | "expireValues" | "sweepValues" }>
   | CreateUniqueCommand
   | Extract<Command, { readonly kind: `${string}Batch` | "raiseBatchRevision" | "acceptBatchLoss" }>
@@ -318,6 +325,7 @@ export type Outcome =
   | WorkflowResult
   | StepsChangedResult
   | StepActionResult
+  | RequestResult
   | UniqueResult
   | Extract<CommandResult, { readonly kind: "batchChanged" }>
   | SkipHeadResult

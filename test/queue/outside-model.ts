@@ -42,6 +42,8 @@ const kinds = [
   "signalTask",
   "retryFromStep",
   "continueSteps",
+  "transact",
+  "claimInQueue",
   "sweepEvents",
   "expireValues",
   "sweepValues",

@@ -47,11 +47,19 @@ export interface BodyShape {
   /** The fields whose value is an object, in the body and in the items of its lists. */
   readonly objectFields?: ReadonlySet<string>;
   /**
+   * If present, lists and object fields are built down to `nestedDepth`, and these fields are returned
+   * as RawJson at any depth.
+   */
+  readonly nestedRawFields?: ReadonlySet<string> | undefined;
+  /**
    * Whether unknown fields are kept with the value null, for the schema to reject, rather than
    * dropped.
    */
   readonly keepUnknown: boolean;
 }
+
+/** Enough for a cause of an exception of an operation of a transaction. */
+const nestedDepth = 8;
 
 /** Placeholder for a list or object where no field allows one. Every schema rejects it. */
 const notBuilt: unknown = Object.freeze({});
@@ -175,7 +183,7 @@ export class JsonReader extends JsonScanner {
       this.skipSpace();
       const isKnown = this.shape.fields.has(name);
       const isText = name === "attributes" && this.peek() !== 110;
-      if (!isKnown || isText || name === this.shape.rawField || (isField && name === "payload")) {
+      if (!isKnown || isText || this.isRaw(name, isField)) {
         const { bytes, at: from, depthMax } = this;
         this.depthMax = this.depth + constants.jsonDepth;
         this.begin();
@@ -207,14 +215,24 @@ export class JsonReader extends JsonScanner {
     return this.leave(built);
   }
 
+  private isRaw(name: string, isField: boolean): boolean {
+    const { rawField, nestedRawFields } = this.shape;
+    return (
+      name === rawField || (isField && name === "payload") || nestedRawFields?.has(name) === true
+    );
+  }
+
   /** Lists and object fields are allowed in the body itself and in the objects of its lists. */
   private mayNest(): boolean {
+    if (this.shape.nestedRawFields) return this.depth < nestedDepth;
     return this.depth === 1 || this.depth === 3;
   }
 
   /** Deeper lists hold artifacts, which bounds their number, or causes, of which fewer are kept. */
   private startsItem(index: number): boolean {
-    return this.peek() === openBrace && (this.depth === 2 || index < constants.artifacts);
+    if (this.peek() !== openBrace) return false;
+    if (this.shape.nestedRawFields) return this.depth < nestedDepth;
+    return this.depth === 2 || index < constants.artifacts;
   }
 
   /** Builds a scalar. Lists and objects are skipped. */
@@ -230,7 +248,8 @@ export class JsonReader extends JsonScanner {
 
   private *buildList(): Building<unknown[]> {
     const built: unknown[] = [];
-    const itemsMax = this.depth === 1 ? constants.batchItems : constants.itemListItems;
+    const isBatch = this.depth === 1 || this.shape.nestedRawFields !== undefined;
+    const itemsMax = isBatch ? constants.batchItems : constants.itemListItems;
     this.enter();
     if (this.next() === closeBracket) return this.leave(built);
     for (;;) {

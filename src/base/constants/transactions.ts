@@ -5,12 +5,19 @@ const MiB = 1024 * KiB;
 export const transactionConstants = {
   /** The operations in all transactions of a request. Its conditions have the same limit. */
   transactionOperations: 1_000,
+  /** The key of a value, in UTF-8. */
+  valueKeyBytes: 1 * KiB,
+  /** The `data` of an event. */
+  eventDataBytes: 64 * KiB,
+  sessionChars: 128,
   /** How long the server keeps the results of a session's last request, in ms. */
   sessionMs: 300_000,
   /** The JSON in one request of the SDK's sessions, unless it has a single transaction. */
   sessionRequestChars: 512 * KiB,
   /** The transactions in one command, unless it has a single one. It must fit in a peer frame. */
   transactionCommandBytes: 4 * MiB,
+  /** The operations in one command, unless it has a single transaction: about 10 ms. */
+  transactionCommandOperations: 512,
   /** The work after which a command leaves the rest to the next, in bytes copied: about 10 ms. */
   transactionWorkBytes: 4 * MiB,
   /** The most that one transaction may store, or read and rewrite. It cannot be split. */

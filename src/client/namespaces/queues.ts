@@ -16,6 +16,7 @@ import type { ReadOptions } from "../http/types/tasks.ts";
 import type { WithDurations } from "../tasks/definition.ts";
 import { createEventLogCalls, type EventLogCalls } from "./event-log.ts";
 import { createSectionCalls, type SectionCalls } from "./sections.ts";
+import { createTransactionCalls, type TransactionCalls } from "./transactions.ts";
 
 /** A queue's settings as an application supplies them. */
 export interface QueueOptions extends WithDurations<QueueSettings> {}
@@ -30,7 +31,7 @@ export interface QueueScope extends CallOptions {
  * `unknown_outcome` if they may have taken effect: `redrive`, `replay`, `skip`, and `purge` with a
  * `limit`.
  */
-export interface QueueCalls extends EventLogCalls, SectionCalls {
+export interface QueueCalls extends TransactionCalls, EventLogCalls, SectionCalls {
   /** Returns a queue's state and task counts. All counts are 0 if it was never used. */
   get(queue: string, options?: ReadOptions): Promise<Queues.QueueRecord>;
   /** Lists the tenant's queues by name, 1000 per page by default. */
@@ -158,6 +159,7 @@ export function createQueueCalls(api: Api): QueueCalls {
   return {
     ...readCalls(api),
     ...createEventLogCalls(api),
+    ...createTransactionCalls(api),
     ...createSectionCalls(api),
     ...settingCalls(api),
     pause: async (queue, options) =>

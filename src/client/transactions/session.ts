@@ -25,8 +25,8 @@ interface Pending<Value> {
 
 /** A transaction or a claim. */
 interface Write extends Pending<never> {
-  readonly isClaim: boolean;
-  readonly json: string;
+  /** A claim is serialized when its request is built. */
+  readonly json: string | (() => string);
   /** What it counts toward `constants.transactionOperations`. */
   readonly operations: number;
 }
@@ -110,12 +110,15 @@ export class QueueSession {
    * @param operations - the number of its operations, or of its conditions if that is larger
    */
   transactJson(json: string, operations: number): Promise<TransactionResult> {
-    return this.write(false, json, Math.max(operations, 1));
+    return this.write(json, Math.max(operations, 1));
   }
 
-  /** Leases ready tasks, after all transactions that were submitted before. It does not wait. */
-  claim(claim: QueueClaim): Promise<QueueClaimResult> {
-    return this.write(true, JSON.stringify(claim), 0);
+  /**
+   * Leases ready tasks, after all transactions that were submitted before. It does not wait.
+   * @param claim - a function is called when the request is built, and must not throw
+   */
+  claim(claim: QueueClaim | (() => QueueClaim)): Promise<QueueClaimResult> {
+    return this.write(() => JSON.stringify(typeof claim === "function" ? claim() : claim), 0);
   }
 
   /** Reads the counts and any number of tasks and values. It sees the session's earlier writes. */
@@ -139,10 +142,10 @@ export class QueueSession {
     return this.idle();
   }
 
-  private write<Value>(isClaim: boolean, json: string, operations: number): Promise<Value> {
+  private write<Value>(json: Write["json"], operations: number): Promise<Value> {
     return new Promise((resolve, reject) => {
       if (this.isClosed) throw clientClosed();
-      this.writes.push({ isClaim, json, operations, resolve, reject });
+      this.writes.push({ json, operations, resolve, reject });
       this.submittedWrites++;
       this.schedule();
     });
@@ -172,8 +175,8 @@ export class QueueSession {
     let [operations, chars, claims] = [0, 0, 0];
     const batch = this.writes.take((write) => {
       operations += write.operations;
-      chars += write.json.length;
-      if (write.isClaim) claims++;
+      if (typeof write.json === "string") chars += write.json.length;
+      else claims++;
       const isFull =
         operations > constants.transactionOperations || chars > constants.sessionRequestChars;
       return claims <= 1 && !isFull;
@@ -183,11 +186,11 @@ export class QueueSession {
   }
 
   private async sendWrites(batch: readonly Write[]): Promise<void> {
-    const transactions = batch.filter(({ isClaim }) => !isClaim);
-    const claim = batch.find(({ isClaim }) => isClaim);
+    const transactions = batch.filter(({ json }) => typeof json === "string");
+    const claim = batch.find(({ json }) => typeof json !== "string");
     let body = `{"session":"${this.id}","sequence":${++this.sequence},`;
     body += `"transactions":[${transactions.map(({ json }) => json).join()}]`;
-    body += claim ? `,"claim":${claim.json}}` : "}";
+    body += typeof claim?.json === "function" ? `,"claim":${claim.json()}}` : "}";
     const response = await this.post<TransactionResponse>("transactions", body);
     for (const [i, write] of transactions.entries()) write.resolve(response.results[i] as never);
     claim?.resolve(response.claim as never);

@@ -188,6 +188,9 @@ export interface RouteSpec<
   /** The schema of the items of the body's untyped list, which the handler checks: `parseItem`. */
   readonly item?: object;
 
+  /** For a body whose lists and objects nest deeply: the fields that stay bytes, at any depth. */
+  readonly nestedRawFields?: readonly string[];
+
   /** Whether an empty body is rejected. Default: true if the body has a required field. */
   readonly requiresBody?: boolean;
 

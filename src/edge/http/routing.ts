@@ -243,7 +243,8 @@ export function bodyShapeOf(route: RouteSpec, schema: SchemaNode, dialect: Diale
     declared.filter(([, node]) => node.properties).map(([name]) => name),
   );
   const rawField = ["result", "payload"].find((name) => fields.has(name)) ?? null;
-  return { fields, rawField, objectFields, keepUnknown: dialect === "v1" };
+  const nestedRawFields = route.nestedRawFields && new Set(route.nestedRawFields);
+  return { fields, rawField, objectFields, nestedRawFields, keepUnknown: dialect === "v1" };
 }
 
 /** Returns the hook that replaces the bytes of a body by the parsed object. */

@@ -1,7 +1,8 @@
 import type { Feature } from "../feature.ts";
+import { transactionsModule } from "./commands.ts";
 import { claimableQuery, eventLogQuery } from "./event-queries.ts";
 import { eventLogRoutes } from "./event-routes.ts";
-import { queueTasksQuery } from "./queries.ts";
+import { isSingleShardQuery, queueReadQuery, queueTasksQuery } from "./queries.ts";
 import { transactionRoutes } from "./routes.ts";
 import { sectionCountQuery, sectionPageQuery } from "./section-queries.ts";
 import { sectionRoutes } from "./section-routes.ts";
@@ -11,8 +12,10 @@ import { valuePageQuery, valuesQuery } from "./value-queries.ts";
 
 export const transactionsFeature: Feature<TransactionService> = {
   name: "transactions",
-  modules: [valuesModule],
+  modules: [transactionsModule, valuesModule],
   queries: [
+    isSingleShardQuery,
+    queueReadQuery,
     sectionPageQuery,
     sectionCountQuery,
     eventLogQuery,

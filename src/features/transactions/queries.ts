@@ -6,7 +6,13 @@ import type { Steps } from "../../base/fair-scheduler.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { TaskSerializer } from "../../edge/http/task-json.ts";
 import { col, type TaskBlock } from "../../queue/state/block.ts";
-import { type Query, type ShardData, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import { sectionCounts } from "../../queue/state/section-index.ts";
+import {
+  type Query,
+  runQuery,
+  type ShardData,
+  subtypedQueryNumber,
+} from "../../shard/queries/query.ts";
 import {
   completeRead,
   findBlock,
@@ -17,13 +23,11 @@ import {
   type TaskRead,
 } from "../../shard/queries/task-reads.ts";
 import { wire } from "../../shard/queries/wire.ts";
-import { type QueueName, requireSingleShardQueue } from "./single-shard.ts";
+import type { TaskAddress } from "./operations.ts";
+import { findSingleShardQueue, type QueueName, requireSingleShardQueue } from "./single-shard.ts";
+import { valuesQuery } from "./value-queries.ts";
 
-/** Where a task is stored in its shard. */
-export interface TaskAddress {
-  readonly blockKey: string;
-  readonly offset: number;
-}
+export type { TaskAddress };
 
 /** `ids` leaves out payload, attributes and result. */
 export type TaskDetail = "ids" | "full";
@@ -38,7 +42,17 @@ export interface QueueTasksArgs extends QueueName {
 /** The reader only checks that payloads are JSON, for which it needs no secret seed. */
 const serializer = new TaskSerializer(new JsonReader(0), "v1");
 const noBytes = Buffer.alloc(0);
-const id = Buffer.alloc(taskIdBytes);
+const scratchId = Buffer.alloc(taskIdBytes);
+
+/** Returns the id of the task at an address. */
+export function formatAddress(
+  { blockKey, offset }: TaskAddress,
+  shard: number,
+  shards: number,
+): string {
+  writeTaskId(latin1Bytes(blockKey), offset, shard, shards, scratchId);
+  return formatTaskId(scratchId);
+}
 
 /**
  * Returns the JSON of each task, or null if the queue does not have it. The list ends early once the
@@ -54,7 +68,7 @@ export async function readQueueTasks(
   const reads: (TaskRead | null)[] = [];
   let bytes = 0;
   for (const { blockKey, offset } of args.addresses) {
-    const block = findBlock(shard, blockKey);
+    const block = blockKey === "" ? null : findBlock(shard, blockKey);
     let read: TaskRead | null = null;
     if (block?.queue === queue && offset < block.count) {
       if (view === "ids") read = await readWithoutRecord(shard, block, offset);
@@ -95,10 +109,11 @@ function* serializeTasks(
 ): Steps<(string | null)[]> {
   const texts: (string | null)[] = [];
   for (const [i, read] of reads.entries()) {
-    const { blockKey, offset } = addresses[i] as TaskAddress;
-    writeTaskId(latin1Bytes(blockKey), offset, shard.id, shard.shardCount, id);
-    const result = read?.result?.result ?? null;
-    texts.push(read && serializer.inQueue({ id: formatTaskId(id), ...read }, view, result));
+    if (read === null) texts.push(null);
+    else {
+      const id = formatAddress(addresses[i] as TaskAddress, shard.id, shard.shardCount);
+      texts.push(serializer.inQueue({ id, ...read }, view, read.result?.result ?? null));
+    }
     yield;
   }
   return texts;
@@ -109,4 +124,36 @@ export const queueTasksQuery: Query<QueueTasksArgs, readonly (string | null)[]> 
   subtype: "queueTasks",
   result: wire.list(wire.nullable(wire.utf8)),
   run: readQueueTasks,
+};
+
+interface QueueReadArgs extends QueueName {
+  readonly addresses: readonly TaskAddress[];
+  readonly keys: readonly string[];
+}
+
+/** Returns the response of `POST /queues/:queue/read`. @throws QueueError precondition_failed */
+export const queueReadQuery: Query<QueueReadArgs, string> = {
+  number: subtypedQueryNumber,
+  subtype: "queueRead",
+  result: wire.utf8,
+  async run(shard, args) {
+    const queue = requireSingleShardQueue(shard.state, args);
+    const nowMs = Math.floor(
+      shard.state.wall.of(Math.max(shard.now(), shard.state.counters.timeMs)),
+    );
+    const head = JSON.stringify({ nowMs, counts: sectionCounts(queue), paused: queue.paused });
+    const values = JSON.stringify(
+      args.keys.length === 0 ? [] : await runQuery(shard, valuesQuery, args),
+    );
+    // Both lists at their largest would not fit in a frame between nodes.
+    const addresses = values.length < constants.listBytes ? args.addresses : [];
+    const tasks = await readQueueTasks(shard, { ...args, addresses, view: "full" });
+    return `${head.slice(0, -1)},"tasks":[${tasks.map((text) => text ?? "null").join()}],"values":${values}}`;
+  },
+};
+
+export const isSingleShardQuery: Query<QueueName, boolean> = {
+  number: subtypedQueryNumber,
+  subtype: "isSingleShard",
+  run: ({ state }, name) => findSingleShardQueue(state, name) !== null,
 };

@@ -6,9 +6,11 @@
  * plan lists them. Only a complete plan is executed.
  */
 
+import { constants } from "../../base/constants/index.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import { initialLeaseOf } from "../../base/task/provisional-lease.ts";
 import type { ClaimCommand, ClaimedTasks, ClaimResult } from "../command.ts";
+import type { Prefetch } from "../prefetch.ts";
 import { effectiveRule, secondsToMs } from "../rules.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
 import type { Queue, Tenant } from "../state/queue.ts";
@@ -25,7 +27,41 @@ import { operations, Transition } from "../transition.ts";
 /** The number of queues that `takeFromOthers` reads. Each may have to be loaded from the store. */
 const otherQueuesMax = 64;
 
-export function planClaim(state: State, command: ClaimCommand): ClaimPlan {
+/** Plans one claim, again after each prefetch. */
+export class ClaimPlanner {
+  private readonly state: State;
+  private readonly command: ClaimCommand;
+  private last: ClaimPlan | null = null;
+  /** The number of keys that the claim may still unpark. Some may turn out to be blocked. */
+  private unparksLeft: number;
+
+  constructor(state: State, command: ClaimCommand) {
+    this.state = state;
+    this.command = command;
+    this.unparksLeft = command.count + constants.parkedKeysPerCommand;
+  }
+
+  /** The complete plan, once `prefetch` has returned null. */
+  get plan(): ClaimPlan {
+    return this.last as ClaimPlan;
+  }
+
+  /**
+   * Returns what must be loaded; null = nothing. It unparks the keys that the claim reaches. That changes
+   * the state, so it happens only for a plan without missing rows, which is the same on every replica.
+   */
+  prefetch(): Prefetch[] | null {
+    for (;;) {
+      const plan = planClaim(this.state, this.command);
+      this.last = plan;
+      if (plan.prefetch.length > 0) return plan.prefetch;
+      if (!plan.limited?.needsKeys || this.unparksLeft === 0) return null;
+      this.unparksLeft -= plan.limited.unparkKeys(this.unparksLeft);
+    }
+  }
+}
+
+function planClaim(state: State, command: ClaimCommand): ClaimPlan {
   const slots = hasLevel(state, "rules") ? (command.freeSlots ?? command.count) : command.count;
   const plan: ClaimPlan = {
     command,

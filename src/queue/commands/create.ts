@@ -108,9 +108,9 @@ function checkBatch({ batches }: State, { tenant, rules }: CreateCommand): numbe
   return id === "" ? 0 : batches.checkOpen(tenant, id);
 }
 
-/** Returns the number of task keys in memory. Most ordered keys also have a key queue. */
-function keyCountOf({ limiters, order }: State): number {
-  return Math.max(limiters.keyQueueCount, order.residentCount);
+/** Returns whether `count` more task keys fit in memory. Most ordered keys also have a key queue. */
+export function hasKeyCapacity({ limiters, order }: State, count = 1): boolean {
+  return Math.max(limiters.keyQueueCount, order.residentCount) + count <= constants.taskKeys;
 }
 
 /** The contents of a block that a module creates. */
@@ -153,7 +153,7 @@ export function create(
   }
   const rules = command.rules ? readRules(command.rules) : null;
   const isKeyed = rules?.fields.fairnessKey !== undefined;
-  if (isKeyed && at !== null && keyCountOf(state) >= constants.taskKeys) {
+  if (isKeyed && at !== null && !hasKeyCapacity(state)) {
     return rejected(state, errorCodes.overloaded.number);
   }
   const queue = found ?? state.addQueue(command.tenant, command.queue);

@@ -4,11 +4,12 @@
  */
 import { DecodeError } from "../../base/bytes.ts";
 import { featureLevels } from "../../base/feature-level.ts";
-import { decodeProgressReport } from "../../base/task/progress.ts";
+import { type DecodedProgress, decodeProgressReport } from "../../base/task/progress.ts";
 import type { SettleBody, SettleResult } from "../command.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
-import { col, type TaskBlock } from "../state/block.ts";
+import { col, type TaskBlock, taskState } from "../state/block.ts";
+import type { State } from "../state/state.ts";
 import { logKey, recordProgress } from "../state/task-history.ts";
 import { blocksOf, forEachHeldItem, prefetchSettle, settle, settledCodec } from "./settle.ts";
 
@@ -16,6 +17,23 @@ export interface ProgressCommand extends SettleBody {
   readonly kind: "progress";
   /** One encoded report per item. */
   readonly reports: readonly Buffer[];
+}
+
+/** Stores a report, and lists a running task as reporting. @param log - see `recordProgress` */
+export function reportProgress(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  report: DecodedProgress,
+  log: Uint8Array | null,
+): void {
+  recordProgress(state, block, offset, report, log);
+  if (report.progress === null && report.lines.count === 0) return;
+  if (block.get(col.STATE, offset) !== taskState.leased) return;
+  const { queue, key: blockKey } = block;
+  const [token, sinceMs] = [block.get(col.TOKEN, offset), block.get(col.UPDATED, offset)];
+  const atMs = state.counters.timeMs;
+  state.activities.reported(queue, { blockKey, offset, token, sinceMs, atMs }, state.slotsMax);
 }
 
 const progress: CommandType<ProgressCommand, SettleResult> = {
@@ -55,12 +73,7 @@ const progress: CommandType<ProgressCommand, SettleResult> = {
       const key = logKey(block, offset);
       const log = key === null ? null : (state.overlay.get(key) ?? state.loadedRows.get(key));
       const report = decodeProgressReport(command.reports[item] as Buffer);
-      recordProgress(state, block, offset, report, log ?? null);
-      if (report.progress === null && report.lines.count === 0) return;
-      const { queue, key: blockKey } = block;
-      const [token, sinceMs] = [block.get(col.TOKEN, offset), block.get(col.UPDATED, offset)];
-      const atMs = state.counters.timeMs;
-      state.activities.reported(queue, { blockKey, offset, token, sinceMs, atMs }, state.slotsMax);
+      reportProgress(state, block, offset, report, log ?? null);
     });
     return settle(state, command, blocks);
   },

@@ -18,7 +18,7 @@ import { effectiveSettings } from "../rules.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
 import { resultKey, type State } from "../state/state.ts";
 import { hasAttempts, recordAttempt } from "../state/task-history.ts";
-import { operations, Transition } from "../transition.ts";
+import { type MoveOptions, operations, Transition } from "../transition.ts";
 import { readResultRow, SettleGroupReader } from "./settle-groups.ts";
 
 const notFound = errorCodes.not_found.number;
@@ -89,12 +89,7 @@ export function settle(
   blocks: readonly (TaskBlock | undefined)[],
   exceptions?: readonly Buffer[],
 ): SettleResult {
-  const result: SettleResult = {
-    kind: "settled",
-    codes: new Uint8Array(command.count),
-    times: new Float64Array(command.count),
-    dead: new Uint8Array(command.count),
-  };
+  const result = settleResultOf(command.count);
   const reader = new SettleGroupReader(command.groups);
   let item = 0;
   for (let group = 0; reader.nextGroup(); group++) {
@@ -102,13 +97,22 @@ export function settle(
     if (!block || block.queue.tenant.name !== command.tenant) {
       result.codes.fill(notFound, item, item + reader.count);
     } else {
-      new GroupSettler(state, command, block, reader, result).settle(item, exceptions);
+      new GroupSettler(state, command.workerId, block, reader, result).settle(item, exceptions);
     }
     item += reader.count;
   }
   assert(item === command.count, "items in the groups", item, command.count);
   if (state.revoked.size > 0) confirmRevoked(state, command, result);
   return result;
+}
+
+function settleResultOf(count: number): SettleResult {
+  return {
+    kind: "settled",
+    codes: new Uint8Array(count),
+    times: new Float64Array(count),
+    dead: new Uint8Array(count),
+  };
 }
 
 /** A rejected settle, other than a heartbeat, confirms that a revoked lease's handler has ended. */
@@ -126,7 +130,7 @@ function confirmRevoked(state: State, command: SettleBody, { codes }: SettleResu
 /** Returns 0 if the worker holds the lease of the item's task, else the number of an error code. */
 export function checkLease(
   block: TaskBlock,
-  { offset, token }: SettleGroupReader,
+  { offset, token }: Pick<SettleGroupReader, "offset" | "token">,
   workerId: string,
 ): number {
   if (offset >= block.count || block.columns[offset] === taskState.removed) return notFound;
@@ -135,37 +139,79 @@ export function checkLease(
   return block.workerOf(offset) === workerId ? 0 : leaseLost;
 }
 
+/** What a transaction adds to a settle. */
+export interface SettleOptions extends MoveOptions {
+  /** When the task is due after a nack or a postpone. Such a nack never makes it dead. */
+  readonly dueMs: number;
+  readonly exception: Buffer | undefined;
+}
+
+/** Grants hold the number of attempts in 16 bits, so it stops rising here. */
+const countedAttemptsMax = 0xffff;
+const unreadResult = settleResultOf(1);
+
+/** Settles one task, whose lease the caller has checked. @param group - has one item */
+export function settleTask(
+  state: State,
+  block: TaskBlock,
+  group: Buffer,
+  options: SettleOptions,
+): void {
+  const reader = new SettleGroupReader(group);
+  reader.nextGroup();
+  new GroupSettler(state, "", block, reader, unreadResult, options).settleChecked();
+}
+
+/** Gives a block's only task, which was created as finished, the result or error in a settle group. */
+export function storeOutcome(state: State, block: TaskBlock, group: Buffer): void {
+  const reader = new SettleGroupReader(group);
+  reader.nextGroup();
+  const row = state.nextSeq();
+  state.overlay.put(resultKey(row), reader.resultRow());
+  state.setResult(block, 0, row * 256);
+}
+
 /** Settles one group, whose tasks belong to one block. */
 class GroupSettler {
   private readonly state: State;
-  private readonly command: SettleBody;
+  private readonly workerId: string;
   private readonly block: TaskBlock;
   private readonly reader: SettleGroupReader;
   private readonly result: SettleResult;
+  private readonly options: SettleOptions | null;
   private readonly transition: Transition;
   /** The number of this group's result row; 0 = none written yet. */
   private resultRow = 0;
 
   constructor(
     state: State,
-    command: SettleBody,
+    workerId: string,
     block: TaskBlock,
     reader: SettleGroupReader,
     result: SettleResult,
+    options: SettleOptions | null = null,
   ) {
     this.state = state;
-    this.command = command;
+    this.workerId = workerId;
     this.block = block;
     this.reader = reader;
     this.result = result;
-    this.transition = new Transition(state, block);
+    this.options = options;
+    this.transition = new Transition(state, block, options);
+  }
+
+  settleChecked(): void {
+    this.reader.nextItem();
+    this.recordHistory(this.options?.exception);
+    this.settleItem(0, 0);
+    this.transition.commit();
   }
 
   settle(firstItem: number, exceptions: readonly Buffer[] | undefined): void {
     const { reader, result } = this;
     for (let i = 0; i < reader.count; i++) {
       reader.nextItem();
-      const code = checkLease(this.block, reader, this.command.workerId);
+      const code = checkLease(this.block, reader, this.workerId);
       const item = firstItem + i;
       if (code !== 0) {
         result.codes[item] = this.repeatsStoredResult() ? this.acceptRepeat(item) : code;
@@ -253,7 +299,7 @@ class GroupSettler {
       case settleOps.postpone:
         // A reason replaces the previous attempt's error. Without one, that error is kept.
         if (reader.errorTo > reader.errorFrom) this.storeResult(offset, index, true);
-        transition.enqueue(operations.handBack, offset, now + reader.ms);
+        transition.enqueue(operations.handBack, offset, this.options?.dueMs ?? now + reader.ms);
         result.times[item] = reader.ms;
         return;
       case settleOps.abandon:
@@ -268,6 +314,13 @@ class GroupSettler {
   private nack(item: number, offset: number): void {
     const { block, reader, state, result, transition } = this;
     const attempts = block.get(col.ATTEMPTS, offset);
+    if (this.options !== null) {
+      const next = Math.min(attempts + 1, countedAttemptsMax);
+      block.set(col.ATTEMPTS, offset, next - 1);
+      block.set(col.MAX_ATTEMPTS, offset, Math.max(block.get(col.MAX_ATTEMPTS, offset), next));
+      transition.enqueue(operations.nack, offset, this.options.dueMs);
+      return;
+    }
     if (attempts >= block.get(col.MAX_ATTEMPTS, offset)) {
       transition.move(operations.nack, offset, taskState.dead);
       result.dead[item] = 1;

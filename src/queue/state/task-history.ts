@@ -211,6 +211,27 @@ export function recordProgress(
   }
 }
 
+/** Appends to a task's log without a prefetch, and keeps its last `keep` lines. Returns their number. */
+export function appendLog(
+  state: State,
+  block: TaskBlock,
+  offset: number,
+  lines: LogLines,
+  keep: number,
+): number {
+  const key = logKey(block, offset);
+  if (key === null && lines.count === 0) return 0;
+  const { timeMs } = state.counters;
+  const all = appended((key && state.readRow(key)) || null, lines, timeMs);
+  const row = keep < constants.taskLogLines ? appended(all, noLines, timeMs, keep) : all;
+  putRow(state, block, offset, hasLog, row);
+  const header = new ByteReader(row);
+  header.varint();
+  return header.varint();
+}
+
+const noLines: LogLines = { count: 0, bytes: Buffer.alloc(0), dropped: 0 };
+
 function putRow(state: State, block: TaskBlock, offset: number, flag: number, row: Buffer): void {
   const key = rowKey(block, offset, flag === hasLog ? logSlot : progressSlot);
   const before = historyOf(block, offset);
@@ -221,12 +242,17 @@ function putRow(state: State, block: TaskBlock, offset: number, flag: number, ro
 }
 
 /** Appends lines to a log row, and drops the oldest ones if it gets too large. */
-function appended(log: Uint8Array | null, more: LogLines, atMs: number): Buffer {
+function appended(
+  log: Uint8Array | null,
+  more: LogLines,
+  atMs: number,
+  linesMax: number = constants.taskLogLines,
+): Buffer {
   const old = new ByteReader(log && log.length > 0 ? asBuffer(log) : Buffer.of(0, 0));
   let [dropped, count] = [old.varint(), old.varint()];
   const timeBytes = 6;
   const bytesLeft = constants.taskLogBytes - more.bytes.length - timeBytes * more.count;
-  while (count > 0 && (old.left > bytesLeft || count + more.count > constants.taskLogLines)) {
+  while (count > 0 && (old.left > bytesLeft || count + more.count > linesMax)) {
     old.skip(timeBytes);
     old.sized();
     count--;

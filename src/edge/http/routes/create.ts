@@ -327,7 +327,8 @@ function withTrace({ request: { headers } }: HttpCall, body: CreateBody): Create
   return { ...body, traceParent, ...(hasState && { traceState }) };
 }
 
-function runAtMsOf({ deps, dialect }: HttpCall, text: string, field: string): number {
+/** Parses the field `runAt`. @throws QueueError invalid_argument */
+export function runAtMsOf({ deps, dialect }: HttpCall, text: string, field: string): number {
   const ms = timeFieldMs(field, text);
   const latestMs = deps.clock.wallMs() + constants.delaySecondsMax * 1000;
   if (dialect === "v1" && (ms < 0 || ms > latestMs)) {

@@ -223,7 +223,7 @@ function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): 
   if (new Set(targets).size < targets.length) throw fieldError("copyTo", "names a queue twice");
 }
 
-async function settingsResponse(call: HttpCall, queue: string, settings: QueueSettings) {
+export async function settingsResponse(call: HttpCall, queue: string, settings: QueueSettings) {
   const missing = settings.limits ? await call.deps.admin.missingLimits(call.tenant, queue) : [];
   const name = publicQueueName(call, queue);
   sendETag(call, queueSettingsETag(settings));

@@ -1,0 +1,370 @@
+/**
+ * Checks a transaction completely before anything changes: its conditions, and each operation against
+ * the states that the earlier ones would leave. execute.ts relies on it.
+ */
+import { constants } from "../../base/constants/index.ts";
+import { type ErrorCode, errorCodes } from "../../base/errors.ts";
+import { taskKeyIn } from "../../base/task/metadata.ts";
+import { taskStates } from "../../base/task/state.ts";
+import { settleOps } from "../../queue/command.ts";
+import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
+import { hasKeyCapacity } from "../../queue/commands/create.ts";
+import { checkLease } from "../../queue/commands/settle.ts";
+import { storedRecords, updatedRecords } from "../../queue/commands/update.ts";
+import { fanOutOf } from "../../queue/footprint.ts";
+import {
+  col,
+  isFinished,
+  isQueued,
+  isWaiting,
+  type TaskBlock,
+  taskState,
+} from "../../queue/state/block.ts";
+import { webhookOf } from "../../queue/state/on-finish.ts";
+import type { Queue } from "../../queue/state/queue.ts";
+import { sectionCounts } from "../../queue/state/section-index.ts";
+import type { State } from "../../queue/state/state.ts";
+import { logKey } from "../../queue/state/task-history.ts";
+import { suspensionOf, usesSteps } from "../../queue/state/task-steps.ts";
+import type {
+  LoggedCondition,
+  LoggedCreate,
+  LoggedOperation,
+  LoggedSettle,
+  LoggedTransaction,
+  LoggedUpdate,
+  TaskAddress,
+  TaskOperation,
+  ValueOperation,
+} from "./operations.ts";
+import {
+  freeValues,
+  isValuePresent,
+  readValueRow,
+  type StoredValue,
+  storedValueKey,
+  valueRowPrefix,
+} from "./values.ts";
+
+/** Why a transaction has no effect. The property names are those of the API. */
+export interface Refusal {
+  readonly code: ErrorCode;
+  readonly error: string;
+  readonly field?: string;
+  readonly condition?: number;
+  readonly operation?: number;
+  readonly state?: string;
+}
+
+/** A task as the operations so far would leave it. */
+interface PlannedTask {
+  /** Null unless the task existed before the transaction, and still would. */
+  block: TaskBlock | null;
+  /** `ready` stands for `delayed` too, once the task has moved. */
+  state: number;
+  hasMoved: boolean;
+}
+
+const stateNames = ["absent", ...taskStates];
+
+function refusal(code: ErrorCode, error: string, field?: string): Refusal {
+  return field === undefined ? { code, error } : { code, error, field };
+}
+
+const noSuchTask = refusal("not_found", "no such task");
+const leaseLost = refusal("lease_lost", "the caller does not hold the task's lease");
+const exists = refusal("idempotency_conflict", "the queue has a task with this external id");
+const wrongState = refusal("precondition_failed", "the task's state does not allow the operation");
+const conditionFailed = refusal("precondition_failed", "a condition is not met");
+const movedTwice = refusal(
+  "precondition_failed",
+  "a task with a webhook, an ordered key, a unique key, steps, a workflow or a batch changes its state only once in a transaction",
+);
+const redriveRefused = refusal(
+  "precondition_failed",
+  "the task's workflow or key does not let it run again",
+);
+const tooMuchWork = refusal(
+  "payload_too_large",
+  `the transaction reads and rewrites more than ${constants.transactionBytes} bytes: split it`,
+);
+const noEventLog = refusal("precondition_failed", "the queue has no event log", "eventLogSize");
+export const notAnInteger = refusal(
+  "precondition_failed",
+  "the value and the sum must be decimal integers within ±(2^53 - 1)",
+  "key",
+);
+export const tooManyValues = refusal(
+  "overloaded",
+  `a queue has at most ${constants.valuesPerQueue} values`,
+);
+
+/** Returns the block of a task of the queue, which it loads if necessary; null if there is none. */
+export function findQueueTask(state: State, queue: Queue, task: TaskAddress): TaskBlock | null {
+  const { blockKey, offset } = task;
+  if (blockKey === "") return null;
+  state.loadBlock(blockKey);
+  const block = state.block(blockKey);
+  if (block?.queue !== queue || offset >= block.count) return null;
+  return block.get(col.STATE, offset) === taskState.removed ? null : block;
+}
+
+/** Returns whether a feature may redirect the task's moves, or follows them up after the command. */
+export function isFollowedUp(block: TaskBlock, offset: number): boolean {
+  const { rules, queue } = block;
+  if (webhookOf(block) !== undefined || usesSteps(block, offset)) return true;
+  if (rules === null) return false;
+  if ((rules.workflow ?? rules.unique ?? rules.batch) !== null) return true;
+  const isOrdered = queue.settings?.ordered === true || block.getOptional(col.POSITION, offset) > 0;
+  return isOrdered && rules.fields.fairnessKey !== undefined;
+}
+
+/** Returns a key that distinguishes the tasks of a shard. */
+export function taskNameOf({ blockKey, offset }: TaskAddress): string {
+  return offset === 0 ? blockKey : `${blockKey}${offset + 1000}`;
+}
+
+/** Returns the number in a value, 0 if it is absent, or NaN. */
+export function integerOf(value: Buffer | null | undefined): number {
+  if (!value) return 0;
+  const text = value.length > 17 ? "" : value.toString("latin1");
+  const number = /^-?\d+$/u.test(text) ? Number(text) : Number.NaN;
+  return Number.isSafeInteger(number) ? number : Number.NaN;
+}
+
+/** Checks one transaction, or the conditions of a claim. */
+export class TransactionCheck {
+  /** The bytes that the transaction reads and rewrites. */
+  workBytes = 0;
+  private readonly state: State;
+  private readonly queue: Queue;
+  private tasks: Map<string, PlannedTask> | null = null;
+  /** The records of the blocks that operations have created or updated, by block key. */
+  private records: Map<string, Buffer> | null = null;
+  private values: Map<string, Buffer | null> | null = null;
+  private newValues = 0;
+  private hasMovedWorkflowTask = false;
+  private operationCount = 0;
+
+  constructor(state: State, queue: Queue) {
+    this.state = state;
+    this.queue = queue;
+  }
+
+  /** Returns null if the transaction can be executed. */
+  run({ conditions, operations }: LoggedTransaction): Refusal | null {
+    const unmet = this.checkConditions(conditions);
+    if (unmet !== null) return unmet;
+    this.operationCount = operations.length;
+    if (operations.length > 1) this.tasks = new Map();
+    for (let i = 0; i < operations.length; i++) {
+      const refused = this.checkOperation(operations[i] as LoggedOperation) ?? this.checkWork();
+      if (refused !== null) return { ...refused, operation: i };
+    }
+    return null;
+  }
+
+  checkConditions(conditions: readonly LoggedCondition[]): Refusal | null {
+    for (let i = 0; i < conditions.length; i++) {
+      const refused = this.checkCondition(conditions[i] as LoggedCondition) ?? this.checkWork();
+      if (refused !== null) return { ...refused, condition: i };
+    }
+    return null;
+  }
+
+  private checkWork(): Refusal | null {
+    return this.workBytes > constants.transactionBytes ? tooMuchWork : null;
+  }
+
+  private checkCondition(condition: LoggedCondition): Refusal | null {
+    let isMet: boolean;
+    if (condition.kind === "states") {
+      const { state } = this.findTask(condition);
+      return (condition.states >> state) & 1 ? null : withState(conditionFailed, state);
+    }
+    if (condition.kind === "atMost") {
+      const counts = sectionCounts(this.queue);
+      isMet = condition.bounds.every(({ name, max }) => counts[name] <= max);
+    } else {
+      const found = this.readValue(condition.key);
+      isMet =
+        condition.kind === "revision"
+          ? (found?.revision ?? 0) === condition.revision
+          : found?.value.equals(condition.value) === true;
+    }
+    return isMet ? null : conditionFailed;
+  }
+
+  /** Reads a value as it was before the transaction. An expired one costs as much as any other. */
+  private readValue(key: string): StoredValue | null {
+    const { state, queue } = this;
+    const row = readValueRow(state, valueRowPrefix(queue.id) + storedValueKey(key));
+    this.workBytes += row?.value.length ?? 0;
+    return row && isValuePresent(state, queue, row, state.counters.timeMs) ? row : null;
+  }
+
+  private findTask(address: TaskAddress): PlannedTask {
+    const name = this.tasks === null ? "" : taskNameOf(address);
+    let task = this.tasks?.get(name);
+    if (task === undefined) {
+      const block = findQueueTask(this.state, this.queue, address);
+      const state = block === null ? taskState.removed : block.get(col.STATE, address.offset);
+      task = { block, state, hasMoved: false };
+      this.tasks?.set(name, task);
+    }
+    return task;
+  }
+
+  private checkOperation(operation: LoggedOperation): Refusal | null {
+    switch (operation.kind) {
+      case "put":
+      case "delete":
+      case "increment":
+        return this.checkValue(operation);
+      case "publish":
+        return this.queue.settings?.eventLogSize ? null : noEventLog;
+      case "trimEvents":
+        return null;
+      default: {
+        const task = this.findTask(operation);
+        const { state } = task;
+        const refused = this.checkTask(operation, task);
+        return refused && withState(refused, state);
+      }
+    }
+  }
+
+  private checkValue(operation: ValueOperation): Refusal | null {
+    const { key } = operation;
+    this.values ??= new Map();
+    const planned = this.values.get(key);
+    const before = planned === undefined ? (this.readValue(key)?.value ?? null) : planned;
+    let after = operation.kind === "put" ? operation.value : null;
+    if (operation.kind === "increment") {
+      const sum = integerOf(before) + operation.by;
+      if (!Number.isSafeInteger(sum)) return notAnInteger;
+      after = Buffer.from(`${sum}`);
+    }
+    this.values.set(key, after);
+    const isNew = before === null && after !== null;
+    return isNew && ++this.newValues > freeValues(this.state, this.queue) ? tooManyValues : null;
+  }
+
+  private checkTask(operation: TaskOperation, task: PlannedTask): Refusal | null {
+    if (operation.kind === "create") return this.checkCreate(operation, task);
+    const { block, state } = task;
+    const { offset } = operation;
+    if (state === taskState.removed) return noSuchTask;
+    switch (operation.kind) {
+      case "settle":
+        return this.checkSettle(operation, task);
+      case "reschedule": {
+        const waits = block && (isWaiting(block, offset) || suspensionOf(block, offset) !== null);
+        return isQueued(state) && !waits ? this.move(task, offset, taskState.ready) : wrongState;
+      }
+      case "redrive":
+        if (!isFinished(state)) return wrongState;
+        return this.checkGuards(task, offset) ?? this.move(task, offset, taskState.ready);
+      case "remove":
+        return this.move(task, offset, taskState.removed);
+      case "update":
+        return this.checkUpdate(operation, block);
+      case "log":
+        this.workBytes += operation.report.length + this.logBytesOf(block, offset);
+        return null;
+      case "rank":
+        return null;
+    }
+  }
+
+  private logBytesOf(block: TaskBlock | null, offset: number): number {
+    const key = block && logKey(block, offset);
+    return key === null ? 0 : (this.state.readRow(key)?.length ?? 0);
+  }
+
+  private move(task: PlannedTask, offset: number, to: number): Refusal | null {
+    const { block } = task;
+    if (task.hasMoved && block !== null && isFollowedUp(block, offset)) return movedTwice;
+    if (block?.rules?.workflow) this.hasMovedWorkflowTask = true;
+    task.hasMoved = true;
+    task.state = to;
+    if (to === taskState.removed) task.block = null;
+    return null;
+  }
+
+  private checkCreate(operation: LoggedCreate, task: PlannedTask): Refusal | null {
+    const { state, queue } = this;
+    const owner = state.block(operation.blockKey)?.queue ?? queue;
+    if (task.state !== taskState.removed || owner !== queue) return exists;
+    const placed = { tenant: queue.tenant.name, queue: queue.name, priority: operation.priority };
+    const code = checkQueueAccepts(state, placed);
+    if (code === errorCodes.queue_closed.number)
+      return refusal("queue_closed", "the queue is closed");
+    if (code !== 0) {
+      return refusal(
+        "invalid_argument",
+        "priority is not one of the queue's priorities",
+        "priority",
+      );
+    }
+    const fanOut = fanOutOf(state, placed);
+    // Any operation before this one may add a key as well.
+    if (!hasKeyCapacity(state, fanOut * this.operationCount) && taskKeyIn(operation.rules) !== "") {
+      return refusal("overloaded", "the shard has too many fairness keys");
+    }
+    this.workBytes += (fanOut - 1) * operation.record.length;
+    task.state = operation.outcome === null ? taskState.ready : finalStateOf(operation.outcome);
+    if (this.tasks === null) return null;
+    this.records ??= new Map();
+    this.records.set(operation.blockKey, operation.record);
+    return null;
+  }
+
+  private checkSettle(operation: LoggedSettle, task: PlannedTask): Refusal | null {
+    const { block } = task;
+    if (block === null || task.state !== taskState.leased) return leaseLost;
+    if (checkLease(block, operation, operation.workerId) !== 0) return leaseLost;
+    const { op, offset } = operation;
+    if (op === settleOps.heartbeat) return null;
+    const isFinal = op === settleOps.complete || op === settleOps.fail;
+    return this.move(task, offset, isFinal ? finalStateOf(operation.group) : taskState.ready);
+  }
+
+  /** A workflow's guard judges by the other tasks' states, which must therefore be current. */
+  private checkGuards({ block }: PlannedTask, offset: number): Refusal | null {
+    if (block === null) return null;
+    if (block.rules?.workflow && this.hasMovedWorkflowTask) return redriveRefused;
+    const groups = [{ block, offsets: [offset] }];
+    const { state } = this;
+    const isVetoed = state.guards.some((guard) => guard.veto(state, groups)(block, offset));
+    return isVetoed ? redriveRefused : null;
+  }
+
+  private checkUpdate(operation: LoggedUpdate, block: TaskBlock | null): Refusal | null {
+    const { blockKey, offset, payload, attributes } = operation;
+    if (payload === null && attributes === null) return null;
+    this.records ??= new Map();
+    const before = this.records.get(blockKey) ?? storedRecords(this.state, block as TaskBlock);
+    const update = { payload: payload ?? undefined, attributes: attributes ?? undefined };
+    const after = updatedRecords(before, offset, update);
+    if (after === null) {
+      const text = `the attributes would exceed ${constants.attributesBytes} bytes, or the task's block its size`;
+      return refusal("payload_too_large", text);
+    }
+    this.records.set(blockKey, after);
+    this.workBytes += Math.max(before.length, after.length);
+    // Merging attributes takes several times as long as copying them.
+    if (attributes !== null)
+      this.workBytes += 3 * Math.min(after.length, constants.attributesBytes);
+    return null;
+  }
+}
+
+/** Returns the state in which a settle group with a complete or a fail leaves its task. */
+export function finalStateOf(group: Buffer): number {
+  return group[0] === settleOps.complete ? taskState.completed : taskState.failed;
+}
+
+function withState(refused: Refusal, state: number): Refusal {
+  return { ...refused, state: stateNames[state] as string };
+}

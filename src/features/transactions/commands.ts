@@ -1,0 +1,341 @@
+/**
+ * The commands of a request: `transact` for its transactions, and then `claimInQueue`. A `transact`
+ * stops at its budget, or at a transaction that must see the follow-ups of earlier ones. The next one
+ * continues from there, and the session's progress (sessions.ts) keeps all of them exactly-once.
+ */
+import { constants } from "../../base/constants/index.ts";
+import { featureLevels } from "../../base/feature-level.ts";
+import { type ClaimCommand, settleOps } from "../../queue/command.ts";
+import { ClaimPlanner, claim } from "../../queue/commands/claim.ts";
+import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
+import { type Footprint, footprintOfTasks, noFootprint } from "../../queue/footprint.ts";
+import type { TaskGroup } from "../../queue/guard.ts";
+import type { CommandType, LogPosition, QueueModule } from "../../queue/module.ts";
+import { col, taskState } from "../../queue/state/block.ts";
+import type { Queue } from "../../queue/state/queue.ts";
+import type { State } from "../../queue/state/state.ts";
+import { prefetchGuards } from "../../queue/transition.ts";
+import {
+  findQueueTask,
+  integerOf,
+  isFollowedUp,
+  notAnInteger,
+  type Refusal,
+  TransactionCheck,
+  taskNameOf,
+  tooManyValues,
+} from "./check.ts";
+import { changeValue, TransactionExecutor } from "./execute.ts";
+import {
+  conditionsCodec,
+  type LoggedCondition,
+  type LoggedTransaction,
+  type TaskAddress,
+  transactionCodec,
+} from "./operations.ts";
+import {
+  type ClaimOutcome,
+  claimOutcomeCodec,
+  outcomesCodec,
+  type RequestPart,
+  readProgress,
+  requestPartFields,
+  saveProgress,
+  type TransactionOutcome,
+} from "./sessions.ts";
+import { findSingleShardQueue } from "./single-shard.ts";
+import { sizeOfTransaction } from "./sizes.ts";
+import { freeValues, readValue } from "./values.ts";
+
+export interface TransactCommand extends RequestPart {
+  readonly kind: "transact";
+  readonly transactions: readonly LoggedTransaction[];
+}
+
+/** A fixed window of starts, which is counted in a value. */
+interface ClaimWindow {
+  readonly key: string;
+  readonly max: number;
+  readonly ttlMs: number;
+}
+
+export interface LoggedClaim
+  extends Pick<ClaimCommand, "count" | "bytesMax" | "leaseMs" | "workerId"> {
+  readonly conditions: readonly LoggedCondition[];
+  readonly maxLeased: number | null;
+  readonly window: ClaimWindow | null;
+}
+
+export interface ClaimInQueueCommand extends RequestPart, LoggedClaim {
+  readonly kind: "claimInQueue";
+}
+
+const statuses = ["applied", "repeated", "notSingleShard", "outOfTurn"] as const;
+
+export interface RequestResult {
+  readonly kind: "requestPart";
+  /** The command had an effect only if it was `applied`. */
+  readonly status: (typeof statuses)[number];
+  readonly nowMs: number;
+  /** The number of the request's transactions that have their result now. */
+  readonly count: number;
+  /** Those from the command's position on. */
+  readonly outcomes: readonly TransactionOutcome[];
+  readonly claim: ClaimOutcome | null;
+  /** The command's creates and its operations on leases, for metrics. */
+  readonly created: number;
+  readonly settled: number;
+}
+
+const resultCodec = {
+  ...structCodec<RequestResult>("requestPart", {
+    status: enumOf(statuses),
+    nowMs: field.varint,
+    count: field.varint,
+    outcomes: outcomesCodec,
+    claim: claimOutcomeCodec,
+    created: field.varint,
+    settled: field.varint,
+  }),
+  number: 190,
+};
+
+function resultOf(
+  state: State,
+  status: RequestResult["status"],
+  more: Partial<RequestResult> = {},
+): RequestResult {
+  const empty = { count: 0, outcomes: [], claim: null, created: 0, settled: 0 };
+  return { kind: "requestPart", status, nowMs: state.wallMs, ...empty, ...more };
+}
+
+/** Runs the transactions of one command. */
+class TransactionRunner {
+  readonly executor: TransactionExecutor;
+  private readonly state: State;
+  private readonly queue: Queue;
+  private workBytes = 0;
+  /** The tasks that have changed since a follow-up became pending, by `taskNameOf`. */
+  private readonly changed = new Set<string>();
+
+  constructor(state: State, queue: Queue, at: LogPosition) {
+    this.state = state;
+    this.queue = queue;
+    this.executor = new TransactionExecutor(state, queue, at);
+  }
+
+  /** Returns whether a transaction other than the first must be left to the next command. */
+  mustStopAt({ conditions, operations }: LoggedTransaction): boolean {
+    if (this.workBytes > constants.transactionWorkBytes) return true;
+    if (this.state.pendingFollowUps.size === 0) return false;
+    return (
+      conditions.some(
+        (one) => one.kind === "atMost" || ("blockKey" in one && this.mayChange(one)),
+      ) || operations.some((one) => "blockKey" in one && this.mayChange(one))
+    );
+  }
+
+  /** Returns whether a pending follow-up may read or change the task. None revokes a lease unasked. */
+  private mayChange(task: TaskAddress): boolean {
+    if (this.changed.has(taskNameOf(task))) return true;
+    const block = findQueueTask(this.state, this.queue, task);
+    if (block === null || block.get(col.STATE, task.offset) === taskState.leased) return false;
+    return isFollowedUp(block, task.offset) || block.get(col.STATE, task.offset) > taskState.leased;
+  }
+
+  /** Returns the JSON of the transaction's result; null for `{}`. */
+  run(transaction: LoggedTransaction): string | null {
+    if (transaction.rejection !== null) return transaction.rejection;
+    const { state } = this;
+    const check = new TransactionCheck(state, this.queue);
+    const refusal = check.run(transaction);
+    this.workBytes += check.workBytes;
+    if (refusal !== null) {
+      if (state.revoked.size > 0) this.confirmRevoked(transaction);
+      return JSON.stringify(refusal);
+    }
+    const outputs = this.executor.run(transaction.operations);
+    if (state.pendingFollowUps.size > 0) {
+      for (const one of transaction.operations)
+        if ("blockKey" in one) this.changed.add(taskNameOf(one));
+    }
+    return outputs && JSON.stringify({ outputs });
+  }
+
+  /** As with any rejected settle, the handler of a revoked lease has ended. */
+  private confirmRevoked({ operations }: LoggedTransaction): void {
+    const { state, queue } = this;
+    for (const operation of operations) {
+      if (operation.kind !== "settle" || operation.op === settleOps.heartbeat) continue;
+      const { blockKey: key, offset, token, workerId } = operation;
+      if (state.revoked.queueOf(key) !== queue) continue;
+      state.revoked.confirm({ tenant: queue.tenant.name, workerId }, { key, offset, token });
+    }
+  }
+}
+
+function transact(state: State, command: TransactCommand, at: LogPosition): RequestResult {
+  const queue = findSingleShardQueue(state, command);
+  if (queue === null) return resultOf(state, "notSingleShard");
+  const progress = readProgress(state, queue, command);
+  if (progress === null) return resultOf(state, "outOfTurn");
+  const { position, transactions } = command;
+  const runner = new TransactionRunner(state, queue, at);
+  const all = [...progress.outcomes];
+  let { count } = progress;
+  for (; count < position + transactions.length; count++) {
+    const transaction = transactions[count - position] as LoggedTransaction;
+    if (count > progress.count && runner.mustStopAt(transaction)) break;
+    const json = runner.run(transaction);
+    if (json !== null) all.push({ index: count, json });
+  }
+  const isNew = count > progress.count || transactions.length === 0;
+  if (isNew) saveProgress(state, queue, command, { ...progress, count, outcomes: all });
+  const { created, settled } = runner.executor;
+  const outcomes = position === 0 ? all : all.filter(({ index }) => index >= position);
+  return resultOf(state, isNew ? "applied" : "repeated", { count, outcomes, created, settled });
+}
+
+function footprintOfTransact(state: State, command: TransactCommand): Footprint {
+  let [tasks, bytes] = [0, 0];
+  for (const transaction of command.transactions) {
+    const size = sizeOfTransaction(transaction);
+    if (!size.grows) continue;
+    tasks += size.unfinished;
+    bytes += Math.max(1, size.storedBytes);
+  }
+  if (bytes === 0) return noFootprint;
+  // The excess is bounded as it is for one block.
+  return {
+    ...footprintOfTasks(state, command, tasks, bytes),
+    mayExceed: tasks <= constants.blockTasks,
+  };
+}
+
+const transactCommand: CommandType<TransactCommand, RequestResult> = {
+  ...structCodec<TransactCommand>("transact", {
+    ...requestPartFields,
+    transactions: listOf(transactionCodec),
+  }),
+  number: 190,
+  level: featureLevels.transactions,
+  admission: footprintOfTransact,
+  result: resultCodec,
+  /** Blocks are read without a prefetch, because most of them are in memory or do not exist. */
+  prefetch(state, command) {
+    const queue = findSingleShardQueue(state, command);
+    const redriven: TaskGroup[] = [];
+    for (const { operations } of command.transactions) {
+      for (const operation of operations) {
+        const block =
+          operation.kind === "redrive" && queue && findQueueTask(state, queue, operation);
+        if (block) redriven.push({ block, offsets: [operation.offset] });
+      }
+    }
+    return redriven.length === 0 ? null : prefetchGuards(state, redriven);
+  },
+  apply: transact,
+};
+
+/** Returns how many tasks a claim may take, or why it takes none. */
+function allowanceOf(state: State, queue: Queue, command: LoggedClaim): number | Partial<Refusal> {
+  const refusal = new TransactionCheck(state, queue).checkConditions(command.conditions);
+  if (refusal?.code === "precondition_failed") return { condition: refusal.condition ?? 0 };
+  if (refusal !== null) return refusal;
+  const { maxLeased, window } = command;
+  let count =
+    maxLeased === null ? command.count : Math.min(command.count, maxLeased - queue.leased);
+  if (window !== null) {
+    const used = readValue(state, queue, window.key);
+    if (used === null && freeValues(state, queue) === 0) return tooManyValues;
+    count = Math.min(count, window.max - integerOf(used?.value));
+  }
+  return Number.isNaN(count) ? notAnInteger : Math.max(0, count);
+}
+
+/** What `prefetch` has found out about the claim that is applied next. */
+const plannedClaim = {
+  memory: { boundedBy: "one claim" },
+  create: () => ({
+    command: null as ClaimInQueueCommand | null,
+    refusal: null as Partial<Refusal> | null,
+    planner: null as ClaimPlanner | null,
+  }),
+};
+
+function prefetchClaim(state: State, command: ClaimInQueueCommand) {
+  const planned = state.moduleState(plannedClaim);
+  if (planned.command !== command) {
+    const queue = findSingleShardQueue(state, command);
+    const isDue = queue !== null && readProgress(state, queue, command)?.claim === null;
+    const allowance = isDue ? allowanceOf(state, queue, command) : 0;
+    const count = typeof allowance === "number" ? allowance : 0;
+    const { tenant, bytesMax, leaseMs, workerId } = command;
+    const queues = [command.queue];
+    const ordinary = { kind: "claim", tenant, queues, count, bytesMax, leaseMs, workerId } as const;
+    planned.command = command;
+    planned.refusal = typeof allowance === "number" ? null : allowance;
+    planned.planner = count === 0 ? null : new ClaimPlanner(state, ordinary);
+  }
+  return planned.planner?.prefetch() ?? null;
+}
+
+function claimInQueue(state: State, command: ClaimInQueueCommand, at: LogPosition): RequestResult {
+  const planned = state.moduleState(plannedClaim);
+  const { refusal, planner } = planned;
+  [planned.command, planned.planner] = [null, null];
+  const queue = findSingleShardQueue(state, command);
+  if (queue === null) return resultOf(state, "notSingleShard");
+  const progress = readProgress(state, queue, command);
+  if (progress === null) return resultOf(state, "outOfTurn");
+  if (progress.claim !== null) return resultOf(state, "repeated", { claim: progress.claim });
+  const leaseToken = state.tokenAt(at.index, at.position);
+  const tasks: TaskAddress[] = [];
+  for (const { block, offsets } of planner ? claim(state, planner.plan, leaseToken).grants : []) {
+    for (const offset of offsets) tasks.push({ blockKey: block.key, offset });
+  }
+  const json = JSON.stringify(refusal ?? chargeWindow(state, queue, command.window, tasks.length));
+  const outcome = { tasks, leaseToken, json };
+  saveProgress(state, queue, command, { ...progress, claim: outcome });
+  return resultOf(state, "applied", { claim: outcome });
+}
+
+function chargeWindow(state: State, queue: Queue, window: ClaimWindow | null, by: number) {
+  if (window === null) return {};
+  const { key, max, ttlMs } = window;
+  if (by > 0) changeValue(state, queue, { kind: "increment", key, by, ttlMs });
+  const used = readValue(state, queue, key);
+  if (integerOf(used?.value) < max) return {};
+  return { retryAfterMs: used?.expiresAtMs ? used.expiresAtMs - state.counters.timeMs : ttlMs };
+}
+
+const claimCommand: CommandType<ClaimInQueueCommand, RequestResult> = {
+  ...structCodec<ClaimInQueueCommand>("claimInQueue", {
+    ...requestPartFields,
+    count: field.varint,
+    bytesMax: field.varint,
+    leaseMs: field.varint,
+    workerId: field.utf8,
+    conditions: conditionsCodec,
+    maxLeased: nullable(field.varint),
+    window: nullable(
+      recordOf<ClaimWindow>({ key: field.utf8, max: field.varint, ttlMs: field.varint }),
+    ),
+  }),
+  number: 191,
+  level: featureLevels.transactions,
+  admission: "settle",
+  result: resultCodec,
+  prefetch: prefetchClaim,
+  apply: claimInQueue,
+};
+
+export const transactionsModule = {
+  commands: [transactCommand, claimCommand],
+} as const satisfies QueueModule;
+
+declare module "../../queue/registry.ts" {
+  interface RegisteredModules {
+    transactions: typeof transactionsModule;
+  }
+}
