@@ -61,7 +61,7 @@ const layers = {
   ops: { src: [belowFeatures, "node/(features|node-tls|open-replica)\\.ts"] },
   features: { src: [belowFeatures], core: ["crypto", "net"], npm: ["fastify", "typebox"] },
   node: { src: ["(?!client/|testing/|cli/|dashboard/|main)"] },
-  client: { src: ["api/", ...schemas], npm: ["@grpc/grpc-js", "@opentelemetry/api", "@standard-schema/spec", "eventsource-parser", "typebox"] },
+  client: { src: ["api/", ...schemas], npm: ["bullmq", "@grpc/grpc-js", "@opentelemetry/api", "@standard-schema/spec", "eventsource-parser", "typebox"] },
   // Runs a node and its clients in one process.
   testing: { src: ["(?!cli/|dashboard/|main)"], npm: ["fastify"] },
   cli: {

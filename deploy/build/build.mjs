@@ -4,6 +4,7 @@
  *   main.cjs, node/, cli/, chunks/   the server and CLI, with all libraries but the native ones
  *   client/index.cjs, index.js       the SDK, with its libraries
  *   client/grpc.cjs                  grpc-js, which index.cjs loads on first use
+ *   client/bullmq.cjs, bullmq.js     the backend for BullMQ
  *   client/web.js                    the SDK for edge runtimes and browsers
  *   client/examples/                 the SDK's example programs
  *   testing/                         the test kit (test-kit.mjs)
@@ -139,6 +140,11 @@ function buildClient(format, outfile, plugins) {
   return build({ ...shared, entryPoints, format, outfile, plugins, inject: [realTimers] });
 }
 
+function buildBullmq(format, outfile) {
+  const entryPoints = ["src/client/bullmq/index.ts"];
+  return build({ ...shared, entryPoints, format, outfile, inject: [realTimers] });
+}
+
 function buildGrpc() {
   return build({
     ...shared,
@@ -173,7 +179,8 @@ function buildTypes() {
   const args = [join(compiler, "bin/tsc"), "-p", "src", ...options];
   execFileSync(process.execPath, args, { cwd: root, stdio: "inherit" });
   const types = join(dist, "types");
-  const files = new Set([join(all, "client/index.d.ts"), join(all, "testing/index.d.ts")]);
+  const entries = ["client", "client/bullmq", "testing"];
+  const files = new Set(entries.map((folder) => join(all, folder, "index.d.ts")));
   for (const file of files) {
     const text = readFileSync(file, "utf8").replace(
       /(["'])(\.\.?\/[^"']+)\.ts\1/g,
@@ -222,6 +229,8 @@ const results = await Promise.all([
   buildClient("cjs", "dist/client/index.cjs", [lazyGrpc]),
   buildGrpc(),
   buildClient("esm", "dist/client/index.js", [withoutProtoLoader, importedBuiltins]),
+  buildBullmq("cjs", "dist/client/bullmq.cjs"),
+  buildBullmq("esm", "dist/client/bullmq.js"),
   ...buildTestKit({ ...shared, inject: [realTimers] }, importedBuiltins),
   buildWebClient(shared),
   buildExamples(),

@@ -202,6 +202,25 @@ export const clientConstants = {
   /** How long a task is postponed if its child exceeds a quota, and if the cluster lacks steps. */
   clientInvokePostponeSeconds: 5,
   clientUpgradePostponeSeconds: 15,
+  /** How long a closing or pausing BullMQ object waits for a server that does not respond. */
+  bullmqStopMs: 5_000,
+  /** Up to this difference from the server's clock, due times are sent as BullMQ computes them. */
+  bullmqClockSkewMs: 1_000,
+  /** The interval at which an idle BullMQ worker under a fake clock looks for due jobs. */
+  bullmqFakePollMs: 20,
+  /** The numeric job ids that a fast producer reserves ahead, and how long it may use them. */
+  bullmqReservedIds: 4096,
+  bullmqReservedIdsMs: 1_000,
+  /** Time in which a BullMQ worker takes none of the jobs claimed for it, before they are released. */
+  bullmqSpareMs: 100,
+  bullmqClaimRetryMs: 1_000,
+  /** The claimed jobs that one BullMQ worker can settle without reading them first. */
+  bullmqHeldJobs: 16_384,
+  /** The interval between a worker's searches for jobs past their `age`, and the jobs of each. */
+  bullmqAgeSearchMs: 100,
+  bullmqAgeSearchJobs: 10_000,
+  /** How long a BullMQ worker that has died stays in its queue's list of workers. */
+  bullmqPresenceMs: 60_000,
   /** Links per span. OpenTelemetry keeps 128 by default. */
   clientSpanLinks: 127,
 } as const;

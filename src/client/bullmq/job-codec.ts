@@ -106,6 +106,8 @@ export interface JobAttributes {
   processedOn?: number;
   finishedOn?: number;
   processedBy?: string;
+  /** Of a job that has finished under a fake clock, whose distance from the server's keeps changing. */
+  fakeTimes?: { readonly processedOn?: number; readonly finishedOn: number };
 }
 
 /**
@@ -196,6 +198,22 @@ export function createOperationJson(job: JobRecord, placement: JobPlacement = {}
   return `${JSON.stringify(operation).slice(0, -1)}${result},"payload":${job.data}}`;
 }
 
+/** Returns where BullMQ puts a new job. */
+export function placementOf({ opts, timestamp }: JobRecord, clockOffsetMs: number): JobPlacement {
+  const { delay } = opts;
+  if (typeof delay === "number" && delay > 0) return { dueAt: timestamp + delay, clockOffsetMs };
+  return { front: opts.lifo && !opts.priority };
+}
+
+/** Returns the fields of an operation that delays a job, and the attributes that change with it. */
+export function delayFieldsOf(timestamp: number, delay: number, clockOffsetMs: number) {
+  const dueAt = timestamp + Math.max(delay, 0);
+  return {
+    placement: { runAt: runAtOf(dueAt, clockOffsetMs), eventData: { dueAt } },
+    attributes: { delay, dueAt: clockOffsetMs === 0 ? null : dueAt },
+  };
+}
+
 /** Returns the `runAt` of a job that is due at this time. The server allows at most ten years. */
 export function runAtOf(dueAt: number, clockOffsetMs: number): string {
   const latest = Date.now() + (constants.delaySecondsMax - 86_400) * 1000;
@@ -272,6 +290,17 @@ export function jobStateOf({ state, rank }: Pick<QueueTask, "state" | "rank">): 
   return state === "delayed" || state === "completed" ? state : "failed";
 }
 
+export function isFinished({ state }: QueueTask): boolean {
+  return state !== "ready" && state !== "delayed" && state !== "leased";
+}
+
+/** Returns when a finished job has finished, by the clock of this process. */
+export function finishedOnOf(task: QueueTask, clockOffsetMs: number): number {
+  const { fakeTimes, finishedOn } = attributesOf(task);
+  const imported = task.startedAt === undefined ? finishedOn : undefined;
+  return fakeTimes?.finishedOn ?? imported ?? Date.parse(task.updatedAt) - clockOffsetMs;
+}
+
 /** Returns when a delayed job is due, by the clock of the process that delayed it. */
 export function dueAtOf(task: QueueTask): number {
   return attributesOf(task).dueAt ?? Date.parse(task.runAt ?? task.updatedAt);
@@ -287,7 +316,7 @@ export function jobOfTask(task: QueueTask, clockOffsetMs = 0): JobRecord {
   const { attempts, expiredLeases = 0, startedAt } = task;
   const opts = attributes.opts ?? { attempts: task.maxAttempts };
   const imported = startedAt === undefined ? attributes : undefined;
-  const isFinished = state === "completed" || state === "failed";
+  const started = startedAt === undefined ? undefined : Date.parse(startedAt) - clockOffsetMs;
   return {
     id: jobIdOf(task),
     name: attributes.name ?? "",
@@ -303,15 +332,12 @@ export function jobOfTask(task: QueueTask, clockOffsetMs = 0): JobRecord {
     failedReason: state === "failed" ? failedReasonOf(task) : attributes.failedReason,
     stacktrace: attributes.stacktrace && JSON.stringify(attributes.stacktrace),
     returnvalue: state === "completed" ? JSON.stringify(task.result ?? null) : undefined,
-    processedOn:
-      startedAt === undefined ? attributes.processedOn : Date.parse(startedAt) - clockOffsetMs,
-    finishedOn: isFinished
-      ? (imported?.finishedOn ?? Date.parse(task.updatedAt) - clockOffsetMs)
-      : undefined,
+    processedOn: attributes.fakeTimes?.processedOn ?? started ?? attributes.processedOn,
+    finishedOn: isFinished(task) ? finishedOnOf(task, clockOffsetMs) : undefined,
     processedBy: task.workerId ? workerNameOf(task.workerId) : imported?.processedBy,
     repeatJobKey: attributes.repeatJobKey,
     deduplicationId: opts.deduplication?.id,
-    deferredFailure: isFinished ? undefined : attributes.deferredFailure,
+    deferredFailure: isFinished(task) ? undefined : attributes.deferredFailure,
   };
 }
 
@@ -361,6 +387,13 @@ export const valueKeys = {
   deduplicationNext: (id: string) => `dn:${id}`,
   /** A `SchedulerRecord` as JSON. */
   scheduler: (id: string) => `repeat:${id}`,
+  /** The position in the event log up to which workers have reported stalled jobs. */
+  stalledCursor: "stalled",
+  /** The number of jobs that workers with `metrics` have finished, and their series per minute. */
+  finishedCount: (state: string) => `metrics:${state}`,
+  finishedSeries: (state: string) => `metrics:${state}:data`,
+  /** A connected `Worker` or `QueueEvents`. */
+  client: (id: string) => `client:${id}`,
 } as const;
 
 /**

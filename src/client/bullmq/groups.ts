@@ -1,0 +1,42 @@
+/** The rules for a queue's groups, which are per-key limits and the queue's setting `ordered`. */
+import { encodePath } from "../http/encode.ts";
+import type { Connection } from "./connection.ts";
+import { queueNameOf } from "./job-codec.ts";
+import { changeSettings } from "./meta.ts";
+
+/**
+ * The option `group` of a `Worker` or `Queue`. The rules are stored with the queue and apply to all of
+ * its workers. Setting them needs the role `admin`.
+ */
+export interface GroupRules {
+  /** The maximum number of active jobs per group. */
+  readonly concurrency?: number;
+  /** The maximum number of jobs that each group starts in any `duration` ms. */
+  readonly limit?: { readonly max: number; readonly duration: number };
+  /**
+   * Whether the jobs of a group run one at a time in the order in which they were added, even through
+   * retries. It applies to the jobs that are added afterward.
+   */
+  readonly ordered?: boolean;
+}
+
+/** Stores the rules. `concurrency` and `limit` replace each other's earlier values together. */
+export async function applyGroupRules(connection: Connection, rules: GroupRules): Promise<void> {
+  const { concurrency, limit, ordered } = rules;
+  const name = queueNameOf(connection.queue, "groups");
+  const hasLimit = concurrency !== undefined || limit !== undefined;
+  if (hasLimit) {
+    const body = {
+      keyConcurrency: concurrency,
+      keyRate: limit?.max,
+      keyPeriodSeconds: limit && limit.duration / 1000,
+    };
+    await connection.http.put("none", encodePath`/v1/limits/${name}`, {}, { body });
+  }
+  await changeSettings(connection, ({ limits = [], onDead = "skip" }) => ({
+    ...(hasLimit && !limits.includes(name) && { limits: [...limits, name] }),
+    // As everywhere in BullMQ, a job that has failed for good does not hold back others.
+    ...(ordered && { ordered, onDead }),
+    ...(ordered === false && { ordered, onDead: undefined as never }),
+  }));
+}

@@ -1,0 +1,96 @@
+/** BullMQ's settings of a queue, its pause and its rate limit. */
+import { constants } from "../../base/constants/index.ts";
+import { pickQueueSettings, type QueueSettings } from "../../base/task/queue-settings.ts";
+import type { QueueValue } from "../http/types/transactions.ts";
+import { type Connection, unchanged } from "./connection.ts";
+import { publish } from "./events.ts";
+import { putMeta, type QueueMeta, queueDeclaration, valueKeys } from "./job-codec.ts";
+
+const eventLogSizeField = "opts.maxLenEvents";
+
+export function parseMeta(value: QueueValue | null | undefined): QueueMeta {
+  return value ? JSON.parse(value.value) : {};
+}
+
+export async function readMeta({ session }: Connection): Promise<Record<string, string>> {
+  const { values, paused } = await session.read({ keys: [valueKeys.meta] });
+  return { ...parseMeta(values[0]), ...(paused && { paused: "1" }) };
+}
+
+/**
+ * Sets fields, or removes those that are undefined.
+ * @returns the number of fields that were added or removed
+ */
+export async function changeMeta(
+  connection: Connection,
+  changes: Readonly<Record<string, string | number | undefined>>,
+): Promise<number> {
+  for (;;) {
+    const value = await connection.readValue(valueKeys.meta);
+    const before = parseMeta(value);
+    const after = { ...before };
+    for (const [field, next] of Object.entries(changes)) {
+      if (next === undefined) delete after[field];
+      else after[field] = `${next}`;
+    }
+    if (JSON.stringify(after) === JSON.stringify(before)) return 0;
+    const conditions = [unchanged(valueKeys.meta, value)];
+    if (!(await connection.attempt({ conditions, operations: [putMeta(after)] }))) continue;
+    const sizeOf = (meta: QueueMeta) =>
+      eventLogSizeOf(Number(meta[eventLogSizeField] ?? queueDeclaration.eventLogSize));
+    const eventLogSize = sizeOf(after);
+    if (eventLogSize !== sizeOf(before)) await changeSettings(connection, () => ({ eventLogSize }));
+    return Math.abs(Object.keys(after).length - Object.keys(before).length);
+  }
+}
+
+/** Brings `streams.events.maxLen` into the range of the setting `eventLogSize`. */
+export function eventLogSizeOf(maxLen: number): number {
+  return Math.min(Math.max(Math.ceil(maxLen) || 1, 1), constants.eventLogSizeMax);
+}
+
+/** Changes some of the queue's settings, which needs the role `admin`. */
+export async function changeSettings(
+  connection: Connection,
+  change: (current: QueueSettings) => QueueSettings,
+): Promise<void> {
+  await connection.declare();
+  await connection.http.update(connection.path, async (body) => {
+    const current = pickQueueSettings(body ?? {}) ?? {};
+    return { ...current, ...change(current) };
+  });
+}
+
+export async function setPaused(connection: Connection, isPaused: boolean): Promise<void> {
+  await connection.declare();
+  await connection.http.post("none", `${connection.path}/${isPaused ? "pause" : "resume"}`);
+  await connection.run(publish({ event: isPaused ? "paused" : "resumed" }));
+}
+
+export async function isMaxed({ session }: Connection): Promise<boolean> {
+  const { values, counts } = await session.read({ keys: [valueKeys.meta] });
+  return counts.leased >= Number(parseMeta(values[0])["concurrency"]);
+}
+
+/** Uses up the window of the rate limit for this long. */
+export async function setRateLimit(connection: Connection, durationMs: number): Promise<void> {
+  const value = `${Number.MAX_SAFE_INTEGER}`;
+  await connection.run({ op: "put", key: valueKeys.limiter, value, ttlSeconds: durationMs / 1000 });
+}
+
+/**
+ * Returns the ms until the window ends if it is used up, and otherwise 0. Without a maximum, it returns
+ * the window's remaining time, or -2 if there is no window.
+ */
+export async function readRateLimitTtl({ session }: Connection, maxJobs?: number): Promise<number> {
+  const { values } = await session.read({ keys: [valueKeys.limiter, valueKeys.meta] });
+  const [window, meta] = values;
+  const max = maxJobs || parseMeta(meta)["max"];
+  if (max === undefined) return window?.ttlMs ?? -2;
+  return window && Number(window.value) >= Number(max) ? (window.ttlMs ?? 0) : 0;
+}
+
+/** @returns 1 if the value existed, otherwise 0 */
+export async function deleteValue(connection: Connection, key: string): Promise<number> {
+  return (await connection.run({ op: "delete", key })).outputs?.[0]?.count ?? 0;
+}

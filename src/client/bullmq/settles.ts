@@ -1,0 +1,238 @@
+/** Moves active jobs to another state, and fetches the next job in the same round trip. */
+import type { KeepJobs, MoveToDelayedOpts, WorkerOptions } from "bullmq";
+import { wellFormed } from "../error-text.ts";
+import type { JsonObject, TransactionOperation } from "../http/types/transactions.ts";
+import type { Claims, NextJob } from "./claims.ts";
+import { type Connection, isClockFaked, type RawTransaction } from "./connection.ts";
+import { planFinish } from "./deduplication.ts";
+import { publish } from "./events.ts";
+import {
+  attributesOf,
+  delayFieldsOf,
+  referenceOf,
+  storedReasonOf,
+  storedTracesOf,
+  valueKeys,
+  workerIdOf,
+} from "./job-codec.ts";
+import { errorOfLock, type Lock, type Locks, proofOf } from "./locks.ts";
+import { Metrics } from "./metrics.ts";
+import { AgeRetention } from "./removal.ts";
+
+/** The error of an attempt, as BullMQ passes it. */
+export interface FailureFields {
+  readonly failedReason?: string | undefined;
+  readonly stacktrace?: string | undefined;
+}
+
+export type Finish = {
+  readonly jobId: string;
+  readonly token: string;
+  readonly fetchNext: boolean;
+  /** The job's `removeOnComplete` or `removeOnFail`. */
+  readonly remove: boolean | number | KeepJobs | undefined;
+} & (
+  | { readonly state: "completed"; readonly result: unknown }
+  | { readonly state: "failed"; readonly failure: FailureFields }
+);
+
+interface Settled {
+  readonly next: NextJob | [];
+  /** The output of the last operation. */
+  readonly count: number | undefined;
+}
+
+/** Redis adds this event when a job finishes and leaves the queue with nothing to do. */
+const drainedJson = JSON.stringify({
+  conditions: [{ atMost: { ready: 0, leased: 0 } }],
+  operations: [publish({ event: "drained" })],
+});
+
+export class Settles {
+  private readonly connection: Connection;
+  private readonly locks: Locks;
+  private readonly claims: Claims;
+  private readonly options: Partial<WorkerOptions>;
+  private readonly metrics: Metrics;
+  private readonly retention: AgeRetention;
+
+  constructor(
+    connection: Connection,
+    locks: Locks,
+    claims: Claims,
+    options: Partial<WorkerOptions>,
+  ) {
+    this.connection = connection;
+    this.locks = locks;
+    this.claims = claims;
+    this.options = options;
+    this.metrics = new Metrics(connection);
+    this.retention = new AgeRetention(connection);
+  }
+
+  async finish(finish: Finish): Promise<{ result: NextJob | []; finishedOn: number }> {
+    const { jobId, token, state } = finish;
+    const command = "moveToFinished";
+    const finishedOn = Date.now();
+    const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
+    const keep = this.keepOf(finish);
+    const own = finishOperations(finish, lock, keep.count, finishedOn);
+    const dataPoints = this.options.metrics?.maxDataPoints;
+    const counting = dataPoints
+      ? [{ op: "increment", key: valueKeys.finishedCount(state), by: 1 } as const]
+      : [];
+    const id = attributesOf(lock.task).opts?.deduplication?.id;
+    let settled: Settled | null = null;
+    while (settled === null) {
+      const plan = id === undefined ? undefined : await planFinish(this.connection, id, jobId);
+      const operations = [...own, ...(plan?.operations ?? []), ...counting];
+      const transaction = { conditions: plan?.conditions, operations };
+      settled = await this.send(jobId, command, transaction, finish.fetchNext ? token : null);
+    }
+    // The job has finished, so neither of these may fail it. The next job catches up on both.
+    if (dataPoints) {
+      await this.metrics.record(state, settled.count ?? 0, finishedOn, dataPoints).catch(ignore);
+    }
+    if (keep.age !== undefined && keep.count !== 0) {
+      await this.retention.apply(state, keep.age, keep.limit, finishedOn)?.catch(ignore);
+    }
+    return { result: settled.next, finishedOn };
+  }
+
+  private keepOf({ remove, state }: Finish): { count?: number; age?: number; limit?: number } {
+    const { removeOnComplete, removeOnFail } = this.options;
+    const rule = remove ?? (state === "completed" ? removeOnComplete : removeOnFail) ?? false;
+    if (typeof rule === "object") return rule;
+    return rule === false ? {} : { count: rule === true ? 0 : rule };
+  }
+
+  /** Delays a job: after a failed attempt, or with `skipAttempt` at the handler's request. */
+  async delay(
+    jobId: string,
+    token: string,
+    time: { readonly timestamp: number; readonly delay: number },
+    { skipAttempt, fieldsToUpdate = {}, fetchNext }: MoveToDelayedOpts,
+  ): Promise<NextJob | []> {
+    const command = "moveToDelayed";
+    const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
+    const { clockOffsetMs } = this.connection;
+    const { placement, attributes } = delayFieldsOf(time.timestamp, time.delay, clockOffsetMs);
+    const operations = requeue(jobId, lock, skipAttempt ? null : fieldsToUpdate, {
+      placement,
+      attributes,
+    });
+    const next = (await this.send(jobId, command, { operations }, fetchNext ? token : null))?.next;
+    return next?.[0] ? next : [];
+  }
+
+  /** Queues a job again at once after a failed attempt. */
+  async retry(jobId: string, token: string, lifo: boolean, failure: FailureFields): Promise<void> {
+    const command = "retryJob";
+    const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
+    const placement = { front: Boolean(lifo) && !lock.task.rank };
+    const operations = requeue(jobId, lock, failure, { placement });
+    await this.send(jobId, command, { operations }, null);
+  }
+
+  /** Returns a job to the front of the queue without using an attempt. */
+  async release(jobId: string, token: string): Promise<void> {
+    const command = "moveJobFromActiveToWait";
+    const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
+    const operations = requeue(jobId, lock, null, { placement: { front: true } });
+    await this.send(jobId, command, { operations }, null);
+  }
+
+  /**
+   * @param nextToken - the token for the next job, if one is wanted
+   * @returns null if a condition failed
+   */
+  private async send(
+    jobId: string,
+    command: string,
+    transaction: RawTransaction,
+    nextToken: string | null,
+  ): Promise<Settled | null> {
+    const { connection, claims } = this;
+    const sent = connection.transact(transaction);
+    this.locks.delete(jobId);
+    if (command === "moveToFinished" && this.locks.size === 0) {
+      connection.session.transactJson(drainedJson, 1).catch(ignore);
+    }
+    const batch = nextToken === null ? null : claims.join(workerIdOf(nextToken, this.options.name));
+    let isSettled = false;
+    let next: Settled["next"] = [];
+    let result: Awaited<typeof sent>;
+    try {
+      result = await sent;
+      isSettled = result.code === undefined;
+    } finally {
+      if (batch) {
+        await batch.done;
+        next = claims.take(batch, isSettled ? nextToken : null);
+      }
+    }
+    if (isSettled) return { next, count: result.outputs?.at(-1)?.count };
+    if (result.condition !== undefined && result.code === "precondition_failed") return null;
+    throw errorOfLock(result, jobId, command);
+  }
+}
+
+const ignore = () => undefined;
+
+function finishOperations(
+  finish: Finish,
+  lock: Lock,
+  count: number | undefined,
+  finishedOn: number,
+): TransactionOperation[] {
+  const reference = referenceOf(finish.jobId);
+  const keepCount = count !== undefined && count >= 0 ? Math.floor(count) : undefined;
+  const common = { ...reference, ...proofOf(lock), ...(keepCount !== undefined && { keepCount }) };
+  let attributes: JsonObject | undefined;
+  if (isClockFaked()) attributes = { fakeTimes: { processedOn: lock.processedOn, finishedOn } };
+  let operation: TransactionOperation;
+  if (finish.state === "completed") {
+    operation = { op: "complete", ...common, result: finish.result };
+  } else {
+    const failure = describeFailure(finish.failure);
+    const { priorAttempts = 0, opts } = attributesOf(lock.task);
+    const attemptsMade = priorAttempts + lock.task.attempts;
+    const isExhausted = attemptsMade >= (opts?.attempts ?? lock.task.maxAttempts);
+    const eventData = isExhausted ? { attemptsMade } : {};
+    operation = { op: "fail", ...common, ...failure.fields, eventData };
+    attributes = { ...attributes, ...failure.attributes, deferredFailure: null };
+  }
+  if (attributes === undefined || keepCount === 0) return [operation];
+  return [{ op: "update", ...reference, attributes }, operation];
+}
+
+/** Queues a job again. Without a failure its attempt is refunded, but it still counts as started. */
+function requeue(
+  jobId: string,
+  lock: Lock,
+  failure: FailureFields | null,
+  change: { readonly placement: object; readonly attributes?: JsonObject },
+): TransactionOperation[] {
+  const reference = referenceOf(jobId);
+  const common = { ...reference, ...proofOf(lock), ...change.placement };
+  const described = failure && describeFailure(failure);
+  const priorStarts = (attributesOf(lock.task).priorStarts ?? 0) + 1;
+  const attributes = { ...change.attributes, ...(described?.attributes ?? { priorStarts }) };
+  return [
+    { op: "update", ...reference, attributes },
+    described ? { op: "retry", ...common, ...described.fields } : { op: "release", ...common },
+  ];
+}
+
+function describeFailure({ failedReason, stacktrace }: FailureFields) {
+  const error = wellFormed(`${failedReason ?? ""}`.slice(0, errorChars));
+  const traces = stacktrace === undefined ? undefined : storedTracesOf(stacktrace);
+  const stack = traces?.at(-1);
+  return {
+    fields: { error, ...(stack && { exception: { message: error, stack: wellFormed(stack) } }) },
+    attributes: { failedReason: storedReasonOf(error), stacktrace: traces },
+  };
+}
+
+/** Keeps an error within `constants.errorBytes`, whatever its characters. */
+const errorChars = 256 * 1024;
