@@ -24,6 +24,7 @@ const testedElsewhere = Object.values({
   "testing/runners.test.ts": /\/reference\/testing\.md$/,
   "operations.test.ts and long/containers.test.ts": /\/(running|backup|upgrading)\.md$/,
   "cli/placement.test.ts": /\/placement\.md$/,
+  "cli/event-log.test.ts": /\/event-log\.md$/,
   "telemetry.test.ts": /\/tracing\.md$/,
   "identity-providers.test.ts": /\/identity-providers\.md$/,
 });

@@ -199,7 +199,7 @@ function callRoute(
     queue === "shut" ? "shut" : "any",
   );
   // A stream of events ends after the first ones.
-  const ending = path.endsWith("/events") ? "?seconds=0" : "";
+  const ending = isEventStream(path) ? "?seconds=0" : "";
   const query = path.endsWith("by-idempotency-key") ? "?idempotencyKey=the-key" : ending;
   const url =
     schedule.replace("{id}", place).replace(/\{(?:queue|election|group)\}/u, queue) + query;
@@ -429,7 +429,7 @@ function sendProbe(
     ...given("path"),
   } as Record<string, string>;
   const url = pattern.replace(/:(\w+)/gu, (_, name) => parameters[name] ?? "open");
-  const ending = url.endsWith("/events") ? { seconds: "0" } : {};
+  const ending = isEventStream(url) ? { seconds: "0" } : {};
   const values = withCodeqNames(
     { ...ending, ...given("query") },
     old ? { ...oldCommonNames, ...old.query } : {},
@@ -707,3 +707,8 @@ test("a forbidden election or group does not affect the other ones of a process"
     assert.deepEqual([status, codes], [200, ["permission_denied", "ok"]], text);
   }
 });
+
+/** A queue's event log is not a stream. */
+function isEventStream(path: string): boolean {
+  return path.endsWith("/events") && !path.includes("/queues/");
+}

@@ -54,10 +54,30 @@ async function checkWaits(cluster: Cluster, client: Client): Promise<void> {
   await queues.purge("q", { states: ["ready"] });
 }
 
-test("waits end on the node with the shard, and on one without it", async (t) => {
+async function checkValues(node: ClusterNode, { queues }: Client): Promise<void> {
+  const keys = ["a", "é".repeat(512), "ü"];
+  const operations = keys.map((key) => ({ op: "put", key, value: node.id }));
+  const response = await fetch(`${node.url}/v1/queues/q/transactions`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ transactions: [{ operations }] }),
+  });
+  assert.equal(response.status, 200, await response.text());
+  const listed: string[] = [];
+  for await (const { key, value } of queues.listValues("q", { limit: 1 })) listed.push(key + value);
+  assert.deepEqual(
+    listed,
+    keys.map((key) => key + node.id),
+  );
+}
+
+test("waits and lists work on the node with the shard, and on one without it", async (t) => {
   const { cluster, connect } = await start(t, { nodes: 2, hashed: true });
   await connect(...cluster.nodes).queues.set("q", settings);
-  for (const node of cluster.nodes) await checkWaits(cluster, connect(node));
+  for (const node of cluster.nodes) {
+    await checkWaits(cluster, connect(node));
+    await checkValues(node, connect(node));
+  }
 });
 
 test("waits end on a follower, and a reader misses no event when the leader dies", async (t) => {
