@@ -405,7 +405,14 @@ export class ShardRouter implements Router, ShardListener {
       offset,
     } as const;
     const options = { forward: "ifConcerned", errors: cancelErrors } as const;
+    // With `maxFailed: 0` the cancel removes the task, so that it can be read only beforehand.
+    const mayRemove = this.routes.any()?.tenant(tenant)?.hasSettings === true;
+    const before =
+      mayRemove && (await this.reads.task(tenant, id, "linearizable").catch(() => null));
     await new ShardClient(this).submit(shard, command, options);
+    if (before && this.queueSettings(tenant, before.queue)?.maxFailed !== undefined) {
+      return asCanceled(before, this.deps.clock.wallMs());
+    }
     return this.task(tenant, id, "linearizable");
   }
 
@@ -632,6 +639,13 @@ export class ShardRouter implements Router, ShardListener {
     this.waiters.stop(error);
     this.reads.wakeAll();
   }
+}
+
+/** Returns what a cancel makes of a task. */
+function asCanceled({ waitsFor, ...task }: TaskView, nowMs: number): TaskView {
+  if (task.state === "canceled") return task;
+  const ended = { leaseToken: 0, leaseUntilMs: 0, runAtMs: 0, updatedAtMs: nowMs };
+  return { ...task, ...ended, state: "canceled", error: "CANCELED" };
 }
 
 const updateErrors = {

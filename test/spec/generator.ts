@@ -91,6 +91,11 @@ export class Generator {
     return Array.from({ length: this.random.between(min, max) }, (_, i) => draw(i));
   }
 
+  /** Returns whether the sequence uses a feature. */
+  uses(topic: Topic): boolean {
+    return this.topics.includes(topic);
+  }
+
   queue(): string {
     return this.random.pick(this.queues);
   }

@@ -500,6 +500,52 @@ const batches: Topic = {
   ],
 };
 
+const updates: Topic = {
+  share: 0.3,
+  stream: "updates",
+  steps: [
+    [
+      6,
+      (g) => {
+        const attributes = g.maybe(0.7, { a: 1 }, { a: null, b: [2] }, { b: null });
+        const payload = attributes
+          ? g.maybe(0.4, g.name("u"))
+          : g.name("u".repeat(g.pick(1, 1200)));
+        return onTask(g, "POST /tasks/:id/update", () => true, { payload, attributes });
+      },
+    ],
+  ],
+  taskFields: (g) => ({ attributes: g.maybe(0.3, { a: "x" }) }),
+};
+
+const singleShard: Topic = {
+  share: 0.3,
+  stream: "single-shard",
+  steps: [
+    [
+      3,
+      (g) => ({
+        kind: "request",
+        route: "GET /queues/:queue/events",
+        params: { queue: g.queue() },
+        query: { after: "0" },
+      }),
+    ],
+  ],
+  settings(g) {
+    const isOn = g.random.chance(0.85);
+    const count = () => (isOn ? g.maybe(0.4, 0, 1, 2) : g.maybe(0.4, 0));
+    return {
+      singleShard: isOn || g.maybe(0.7, false),
+      eventLogSize: isOn ? g.maybe(0.9, 10_000) : undefined,
+      maxCompleted: count(),
+      // After a restart, runs can be created, canceled and removed before the model sees them.
+      maxFailed: g.uses(schedules) ? undefined : count(),
+      requeueExpiredLeases: g.maybe(0.5, true),
+    };
+  },
+};
+
 export const topics: Readonly<Record<string, Topic>> = {
   basics,
   admin,
@@ -514,6 +560,8 @@ export const topics: Readonly<Record<string, Topic>> = {
   ordering,
   steps,
   batches,
+  updates,
+  singleShard,
   priorities: { share: 0.4, taskFields: (g) => ({ priority: g.maybe(0.5, 5, 9) }) },
   delays: { share: 0.4, taskFields: (g) => ({ delaySeconds: g.maybe(0.35, 0.01, 0.3, 1.2) }) },
   taskSettings: {

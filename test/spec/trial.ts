@@ -109,12 +109,12 @@ export class Trial {
   }
 
   /** Replaces names by ids and tokens. Returns null if the sequence has no such task or lease. */
-  private resolve({ route, params = {}, body = {} }: ApiRequest): ApiRequest | null {
+  private resolve({ route, params = {}, query = {}, body = {} }: ApiRequest): ApiRequest | null {
     const name = route.includes(" /tasks/:id") ? params["id"] : undefined;
     const resolved = this.resolveFields(body, name);
     if (!resolved) return null;
     const id = name && { id: this.model.task(name).id };
-    return { route, params: { ...params, ...id }, body: resolved };
+    return { route, params: { ...params, ...id }, query, body: resolved };
   }
 
   /** @param pathTask - the name of the task in the request's path */
@@ -198,6 +198,7 @@ function isAtomic({ route, body }: ApiRequest, shards: number): boolean {
 function isMalformed({ status, body }: ApiResponse): boolean {
   return (
     status === 400 &&
+    !/singleShard/.test(JSON.stringify(body)) &&
     / is (required|not a known field)| needs? |no task is named|must /.test(JSON.stringify(body))
   );
 }

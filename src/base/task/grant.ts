@@ -29,11 +29,23 @@ export interface Grant {
   readonly metadata: readonly (Buffer | null)[] | null;
 }
 
-/** Returns the total size of the granted payloads. */
+/** Returns the size of a task's payload and metadata, whose attributes can be as large. */
+export function contentBytesOf({
+  payload,
+  metadata,
+}: {
+  readonly payload: Buffer;
+  readonly metadata: Buffer | null;
+}): number {
+  return payload.length + (metadata?.length ?? 0);
+}
+
+/** Returns the total size of the granted payloads and their metadata. */
 export function payloadBytesOf(grants: readonly Grant[]): number {
   let bytes = 0;
-  for (const { count, payloadFrom, payloadTo } of grants) {
+  for (const { count, payloadFrom, payloadTo, metadata } of grants) {
     for (let i = 0; i < count; i++) bytes += (payloadTo[i] ?? 0) - (payloadFrom[i] ?? 0);
+    if (metadata) for (const own of metadata) bytes += own?.length ?? 0;
   }
   return bytes;
 }

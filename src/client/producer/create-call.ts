@@ -312,13 +312,16 @@ export class WaitingParts {
     const { call, payloads, from } = part;
     let count = 0;
     let bytes = 0;
+    // Each task of a frame repeats the fields, of which only the attributes can be large.
+    const { task, fields } = part.options;
+    const fieldBytes = task.fields?.attributes === undefined ? 0 : fields.length;
     while (count < part.count && capacity.tasks > 0) {
       const size = (payloads[from + count] as Uint8Array).length;
       // A task that exceeds the frame size by itself gets a frame of its own.
-      if (size > capacity.bytes && capacity.tasks < constants.blockTasks) break;
+      if (size + fieldBytes > capacity.bytes && capacity.tasks < constants.blockTasks) break;
       count++;
       capacity.tasks--;
-      capacity.bytes -= size;
+      capacity.bytes -= size + fieldBytes;
       bytes += size;
     }
     this.tasks -= count;

@@ -1,10 +1,12 @@
 /** HTTP routes of steps and signals. */
+
 import type Type from "typebox";
 import { exampleTask, taskSchema } from "../../api/schemas/tasks.ts";
 import { itemErrorJson } from "../../api/wire-errors.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
+import { contentBytesOf } from "../../base/task/grant.ts";
 import { formatTaskId } from "../../base/task/id.ts";
 import { fieldTooLarge, pathParameter, pathTaskId, requestedId } from "../../edge/http/fields.ts";
 import { audited, heldJson, inSteps } from "../../edge/http/handler-tools.ts";
@@ -127,7 +129,7 @@ export const stepRoutes = [
         call.service.retry(call.tenant, id, encodeStepName(fromStep), discardSignals),
       );
       const task = await readVisibleTask(call, id);
-      return heldJson(call, task.payload.length, () => call.json.task(task));
+      return heldJson(call, contentBytesOf(task), () => call.json.task(task));
     },
   }),
 ];

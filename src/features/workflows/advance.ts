@@ -213,7 +213,7 @@ export class WorkflowAdvancer {
       const block = this.blockOf(member);
       const { offset } = member;
       if (!block || !isWaiting(block, offset) || flow.actionFor(member) !== "release") continue;
-      block.set(col.SIZE, offset, member.bytes + this.predecessorBytes(member));
+      block.set(col.SIZE, offset, this.recordBytes(member, block) + this.predecessorBytes(member));
       const delayMs = this.hasServedDelay(member, block) ? 0 : member.delayMs;
       const delays = groups.get(block) ?? new Map<number, number[]>();
       const offsets = delays.get(delayMs) ?? [];
@@ -225,6 +225,12 @@ export class WorkflowAdvancer {
         enqueueTasks(state, operations.resume, block, offsets, state.counters.timeMs + delayMs);
       }
     }
+  }
+
+  /** Returns an upper bound of the size of a task's record, which an update may have enlarged. */
+  private recordBytes({ bytes, offset }: WorkflowMember, block: TaskBlock): number {
+    if (!hasLevel(this.state, "transactions")) return bytes;
+    return Math.min(block.get(col.SIZE, offset), block.recordBytes);
   }
 
   /** The delay precedes a task's first start. A redrive repeats it only if the task must wait. */

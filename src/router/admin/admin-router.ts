@@ -9,6 +9,7 @@ import { defaultTenantQuotas, type TenantQuotas } from "../../base/constants/ten
 import type { Effects } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { Precondition } from "../../base/settings-etag.ts";
+import { contentBytesOf } from "../../base/task/grant.ts";
 import { shardOfTask } from "../../base/task/id.ts";
 import { hasTag } from "../../base/task/metadata.ts";
 import {
@@ -220,7 +221,7 @@ export class AdminRouter implements Admin {
         if (!read || !matchesQuery(id, read, query)) continue;
         const { result: _, ...task } = read;
         tasks.push({ id, ...task });
-        bytes += task.payload.length + task.error.length;
+        bytes += contentBytesOf(task) + task.error.length;
         const isLast = end === null && one === found.at(-1)?.ref;
         if (bytes > constants.listBytes && !isLast) {
           return { tasks, next: Buffer.from(positionOf(one), "latin1") };

@@ -3,6 +3,7 @@
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { firstByName } from "../../base/fair-scheduler.ts";
+import { contentBytesOf } from "../../base/task/grant.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
@@ -207,10 +208,10 @@ export const tasksQuery: Query<
     write(out, tasks) {
       out.u16(0);
       let count = 0;
+      let bytes = 0;
       for (const task of tasks) {
-        const isFull =
-          task && out.length + task.payload.length + task.error.length > constants.listBytes;
-        if (isFull && count > 0) break;
+        if (task) bytes += contentBytesOf(task) + task.error.length;
+        if (bytes > constants.listBytes && count > 0) break;
         nullableTaskCodec.write(out, task && { ...task, result: null });
         count++;
       }

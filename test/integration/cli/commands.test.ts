@@ -84,7 +84,7 @@ test("enqueue accepts every field of a producer; task list finds the task by a t
     const flag = flagOf(field);
     return [exampleOf(field)].flat().flatMap((value) => [flag, String(value)]);
   });
-  const { parentId, followsBatch, ...expected } = exampleFields;
+  const { parentId, followsBatch, externalId, ...expected } = exampleFields;
   await runJson(["batch", "create", "--id", expected.batchId ?? ""]);
   const { id } = await runJson<Task>(["enqueue", "fields", "1", ...options]);
   assert.deepEqual(pickTaskFields(await runJson<TaskFields>(["task", "get", id])), expected);
@@ -94,6 +94,14 @@ test("enqueue accepts every field of a producer; task list finds the task by a t
     found.tasks.map((task) => task.id),
     [id],
   );
+  const changes = ["[2]", "--attributes", '{"variant":null,"b":1}'];
+  const updated = await runJson<{ payload: unknown; attributes: unknown }>([
+    "task",
+    "update",
+    id,
+    ...changes,
+  ]);
+  assert.deepEqual([updated.payload, updated.attributes], [[2], { b: 1 }]);
 });
 
 test("enqueue with the same key returns the same task", async () => {

@@ -12,6 +12,7 @@ import {
   taskFields,
 } from "../../../src/base/task/fields.ts";
 import {
+  createClient,
   createHttpClient,
   createProducer,
   createWorker,
@@ -99,4 +100,55 @@ test("a repeated key conflicts only if a compared field differs", async () => {
     if (field.isCompared) await assert.rejects(again, { code: "idempotency_conflict" });
     else assert.equal((await again).id, id, field.name);
   }
+});
+
+async function post(path: string, body: string): Promise<string> {
+  const headers = { "content-type": "application/json" };
+  return (await fetch(`${other.url}/v1${path}`, { method: "POST", headers, body })).text();
+}
+
+test("attributes keep their text, and invalid ones or an external id name their field", async () => {
+  const create = (more: string) => post("/tasks", `{"queue":"texts","payload":1,${more}}`);
+  const attributes = '"attributes":{"n": 12345678901234567890}';
+  assert.ok((await create(attributes)).includes(attributes));
+  assert.match(await create('"attributes":"{}"'), /attributes must be a JSON object/);
+  assert.match(await create(`"attributes":{"a":"${"x".repeat(262_144)}"}`), /payload_too_large/);
+  assert.match(await create('"externalId":"7"'), /externalId is not allowed: only a transaction/);
+});
+
+test("tasks with large attributes are split into frames, and can be updated in their block", async () => {
+  const client = createClient({ url: other.url });
+  const producer = createProducer({ endpoints: grpcOf(owner) });
+  const attributes = { text: "x".repeat(200_000) };
+  const enqueue = (payload: number) => producer.enqueue("large", payload, { attributes });
+  const ids = (await Promise.all(Array.from({ length: 30 }, (_, i) => enqueue(i)))).map(
+    ({ id }) => id,
+  );
+  await producer.close();
+  const id = ids[1] ?? "";
+  const growth = client.tasks.update(id, { attributes: { more: attributes.text } });
+  await assert.rejects(growth, { code: "payload_too_large" });
+  await client.tasks.update(id, { payload: "new", attributes: { text: null } });
+  const tasks = await Promise.all(ids.slice(0, 3).map((one) => client.tasks.get(one)));
+  const contents = tasks.map((task) => [task.payload, task.attributes]);
+  assert.deepEqual(contents, [
+    [0, attributes],
+    ["new", undefined],
+    [2, attributes],
+  ]);
+  await client.close();
+});
+
+test("every node shows when a single-shard queue's task started, and cancels it into removal", async () => {
+  const client = createClient({ url: other.url });
+  await client.queues.set("single", { singleShard: true, maxFailed: 0 });
+  const { id } = await client.tasks.enqueue("single", 1);
+  await createHttpClient({ endpoints: other.url }).claim({ queues: ["single"], waitSeconds: 10 });
+  for (const { url } of cluster.nodes) {
+    const task = await createHttpClient({ endpoints: url }).getTask(id);
+    assert.equal(task.startedAt, task.updatedAt);
+  }
+  assert.equal((await client.tasks.cancel(id)).state, "canceled");
+  await assert.rejects(client.tasks.get(id), { code: "not_found" });
+  await client.close();
 });

@@ -84,6 +84,11 @@ class ClientTest(Case):
         stored = self.client.tasks.enqueue(mail, Mail("ada"), max_attempts=3).get()
         self.assertEqual((stored.fairness_key, stored.priority, stored.max_attempts), ("ada", 2, 3))
 
+    def test_an_update_replaces_the_payload_and_merges_the_attributes(self):
+        handle = self.client.tasks.enqueue(self.queue, 1, attributes={"a": 1, "b": 2})
+        task = self.client.tasks.update(handle.id, payload=2, attributes={"a": None, "c": [3]})
+        self.assertEqual((task.payload, task.attributes), (2, {"b": 2, "c": [3]}))
+
     def test_keys_find_the_existing_task(self):
         for option in ("idempotency_key", "unique_key"):
             key = {option: self.queue}

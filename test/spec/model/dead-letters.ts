@@ -10,7 +10,7 @@ export const deadLetters: Feature = (model) => ({
     model.create({
       name: `${task.name}!${queue}`,
       origin: "deadLetter",
-      fields: fieldsOfCopy(model, { ...kept, tags: [...tags, task.id] }, queue),
+      fields: fieldsOfCopy(model, { ...kept, ...task.contents, tags: [...tags, task.id] }, queue),
       due: model.now,
       scheduledAt: task.scheduledAt,
     });

@@ -20,8 +20,9 @@ export const keys: Feature = (model) => {
     holds: (task) => (weightOf(task) === 0 ? mustWait("its key has the weight 0") : undefined),
 
     /** tasks.md, "Ordering": the tasks of a key are stored in its home shard. */
-    moved({ name, origin, shard, fields: { fairnessKey: key } }, _from, cause) {
+    moved({ name, queue, origin, shard, fields: { fairnessKey: key } }, _from, cause) {
       if (cause !== "create" || origin !== "client" || key === undefined) return;
+      if (model.settings(queue).singleShard) return;
       if ((homeShards.get(key) ?? shard) !== shard)
         throw new Difference("home shard", `${name} is not with its key`);
       homeShards.set(key, shard);

@@ -56,6 +56,13 @@ function retry(model: Model, task: Task, cause: Cause, delaySeconds?: number): v
   model.enqueue(task, cause, model.now + chosen);
 }
 
+/** queues.md, `requeueExpiredLeases`: the attempt is refunded, and there is no backoff. */
+function requeue(model: Model, task: Task): void {
+  task.attempts--;
+  model.move(task, "leaseExpiry", "ready");
+  if (task.state === "ready" && model.settings(task.queue).singleShard) task.step = -model.step;
+}
+
 /**
  * Returns a route that only the holder of the task's lease can use.
  * @param endsLease - whether the request shows that the worker's handler has ended
@@ -122,6 +129,7 @@ export const leases: Feature = (model) => {
       for (const task of model.tasks) {
         if (task.state !== "leased" || !model.isDue(task.due as number)) continue;
         if (++task.crashes >= fatalCrashes(model, task)) model.move(task, "leaseExpiry", "dead");
+        else if (model.settings(task.queue).requeueExpiredLeases) requeue(model, task);
         else retry(model, task, "leaseExpiry");
       }
     },

@@ -49,6 +49,8 @@ export const mayWait = (reason: string): Hold => ({ reason, isCertain: false });
 export interface Delivery {
   readonly id: string;
   readonly leaseToken: string;
+  readonly payload: string;
+  readonly attributes?: object;
   readonly results?: Readonly<Record<string, object>>;
 }
 
@@ -67,8 +69,12 @@ interface Rules {
   readonly routes?: Readonly<Record<string, (call: Call<never, never>) => Expected>>;
   /** Returns the error code with which a client's new task is rejected, if any. */
   rejects?(fields: TaskFields): string | undefined;
-  /** Returns whether the task must be stored with its key, which rules out most ways to create it. */
-  needsHomeShard?(fields: TaskFields): boolean;
+  /** Returns whether the task must be stored in a certain shard, which its origin cannot ensure. */
+  needsHomeShard?(fields: TaskFields, isUnique: boolean): boolean;
+  /** Returns whether a queue may not get these settings. */
+  forbidsSettings?(queue: string, settings: QueueSettings): boolean;
+  /** Called after a task's payload or attributes were changed. */
+  updated?(task: Task): void;
   /** Called after every change of a task's state. A new task comes from `deleted`. */
   moved?(task: Task, from: State, cause: Cause): void;
   /** Returns whether a redrive or replay leaves a task out, before it judges the others. */
@@ -202,8 +208,8 @@ export class Model {
     return this.rules.map((rules) => rules.rejects?.(fields)).find((code) => code !== undefined);
   }
 
-  needsHomeShard(fields: TaskFields): boolean {
-    return this.rules.some((rules) => rules.needsHomeShard?.(fields));
+  needsHomeShard(fields: TaskFields, isUnique = false): boolean {
+    return this.rules.some((rules) => rules.needsHomeShard?.(fields, isUnique));
   }
 
   /** Returns the strongest reason why a ready task cannot start now, if there is one. */
@@ -245,6 +251,7 @@ export class Model {
       fields,
       scheduledAt,
       maxAttempts: inherited ?? this.option(fields, "maxAttempts"),
+      contents: { payload: fields.payload, attributes: fields.attributes },
       priority: fields.priority ?? 0,
       attempts: 0,
       crashes: 0,

@@ -96,7 +96,9 @@ export const ordering: Feature = (model) => {
     keeps: blocks,
 
     excludes: (task) =>
-      isOrdered(task) && task.shard !== homeShardOfKey(task.fields.fairnessKey ?? "", model.shards),
+      isOrdered(task) &&
+      !model.settings(task.queue).singleShard &&
+      task.shard !== homeShardOfKey(task.fields.fairnessKey ?? "", model.shards),
 
     update() {
       const members = [...positions];

@@ -13,7 +13,9 @@ export const poisonTasks: Feature = (model) => ({
 
   checkDelivery(task, _delivery, { tasks }) {
     const { crashes, attempts, maxAttempts } = task;
-    const isLastChance = attempts + 1 >= maxAttempts || crashes + 1 >= fatalCrashes(model, task);
+    const usesAttempt = !model.settings(task.queue).requeueExpiredLeases;
+    const isLastChance =
+      (usesAttempt && attempts + 1 >= maxAttempts) || crashes + 1 >= fatalCrashes(model, task);
     if (crashes > 0 && isLastChance && tasks.length > 1) {
       throw new Difference("poison task", `${task.name} is a suspect, but does not run alone`);
     }

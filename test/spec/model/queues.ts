@@ -19,6 +19,8 @@ export const queues: Feature = (model) => {
     routes: {
       "PUT /queues/:queue"({ params: { queue }, body }: Call<QueueSettings>) {
         if (leadsTo(body.deadLetterQueue, queue)) return { code: "invalid_argument" };
+        if (model.rules.some((rules) => rules.forbidsSettings?.(queue, body)))
+          return { code: "invalid_argument" };
         const before = model.settings(queue);
         model.queues.set(queue, body);
         for (const rules of model.rules) rules.settingsChanged?.(queue, before);

@@ -55,6 +55,11 @@ export interface QueueSettings extends TaskOptions {
   readonly deadLetterQueue?: string;
   readonly ordered?: boolean;
   readonly onDead?: "block" | "skip";
+  readonly singleShard?: boolean;
+  readonly eventLogSize?: number;
+  readonly maxCompleted?: number;
+  readonly maxFailed?: number;
+  readonly requeueExpiredLeases?: boolean;
 }
 
 /** The fields of a request that creates a task. */
@@ -66,6 +71,7 @@ export interface TaskFields extends TaskOptions {
   readonly fairnessKey?: string | undefined;
   readonly cost?: number;
   readonly tags?: readonly string[];
+  readonly attributes?: Readonly<Record<string, unknown>> | undefined;
   readonly idempotencyKey?: string;
   /** The key of the task's workflow. */
   readonly workflowId?: string;
@@ -103,6 +109,8 @@ export interface Task {
   readonly fields: TaskFields;
   readonly scheduledAt: number | undefined;
   readonly maxAttempts: number;
+  /** Its payload and attributes now. `fields` has those with which it was created. */
+  contents: Pick<TaskFields, "payload" | "attributes">;
   priority: number;
   attempts: number;
   /** The number of its leases in a row that have expired. */

@@ -83,7 +83,7 @@ export const uniqueTasks: Feature = (model) => {
   return {
     routes: {
       "POST /tasks/unique"({ body }: Call<UniqueFields>) {
-        if (model.needsHomeShard(body)) return { code: "invalid_argument" };
+        if (model.needsHomeShard(body, true)) return { code: "invalid_argument" };
         const holder = holders.get(keyOf(body));
         if (holder && holds(holder, body)) return repeat(holder, body);
         const code = model.rejection(body);

@@ -189,15 +189,9 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
       /\/tasks\/:id/u,
       async (node, route) => {
         const { params, body } = present((await lease(node))[0], "a lease");
+        if (route.endsWith("update")) return { params, body: { payload: 1 } };
         const own = route.endsWith("result") ? { ...body, state: "completed" } : body;
-        return {
-          params,
-          body: /cancel|update/u.test(route)
-            ? route.endsWith("update")
-              ? { payload: 1 }
-              : {}
-            : own,
-        };
+        return { params, body: route.endsWith("cancel") ? {} : own };
       },
     ],
     [

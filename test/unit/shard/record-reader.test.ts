@@ -8,10 +8,12 @@ import type { State } from "../../../src/queue/state/state.ts";
 import { PayloadCache, RecordReader } from "../../../src/shard/record-reader.ts";
 import type { Kv } from "../../../src/storage/kv.ts";
 
+const emptyState = () => ({ overlay: new Overlay(), recordUpdates: 0 }) as State;
+
 test("large reads take turns, whatever their size, and small ones do not wait for them", async () => {
   const started: (() => void)[] = [];
   const get = () => new Promise((resolve) => started.push(() => resolve(undefined)));
-  const reader = new RecordReader({} as State, { get } as unknown as Kv, 2 * MiB);
+  const reader = new RecordReader(emptyState(), { get } as unknown as Kv, 2 * MiB);
   const reads = [MiB, MiB, 8 * MiB, MiB, 100].map((recordBytes, i) =>
     reader.read({ payloadKey: `block ${i}`, recordBytes } as TaskBlock),
   );
@@ -50,9 +52,28 @@ test("large payloads stay in their log entry, whose size counts once against the
 
 test("a slow read does not replace the records of a new block with the same id", async () => {
   const get = async () => Buffer.from("old");
-  const reader = new RecordReader({} as State, { get } as unknown as Kv, MiB);
+  const reader = new RecordReader(emptyState(), { get } as unknown as Kv, MiB);
   const read = reader.read({ payloadKey: "P1", recordBytes: 3 } as TaskBlock);
   reader.cache.put("P1", Buffer.from("new"));
   await read;
   assert.equal(reader.cache.get("P1")?.toString(), "new");
+});
+
+test("records that are read during an update are not used afterwards", async () => {
+  const old = Buffer.from("old");
+  const kv = { get: async () => old, getMany: async () => [old] } as unknown as Kv;
+  const state = emptyState();
+  const reader = new RecordReader(state, kv, MiB);
+  const block = {
+    payloadKey: "P1",
+    recordBytes: 3,
+    count: 2,
+    live: 2,
+    recordUpdates: 0,
+  } as TaskBlock;
+  const reads = [reader.read(block), reader.readAhead([block])];
+  state.recordUpdates++;
+  block.recordUpdates++;
+  await Promise.all(reads);
+  assert.equal(reader.tryRead(block), undefined);
 });

@@ -14,6 +14,7 @@ import { constants } from "../../../base/constants/index.ts";
 import { QueueError } from "../../../base/errors.ts";
 import type { Steps, WorkStep } from "../../../base/fair-scheduler.ts";
 import { externalIdRule, pickTaskFields } from "../../../base/task/fields.ts";
+import { contentBytesOf } from "../../../base/task/grant.ts";
 import { formatTaskId } from "../../../base/task/id.ts";
 import { encodeMetadata } from "../../../base/task/metadata.ts";
 import {
@@ -234,8 +235,8 @@ async function storedJson(
     const consistency = outcome && results.areAppliedHere ? "stale" : "linearizable";
     const view = await call.deps.router.task(call.tenant, id, consistency);
     if (outcome !== undefined) {
-      holdResponse(call, stored.bytes + view.payload.length);
-      stored.bytes += view.payload.length;
+      holdResponse(call, stored.bytes + contentBytesOf(view));
+      stored.bytes += contentBytesOf(view);
     }
     return withOutcome(call.json.task(view, results.duplicates[i] === 1), results, i);
   } catch (thrown) {

@@ -1,4 +1,5 @@
 /** Routes that list, read, update and cancel tasks. */
+
 import type Type from "typebox";
 import { apiField, emptyBody, naming, plain } from "../../../api/schemas/common.ts";
 import { taskFilterBody } from "../../../api/schemas/queues.ts";
@@ -15,6 +16,7 @@ import { QueueError } from "../../../base/errors.ts";
 import { mapInSteps } from "../../../base/fair-scheduler.ts";
 import { formatTime } from "../../../base/rfc3339.ts";
 import { findInvalidField, taskFields } from "../../../base/task/fields.ts";
+import { contentBytesOf } from "../../../base/task/grant.ts";
 import { keyedIdIn, shardOfTaskId, shortIdDigits } from "../../../base/task/id.ts";
 import { taskStates } from "../../../base/task/state.ts";
 import { systemTenant } from "../../../base/webhooks.ts";
@@ -197,7 +199,7 @@ export const readRoutes = [
     async handle(call) {
       const id = requestedId(call);
       const task = await call.deps.router.cancel(call.tenant, id);
-      return heldJson(call, task.payload.length, () => call.json.task(task));
+      return heldJson(call, contentBytesOf(task), () => call.json.task(task));
     },
   }),
   route({
@@ -217,7 +219,7 @@ export const readRoutes = [
       const payload = raw ? raw.bytes.subarray(raw.from, raw.to) : null;
       const update = { payload, attributes };
       const task = await call.deps.router.update(call.tenant, requestedId(call), update);
-      return heldJson(call, task.payload.length, () => call.json.task(task));
+      return heldJson(call, contentBytesOf(task), () => call.json.task(task));
     },
   }),
 ];
@@ -277,9 +279,9 @@ export async function findByKeyedId<T>(
 
 async function taskWithHistory(call: HttpCall, consistency: ReadConsistency, id: Buffer) {
   const task = await readVisibleTask(call, id, consistency);
-  holdResponse(call, task.payload.length);
+  holdResponse(call, contentBytesOf(task));
   const history = await readHistory(call, task, id);
-  return heldJson(call, task.payload.length, () => call.json.withHistory(task, history));
+  return heldJson(call, contentBytesOf(task), () => call.json.withHistory(task, history));
 }
 
 /** A link gets no exceptions: it is meant for end users, and stacks reveal the application's code. */
@@ -320,7 +322,7 @@ async function getResult(call: HttpCall<unknown, unknown, keyof typeof resultQue
   }
   const hasFailed = result !== null && task.state !== "completed" && dialect === "v1";
   const history = hasFailed ? await readHistory(call, task, id) : null;
-  return heldJson(call, task.payload.length + (result?.result?.length ?? 0), () => {
+  return heldJson(call, contentBytesOf(task) + (result?.result?.length ?? 0), () => {
     const resultJson = result === null ? "null" : json.result(task.id, task.state, result);
     return `{"task":${json.withException(task, history)},"result":${resultJson}}`;
   });

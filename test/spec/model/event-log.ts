@@ -1,0 +1,65 @@
+/** The event log of a single-shard queue has each task's operations, once and in order. */
+import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
+import { specTenant } from "../product/http-api.ts";
+import { type Call, Difference, type Feature } from "./model.ts";
+import type { Task } from "./task.ts";
+
+interface Event {
+  readonly operation: string;
+  readonly taskId?: string;
+}
+
+/** The operations that mean the same in the model. It has its own steps for waiting tasks. */
+const compared = [
+  "create",
+  "claim",
+  "complete",
+  "fail",
+  "nack",
+  "leaseExpiry",
+  "cancel",
+  "purge",
+  "update",
+];
+
+/** Returns the operations by task. What happens to several tasks at once has no defined order. */
+function byTask(events: readonly Event[]): string {
+  const known = events.filter(({ operation }) => compared.includes(operation));
+  const ids = [...new Set(known.map(({ taskId }) => taskId))].sort();
+  const of = (id?: string) =>
+    known.filter(({ taskId }) => taskId === id).map((one) => one.operation);
+  return ids.map((id) => `${id}: ${of(id).join(" ")}`).join("; ");
+}
+
+export const eventLog: Feature = (model) => {
+  /** A sequence has fewer events than any log keeps. */
+  const logs = new Map<string, Event[]>();
+
+  function append({ queue, id, shard }: Task, operation: string): void {
+    // A schedule that predates the setting may create tasks in another shard.
+    const isHome = shard === homeShardOfQueue(specTenant, queue, model.shards);
+    if (isHome && model.settings(queue).eventLogSize)
+      logs.set(queue, [...(logs.get(queue) ?? []), { operation, taskId: id }]);
+  }
+
+  return {
+    routes: {
+      "GET /queues/:queue/events"({
+        params: { queue },
+        response,
+      }: Call<object, { events?: Event[] }>) {
+        if (!model.settings(queue).eventLogSize) return { code: "precondition_failed" };
+        const [wanted, got] = [logs.get(queue), response.events].map((one) => byTask(one ?? []));
+        if (wanted !== got) throw new Difference("event log", `expected ${wanted}, got ${got}`);
+        return {};
+      },
+    },
+
+    moved: (task, _from, cause) => append(task, cause),
+    updated: (task) => append(task, "update"),
+
+    settingsChanged(queue) {
+      if (!model.settings(queue).eventLogSize) logs.delete(queue);
+    },
+  };
+};

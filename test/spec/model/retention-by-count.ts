@@ -1,0 +1,42 @@
+/** queues.md, `maxCompleted` and `maxFailed`: only the newest finished tasks are retained. */
+import type { Feature } from "./model.ts";
+import { isFinished, type Task } from "./task.ts";
+
+export const retentionByCount: Feature = (model) => {
+  /** The finished tasks that newer ones have displaced. Each is deleted once no feature keeps it. */
+  const displaced = new Set<Task>();
+
+  function maxFor({ queue, state }: Task): number | undefined {
+    const { maxCompleted, maxFailed } = model.settings(queue);
+    return state === "completed" ? maxCompleted : maxFailed;
+  }
+
+  const isKept = (task: Task) => model.rules.some((rules) => rules.keeps?.(task));
+
+  /** Of the tasks that finished at once, the product chooses the oldest. */
+  function displaceOldest(): void {
+    const counted = model.tasks.filter((task) => isFinished(task) && !displaced.has(task));
+    const rank = (task: Task) => (model.shown(task) ? 2 - Number(isKept(task)) : 0);
+    counted.sort((a, b) => a.step - b.step || rank(a) - rank(b));
+    for (const [i, task] of counted.entries()) {
+      if (!model.settings(task.queue).singleShard) continue;
+      const newer = counted.slice(i + 1).filter(({ queue, shard, state }) => {
+        const isSameSection = (state === "completed") === (task.state === "completed");
+        return queue === task.queue && shard === task.shard && isSameSection;
+      });
+      if (newer.length >= (maxFor(task) ?? Number.POSITIVE_INFINITY)) displaced.add(task);
+    }
+  }
+
+  return {
+    moved(task) {
+      if (isFinished(task) && maxFor(task) === 0) displaced.add(task);
+      else displaced.delete(task);
+    },
+
+    update() {
+      displaceOldest();
+      for (const task of displaced) if (!isKept(task)) model.move(task, "retentionEnd", "deleted");
+    },
+  };
+};

@@ -1,0 +1,49 @@
+/** queues.md, "Single-shard queues": where their tasks are, their order, and who may feed them. */
+import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
+import { specTenant } from "../product/http-api.ts";
+import { Difference, type Feature } from "./model.ts";
+import type { QueueSettings, Task } from "./task.ts";
+
+function targetsOf({ copyTo = [], deadLetterQueue }: QueueSettings): string[] {
+  return [...copyTo.map((text) => text.replace(/=.*/, "")), deadLetterQueue ?? []].flat();
+}
+
+/** Returns whether a client's request has put the task at its place in the queue. */
+const isListed = ({ origin, cause }: Task) => origin === "client" && cause === "create";
+
+export const singleShard: Feature = (model) => {
+  const isSingleShard = (queue: string) => model.settings(queue).singleShard === true;
+
+  return {
+    forbidsSettings(queue, settings) {
+      const [was, is] = [isSingleShard(queue), settings.singleShard === true];
+      if (was && settings.singleShard === undefined) return true;
+      if (!is && (settings.eventLogSize || settings.maxCompleted || settings.maxFailed))
+        return true;
+      if (was !== is && model.tasks.some((task) => task.queue === queue)) return true;
+      const isFed = [...model.queues.values()].some((other) => targetsOf(other).includes(queue));
+      return model.shards > 1 && ((is && isFed) || targetsOf(settings).some(isSingleShard));
+    },
+
+    needsHomeShard: ({ queue }, isUnique) => model.shards > 1 && !isUnique && isSingleShard(queue),
+
+    moved(task, _from, cause) {
+      // A schedule, workflow or batch may predate the setting.
+      const isRouted = task.origin === "client" || task.origin === "unique";
+      if (cause !== "create" || !isRouted || !isSingleShard(task.queue)) return;
+      if (task.shard !== homeShardOfQueue(specTenant, task.queue, model.shards))
+        throw new Difference("home shard", `${task.name} is in shard ${task.shard}`);
+    },
+
+    /** claims.ts checks the order between requests. Within one, it is that of their tasks. */
+    checkDelivery(task, _delivery, { passedOver }) {
+      if (!isSingleShard(task.queue) || !isListed(task)) return;
+      for (const other of model.tasks.slice(0, model.tasks.indexOf(task))) {
+        const isRival = passedOver.includes(other) && isListed(other) && other.step === task.step;
+        const isAlike = other.queue === task.queue && other.priority === task.priority;
+        if (isRival && isAlike && other.fields.fairnessKey === task.fields.fairnessKey)
+          throw new Difference("order", `${task.name} started before ${other.name}`);
+      }
+    },
+  };
+};
