@@ -64,6 +64,8 @@ export interface Operation {
   readonly revokesLease: boolean;
   /** Whether a removal has the follow-ups of a finished task, for workflows and unique keys. */
   readonly countsAsFinish: boolean;
+  /** Whether the task finished elsewhere, so that it takes no position in a key and calls no webhook. */
+  readonly isImport: boolean;
 }
 
 /** What a command adds to the moves of a `Transition`. They apply only in a single-shard queue. */
@@ -93,6 +95,7 @@ function operation(from: number[], to: number[], effects: Partial<Operation> = {
     event: null,
     revokesLease: false,
     countsAsFinish: false,
+    isImport: false,
     ...effects,
   };
 }
@@ -114,8 +117,7 @@ const handedBack = { ...reported, attempts: "refund" } as const;
 /** Every way in which a task can change state. */
 export const operations = withLogNames({
   create: operation([removed], queued, { startDeadline: "restart", event: "created" }),
-  /** An import of a task that finished elsewhere. It has no webhook and no event. */
-  createFinished: operation([removed], [completed, failed], { logName: null }),
+  createFinished: operation([removed], [completed, failed], { logName: null, isImport: true }),
   claim: operation([ready], [leased], { attempts: "count" }),
 
   // Workers
@@ -237,7 +239,7 @@ export class Transition {
     const isOrdered = block.queue.settings?.ordered === true || this.hasPosition(offset);
     if (
       isOrdered &&
-      operation !== operations.createFinished &&
+      !operation.isImport &&
       state.order.beforeMove(block, offset, to) &&
       to === ready
     ) {
@@ -321,7 +323,7 @@ export class Transition {
     }
     if (isFailedOrDead(to)) indexFailure(state, block, offset);
     if (!isFinished(to)) return;
-    if (operation !== operations.createFinished) onTaskFinished(state, block, offset);
+    if (!operation.isImport) onTaskFinished(state, block, offset);
     if (settings !== null) retainByCount(state, block, offset);
   }
 

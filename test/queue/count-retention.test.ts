@@ -6,6 +6,7 @@ import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import type { TaskFields } from "../../src/base/task/fields.ts";
 import { encodeMetadata } from "../../src/base/task/metadata.ts";
 import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
+import type { UniqueRule } from "../../src/base/task/unique.ts";
 import { systemTenant } from "../../src/base/webhooks.ts";
 import type { CreateCommand } from "../../src/queue/command.ts";
 import { type CreateOptions, create } from "../../src/queue/commands/create.ts";
@@ -53,6 +54,16 @@ class Shard extends Driver {
     create(this.engine.state, command, key, { index: 1, position: 0, blockCount: 0 }, options);
     await this.advance(0);
     return key;
+  }
+
+  /** Returns the key of the block that holds the unique key. Its task has the fairness key `k`. */
+  async addUnique(how: Pick<UniqueRule, "scope" | "windowMs" | "onDuplicate">): Promise<string> {
+    const rule = { key: "u", maxDelayMs: 0, ...how };
+    const rules = encodeMetadata({ fairnessKey: "k" });
+    const unique = { tenant, queue, priority: 0, delayMs: 0, record: recordsOf([task]), rules, rule };
+    const outcome = await this.run({ kind: "createUnique", key: null, ...unique });
+    ok(outcome.kind === "unique");
+    return outcome.blockKey;
   }
 
   async work(op: SettleOp = "complete"): Promise<void> {
@@ -131,6 +142,13 @@ describe("retention by count", () => {
     equal(sectionCounts(shard.queue).completed, 2);
     await shard.advance(200_000);
     equal(sectionCounts(shard.queue).completed, 0);
+  });
+
+  test("a unique task holds its key for its window", async () => {
+    const shard = await Shard.open({ maxCompleted: 0 });
+    const first = await shard.addUnique({ scope: "unfinished", windowMs: 60_000, onDuplicate: "keep" });
+    await shard.work();
+    equal(await shard.addUnique({ scope: "unfinished", windowMs: 60_000, onDuplicate: "keep" }), first);
   });
 
   test("a leader job removes what exceeds the budget of a command, also after a restart", async () => {
@@ -212,16 +230,21 @@ describe("ranks", () => {
     deepEqual(await shard.claimKeys(), keys);
   });
 
+  test("a limit stops saving up for a costly task that another one overtakes", async () => {
+    const shard = await Shard.open({ singleShard });
+    const settings = { rate: 10, periodSeconds: 60 };
+    await shard.run({ kind: "setLimit", tenant, name: "api", settings });
+    await shard.setQueue(queue, { singleShard, limits: ["api"] });
+    const first = await shard.add({ rules: { cost: 5 } });
+    await shard.add({ rules: { cost: 10 } });
+    deepEqual(await shard.claimKeys(), [first]);
+    const urgent = await shard.add({ front: true });
+    deepEqual(await shard.claimKeys(), [urgent]);
+  });
+
   test("a unique task that replaces a ranked one takes its place", async () => {
     const shard = await Shard.open({ singleShard });
-    const rule = { key: "u", scope: "waiting", windowMs: 0, onDuplicate: "replace", maxDelayMs: 0 } as const;
-    const rules = encodeMetadata({ fairnessKey: "k" });
-    const unique = { tenant, queue, priority: 0, delayMs: 0, record: recordsOf([task]), rules, rule };
-    const replace = async () => {
-      const outcome = await shard.run({ kind: "createUnique", key: null, ...unique });
-      ok(outcome.kind === "unique");
-      return outcome.blockKey;
-    };
+    const replace = () => shard.addUnique({ scope: "waiting", windowMs: 0, onDuplicate: "replace" });
     const { state } = shard.engine;
     setRank(state, state.block(await replace()) as TaskBlock, 0, 2, false);
     const own = { fairnessKey: "k" };

@@ -818,8 +818,19 @@ function needsLimiter(settings: QueueSettings | null): boolean {
 
 /** Returns whether a change of a block's ready tasks removes the task or puts others before it. */
 function isDisplaced(task: CostlyTask, block: TaskBlock, priority: number, count: number): boolean {
-  if (count > 0) return priority > task.priority;
+  if (count > 0) return priority > task.priority || (priority === task.priority && overtakes(block, task));
   return block.key === task.blockKey && block.get(col.SEQ, task.offset) !== task.seq;
+}
+
+/** Returns whether a rank or `front` has put a task of the block before this one in its list. */
+function overtakes(block: TaskBlock, task: CostlyTask): boolean {
+  const { sections, id } = block.queue;
+  if (sections === null || id !== task.queueId || taskKeyOf(block) !== task.key) return false;
+  for (let i = 0; i < block.count; i++) {
+    const seq = block.get(col.SEQ, i);
+    if (seq > 0 && seq < task.seq) return true;
+  }
+  return false;
 }
 
 function attachLock({ order }: LimiterHost, keyQueue: KeyQueue): void {

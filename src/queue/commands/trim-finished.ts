@@ -3,7 +3,7 @@
  * after all other follow-ups. What exceeds its budget is left to a leader job.
  *
  * A task that a feature still needs is exempt. It counts among the newest tasks like any other, but
- * is passed over when its turn comes, and removed by `endExemption`.
+ * is passed over when its turn comes, and removed by `endExemption` or by time.
  */
 import { asBuffer } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
@@ -42,7 +42,10 @@ export function keepAtMost(state: State, block: TaskBlock, offset: number, count
 }
 
 function isExempt(state: State, block: TaskBlock, offset: number): boolean {
-  if (block.get(col.DUE, offset) === never || block.rules?.workflow) return true;
+  const { rules } = block;
+  // A unique task holds its key only while it exists.
+  if (rules !== null && (rules.workflow ?? rules.unique) !== null) return true;
+  if (block.get(col.DUE, offset) === never) return true;
   const isDead = block.get(col.STATE, offset) === taskState.dead;
   return isDead && pendingOffsets(state, block.key)?.includes(offset) === true;
 }

@@ -102,6 +102,9 @@ async function callQueues({ queues, limits, webhooks }: Client): Promise<void> {
   await queues.replay("a", { from: 0, to: new Date() });
   await queues.purge("a", { states: ["ready"] });
   assert.deepEqual((await queues.listBlockedKeys("q")).items, []);
+  await queues.set("line", { singleShard: true });
+  assert.deepEqual((await queues.listTasks("line", { section: "ready" })).items, []);
+  assert.equal(await queues.countTasks("line", { section: "delayed", before: new Date() }), 0);
   await rejected(queues.skip("q", "k"), "not_found");
   await rejected(webhooks.getSecret(), "not_found");
   await rejected(webhooks.rotateSecret(), "not_found");

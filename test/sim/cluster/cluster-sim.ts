@@ -22,6 +22,7 @@ import { ClockChecker } from "./clock-checker.ts";
 import { ElectionWorkload } from "./election-workload.ts";
 import { runFanOutScript } from "./fan-out-workload.ts";
 import { runBatchScript } from "./http/batch-workload.ts";
+import { runSingleShardScript } from "./http/single-shard-workload.ts";
 import { runStepsScript } from "./http/steps-workload.ts";
 import { LevelChecker } from "./level-checker.ts";
 import { LimitWorkload } from "./limit-workload.ts";
@@ -68,6 +69,16 @@ export interface Request {
 }
 
 export type ClusterReport = Figures & { readonly hash: string };
+
+/** By tenant. */
+const featureScripts = {
+      uniques: runUniqueScript,
+      copies: runFanOutScript,
+      replays: runReplayScript,
+      ledgers: runOrderedScript,
+      steps: runStepsScript,
+      batches: runBatchScript,
+    };
 
 export class ClusterSim {
   readonly scenario: ClusterScenario;
@@ -224,7 +235,8 @@ export class ClusterSim {
     };
     if (scenario.isMostlyIdle) this.time.after((scenario.faultMs - 2_000) * 1000, startFeatures);
     else startFeatures();
-    if (scenario.hasScripts) this.startScripts();
+    if (scenario.hasScripts) this.startScripts(featureScripts);
+    if (scenario.hasSingleShardQueues) this.startScripts({ lines: runSingleShardScript });
     if (scenario.hasQuietQueues) this.wakeups.start();
     this.nemesis.start();
     await this.until(
@@ -255,15 +267,7 @@ export class ClusterSim {
     return this.report();
   }
 
-  private startScripts(): void {
-    const scripts = {
-      uniques: runUniqueScript,
-      copies: runFanOutScript,
-      replays: runReplayScript,
-      ledgers: runOrderedScript,
-      steps: runStepsScript,
-      batches: runBatchScript,
-    };
+  private startScripts(scripts: Record<string, (client: ScriptClient) => Promise<void>>): void {
     for (const [tenant, runScript] of Object.entries(scripts)) {
       runScript(new ScriptClient(this, tenant)).catch((error: unknown) => this.fail(error));
     }

@@ -51,6 +51,8 @@ export interface ClusterScenario {
    * none of its earlier regression seeds has.
    */
   readonly hasScripts: boolean;
+  /** Whether the workload of single-shard queues runs; true for every eighth seed. */
+  readonly hasSingleShardQueues: boolean;
   /** Whether the workload of waiting claims runs; true for another fourth of the seeds. */
   readonly hasQuietQueues: boolean;
   /**
@@ -118,6 +120,7 @@ export function clusterScenario(seed: number): ClusterScenario {
     holdsMs: [100, 300, 900, 2_500],
     clientEveryMs: isMostlyIdle ? 5_000 : pick("clientEvery", [20, 60, 200]),
     hasScripts: seed % 4 === 3,
+    hasSingleShardQueues: seed % 16 === 1 || seed % 16 === 5,
     hasQuietQueues: seed % 4 === 0,
     readEveryMs: 60,
     leaseMs: 2_000,
@@ -186,6 +189,7 @@ export function longScenario(seed: number): ClusterScenario {
     holdsMs: [900, 2_500, 12_000, 60_000],
     clientEveryMs: pick("clientEvery", [2_000, 8_000, 20_000]),
     hasScripts: seed % 4 === 1,
+    hasSingleShardQueues: false,
     hasQuietQueues: false,
     readEveryMs: 1_000,
     leaseMs: 15_000,

@@ -40,11 +40,11 @@ export class ApiClient {
     this.script = script;
   }
 
-  /** Runs rounds once a node has the feature level of steps and batches. */
-  async repeat(runRound: (round: number) => Promise<void>): Promise<void> {
+  /** Runs rounds once a node has a feature level, by default that of steps and batches. */
+  async repeat(runRound: (round: number) => Promise<void>, level: number = featureLevels.steps): Promise<void> {
     const { sim } = this.script;
     const isSupported = () =>
-      sim.nodes.some(({ router }) => (router?.featureLevel ?? 0) >= featureLevels.steps);
+      sim.nodes.some(({ router }) => (router?.featureLevel ?? 0) >= level);
     while (!sim.over && !isSupported()) await sim.sleep(100);
     await this.script.repeat(runRound);
   }

@@ -1,0 +1,70 @@
+/**
+ * Single-shard workload: each round fills a queue of its own, and works it off while some leases expire.
+ * The queue lists its tasks in order, refunds expired leases, and retains no more than its settings allow.
+ */
+import { featureLevels } from "../../../../src/base/feature-level.ts";
+import { formatTaskId } from "../../../../src/base/task/id.ts";
+import { encodeMetadata } from "../../../../src/base/task/metadata.ts";
+import type { QueueTask, SectionPage } from "../../../../src/client/http/types/transactions.ts";
+import { homeShardOfQueue } from "../../../../src/base/task/home-shard.ts";
+import { must } from "../../violation.ts";
+import type { ScriptClient } from "../script-client.ts";
+import { ApiClient } from "./api-client.ts";
+
+/** Longer than all jumps of wall clocks in a run. */
+const longSeconds = 100 * 86_400;
+
+export function runSingleShardScript(script: ScriptClient): Promise<void> {
+  const api = new ApiClient(script);
+  return api.repeat((round) => runRound(api, `line-${round}`), featureLevels.transactions);
+}
+
+async function runRound(api: ApiClient, queue: string): Promise<void> {
+  const { script } = api;
+  const { random, sim, tenant } = script;
+  const settings = {
+    singleShard: true,
+    requeueExpiredLeases: true,
+    maxCompleted: 2,
+    maxFailed: random.pick([0, 1]),
+    eventLogSize: 10,
+    doneRetentionSeconds: longSeconds,
+  };
+  for (const shard of sim.shardIds)
+    await script.submit(shard, { kind: "setQueue", tenant, queue, settings });
+  const home = homeShardOfQueue(tenant, queue, sim.shardIds.length);
+  const created: string[] = [];
+  for (const metadata of [null, encodeMetadata({ fairnessKey: "a" })]) {
+    const ids = await script.createBlock(script.newBlockId(home), queue, [metadata, metadata]);
+    created.push(...ids.map(formatTaskId));
+  }
+  const listed = (await list(api, queue, "ready")).map(({ id }) => id);
+  must(listed.join() === created.join(), "ready tasks are listed in order", queue, listed.join());
+  while ((await api.countUnfinished(queue)) > 0) {
+    for (const { id, leaseToken } of await api.claim(queue)) {
+      const state = random.pick(["completed", "completed", "failed", null]);
+      if (state !== null) await finish(api, id, leaseToken, state);
+    }
+  }
+  const [completed, failed] = [await list(api, queue, "completed"), await list(api, queue, "failed")];
+  const isBounded = completed.length <= settings.maxCompleted && failed.length <= settings.maxFailed;
+  must(isBounded, "retention by count bounds the finished tasks", queue);
+  for (const { id, state, attempts } of [...completed, ...failed])
+    must(state !== "dead" && attempts === 1, "an expired lease uses no attempt", id, attempts);
+}
+
+/** A repeated settle may find its task removed, so the outcome is ignored. */
+function finish(api: ApiClient, id: string, token: string, state: string): Promise<void> {
+  const bytes = Buffer.from(id.replaceAll("-", ""), "hex");
+  return api.script.call((router) => {
+    const batch = router.settleBatch(api.script.tenant, "w");
+    if (state === "completed") batch.complete(bytes, 0, Number(token), null);
+    else batch.fail(bytes, 0, Number(token), Buffer.from("no"), null);
+    return new Promise((resolve) => batch.send(() => resolve()));
+  });
+}
+
+async function list(api: ApiClient, queue: string, section: string): Promise<readonly QueueTask[]> {
+  const request = { route: "GET /queues/:queue/tasks", params: { queue }, query: { section } };
+  return (await api.send<SectionPage>(request)).tasks;
+}
