@@ -9,7 +9,7 @@ import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
 import type { UniqueRule } from "../../src/base/task/unique.ts";
 import { systemTenant } from "../../src/base/webhooks.ts";
 import type { CreateCommand } from "../../src/queue/command.ts";
-import { type CreateOptions, create } from "../../src/queue/commands/create.ts";
+import { type CreateMoveOptions, create } from "../../src/queue/commands/create.ts";
 import { setRank } from "../../src/queue/commands/reschedule.ts";
 import { trimFinishedModule } from "../../src/queue/commands/trim-finished.ts";
 import { col, never, type TaskBlock, taskState } from "../../src/queue/state/block.ts";
@@ -46,7 +46,11 @@ class Shard extends Driver {
   }
 
   /** Creates a block, and returns its key. */
-  async add({ count = 1, rules, ...options }: CreateOptions & { count?: number; rules?: TaskFields } = {}) {
+  async add({
+    count = 1,
+    rules,
+    ...options
+  }: CreateMoveOptions & { count?: number; rules?: TaskFields } = {}) {
     const key = blockKeyOf(++this.blocks, false);
     const tasks = Array.from({ length: count }, () => task);
     const op = { kind: "create", tenant, queue, priority: 0, key, hash: null, tasks } as const;
@@ -60,7 +64,15 @@ class Shard extends Driver {
   async addUnique(how: Pick<UniqueRule, "scope" | "windowMs" | "onDuplicate">): Promise<string> {
     const rule = { key: "u", maxDelayMs: 0, ...how };
     const rules = encodeMetadata({ fairnessKey: "k" });
-    const unique = { tenant, queue, priority: 0, delayMs: 0, record: recordsOf([task]), rules, rule };
+    const unique = {
+      tenant,
+      queue,
+      priority: 0,
+      delayMs: 0,
+      record: recordsOf([task]),
+      rules,
+      rule,
+    };
     const outcome = await this.run({ kind: "createUnique", key: null, ...unique });
     ok(outcome.kind === "unique");
     return outcome.blockKey;
@@ -121,7 +133,11 @@ describe("retention by count", () => {
   test("a task that blocks an ordered key stays until it is skipped", async () => {
     const shard = await Shard.open({ singleShard, ordered: true, maxFailed: 0, maxCompleted: 0 });
     const rules = { fairnessKey: "k" };
-    const keys = [await shard.add({ rules }), await shard.add({ rules }), await shard.add({ rules })];
+    const keys = [
+      await shard.add({ rules }),
+      await shard.add({ rules }),
+      await shard.add({ rules }),
+    ];
     await shard.work();
     await shard.work("fail");
     deepEqual(shard.statesOf(...keys), ["removed", "failed", "delayed"]);
@@ -134,7 +150,10 @@ describe("retention by count", () => {
     const record = recordsOf([{ ...task, runAtMs: never }]);
     const step = { queue, priority: 0, delayMs: 0, record };
     const after = [{ name: "a", onFailure: "cancel" }] as const;
-    const tasks = [{ ...step, name: "a", after: [] }, { ...step, name: "b", after }];
+    const tasks = [
+      { ...step, name: "a", after: [] },
+      { ...step, name: "b", after },
+    ];
     const options = { withinMs: 0, keepMs: 60_000 };
     await shard.run({ kind: "createWorkflow", tenant, key: "flow", options, tasks });
     await shard.work();
@@ -146,15 +165,23 @@ describe("retention by count", () => {
 
   test("a unique task holds its key for its window", async () => {
     const shard = await Shard.open({ maxCompleted: 0 });
-    const first = await shard.addUnique({ scope: "unfinished", windowMs: 60_000, onDuplicate: "keep" });
+    const first = await shard.addUnique({
+      scope: "unfinished",
+      windowMs: 60_000,
+      onDuplicate: "keep",
+    });
     await shard.work();
-    equal(await shard.addUnique({ scope: "unfinished", windowMs: 60_000, onDuplicate: "keep" }), first);
+    equal(
+      await shard.addUnique({ scope: "unfinished", windowMs: 60_000, onDuplicate: "keep" }),
+      first,
+    );
   });
 
   test("a leader job removes what exceeds the budget of a command, also after a restart", async () => {
     const shard = await Shard.open({ singleShard });
     const blocks = Math.ceil(constants.stepTasks / 256) + 1;
-    for (let i = 0; i < blocks; i++) await shard.add({ count: 256, finishedAs: taskState.completed });
+    for (let i = 0; i < blocks; i++)
+      await shard.add({ count: 256, finishedAs: taskState.completed });
     const newest = await shard.add({ finishedAs: taskState.completed });
     await shard.setQueue(queue, { singleShard, maxCompleted: 1 });
     equal(sectionCounts(shard.queue).completed, 256 * blocks + 1 - constants.stepTasks);
@@ -168,7 +195,11 @@ describe("retention by count", () => {
   });
 
   test("a task that is created as finished calls no webhook, and can have its own retention", async () => {
-    const shard = await Shard.open({ singleShard, ordered: true, webhook: "http://hooks.example/" });
+    const shard = await Shard.open({
+      singleShard,
+      ordered: true,
+      webhook: "http://hooks.example/",
+    });
     const rules = { fairnessKey: "k" };
     const key = await shard.add({ finishedAs: taskState.failed, retentionMs: 2_000, rules });
     equal(shard.stateOf(key), "failed");
@@ -183,7 +214,10 @@ describe("requeueExpiredLeases", () => {
     const shard = await Shard.open({ requeueExpiredLeases: true });
     await shard.add({ count: 3 });
     for (let i = 0; i < 3; i++) {
-      deepEqual((await shard.claim(queue, 9)).map(({ attempt }) => attempt), [1, 1, 1]);
+      deepEqual(
+        (await shard.claim(queue, 9)).map(({ attempt }) => attempt),
+        [1, 1, 1],
+      );
       await shard.advance(10_000);
     }
   });
@@ -244,11 +278,15 @@ describe("ranks", () => {
 
   test("a unique task that replaces a ranked one takes its place", async () => {
     const shard = await Shard.open({ singleShard });
-    const replace = () => shard.addUnique({ scope: "waiting", windowMs: 0, onDuplicate: "replace" });
+    const replace = () =>
+      shard.addUnique({ scope: "waiting", windowMs: 0, onDuplicate: "replace" });
     const { state } = shard.engine;
     setRank(state, state.block(await replace()) as TaskBlock, 0, 2, false);
     const own = { fairnessKey: "k" };
-    const [before, after] = [await shard.add({ rank: 1, rules: own }), await shard.add({ rank: 2, rules: own })];
+    const [before, after] = [
+      await shard.add({ rank: 1, rules: own }),
+      await shard.add({ rank: 2, rules: own }),
+    ];
     const replacement = await replace();
     deepEqual(await shard.claimKeys(), [before, replacement, after]);
   });

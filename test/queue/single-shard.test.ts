@@ -45,7 +45,10 @@ const byPlace = (a: Task, b: Task) =>
   a.order - b.order;
 
 class Scenario extends RandomScenario {
-  private readonly cached = new Engine({ readAhead: { dueRows: 99, readyRows: 99 }, evictBytes: 1e9 });
+  private readonly cached = new Engine({
+    readAhead: { dueRows: 99, readyRows: 99 },
+    evictBytes: 1e9,
+  });
   private readonly tasks: Task[] = [];
   private readonly hasKeys = this.below(2) === 0;
   private readonly usesWallTime = this.below(2) === 0;
@@ -63,7 +66,9 @@ class Scenario extends RandomScenario {
       if (event === 1 || event === 2) this.engine.beginCheckpoint();
       if (event === 3) this.engine.landCheckpoint();
       if (event === 4) await this.restart();
-      await this.compareList(this.pick(["ready", "ready", "delayed", "leased", "completed", "failed"]));
+      await this.compareList(
+        this.pick(["ready", "ready", "delayed", "leased", "completed", "failed"]),
+      );
       if (i % 8 === 7) this.compareReplicas();
     }
     await recover(this.engine);
@@ -112,7 +117,8 @@ class Scenario extends RandomScenario {
     const task = this.pick(this.tasks.filter(({ section }) => section !== "removed"));
     if (chance < 6 || !task) await this.create(i);
     else if (chance < 9) await this.claim();
-    else if (chance < 13) for (const one of this.inSection("leased").slice(this.below(3))) await this.settle(one);
+    else if (chance < 13)
+      for (const one of this.inSection("leased").slice(this.below(3))) await this.settle(one);
     else if (chance < 15) await this.expire();
     else if (chance < 19) await this.edit(task);
     else await this.configure();
@@ -139,14 +145,32 @@ class Scenario extends RandomScenario {
       const delayMs = this.pick([0, 0, 0, 1_000, 2_000]);
       const id = formatTaskId(taskIdOf({ key, offset }));
       const counters = { order: 0, dueMs: this.now + delayMs, token: 0, expiredLeases: 0 };
-      const task: Task = { key, offset, id, fairnessKey, priority, rank, section: "ready", ...counters };
+      const task: Task = {
+        key,
+        offset,
+        id,
+        fairnessKey,
+        priority,
+        rank,
+        section: "ready",
+        ...counters,
+      };
       this.enter(task, delayMs > 0 ? "delayed" : "ready", front && delayMs === 0);
       this.tasks.push(task);
       const runAtMs = this.usesWallTime && delayMs > 0 ? task.dueMs : 0;
       return { payload: "1", max: 1, delayMs: runAtMs > 0 ? 0 : delayMs, runAtMs };
     });
     const rules = fairnessKey === "" ? {} : { rules: { fairnessKey } };
-    const op = { kind: "create", tenant, queue, priority, key, hash: null, tasks, ...rules } as const;
+    const op = {
+      kind: "create",
+      tenant,
+      queue,
+      priority,
+      key,
+      hash: null,
+      tasks,
+      ...rules,
+    } as const;
     const at = { index: i, position: 0, blockCount: 0 };
     await this.change(key, (state) => {
       equal(create(state, toCommand(op) as CreateCommand, key, at, { rank, front }).code, 0);
@@ -156,7 +180,12 @@ class Scenario extends RandomScenario {
   private async claim(): Promise<void> {
     const count = this.pick([1, 4, 25]);
     const how = { count, bytesMax: 1e6, leaseMs: this.pick([1, 5_500]), worker: "w" };
-    const outcome = await this.both({ kind: "claim", tenant, queues: this.pick([null, [queue]]), ...how });
+    const outcome = await this.both({
+      kind: "claim",
+      tenant,
+      queues: this.pick([null, [queue]]),
+      ...how,
+    });
     ok(outcome.kind === "claimed");
     equal(outcome.grants.length, Math.min(count, this.inSection("ready").length));
     for (const { key, offset, token, until, attempt } of outcome.grants) {
@@ -174,14 +203,18 @@ class Scenario extends RandomScenario {
     const op = this.pick(["complete", "complete", "fail", "release"]);
     if (op === "release") {
       const front = this.below(2) === 0;
-      await this.change(key, (state, block) => enqueueTasks(state, operations.handBack, block, [offset], 0, { front }));
+      await this.change(key, (state, block) =>
+        enqueueTasks(state, operations.handBack, block, [offset], 0, { front }),
+      );
       this.enter(task, "ready", front);
       return;
     }
     const section = op === "fail" ? "failed" : "completed";
     const keep = this.pick([null, null, null, 0, 2]);
     if (keep === null) {
-      const items = [{ key, offset, token, op, ms: 0, result: "1", error: op === "fail" ? "no" : "" }];
+      const items = [
+        { key, offset, token, op, ms: 0, result: "1", error: op === "fail" ? "no" : "" },
+      ];
       await this.both({ kind: "settle", tenant, worker: "w", items });
     } else {
       await this.change(key, (state, block) => {
@@ -220,7 +253,13 @@ class Scenario extends RandomScenario {
       await this.both({ kind: "purge", ...named, states: 0xff });
       task.section = "removed";
     } else if (section === "completed" || section === "failed") {
-      await this.both({ kind: section === "failed" ? "redriveEnded" : "replay", ...named, states: 0xff, fromMs: 0, toMs: 2 ** 40 });
+      await this.both({
+        kind: section === "failed" ? "redriveEnded" : "replay",
+        ...named,
+        states: 0xff,
+        fromMs: 0,
+        toMs: 2 ** 40,
+      });
       this.enter(Object.assign(task, { expiredLeases: 0 }), "ready");
     } else if (chance === 1) {
       task.priority = task.priority === 0 ? 4 : 0;
@@ -235,15 +274,25 @@ class Scenario extends RandomScenario {
   }
 
   private async compareList(section: Section): Promise<void> {
-    const ranges = [[0, rankMax], [0, 0], [1, rankMax], [2, 2]] as const;
+    const ranges = [
+      [0, rankMax],
+      [0, 0],
+      [1, rankMax],
+      [2, 2],
+    ] as const;
     const [minRank, maxRank] = section === "ready" ? this.pick(ranges) : ranges[0];
     const beforeMs = section === "delayed" ? this.pick([null, this.now + 2_000]) : null;
     const selection = { section, minRank, maxRank, beforeMs };
     const expected = this.inSection(section).filter(
-      ({ rank, dueMs }) => rank >= minRank && rank <= maxRank && (beforeMs === null || dueMs < beforeMs),
+      ({ rank, dueMs }) =>
+        rank >= minRank && rank <= maxRank && (beforeMs === null || dueMs < beforeMs),
     );
     equal(await countSection(this.engine, queue, selection), expected.length);
-    const page = { isDescending: this.below(2) === 0, offset: this.pick([0, 3]), limit: this.pick([4, 100]) };
+    const page = {
+      isDescending: this.below(2) === 0,
+      offset: this.pick([0, 3]),
+      limit: this.pick([4, 100]),
+    };
     if (page.isDescending) expected.reverse();
     const listed = await listSection(this.engine, queue, { ...selection, ...page });
     deepEqual(
@@ -260,7 +309,10 @@ class Scenario extends RandomScenario {
     );
     deepEqual(own, other);
     for (const task of this.tasks)
-      equal((this.engine.peek(task.key)?.get(col.STATE, task.offset) ?? 0) === 0, task.section === "removed");
+      equal(
+        (this.engine.peek(task.key)?.get(col.STATE, task.offset) ?? 0) === 0,
+        task.section === "removed",
+      );
   }
 }
 

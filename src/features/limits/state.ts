@@ -818,7 +818,8 @@ function needsLimiter(settings: QueueSettings | null): boolean {
 
 /** Returns whether a change of a block's ready tasks removes the task or puts others before it. */
 function isDisplaced(task: CostlyTask, block: TaskBlock, priority: number, count: number): boolean {
-  if (count > 0) return priority > task.priority || (priority === task.priority && overtakes(block, task));
+  if (count > 0)
+    return priority > task.priority || (priority === task.priority && overtakes(block, task));
   return block.key === task.blockKey && block.get(col.SEQ, task.offset) !== task.seq;
 }
 

@@ -123,7 +123,7 @@ export interface CreateOrigin extends LogPosition {
 }
 
 /** What a create in a single-shard queue may add. Copies do not get it. */
-export interface CreateOptions extends MoveOptions {
+export interface CreateMoveOptions extends MoveOptions {
   /** 0 to `rankMax`. */
   readonly rank?: number | undefined;
   /** Creates the tasks in this state, completed or failed, without a webhook, an event or copies. */
@@ -141,7 +141,7 @@ export function create(
   command: CreateCommand,
   key: string,
   at: CreateOrigin | null,
-  options: CreateOptions | null = null,
+  options: CreateMoveOptions | null = null,
 ): CreateResult {
   const existing = state.block(key);
   if (existing && command.requestHash !== null) return repeated(state, existing, command);
@@ -301,7 +301,7 @@ function enqueue(
   block: TaskBlock,
   records: Buffer,
   isCopy: boolean,
-  options: CreateOptions | null,
+  options: CreateMoveOptions | null,
 ): Float64Array | null {
   const now = state.counters.timeMs;
   const { settings } = block.queue;

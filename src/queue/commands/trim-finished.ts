@@ -19,7 +19,12 @@ import {
   type QueueModule,
 } from "../module.ts";
 import { col, isFinished, never, type TaskBlock, taskState } from "../state/block.ts";
-import { pendingRemovals, retentionChanged, scheduleRemoval, scheduleTrim } from "../state/count-retention.ts";
+import {
+  pendingRemovals,
+  retentionChanged,
+  scheduleRemoval,
+  scheduleTrim,
+} from "../state/count-retention.ts";
 import { followUpPrefixes, u64String } from "../state/keys.ts";
 import { pendingOffsets, webhookOf } from "../state/on-finish.ts";
 import type { Queue } from "../state/queue.ts";

@@ -72,13 +72,13 @@ export type ClusterReport = Figures & { readonly hash: string };
 
 /** By tenant. */
 const featureScripts = {
-      uniques: runUniqueScript,
-      copies: runFanOutScript,
-      replays: runReplayScript,
-      ledgers: runOrderedScript,
-      steps: runStepsScript,
-      batches: runBatchScript,
-    };
+  uniques: runUniqueScript,
+  copies: runFanOutScript,
+  replays: runReplayScript,
+  ledgers: runOrderedScript,
+  steps: runStepsScript,
+  batches: runBatchScript,
+};
 
 export class ClusterSim {
   readonly scenario: ClusterScenario;

@@ -41,10 +41,12 @@ export class ApiClient {
   }
 
   /** Runs rounds once a node has a feature level, by default that of steps and batches. */
-  async repeat(runRound: (round: number) => Promise<void>, level: number = featureLevels.steps): Promise<void> {
+  async repeat(
+    runRound: (round: number) => Promise<void>,
+    level: number = featureLevels.steps,
+  ): Promise<void> {
     const { sim } = this.script;
-    const isSupported = () =>
-      sim.nodes.some(({ router }) => (router?.featureLevel ?? 0) >= level);
+    const isSupported = () => sim.nodes.some(({ router }) => (router?.featureLevel ?? 0) >= level);
     while (!sim.over && !isSupported()) await sim.sleep(100);
     await this.script.repeat(runRound);
   }

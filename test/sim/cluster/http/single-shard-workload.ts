@@ -3,10 +3,10 @@
  * The queue lists its tasks in order, refunds expired leases, and retains no more than its settings allow.
  */
 import { featureLevels } from "../../../../src/base/feature-level.ts";
+import { homeShardOfQueue } from "../../../../src/base/task/home-shard.ts";
 import { formatTaskId } from "../../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../../src/base/task/metadata.ts";
 import type { QueueTask, SectionPage } from "../../../../src/client/http/types/transactions.ts";
-import { homeShardOfQueue } from "../../../../src/base/task/home-shard.ts";
 import { must } from "../../violation.ts";
 import type { ScriptClient } from "../script-client.ts";
 import { ApiClient } from "./api-client.ts";
@@ -46,8 +46,12 @@ async function runRound(api: ApiClient, queue: string): Promise<void> {
       if (state !== null) await finish(api, id, leaseToken, state);
     }
   }
-  const [completed, failed] = [await list(api, queue, "completed"), await list(api, queue, "failed")];
-  const isBounded = completed.length <= settings.maxCompleted && failed.length <= settings.maxFailed;
+  const [completed, failed] = [
+    await list(api, queue, "completed"),
+    await list(api, queue, "failed"),
+  ];
+  const isBounded =
+    completed.length <= settings.maxCompleted && failed.length <= settings.maxFailed;
   must(isBounded, "retention by count bounds the finished tasks", queue);
   for (const { id, state, attempts } of [...completed, ...failed])
     must(state !== "dead" && attempts === 1, "an expired lease uses no attempt", id, attempts);
