@@ -36,7 +36,7 @@ test("every node lists a single-shard queue in order", async (t) => {
 
   const claimed = await workers.claim({ queues: ["q"], leaseSeconds: 300, waitSeconds: 30 });
   const { id, leaseToken } = claimed ?? assert.fail();
-  const result = tasks.getResult(id, { waitSeconds: 30, signal: AbortSignal.timeout(25_000) });
+  const result = tasks.handle(id).result();
   const isGone = assert.rejects(result, { code: "not_found" });
   await workers.complete(id, { leaseToken, result: 1 });
   await isGone;

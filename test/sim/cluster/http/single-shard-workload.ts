@@ -36,7 +36,7 @@ async function runRound(api: ApiClient, queue: string): Promise<void> {
   const created: string[] = [];
   for (const metadata of [null, encodeMetadata({ fairnessKey: "a" })]) {
     const ids = await script.createBlock(script.newBlockId(home), queue, [metadata, metadata]);
-    created.push(...ids.map(formatTaskId));
+    created.push(...ids.map((id) => formatTaskId(id)));
   }
   const listed = (await list(api, queue, "ready")).map(({ id }) => id);
   must(listed.join() === created.join(), "ready tasks are listed in order", queue, listed.join());
