@@ -26,7 +26,10 @@ test("every node lists a single-shard queue in order", async (t) => {
       return payloads;
     };
     assert.deepEqual(await list({ section: "ready", limit: 2 }), [0, 1, 2, 3, 4]);
-    assert.deepEqual(await list({ section: "ready", order: "desc", offset: 1, limit: 2 }), [3, 2, 1, 0]);
+    assert.deepEqual(
+      await list({ section: "ready", order: "desc", offset: 1, limit: 2 }),
+      [3, 2, 1, 0],
+    );
     assert.deepEqual(await list({ section: "delayed", limit: 1 }), ["sooner", "later"]);
     assert.equal(await client.queues.countTasks("q", { section: "delayed", before: runAt }), 1);
     await assert.rejects(list({ section: "leased", minRank: 1 }), { field: "minRank" });
