@@ -178,6 +178,8 @@ export function encodeError(error: QueueError): Buffer {
     out.varint(leader.term);
     for (const text of [leader.leaderId, leader.leaderHttp, leader.leaderGrpc]) out.utf8(text);
   }
+  // Older nodes ignore it.
+  if (error.field !== undefined) out.utf8(error.field);
   return out.finish();
 }
 
@@ -190,6 +192,7 @@ export function decodeError(body: Buffer): QueueError {
   const leader = input.u8() === 1 ? readLeader(input) : undefined;
   return new QueueError(code, text, {
     ...(leader && { leader }),
+    ...(input.left > 0 && { field: input.sized().toString("utf8") }),
     ...(retryAfterSeconds > 0 && { retryAfterSeconds }),
   });
 }

@@ -14,7 +14,8 @@ test("every node lists a single-shard queue in order", async (t) => {
   await cluster.newestLevel();
   const { queues, tasks, workers } = clients[0] ?? assert.fail();
   await queues.set("q", { singleShard: true, maxCompleted: 0 });
-  for (let n = 0; n < 5; n++) await tasks.enqueue("q", n, n % 2 ? { fairnessKey: "k" } : {});
+  const first = await tasks.enqueue("q", 0);
+  for (let n = 1; n < 5; n++) await tasks.enqueue("q", n, n % 2 ? { fairnessKey: "k" } : {});
   const runAt = new Date(Date.now() + 7_200_000);
   await tasks.enqueue("q", "later", { runAt });
   await tasks.enqueue("q", "sooner", { delaySeconds: 3_600 });
@@ -39,8 +40,7 @@ test("every node lists a single-shard queue in order", async (t) => {
 
   const claimed = await workers.claim({ queues: ["q"], leaseSeconds: 300, waitSeconds: 30 });
   const { id, leaseToken } = claimed ?? assert.fail();
-  const result = tasks.handle(id).result();
-  const isGone = assert.rejects(result, { code: "not_found" });
+  const isGone = assert.rejects(first.result(), { code: "not_found" });
   await workers.complete(id, { leaseToken, result: 1 });
   await isGone;
 });

@@ -38,6 +38,14 @@ async function runRound(api: ApiClient, queue: string): Promise<void> {
     const ids = await script.createBlock(script.newBlockId(home), queue, [metadata, metadata]);
     created.push(...ids.map((id) => formatTaskId(id)));
   }
+  // A late repetition changes nothing, because no other task has this rank.
+  const transactions = [{ operations: [{ op: "rank", id: created[0], rank: 3 }] }];
+  await api.send({
+    route: "POST /queues/:queue/transactions",
+    params: { queue },
+    body: { transactions },
+  });
+  created.push(created.shift() as string);
   const listed = (await list(api, queue, "ready")).map(({ id }) => id);
   must(listed.join() === created.join(), "ready tasks are listed in order", queue, listed.join());
   while ((await api.countUnfinished(queue)) > 0) {
