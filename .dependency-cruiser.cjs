@@ -90,6 +90,7 @@ const adapters = {
   "auth/sign-in.ts": ["oauth4webapi"],
   "cli/commands/certs.ts": ["@peculiar/x509", "reflect-metadata"],
   "cli/commands/top.ts": ["log-update"],
+  "cli/import/redis.ts": ["ioredis"],
   "cli/output.ts": ["cli-table3"],
   "cli/progress.ts": ["cli-progress"],
   "config/sources.ts": ["yaml"],

@@ -47,6 +47,9 @@ function library(file: string): Prerequisite & { readonly path: string } {
   return { name: file, isPresent: path !== undefined, path: path ?? "" };
 }
 
+/** A function, so that only the tests which need Redis start it to find out. */
+export const redisServer = (): Prerequisite => program("redis-server");
+
 export const libfaketime = library("faketime/libfaketimeMT.so.1");
 export const libfiu = [library("fiu/fiu_run_preload.so"), library("fiu/fiu_posix_preload.so")];
 

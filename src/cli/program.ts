@@ -7,6 +7,7 @@ import { Output } from "./output.ts";
 import { registerBatches } from "./register/batches.ts";
 import { registerCluster } from "./register/cluster.ts";
 import { registerElections, registerGroups } from "./register/elections.ts";
+import { registerImport } from "./register/import.ts";
 import { registerLimits } from "./register/limits.ts";
 import { type LocalCommand, registerLocal } from "./register/local.ts";
 import { registerQueues } from "./register/queues.ts";
@@ -65,6 +66,7 @@ export async function runProgram(
   registerElections(registry);
   registerGroups(registry);
   registerCluster(registry);
+  registerImport(registry);
   const args = acceptDeprecated(registry, terminal, argv);
   tab(program, { completionCommandName: "completion" });
   try {
@@ -108,9 +110,9 @@ function createRoot(terminal: Terminal, version: string): Command {
     });
 }
 
-/** Hides the values of flags in an error message, because a mistyped flag may contain a secret. */
+/** Hides the values of flags and the credentials of URLs in an error message about a mistyped line. */
 function withoutValues(text: string): string {
-  return text.replace(/(--?[A-Za-z][\w-]*)=[^'\s]*/gu, "$1=…");
+  return text.replace(/(--?[A-Za-z][\w-]*)=[^'\s]*/gu, "$1=…").replace(/:\/\/\S*@/gu, "://…@");
 }
 
 function exitOfParser(error: CommanderError, terminal: Terminal, argv: readonly string[]): number {

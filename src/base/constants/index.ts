@@ -8,11 +8,12 @@ import { assert } from "../assert.ts";
 import { batchConstants } from "./batches.ts";
 import { clientConstants } from "./client.ts";
 import { electionConstants } from "./elections.ts";
+import { eventLogConstants } from "./event-log.ts";
 import { identityConstants } from "./identity.ts";
+import { importConstants } from "./import.ts";
 import { outboundConstants } from "./outbound.ts";
 import { placementConstants } from "./placement.ts";
 import { scheduleConstants } from "./schedules.ts";
-import { eventLogConstants } from "./event-log.ts";
 import { stepConstants } from "./steps.ts";
 import { telemetryConstants } from "./telemetry.ts";
 import { tenancyConstants } from "./tenancy.ts";
@@ -642,6 +643,7 @@ export const constants = {
   ...electionConstants,
   ...batchConstants,
   ...identityConstants,
+  ...importConstants,
   ...outboundConstants,
   ...tenancyConstants,
   ...scheduleConstants,

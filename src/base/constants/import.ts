@@ -1,0 +1,27 @@
+/** Constants of `quorumq import` (see index.ts). */
+const MiB = 1024 * 1024;
+
+export const importConstants = {
+  /** Jobs that one script examines. Redis serves nobody else meanwhile, for about 10 ms. */
+  importBatchJobs: 450,
+  /** Size at which a batch or a transaction takes no further job. */
+  importBatchBytes: 2 * MiB,
+  /** Batches in memory at a time, each of a different queue. */
+  importBatchesInFlight: 4,
+  /** Unreleased batches whose progress a queue remembers. Each killed importer may leave one. */
+  importBatchRecords: 16,
+  /** Jobs of a queue that a report names. The others are only counted. */
+  importNamedJobs: 1_000,
+  /** Numeric job ids that are left to the producers which still add to Redis. */
+  importIdGap: 100_000_000,
+  /** An empty queue is polled after the first delay, which doubles up to the second. */
+  importPollMs: 20,
+  importPollMsMax: 320,
+  /** Minimum time before the jobs that were passed over in Redis are examined again. */
+  importRescanMs: 1_000,
+  /** Minimum interval between searches for new queues, each of which scans all keys. */
+  importDiscoveryMs: 10_000,
+  /** How long Redis may be unreachable, or the server overloaded, before an import fails. */
+  importRetryMs: 60_000,
+  importRetryDelayMs: 500,
+} as const;

@@ -1,0 +1,263 @@
+/** `quorumq import bullmq`: copies or moves BullMQ's queues from Redis. */
+import { setMaxListeners } from "node:events";
+import { constants } from "../../base/constants/index.ts";
+import { defaultPrefix } from "../../client/bullmq/job-codec.ts";
+import { HttpRequester } from "../../client/http/request.ts";
+import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";
+import { parseSeconds } from "../flags.ts";
+import { createProgress } from "../progress.ts";
+import type { CliSession } from "../session.ts";
+import { type ImportContext, QueueImport } from "./queue-import.ts";
+import { RedisConnection, type RedisFlags } from "./redis.ts";
+import { needsAnotherRun, type QueueReport, QueueTally, reportLines, totalJobs } from "./report.ts";
+import {
+  findQueues,
+  findThrottles,
+  hasWildcard,
+  type QueueSelection,
+  type RedisQueue,
+} from "./source.ts";
+import { dryRun, type ImportScope } from "./survey.ts";
+
+export interface ImportFlags extends RedisFlags {
+  readonly prefix?: readonly string[];
+  readonly queue?: readonly string[];
+  readonly dryRun?: boolean;
+  readonly completed?: boolean;
+  readonly move?: boolean;
+  readonly untilIdle?: string;
+}
+
+const idleSecondsMax = 30 * 86_400;
+const progressMs = 100;
+/** The queues that an error suggests. */
+const suggestionsMax = 10;
+
+export async function runImport(cli: CliSession, url: string, flags: ImportFlags): Promise<number> {
+  const idleSeconds = parseSeconds("--until-idle", flags.untilIdle, {
+    min: 0,
+    max: idleSecondsMax,
+  });
+  const isMoving = flags.move === true;
+  if (idleSeconds !== undefined && !isMoving) throw usageError("--until-idle: requires --move");
+  const selection = { prefixes: flags.prefix ?? [defaultPrefix], names: flags.queue ?? ["*"] };
+  const scope = { hasCompleted: flags.completed === true };
+  const mode = flags.dryRun ? "dry-run" : isMoving ? "move" : "copy";
+  const redis = await RedisConnection.open(cli, url, flags);
+  try {
+    const queues = await selectQueues(redis, selection);
+    let reports: readonly QueueReport[];
+    if (mode === "dry-run") reports = await runDry(cli, queues, scope);
+    else {
+      const context = { ...scope, cli, isMoving, http: await requesterOf(cli) };
+      const idleMs = (idleSeconds ?? Number.POSITIVE_INFINITY) * 1000;
+      reports = await new ImportRun(context, redis, selection, idleMs).run(queues);
+    }
+    cli.output.print({ mode, queues: reports }, () => reportLines(cli.output, mode, reports));
+    if (mode !== "dry-run" && reports.some(needsAnotherRun)) return cliExitCodes.tempFail;
+    return reports.some(({ left }) => left.count > 0) ? cliExitCodes.failed : cliExitCodes.ok;
+  } finally {
+    redis.close();
+  }
+}
+
+/** @throws CliError not_found if there is no such queue, or one that is named does not exist */
+async function selectQueues(redis: RedisConnection, selection: QueueSelection) {
+  const queues = await findQueues(redis, selection);
+  const missing = selection.names.find(
+    (wanted) => !wanted.includes("*") && !queues.some(({ name }) => name === wanted),
+  );
+  if (queues.length > 0 && missing === undefined) return queues;
+  const all = await findQueues(redis, { prefixes: ["*"], names: ["*"] });
+  const known = all.slice(0, suggestionsMax).map(({ prefix, name }) => `${prefix}:${name}`);
+  const what = missing === undefined ? "no such queue" : `no queue ${missing}`;
+  const advice = all.length > 0 ? `it has ${known.join(", ")}` : "check the database in the URL";
+  const text = `Redis has ${what} with the prefix ${selection.prefixes.join(" or ")}; ${advice}`;
+  throw new CliError(cliExitCodes.notFound, "not_found", text);
+}
+
+async function requesterOf(cli: CliSession): Promise<HttpRequester> {
+  const { url, tokenFor, tls, timeoutMs } = await cli.connection();
+  const endpoints = url.split(",").map((one) => one.trim());
+  const options = { token: tokenFor("http"), tls, timeoutMs, effects: cli.effects };
+  return new HttpRequester({ ...options, endpoints, discover: true });
+}
+
+/** Shows the tallies' progress until `work` has ended. */
+async function withProgress<T>(
+  { cli, hasCompleted }: ImportScope & { readonly cli: CliSession },
+  queues: readonly RedisQueue[],
+  tallies: () => readonly QueueTally[],
+  work: () => Promise<T>,
+): Promise<T> {
+  let total = 0;
+  for (const queue of queues) {
+    const { counts } = await queue.status();
+    total += totalJobs(counts) - counts.active - (hasCompleted ? 0 : counts.completed);
+  }
+  const bar = createProgress(cli, { label: "import", total });
+  const ended = new AbortController();
+  void (async () => {
+    while (!ended.signal.aborted) {
+      const tasks = tallies().reduce((sum, { handled }) => sum + handled, 0);
+      bar.update(tasks, { tasks });
+      await cli.sleep(progressMs, ended.signal);
+    }
+  })();
+  try {
+    return await work();
+  } finally {
+    ended.abort();
+    bar.stop();
+  }
+}
+
+function runDry(cli: CliSession, queues: readonly RedisQueue[], scope: ImportScope) {
+  const tallies: QueueTally[] = [];
+  const surveyAll = async () => {
+    const reports: QueueReport[] = [];
+    for (const queue of queues) {
+      const tally = new QueueTally();
+      tallies.push(tally);
+      reports.push(await dryRun(queue, scope, tally));
+    }
+    return reports;
+  };
+  return withProgress({ ...scope, cli }, queues, () => tallies, surveyAll);
+}
+
+/** Imports several queues in turns, and while it moves them also those that appear later. */
+class ImportRun {
+  private readonly context: ImportContext;
+  private readonly redis: RedisConnection;
+  private readonly selection: QueueSelection;
+  private readonly idleMs: number;
+  /** By the start of their keys in Redis. */
+  private readonly imports = new Map<string, QueueImport>();
+  private readonly loops: Promise<void>[] = [];
+  private readonly stopped = new AbortController();
+  private readonly waitingSteps: (() => void)[] = [];
+  private runningSteps = 0;
+  private failure: { readonly error: unknown } | null = null;
+
+  constructor(
+    context: ImportContext,
+    redis: RedisConnection,
+    selection: QueueSelection,
+    idleMs: number,
+  ) {
+    this.context = context;
+    this.redis = redis;
+    this.selection = selection;
+    this.idleMs = idleMs;
+    // Each idle queue waits for it.
+    setMaxListeners(0, this.stopped.signal);
+  }
+
+  async run(queues: readonly RedisQueue[]): Promise<readonly QueueReport[]> {
+    const { context, imports } = this;
+    const tallies = () => [...imports.values()].map(({ tally }) => tally);
+    await withProgress(context, queues, tallies, async () => {
+      await this.guarded(async () => {
+        await this.add(queues);
+        // A copy can end at any time. A move finishes its batches, so that no job waits in one.
+        if (context.isMoving) context.cli.terminal.onSignal(() => this.stopped.abort());
+        if (context.isMoving) await this.follow();
+      });
+      await Promise.all(this.loops);
+    });
+    if (this.failure !== null) {
+      const advice = "quorumq: no job is lost; run the command again to finish the move";
+      if (context.isMoving && this.loops.length > 0) this.note(advice);
+      throw this.failure.error;
+    }
+    const reports: QueueReport[] = [];
+    for (const one of imports.values()) reports.push(await one.compare());
+    return reports;
+  }
+
+  private async add(queues: readonly RedisQueue[]): Promise<void> {
+    const added = new Map<string, QueueImport>();
+    for (const queue of queues) {
+      if (this.imports.has(queue.base)) continue;
+      added.set(queue.base, await QueueImport.open(this.context, queue));
+    }
+    if (added.size === 0) return;
+    for await (const throttles of findThrottles(this.redis, added)) {
+      await Promise.all(throttles.map((one) => added.get(one.base)?.importThrottle(one)));
+    }
+    for (const [base, one] of added) {
+      this.imports.set(base, one);
+      this.loops.push(this.guarded(() => this.importQueue(one)));
+    }
+  }
+
+  private async importQueue(one: QueueImport): Promise<void> {
+    const { cli, isMoving } = this.context;
+    const { signal } = this.stopped;
+    let pollMs: number = constants.importPollMs;
+    while (!signal.aborted) {
+      if (await this.step(one)) pollMs = constants.importPollMs;
+      if (!one.isCaughtUp) continue;
+      if (!isMoving) return;
+      await cli.sleep(pollMs, signal);
+      pollMs = Math.min(2 * pollMs, constants.importPollMsMax);
+    }
+  }
+
+  /** Waits for its turn, so that memory does not grow with the number of queues. */
+  private async step(one: QueueImport): Promise<boolean> {
+    if (this.runningSteps < constants.importBatchesInFlight) this.runningSteps++;
+    else await new Promise<void>((resolve) => this.waitingSteps.push(resolve));
+    try {
+      return !this.stopped.signal.aborted && (await one.step());
+    } finally {
+      const next = this.waitingSteps.shift();
+      if (next === undefined) this.runningSteps--;
+      else next();
+    }
+  }
+
+  /** Watches for new queues until the move is stopped, or all queues have been idle long enough. */
+  private async follow(): Promise<void> {
+    const { cli } = this.context;
+    const { signal } = this.stopped;
+    const { clock } = cli.effects;
+    let discoverAtMs = clock.monotonicMs() + constants.importDiscoveryMs;
+    let isFollowing = false;
+    while (!signal.aborted) {
+      const all = [...this.imports.values()];
+      if (!isFollowing && all.every(({ isCaughtUp }) => isCaughtUp)) {
+        isFollowing = true;
+        const end = this.idleMs === Number.POSITIVE_INFINITY ? "Ctrl-C" : "Redis is idle";
+        this.note(`the backlog is moved; following new jobs until ${end}`);
+      }
+      if (all.every(({ idleMs }) => idleMs !== null && idleMs >= this.idleMs)) this.stopped.abort();
+      else if (hasWildcard(this.selection) && clock.monotonicMs() >= discoverAtMs) {
+        const startMs = clock.monotonicMs();
+        await this.add(await findQueues(this.redis, this.selection));
+        // Searching takes at most a twentieth of the time.
+        const delayMs = Math.max(constants.importDiscoveryMs, 20 * (clock.monotonicMs() - startMs));
+        discoverAtMs = startMs + delayMs;
+      }
+      await cli.sleep(constants.importPollMs, signal);
+    }
+  }
+
+  private note(text: string): void {
+    const { output, terminal } = this.context.cli;
+    // On a terminal, the text replaces the progress bar, which continues below it.
+    const clear = terminal.stderr.isTTY === true ? "\r\u001b[K" : "";
+    if (!output.isJson) terminal.note(`${clear}${text}`);
+  }
+
+  /** The first failure stops all queues, each after its batch. */
+  private async guarded(work: () => Promise<void>): Promise<void> {
+    try {
+      await work();
+    } catch (error) {
+      this.failure ??= { error };
+      this.stopped.abort();
+    }
+  }
+}

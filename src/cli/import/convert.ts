@@ -1,0 +1,213 @@
+/** Converts what BullMQ 5 and 6 store in Redis to the records of the `quorumq/bullmq` backend. */
+import { createHash } from "node:crypto";
+import { constants } from "../../base/constants/index.ts";
+import {
+  type JobOptions,
+  type JobPlacement,
+  type JobRecord,
+  type SchedulerRecord,
+  schedulerJobId,
+  storedTracesOf,
+  toVisibleAscii,
+} from "../../client/bullmq/job-codec.ts";
+import { type JobCounts, type RedisEntry, type RedisHash, scoresPerMs } from "./source.ts";
+
+export interface ImportItem {
+  readonly entry: RedisEntry;
+  /** Absent for a scheduler without a pending job. */
+  readonly job?: JobRecord;
+  readonly placement?: JobPlacement;
+  readonly scheduler?: { readonly id: string; readonly record: SchedulerRecord };
+  /** Why it cannot be imported. */
+  readonly problem?: string;
+}
+
+/** What becomes of an entry. */
+export type EntryOutcome =
+  | { readonly kind: "created"; readonly id: string }
+  /** An earlier import has copied it. */
+  | { readonly kind: "present" }
+  | { readonly kind: "duplicate" | "rejected"; readonly reason: string };
+
+type StoredOptions = Record<string, unknown>;
+
+/** The names that BullMQ abbreviates in a job's stored options. */
+const optionNames: ReadonlyMap<string, string> = new Map([
+  ["de", "deduplication"],
+  ["kl", "keepLogs"],
+  ["fpof", "failParentOnFailure"],
+  ["cpof", "continueParentOnFailure"],
+  ["idof", "ignoreDependencyOnFailure"],
+  ["rdof", "removeDependencyOnFailure"],
+]);
+const externalIdChars = 512;
+
+const countNameOfSection = {
+  active: "waiting",
+  paused: "waiting",
+  wait: "waiting",
+  prioritized: "prioritized",
+  delayed: "delayed",
+  failed: "failed",
+  completed: "completed",
+} as const;
+
+/** Adds an entry's job and scheduler to the counts. */
+export function countEntry(counts: JobCounts, { section, scheduler }: RedisEntry): void {
+  if (section !== "repeat") counts[countNameOfSection[section]]++;
+  if (scheduler !== undefined) counts.schedulers++;
+}
+
+export function convertEntry(entry: RedisEntry): ImportItem {
+  const { section, fields } = entry;
+  if (section === "repeat") return withScheduler({ entry }, {});
+  const stored = parsed(fields["opts"] || "{}");
+  if (typeof stored !== "object" || stored === null) {
+    return { entry, problem: "its options are not a JSON object" };
+  }
+  const job = jobOfEntry(entry, stored as StoredOptions);
+  if (parsed(job.data) === undefined) return { entry, problem: "its data is not JSON" };
+  if (toVisibleAscii(job.id).length > externalIdChars) {
+    return { entry, problem: `its id is longer than ${externalIdChars} characters` };
+  }
+  const placement: JobPlacement = {
+    // After a backoff or a change of the delay, only the score has the due time.
+    dueAt: section === "delayed" ? Math.floor(Number(entry.score) / scoresPerMs) : undefined,
+    finished: section === "failed" || section === "completed" ? section : undefined,
+  };
+  return withScheduler({ entry, job, placement }, stored as StoredOptions);
+}
+
+function jobOfEntry({ id, section, fields }: RedisEntry, stored: StoredOptions): JobRecord {
+  const numberOf = (name: string) => (fields[name] ? Math.trunc(Number(fields[name])) : undefined);
+  const { data, progress, returnvalue, rjk } = fields;
+  return {
+    id,
+    name: fields["name"] ?? "",
+    data: data || "{}",
+    opts: publicOptions(stored),
+    timestamp: numberOf("timestamp") ?? 0,
+    delay: numberOf("delay"),
+    priority: numberOf("priority"),
+    progress: progress ? parsed(progress) : undefined,
+    attemptsMade: numberOf("attemptsMade") ?? numberOf("atm"),
+    attemptsStarted: numberOf("ats"),
+    stalledCounter: (numberOf("stc") ?? 0) + (section === "active" ? 1 : 0),
+    failedReason: fields["failedReason"],
+    stacktrace: fields["stacktrace"],
+    returnvalue: returnvalue && parsed(returnvalue) !== undefined ? returnvalue : undefined,
+    processedOn: numberOf("processedOn"),
+    finishedOn: numberOf("finishedOn"),
+    processedBy: fields["pb"],
+    repeatJobKey: rjk && isOldRepeatKey(rjk) && !id.includes(rjk) ? md5(rjk) : rjk,
+    deduplicationId: fields["deid"],
+    deferredFailure: fields["defa"],
+  };
+}
+
+function publicOptions({ tm, omc, ...stored }: StoredOptions): JobOptions {
+  const options: StoredOptions = {};
+  for (const name in stored) options[optionNames.get(name) ?? name] = stored[name];
+  if (tm !== undefined || omc !== undefined) {
+    options["telemetry"] = { metadata: tm, omitContext: omc };
+  }
+  return options;
+}
+
+/** Adds the entry's scheduler, if it has one. Only job schedulers have an iteration count. */
+function withScheduler(item: ImportItem, stored: StoredOptions): ImportItem {
+  const { scheduler } = item.entry;
+  if (scheduler === undefined) return item;
+  const { id, next, fields } = scheduler;
+  if (item.job === undefined || "ic" in fields) {
+    return { ...item, scheduler: { id, record: { next: Number(next), fields } } };
+  }
+  return { ...item, ...convertRepeatable(item.job, stored, id, Number(next)) };
+}
+
+/**
+ * Turns a repeatable job into a job scheduler. Its template is its pending job, because Redis has the
+ * data and the options nowhere else.
+ */
+function convertRepeatable(job: JobRecord, stored: StoredOptions, key: string, slot: number) {
+  const { repeat: given, jobId, delay, timestamp, prevMillis, repeatJobKey, ...template } = stored;
+  const { cron, jobId: _, key: __, offset, ...rest } = (given ?? {}) as StoredOptions;
+  const id = isOldRepeatKey(key) ? md5(key) : key;
+  // The old form adds the offset to the time of each run; a scheduler's times include it.
+  const next = slot + (Number(offset) || 0);
+  const repeat = {
+    ...rest,
+    pattern: rest["pattern"] ?? cron,
+    startDate: timeOf(rest["startDate"]),
+    endDate: timeOf(rest["endDate"]),
+    offset: rest["every"] ? next % Number(rest["every"]) : undefined,
+  };
+  const fields = textsOf({
+    name: job.name,
+    ic: rest["count"] ?? 1,
+    pattern: repeat.pattern,
+    every: rest["every"],
+    tz: rest["tz"],
+    limit: rest["limit"],
+    startDate: repeat.startDate,
+    endDate: repeat.endDate,
+    offset: repeat.offset,
+    data: job.data === "{}" ? undefined : job.data,
+    opts: Object.keys(template).length === 0 ? undefined : JSON.stringify(template),
+  });
+  const iteration = { jobId: schedulerJobId(id, next), prevMillis: next, repeatJobKey: id };
+  const opts = { ...job.opts, ...iteration, repeat };
+  return {
+    job: { ...job, id: iteration.jobId, repeatJobKey: id, opts },
+    scheduler: { id, record: { next, fields } },
+  };
+}
+
+/**
+ * Whether a key has the form `name:id:endDate:timeZone:pattern`, which BullMQ 6 rejects. Later
+ * versions of BullMQ 5 use its MD5 hash, and so does the import.
+ */
+function isOldRepeatKey(key: string): boolean {
+  return key.split(":").length >= 5;
+}
+
+/** Whether a task cannot keep all of a job's log or stack traces. */
+export function isShortened({ fields: { stacktrace }, logs }: RedisEntry): boolean {
+  const traces = stacktrace ? parsed(stacktrace) : undefined;
+  if (stacktrace && Array.isArray(traces)) {
+    if (storedTracesOf(stacktrace).join().length < traces.join().length) return true;
+  }
+  if (logs === undefined) return false;
+  return (
+    logs.length > constants.taskLogLines ||
+    logs.some((line) => line.length > constants.taskLogLineChars) ||
+    Buffer.byteLength(logs.join("")) > constants.taskLogBytes
+  );
+}
+
+/** Returns the last lines of a job's log, cut to the length of a task's lines. */
+export function keptLogLines(logs: readonly string[]): readonly string[] {
+  const lines = logs.slice(-constants.taskLogLines);
+  return lines.map((line) => line.slice(0, constants.taskLogLineChars).replace(/\p{Cs}$/u, ""));
+}
+
+function parsed(json: string): unknown {
+  try {
+    return JSON.parse(json);
+  } catch {
+    return undefined;
+  }
+}
+
+function timeOf(value: unknown): number | undefined {
+  return (value && new Date(value as string | number).getTime()) as number | undefined;
+}
+
+function textsOf(values: StoredOptions): RedisHash {
+  const given = Object.entries(values).filter(([, value]) => value || value === "");
+  return Object.fromEntries(given.map(([name, value]) => [name, `${value}`]));
+}
+
+function md5(text: string): string {
+  return createHash("md5").update(text).digest("hex");
+}

@@ -1,0 +1,142 @@
+/** What an import has done with each queue, and its text for a terminal. */
+import { constants } from "../../base/constants/index.ts";
+import type { Output } from "../output.ts";
+import { printable } from "../terminal.ts";
+import { countEntry, type EntryOutcome, isShortened } from "./convert.ts";
+import { type JobCounts, jobCountNames, type NamedJob, type RedisEntry } from "./source.ts";
+
+export type ImportMode = "dry-run" | "copy" | "move";
+
+/** Counts jobs, and names the first ones. */
+export class NamedJobs {
+  count = 0;
+  readonly jobs: NamedJob[] = [];
+
+  add(job: NamedJob): void {
+    if (++this.count <= constants.importNamedJobs) this.jobs.push(job);
+  }
+}
+
+export function noJobs(): JobCounts {
+  return Object.fromEntries(jobCountNames.map((name) => [name, 0])) as JobCounts;
+}
+
+export function totalJobs({ schedulers: _, ...counts }: JobCounts): number {
+  return Object.values(counts).reduce((sum, count) => sum + count, 0);
+}
+
+/** The outcomes of one run for one queue. */
+export class QueueTally {
+  readonly imported = noJobs();
+  /** Jobs that an earlier run has copied. */
+  importedEarlier = 0;
+  readonly renamed = new NamedJobs();
+  readonly duplicates = new NamedJobs();
+  readonly shortened = new NamedJobs();
+  readonly rejected = new NamedJobs();
+  /** All entries so far. */
+  handled = 0;
+
+  record(entry: RedisEntry, outcome: EntryOutcome): void {
+    const { id } = entry;
+    const name = entry.fields["name"];
+    this.handled++;
+    if (outcome.kind === "present") this.importedEarlier++;
+    else if (outcome.kind !== "created") {
+      const list = outcome.kind === "rejected" ? this.rejected : this.duplicates;
+      list.add({ id, name, reason: outcome.reason });
+    } else {
+      countEntry(this.imported, entry);
+      if (outcome.id !== id) this.renamed.add({ id, name, reason: `is now ${outcome.id}` });
+      if (isShortened(entry)) this.shortened.add({ id, name, reason: "log or stack traces" });
+    }
+  }
+}
+
+/** An element of `queues` in the output of `--json`. */
+export interface QueueReport
+  extends Pick<
+    QueueTally,
+    "imported" | "importedEarlier" | "renamed" | "duplicates" | "shortened"
+  > {
+  readonly prefix: string;
+  readonly name: string;
+  /** The queue in QuorumQ. */
+  readonly queue: string;
+  /** Of the queue in Redis, such as `paused` and `concurrency`. */
+  readonly settings: Readonly<Record<string, string>>;
+  /** Jobs that cannot be imported. They are in Redis. */
+  readonly left: NamedJobs;
+  /** Jobs that could be imported, but were not when the import ended. */
+  readonly pending: number;
+  /** What else stays in Redis. */
+  readonly notImported: readonly string[];
+  readonly redis: JobCounts;
+  /** Absent in a dry run. */
+  readonly quorumq?: JobCounts | undefined;
+}
+
+/** Jobs of each kind that the text names. `--json` has more. */
+const printedJobs = 10;
+
+export function reportLines(output: Output, mode: ImportMode, reports: readonly QueueReport[]) {
+  const verb = { "dry-run": "to import", copy: "copied", move: "moved" }[mode];
+  const rows = reports.flatMap(({ queue, redis, imported, quorumq }) => {
+    const sides = {
+      [verb]: imported,
+      "in Redis": redis,
+      ...(quorumq && { "in QuorumQ": quorumq }),
+    };
+    return Object.entries(sides).map(([side, counts], i) => [
+      i === 0 ? queue : "",
+      side,
+      ...jobCountNames.map((name) => counts[name]),
+    ]);
+  });
+  const columns = ["QUEUE", "JOBS", ...jobCountNames.map((name) => name.toUpperCase())];
+  const notes = reports.flatMap((report) => notesOf(mode, report)).map(printable);
+  return [output.table(columns, rows), "", ...notes, verdictOf(mode, reports)];
+}
+
+function notesOf(mode: ImportMode, report: QueueReport): readonly string[] {
+  const { queue, settings, importedEarlier, pending, redis, notImported } = report;
+  const notes: string[] = [];
+  const add = (text: string) => notes.push(`${queue}: ${text}`);
+  const list = ({ count, jobs }: NamedJobs, what: string) => {
+    if (count > 0) add(`${count} ${what}:`);
+    for (const { id, name, reason } of jobs.slice(0, printedJobs)) {
+      notes.push(`  ${id}${name ? ` (${name})` : ""}: ${reason}`);
+    }
+    if (count > printedJobs) notes.push(`  and ${count - printedJobs} more; see --json`);
+  };
+  const given = Object.entries(settings).map(([name, value]) => `${name}=${value}`);
+  if (given.length > 0) add(`settings ${given.join(", ")}`);
+  if (importedEarlier > 0) add(`${importedEarlier} imported earlier`);
+  list(report.renamed, "with a new id");
+  list(report.duplicates, "skipped as duplicates");
+  list(report.shortened, "shortened");
+  list(report.left, "left in Redis");
+  if (redis.active > 0) {
+    const advice =
+      mode === "move" ? "" : "; while workers run on Redis, a copied job can run twice";
+    add(`${redis.active} active in Redis${advice}`);
+  }
+  if (pending > 0) add(`${pending} not imported yet`);
+  add(`not imported: ${notImported.join(", ")}`);
+  return notes;
+}
+
+function verdictOf(mode: ImportMode, reports: readonly QueueReport[]): string {
+  const sum = (of: (report: QueueReport) => number) => reports.reduce((n, r) => n + of(r), 0);
+  const imported = sum((report) => totalJobs(report.imported));
+  const left = sum((report) => report.left.count);
+  const rest = left > 0 ? `, ${left} cannot be` : "";
+  if (mode === "dry-run") return `Dry run: ${imported} jobs can be imported${rest}.`;
+  const advice = reports.some(needsAnotherRun) ? " Run the command again for the rest." : "";
+  return `${imported} jobs were imported${rest}.${advice}`;
+}
+
+/** An active job may still come back for a retry. */
+export function needsAnotherRun({ pending, redis }: QueueReport): boolean {
+  return pending > 0 || redis.active > 0;
+}

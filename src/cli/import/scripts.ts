@@ -1,0 +1,285 @@
+/**
+ * The Lua scripts that read and take BullMQ's jobs. Each gets the common start of a queue's keys in
+ * ARGV[1], and one of the keys in KEYS[1], by which Redis Cluster routes it.
+ *
+ * A move adds two keys to a queue. They cannot be jobs, because BullMQ refuses ids with one colon.
+ *
+ *   quorumq:batch     the jobs that were taken and await QuorumQ's acknowledgement
+ *   quorumq:rejected  the ids of the jobs that were put back, with the reasons
+ */
+
+const prelude = `
+local call, base = redis.call, ARGV[1]
+local batchKey, rejectedKey, repeatKey = base .. 'quorumq:batch', base .. 'quorumq:rejected', base .. 'repeat'
+local isList = { active = true, paused = true, wait = true }
+
+local function hashOf(key)
+  local flat, hash = call('HGETALL', key), {}
+  for i = 1, #flat, 2 do hash[flat[i]] = flat[i + 1] end
+  return hash
+end
+`;
+
+/**
+ * Returns the next jobs of a queue as a `Batch`, and with the mode `take` moves them to the batch key.
+ * ARGV[2] is a `ScanRequest`. A section's cursor is the last id that stays in it.
+ */
+export const scanScript = `${prelude}
+local request = cjson.decode(ARGV[2])
+local isTaking, cursors = request.mode == 'take', request.cursors
+local entries, left, seen, doomed, removals = {}, {}, {}, {}, {}
+local budget, bytes, passed = request.jobs, 0, 0
+local finished = 0
+
+local function reply(id, target, list)
+  local head = cjson.encode({ id = id, target = target, finished = finished, cursors = cursors, passed = passed,
+    meta = hashOf(base .. 'meta'), active = call('LLEN', base .. 'active') })
+  return { head, list, '[' .. table.concat(left, ',') .. ']' }
+end
+
+if isTaking then
+  local held = call('HMGET', batchKey, 'id', 'target', 'entries')
+  if held[1] then return reply(held[1], held[2], held[3]) end
+end
+local hasRejected = request.skipsRejected and call('EXISTS', rejectedKey) == 1
+
+local function leave(id, name, reason)
+  if not isTaking then left[#left + 1] = cjson.encode({ id = id, name = name, reason = reason }) end
+end
+
+local function add(entry)
+  local json = cjson.encode(entry)
+  entries[#entries + 1] = json
+  bytes = bytes + #json
+  return true
+end
+
+local function remove(key, member)
+  removals[key] = removals[key] or {}
+  table.insert(removals[key], member)
+end
+
+local function schedulerOf(id, score)
+  seen[repeatKey .. id] = true
+  remove(repeatKey, id)
+  doomed[#doomed + 1] = repeatKey .. ':' .. id
+  return { id = id, next = score, fields = hashOf(repeatKey .. ':' .. id) }
+end
+
+local function isIteration(jobId, score)
+  return jobId:sub(1, 7) == 'repeat:' and jobId:sub(-#score - 1) == ':' .. score
+end
+
+-- Without its job, a key that does not expire would suppress every later job. So would one that
+-- each later job extends or replaces.
+local function takeDeduplication(entry)
+  local key = base .. 'de:' .. entry.fields.deid
+  if call('GET', key) ~= entry.id then return end
+  entry.deduplicationTtlMs = call('PTTL', key)
+  local opts = entry.fields.opts or ''
+  if entry.deduplicationTtlMs < 0 or opts:find('"extend":true', 1, true) or opts:find('"replace":true', 1, true) then
+    doomed[#doomed + 1] = key
+  end
+end
+
+-- The visitors return whether the member was added to the batch.
+local function visitJob(section, id, score)
+  local key = base .. id
+  if seen[key] then return true end
+  -- Early versions wake workers with such list entries.
+  if id:sub(1, 2) == '0:' and isList[section] then return end
+  local fields = hashOf(key)
+  if section == 'due' and (tonumber(fields.priority) or 0) > 0 then return end
+  if not next(fields) then return leave(id, nil, 'its data is missing in Redis') end
+  if fields.parentKey then return leave(id, fields.name, 'flow: child of ' .. fields.parentKey) end
+  if section == 'waiting-children' or
+    call('EXISTS', key .. ':dependencies', key .. ':processed', key .. ':failed', key .. ':unsuccessful') > 0 then
+    return leave(id, fields.name, 'flow: parent')
+  end
+  local reason = hasRejected and call('HGET', rejectedKey, id)
+  if reason then return leave(id, fields.name, reason) end
+  seen[key] = true
+  doomed[#doomed + 1] = key
+  local entry = { section = section == 'due' and 'delayed' or section, id = id, score = score, fields = fields }
+  local due = fields.rjk and not fields.finishedOn and call('ZSCORE', repeatKey, fields.rjk)
+  if due and isIteration(id, due) then entry.scheduler = schedulerOf(fields.rjk, due) end
+  if request.mode == 'check' then
+    entry.fields = { timestamp = fields.timestamp }
+    return add(entry)
+  end
+  local logs = call('LRANGE', key .. ':logs', 0, -1)
+  if #logs > 0 then
+    entry.logs = logs
+    doomed[#doomed + 1] = key .. ':logs'
+  end
+  if fields.deid then takeDeduplication(entry) end
+  return add(entry)
+end
+
+-- A scheduler travels with its pending job. This handles those that have none.
+local active
+local function visitScheduler(section, id, score)
+  if seen[repeatKey .. id] then return true end
+  local job = call('HMGET', repeatKey .. ':' .. id .. ':' .. score, 'timestamp', 'finishedOn')
+  if job[1] and not job[2] then return end
+  active = active or call('LRANGE', base .. 'active', 0, -1)
+  for _, jobId in ipairs(active) do
+    if isIteration(jobId, score) then return end
+  end
+  local reason = hasRejected and call('HGET', rejectedKey, 'repeat:' .. id)
+  if reason then return leave('repeat:' .. id, nil, reason) end
+  if call('HEXISTS', repeatKey .. ':' .. id, 'ic') == 0 then
+    return leave('repeat:' .. id, nil, 'a repeatable job without a next run')
+  end
+  return add({ section = section, id = 'repeat:' .. id, fields = {}, scheduler = schedulerOf(id, score) })
+end
+
+-- Workers take from the right end, so offsets count from there.
+local trims = {}
+local function scanList(section, key)
+  local cursor, start = cursors[section], 0
+  if cursor and call('LINDEX', key, -cursor.offset) == cursor.id then
+    start = cursor.offset
+  elseif cursor then
+    local index = call('LPOS', key, cursor.id, 'RANK', -1, 'MAXLEN', cursor.offset + request.jobs)
+    start = index and call('LLEN', key) - index or 0
+  end
+  -- Running jobs come and go too fast for a cursor, so they are all passed over in one call.
+  local isActive = section == 'active'
+  local ids, kept, taken = call('LRANGE', key, isActive and 0 or -start - budget, -start - 1), start, {}
+  cursors[section] = start > 0 and { id = cursor.id, offset = start } or nil
+  trims[key] = taken
+  for n = 1, #ids do
+    if budget == 0 or bytes >= request.bytes then return false end
+    local id = ids[#ids + 1 - n]
+    local isRunning = isActive and call('EXISTS', base .. id .. ':lock') == 1
+    if not isRunning then budget = budget - 1 end
+    if isRunning then
+      kept = kept + 1
+    elseif visitJob(section, id) and isTaking then
+      taken[#taken + 1] = start + n
+    else
+      kept, passed = kept + 1, passed + 1
+      cursors[section] = { id = id, offset = kept }
+    end
+  end
+  return budget > 0
+end
+
+local function scanSet(section, key)
+  local cursor, start = cursors[section], 0
+  if cursor and call('ZSCORE', key, cursor.id) == cursor.score then
+    start = call('ZRANK', key, cursor.id) + 1
+  elseif cursor then
+    start = call('ZCOUNT', key, '-inf', '(' .. cursor.score)
+  end
+  local count = budget
+  if section == 'due' then count = math.min(count, call('ZCOUNT', key, '-inf', request.dueScore) - start) end
+  if count <= 0 then return true end
+  local flat = call('ZRANGE', key, start, start + count - 1, 'WITHSCORES')
+  local visit = section == 'repeat' and visitScheduler or visitJob
+  for i = 1, #flat, 2 do
+    if bytes >= request.bytes then return false end
+    budget = budget - 1
+    if visit(section, flat[i], flat[i + 1]) and isTaking then
+      remove(key, flat[i])
+    else
+      passed = passed + 1
+      cursors[section] = { id = flat[i], score = flat[i + 1] }
+    end
+  end
+  return budget > 0
+end
+
+for _, section in ipairs(request.sections) do
+  local scan = isList[section] and scanList or scanSet
+  if not scan(section, base .. (section == 'due' and 'delayed' or section)) then break end
+  finished = finished + 1
+end
+
+local list = '[' .. table.concat(entries, ',') .. ']'
+if not isTaking then return reply(nil, nil, list) end
+-- A full Redis refuses a script's first write unless it is a deletion. The batch is stored before
+-- anything is removed, because a script that fails is not rolled back.
+if #entries > 0 then
+  call('DEL', batchKey)
+  call('HSET', batchKey, 'id', request.id, 'target', request.target, 'entries', list)
+end
+for key, offsets in pairs(trims) do
+  if offsets[#offsets] == #offsets then
+    call('LTRIM', key, 0, -#offsets - 1)
+  elseif #offsets > 0 then
+    for _, offset in ipairs(offsets) do call('LSET', key, -offset, 'quorumq:taken') end
+    call('LREM', key, -#offsets, 'quorumq:taken')
+  end
+end
+for key, members in pairs(removals) do call('ZREM', key, unpack(members)) end
+if #doomed > 0 then call('DEL', unpack(doomed)) end
+return reply(request.id, request.target, list)
+`;
+
+/**
+ * Deletes the batch with the id ARGV[2], if it is still there. Before that, it puts back the entries
+ * in ARGV[3], a list of `Rejection`s in descending order.
+ */
+export const releaseScript = `${prelude}
+if call('HGET', batchKey, 'id') ~= ARGV[2] then return 0 end
+local rejections = cjson.decode(ARGV[3])
+local entries = #rejections > 0 and cjson.decode(call('HGET', batchKey, 'entries'))
+
+local function store(key, hash)
+  for field, value in pairs(hash) do call('HSET', key, field, value) end
+end
+
+local function putBackJob(entry, reason)
+  local id, section = entry.id, entry.section
+  -- A producer has used the id again meanwhile.
+  while call('EXISTS', base .. id) == 1 do id = id .. '-restored' end
+  store(base .. id, entry.fields)
+  for _, line in ipairs(entry.logs or {}) do call('RPUSH', base .. id .. ':logs', line) end
+  local ttlMs = entry.deduplicationTtlMs
+  if ttlMs and call('SETNX', base .. 'de:' .. entry.fields.deid, id) == 1 and ttlMs >= 0 then
+    call('PEXPIRE', base .. 'de:' .. entry.fields.deid, ttlMs)
+  end
+  if isList[section] then
+    -- Only version 5 has a list for a paused queue, and it replaces the other one on a resume.
+    local meta = call('HMGET', base .. 'meta', 'paused', 'version')
+    local isVersion5 = section == 'paused' or (meta[2] or ':5.'):find(':5.', 1, true)
+    call('RPUSH', base .. (meta[1] and isVersion5 and 'paused' or 'wait'), id)
+  else
+    call('ZADD', base .. section, entry.score, id)
+  end
+  call('ZADD', base .. 'marker', 0, '0')
+  call('HSET', rejectedKey, id, reason)
+end
+
+-- A deletion as the first write lets the others proceed in a full Redis.
+call('HDEL', rejectedKey, '')
+for _, rejection in ipairs(rejections) do
+  local entry = entries[rejection.index + 1]
+  local scheduler = entry.scheduler
+  if entry.section ~= 'repeat' then putBackJob(entry, rejection.reason) end
+  if scheduler and call('ZADD', repeatKey, 'NX', scheduler.next, scheduler.id) == 1 then
+    store(repeatKey .. ':' .. scheduler.id, scheduler.fields)
+    call('HSET', rejectedKey, 'repeat:' .. scheduler.id, rejection.reason)
+  end
+end
+return call('DEL', batchKey)
+`;
+
+/** Returns a queue's `RedisStatus`. The counter values are text, which keeps all their digits. */
+export const statusScript = `${prelude}
+local function count(section)
+  return call(isList[section] and 'LLEN' or 'ZCARD', base .. section)
+end
+return cjson.encode({
+  counts = { waiting = count('wait') + count('paused'), prioritized = count('prioritized'),
+    delayed = count('delayed'), active = count('active'), failed = count('failed'),
+    completed = count('completed'), schedulers = count('repeat') },
+  meta = hashOf(base .. 'meta'),
+  lastId = call('GET', base .. 'id') or '0',
+  limiter = { starts = call('GET', base .. 'limiter') or '0', ttlMs = call('PTTL', base .. 'limiter') },
+  hasBatch = call('EXISTS', batchKey) == 1,
+  hasMetrics = call('EXISTS', base .. 'metrics:completed', base .. 'metrics:failed') > 0,
+})
+`;

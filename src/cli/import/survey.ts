@@ -1,0 +1,129 @@
+/** Reads a whole queue in Redis without changing it, for a dry run or the final comparison. */
+import { constants } from "../../base/constants/index.ts";
+import { queueNameOf } from "../../client/bullmq/job-codec.ts";
+import { convertEntry, type ImportItem } from "./convert.ts";
+import { NamedJobs, type QueueReport, type QueueTally } from "./report.ts";
+import type {
+  NamedJob,
+  RedisBatch,
+  RedisHash,
+  RedisQueue,
+  RedisSection,
+  RedisStatus,
+  ScanCursors,
+  ScanRequest,
+} from "./source.ts";
+
+export interface ImportScope {
+  readonly hasCompleted: boolean;
+}
+
+/** Returns the sections in the order in which they are imported: first what BullMQ would run first. */
+export function sectionsOf({ hasCompleted }: ImportScope, isMoving: boolean): RedisSection[] {
+  return [
+    ...(["active", "paused", "wait"] as const),
+    // These would otherwise wait for all prioritized jobs to be moved, although they run before them.
+    ...(isMoving ? (["due"] as const) : []),
+    ...(["prioritized", "delayed", "repeat", "failed"] as const),
+    ...(hasCompleted ? (["completed"] as const) : []),
+  ];
+}
+
+/** Returns the fields of a queue's `meta` hash that the backend does not set by itself. */
+export function settingsOf(meta: RedisHash): RedisHash {
+  const { version: _, "opts.maxLenEvents": __, ...settings } = meta;
+  return settings;
+}
+
+/** One pass over a queue, which stays at a batch until `advance`. */
+export class QueuePass {
+  private readonly queue: RedisQueue;
+  private readonly request: Pick<ScanRequest, "mode" | "skipsRejected">;
+  private sections: readonly RedisSection[];
+  private cursors: ScanCursors = {};
+
+  constructor(queue: RedisQueue, sections: readonly RedisSection[], request: QueuePass["request"]) {
+    this.queue = queue;
+    this.sections = sections;
+    this.request = request;
+  }
+
+  get isDone(): boolean {
+    return this.sections.length === 0;
+  }
+
+  read(): Promise<RedisBatch> {
+    return this.queue.scan({ ...this.request, sections: this.sections, cursors: this.cursors });
+  }
+
+  advance({ cursors, finished }: RedisBatch): void {
+    this.cursors = cursors;
+    this.sections = this.sections.slice(finished);
+  }
+}
+
+/** Passes each batch of a queue to `visit`, and returns the jobs that cannot be imported. */
+export async function surveyQueue(
+  queue: RedisQueue,
+  scope: ImportScope & Pick<ScanRequest, "mode" | "skipsRejected">,
+  visit: (batch: RedisBatch) => Promise<void> | void,
+): Promise<NamedJobs> {
+  const { mode, skipsRejected = false } = scope;
+  const sections = [...sectionsOf(scope, false), "waiting-children"] as const;
+  const pass = new QueuePass(queue, sections, { mode, skipsRejected });
+  const left = new NamedJobs();
+  // The script cannot find the job of a repeatable job in the oldest form from the other side.
+  const pending = new Set<string>();
+  while (!pass.isDone) {
+    const batch = await pass.read();
+    for (const { scheduler } of batch.entries) {
+      if (scheduler && !("ic" in scheduler.fields)) pending.add(`repeat:${scheduler.id}`);
+    }
+    for (const job of batch.left) if (!pending.has(job.id)) left.add(job);
+    await visit(batch);
+    pass.advance(batch);
+  }
+  return left;
+}
+
+/** Reports what an import would do. It does not contact QuorumQ. */
+export async function dryRun(queue: RedisQueue, scope: ImportScope, tally: QueueTally) {
+  const left = await surveyQueue(queue, { ...scope, mode: "read" }, ({ entries }) => {
+    for (const item of entries.map(convertEntry)) {
+      const reason = item.problem ?? sizeProblemOf(item);
+      const id = item.job?.id ?? item.entry.id;
+      tally.record(item.entry, reason ? { kind: "rejected", reason } : { kind: "created", id });
+    }
+  });
+  addAll(left, tally.rejected);
+  return reportOf(queue, scope, await queue.status(), tally, { left, pending: 0 });
+}
+
+function sizeProblemOf({ job }: ImportItem): string | undefined {
+  const isLarge = (json = "") => Buffer.byteLength(json) > constants.payloadBytes;
+  if (!isLarge(job?.data) && !isLarge(job?.returnvalue)) return undefined;
+  return "its data or result exceeds the default of limits.payloadBytes";
+}
+
+export function addAll(to: NamedJobs, from: { count: number; jobs: readonly NamedJob[] }): void {
+  for (const job of from.jobs) to.add(job);
+  to.count += from.count - from.jobs.length;
+}
+
+export function reportOf(
+  { prefix, name }: RedisQueue,
+  { hasCompleted }: ImportScope,
+  { counts, meta, hasMetrics }: RedisStatus,
+  { imported, importedEarlier, renamed, duplicates, shortened }: QueueTally,
+  comparison: Pick<QueueReport, "left" | "pending" | "quorumq">,
+): QueueReport {
+  const notImported = [
+    "past events",
+    ...(hasMetrics ? ["metrics"] : []),
+    ...(!hasCompleted && counts.completed > 0 ? ["completed jobs (see --completed)"] : []),
+  ];
+  const queue = queueNameOf(name, prefix);
+  const outcomes = { imported, importedEarlier, renamed, duplicates, shortened, notImported };
+  const settings = settingsOf(meta);
+  return { prefix, name, queue, settings, ...outcomes, redis: counts, ...comparison };
+}

@@ -1,0 +1,256 @@
+/** Writes one batch from Redis to a queue, in as few transactions as its size allows. */
+import { constants } from "../../base/constants/index.ts";
+import {
+  createOperationJson,
+  jobIdOf,
+  putDeduplicationKey,
+  putScheduler,
+  referenceOf,
+  toVisibleAscii,
+  valueKeys,
+} from "../../client/bullmq/job-codec.ts";
+import { QuorumQError } from "../../client/errors.ts";
+import type { Condition, TransactionResult } from "../../client/http/types/transactions.ts";
+import type { QueueSession } from "../../client/transactions/session.ts";
+import { convertEntry, type EntryOutcome, type ImportItem, keptLogLines } from "./convert.ts";
+import { errorOfTransaction, type ImportLedger, type LedgerState, markerKeys } from "./ledger.ts";
+import type { QueueTally } from "./report.ts";
+import type { EntryRejection, RedisBatch, RedisEntry } from "./source.ts";
+
+interface PlannedEntry {
+  readonly index: number;
+  readonly item: ImportItem;
+  readonly outcome: EntryOutcome;
+  /** As JSON. */
+  readonly operations: readonly string[];
+  readonly condition?: Condition | undefined;
+}
+
+const reasonChars = 200;
+
+/** Returns the id under which a job with a numeric id is imported, if that is not `taken` as well. */
+export function importedIdOf(id: string, { freeIds }: LedgerState, taken?: Set<string>): string {
+  if (!isGeneratedId(id)) return id;
+  // BullMQ refuses custom ids with one colon, so no producer can choose these.
+  let chosen = Number(id) >= freeIds.first && Number(id) <= freeIds.last ? id : `redis:${id}`;
+  for (let n = 1; taken?.has(chosen); n++) chosen = n === 1 ? `redis:${id}` : `redis:${id}-${n}`;
+  return chosen;
+}
+
+function isGeneratedId(id: string): boolean {
+  return /^[1-9]\d*$/u.test(id);
+}
+
+/** Returns the key and the value that record an entry's copy. */
+export function markerOf({ section, id, fields, scheduler }: RedisEntry) {
+  const key = section === "repeat" && scheduler ? markerKeys.scheduler(scheduler.id) : undefined;
+  const state = section === "failed" || section === "completed" ? " finished" : "";
+  return { key: key ?? markerKeys.job(id), value: `${fields["timestamp"] ?? ""}${state}` };
+}
+
+/** A job that was copied as finished, and then retried in Redis, has yet to be imported. */
+export function isCopied(entry: RedisEntry, values: ReadonlyMap<string, string>): boolean {
+  const { key, value } = markerOf(entry);
+  const stored = values.get(key);
+  return stored === value || `${stored} finished` === value;
+}
+
+export class BatchWriter {
+  private readonly session: QueueSession;
+  private readonly ledger: ImportLedger;
+  private readonly tally: QueueTally;
+  /** Undefined when copying. */
+  private readonly batchId: string | undefined;
+  private readonly items: readonly ImportItem[];
+  /** The entries that cannot be stored, with the reasons. */
+  private readonly problems = new Map<number, string>();
+  /** Job ids that are known to exist in the queue. */
+  private readonly taken = new Set<string>();
+  private values = new Map<string, string>();
+  private done: number;
+  /** The most entries in a transaction. It shrinks to find one that the server does not name. */
+  private entriesMax: number;
+
+  constructor(session: QueueSession, ledger: ImportLedger, tally: QueueTally, batch: RedisBatch) {
+    this.session = session;
+    this.ledger = ledger;
+    this.tally = tally;
+    this.batchId = batch.id;
+    this.items = batch.entries.map(convertEntry);
+    this.entriesMax = this.items.length;
+    const progress = ledger.state.batches.find(({ id }) => id === batch.id);
+    this.done = progress?.done ?? 0;
+    for (const { index, reason } of progress?.rejections ?? []) this.problems.set(index, reason);
+  }
+
+  get rejections(): readonly EntryRejection[] {
+    return [...this.problems].map(([index, reason]) => ({ index, reason }));
+  }
+
+  /**
+   * @returns false if the ledger is out of date, so that the batch must be read again
+   * @throws QuorumQError; a new call continues
+   */
+  async write(): Promise<boolean> {
+    await this.readValues();
+    while (this.done < this.items.length) {
+      const planned = this.plan();
+      const result = await this.commit(planned);
+      if (result.condition === 0) return false;
+      if (result.code !== undefined) {
+        await this.learnFrom(result, planned);
+        continue;
+      }
+      this.done += planned.length;
+      for (const { item, outcome } of planned) this.tally.record(item.entry, outcome);
+    }
+    return true;
+  }
+
+  private get usesMarkers(): boolean {
+    return this.batchId === undefined || this.ledger.state.hasCopies === true;
+  }
+
+  private async readValues(): Promise<void> {
+    const keys: string[] = [];
+    for (const { entry, job, scheduler, problem } of this.items.slice(this.done)) {
+      if (problem !== undefined) continue;
+      if (this.usesMarkers) keys.push(markerOf(entry).key);
+      if (scheduler) keys.push(valueKeys.scheduler(scheduler.id));
+      if (entry.scheduler) keys.push(markerKeys.scheduler(entry.scheduler.id));
+      if (job?.deduplicationId) keys.push(valueKeys.deduplication(job.deduplicationId));
+    }
+    this.values = await readValues(this.session, keys);
+  }
+
+  /** Returns the entries of the next transaction. */
+  private plan(): readonly PlannedEntry[] {
+    const planned: PlannedEntry[] = [];
+    let [operations, chars] = [1, 0];
+    for (const item of this.items.slice(this.done, this.done + this.entriesMax)) {
+      const next = this.planEntry(item, this.done + planned.length);
+      operations += next.operations.length;
+      for (const json of next.operations) chars += json.length;
+      const isFull =
+        operations > constants.transactionOperations || chars > constants.importBatchBytes;
+      if (isFull && planned.length > 0) break;
+      planned.push(next);
+    }
+    return planned;
+  }
+
+  private planEntry(item: ImportItem, index: number): PlannedEntry {
+    const outcome = this.outcomeOf(item, index);
+    if (outcome.kind === "rejected") {
+      this.problems.set(index, outcome.reason);
+      return { index, item, outcome, operations: [] };
+    }
+    const isCreated = outcome.kind === "created";
+    const operations = isCreated ? this.createOperations(item, outcome.id) : [];
+    const { entry, scheduler } = item;
+    const markers = this.usesMarkers ? [markerOf(entry)] : [];
+    if (this.usesMarkers && entry.scheduler && item.job) {
+      markers.push({ key: markerKeys.scheduler(entry.scheduler.id), value: "" });
+    }
+    for (const { key, value } of markers) {
+      if (this.batchId === undefined) {
+        if (outcome.kind !== "present") operations.push(JSON.stringify({ op: "put", key, value }));
+      } else if (this.values.has(key)) operations.push(JSON.stringify({ op: "delete", key }));
+    }
+    const key = isCreated && scheduler ? valueKeys.scheduler(scheduler.id) : undefined;
+    return { index, item, outcome, operations, condition: key ? { key, revision: 0 } : undefined };
+  }
+
+  private outcomeOf({ entry, job, scheduler, problem }: ImportItem, index: number): EntryOutcome {
+    const reason = problem ?? this.problems.get(index);
+    if (reason !== undefined) return { kind: "rejected", reason };
+    const { values, taken } = this;
+    if (this.usesMarkers && isCopied(entry, values)) return { kind: "present" };
+    if (entry.scheduler && scheduler) {
+      // The scheduler in QuorumQ adds its own jobs, or it was removed there.
+      if (values.has(markerKeys.scheduler(entry.scheduler.id))) return { kind: "present" };
+      if (values.has(valueKeys.scheduler(scheduler.id))) {
+        return { kind: "duplicate", reason: "QuorumQ has a job scheduler with this id" };
+      }
+    }
+    const id = job ? importedIdOf(job.id, this.ledger.state, taken) : entry.id;
+    if (taken.has(id)) return { kind: "duplicate", reason: "QuorumQ has a job with this id" };
+    return { kind: "created", id };
+  }
+
+  private createOperations({ entry, job, placement, scheduler }: ImportItem, id: string): string[] {
+    const more: object[] = scheduler ? [putScheduler(scheduler.id, scheduler.record)] : [];
+    if (job === undefined) return more.map((operation) => JSON.stringify(operation));
+    const { logs, deduplicationTtlMs: ttlMs } = entry;
+    if (logs) more.push({ op: "log", externalId: toVisibleAscii(id), lines: keptLogLines(logs) });
+    const held = ttlMs === undefined || ttlMs === 0 ? undefined : job.deduplicationId;
+    if (held && !this.values.has(valueKeys.deduplication(held))) {
+      more.push(putDeduplicationKey(held, id, ttlMs));
+    }
+    const create = createOperationJson(id === job.id ? job : { ...job, id }, placement);
+    return [create, ...more.map((operation) => JSON.stringify(operation))];
+  }
+
+  private async commit(planned: readonly PlannedEntry[]): Promise<TransactionResult> {
+    const { batchId: id, ledger } = this;
+    const operations = planned.flatMap((entry) => entry.operations);
+    if (id === undefined && operations.length === 0) return {};
+    const done = this.done + planned.length;
+    const others = ledger.state.batches.filter((batch) => batch.id !== id);
+    const rejections = this.rejections.filter(({ index }) => index < done);
+    const change =
+      id === undefined
+        ? { hasCopies: true }
+        : { batches: [...others, { id, done, rejections }].slice(-constants.importBatchRecords) };
+    const conditions = planned.flatMap((entry) => entry.condition ?? []);
+    try {
+      return await ledger.commit({ ...ledger.state, ...change }, operations, conditions);
+    } catch (error) {
+      if (!(error instanceof QuorumQError && isCausedByContent(error.code))) throw error;
+      return { code: error.code, error: error.message };
+    }
+  }
+
+  /** Makes sure that the next plan differs from the one that failed, or throws. */
+  private async learnFrom(result: TransactionResult, planned: readonly PlannedEntry[]) {
+    const { code = "", error = code, condition, operation = -1 } = result;
+    if (condition !== undefined) return this.readValues();
+    const owners = planned.flatMap((entry) => entry.operations.map(() => entry));
+    const culprit = planned.length === 1 ? planned[0] : owners[operation];
+    if (code === "idempotency_conflict" && culprit?.outcome.kind === "created") {
+      this.taken.add(culprit.outcome.id);
+      // Conflicts seldom come alone, and each would cost a transaction.
+      const ids = planned.flatMap(({ outcome }) => (outcome.kind === "created" ? outcome.id : []));
+      const { tasks } = await this.session.read({ tasks: ids.map(referenceOf) });
+      for (const task of tasks) if (task !== null) this.taken.add(jobIdOf(task));
+    } else if (!isCausedByContent(code) || (culprit && this.problems.has(culprit.index))) {
+      throw errorOfTransaction(result);
+    } else if (culprit === undefined) {
+      this.entriesMax = Math.ceil(planned.length / 2);
+    } else {
+      const reason = error.replace(/^transactions\[\d+\]\.operations\[\d+\]\./u, "");
+      this.problems.set(
+        culprit.index,
+        `rejected: ${reason.slice(0, reasonChars).replace(/\p{Cs}/gu, "")}`,
+      );
+      this.entriesMax = this.items.length;
+    }
+  }
+}
+
+function isCausedByContent(code: string): boolean {
+  return code === "invalid_argument" || code === "payload_too_large";
+}
+
+const valueKeyBytes = 1024;
+
+/** Returns the values that exist. A key that is too long has none. */
+export async function readValues(session: QueueSession, wanted: readonly string[]) {
+  const keys = wanted.filter((key) => Buffer.byteLength(key) <= valueKeyBytes);
+  const found = new Map<string, string>();
+  if (keys.length === 0) return found;
+  for (const stored of (await session.read({ keys })).values) {
+    if (stored) found.set(stored.key, stored.value);
+  }
+  return found;
+}

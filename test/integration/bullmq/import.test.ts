@@ -1,0 +1,492 @@
+/** `quorumq import bullmq` with a real Redis that BullMQ 5 and 6 have filled. */
+import assert from "node:assert/strict";
+import { createHash } from "node:crypto";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { join } from "node:path";
+import { text as textOf } from "node:stream/consumers";
+import { after, before, describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import * as six from "bullmq";
+import * as five from "bullmq5";
+import { Redis } from "ioredis";
+import { constants } from "../../../src/base/constants/index.ts";
+import type { QueueReport } from "../../../src/cli/import/report.ts";
+import { createBackendFactory } from "../../../src/client/bullmq/index.ts";
+import { redisServer, requires } from "../../prerequisites.ts";
+import { assertHas, runInProcess } from "../cli/in-process.ts";
+import { startCli } from "../cli/run.ts";
+import { canary, type Env, freePort, makeDirectory, type Server, startServer } from "../process.ts";
+import { startRedis, type TestRedis } from "./redis.ts";
+
+type Library = Pick<typeof six, "Queue" | "Worker" | "FlowProducer">;
+const libraries = { 5: five as unknown as Library, 6: six } as const;
+const hourMs = 3_600_000;
+const directory = makeDirectory();
+const cleanups: (() => unknown)[] = [];
+let server: Server;
+let redisUrl: string;
+let connection: { readonly host: string; readonly port: number };
+let redis: Redis;
+
+function closing<T extends { close(): Promise<unknown> }>(resource: T): T {
+  cleanups.push(() => resource.close());
+  return resource;
+}
+
+async function ownRedis(...settings: Parameters<typeof startRedis>): Promise<TestRedis> {
+  const started = await startRedis(...settings);
+  cleanups.push(() => started.stop());
+  return started;
+}
+
+const oldQueue = (name: string, version: 5 | 6 = 6, options: object = {}) =>
+  closing(new libraries[version].Queue(name, { connection, ...options }));
+
+/** A worker that only takes the jobs that a test asks for. */
+const oldWorker = (name: string, version: 5 | 6 = 6) =>
+  closing(new libraries[version].Worker(name, null, { connection, lockDuration: hourMs }));
+
+const backend = () => createBackendFactory(server.url) as never;
+const newQueue = (name: string, options: object = {}) =>
+  closing(new six.Queue(name, { connection: {}, ...options }, backend()));
+const newWorker = (name: string) =>
+  closing(new six.Worker(name, null, { connection: {} }, backend()));
+
+async function take(worker: six.Worker): Promise<six.Job> {
+  const job = await worker.getNextJob("token", { block: false });
+  assert.ok(job, "a job is waiting");
+  return job;
+}
+
+/** Completes a queue's waiting jobs in QuorumQ, and returns their names in order. */
+async function workOff(name: string): Promise<string[]> {
+  const worker = newWorker(name);
+  const names: string[] = [];
+  for (;;) {
+    const job = await worker.getNextJob("token", { block: false });
+    if (!job) return names;
+    names.push(job.name);
+    await job.moveToCompleted(null, "token", false);
+  }
+}
+
+async function runImport(args: string, url = redisUrl, env: Env = {}) {
+  const end = await runInProcess(`import bullmq ${url} --json ${args}`, {
+    env: { QUORUMQ_URL: server.url, ...env },
+  });
+  assert.ok(!`${end.stdout}${end.stderr}`.includes(canary), "no password is printed");
+  const { queues = [], error = "" } = JSON.parse(end.stdout) as {
+    queues?: QueueReport[];
+    error?: string;
+  };
+  return { code: end.code, queues, report: queues[0] as QueueReport, error };
+}
+
+async function imported(args: string, url = redisUrl, env: Env = {}): Promise<QueueReport> {
+  const { code, report, error } = await runImport(args, url, env);
+  assert.equal(code, 0, error || JSON.stringify(report));
+  return report;
+}
+
+const move = "--move --until-idle 0";
+const idsOf = (jobs: readonly { readonly id?: string | undefined }[]) => jobs.map(({ id }) => id);
+const bulk = (count: number, opts: six.JobsOptions = {}) =>
+  Array.from({ length: count }, (_, n) => ({ name: `${n}`, data: { n }, opts }));
+
+async function until(check: () => Promise<unknown>): Promise<void> {
+  while (!(await check())) await sleep(10);
+}
+
+/** Returns all keys that start with a text, with their contents. */
+async function dump(start: string): Promise<unknown[]> {
+  const keys = (await redis.keys(`${start}*`)).sort();
+  return Promise.all(keys.map(async (key) => [key, await redis.dumpBuffer(key)]));
+}
+
+/** Returns what an application can see of a queue's jobs. */
+async function jobsOf(queue: six.Queue): Promise<Record<string, unknown[]>> {
+  const states = ["waiting", "prioritized", "delayed", "failed", "completed"] as const;
+  const jobs: Record<string, unknown[]> = {};
+  for (const state of states) {
+    jobs[state] = (await queue.getJobs(state, 0, -1, true)).map((job) => {
+      const { id, name, data, opts, timestamp, priority, progress, failedReason } = job;
+      const { attemptsMade, attemptsStarted, stacktrace, returnvalue, finishedOn } = job;
+      const history = { attemptsMade, attemptsStarted, stacktrace, returnvalue, finishedOn };
+      return { id, name, data, opts, timestamp, priority, progress, failedReason, ...history };
+    });
+  }
+  return jobs;
+}
+
+/** Adds jobs in every state, and returns their counts. */
+async function fill(name: string, version: 5 | 6) {
+  const queue = oldQueue(name, version);
+  const worker = oldWorker(name, version);
+  await queue.add("completed", { a: 1 });
+  await (await take(worker)).moveToCompleted({ sent: true }, "token", false);
+  await queue.add("failed", null, { keepLogs: 5 });
+  const failing = await take(worker);
+  await failing.log("first line");
+  await failing.updateProgress({ step: 2 });
+  await failing.moveToFailed(new Error("boom"), "token", false);
+  await queue.add("first", { z: "é\u{1f600}", a: "a/b" }, { jobId: "order 1" });
+  await queue.add("low", {}, { priority: 2_097_151 });
+  await queue.add("high", {}, { priority: 1, attempts: 3, backoff: 1000 });
+  await queue.add("high again", {}, { priority: 1 });
+  await queue.add("second", [], { deduplication: { id: "only" }, removeOnComplete: true });
+  await queue.add("front", 7, { lifo: true });
+  await queue.add("later", {}, { delay: 2 * hourMs });
+  await queue.add("sooner", {}, { delay: hourMs });
+  return { waiting: 3, prioritized: 3, delayed: 2, failed: 1, completed: 1 };
+}
+
+describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () => {
+  before(async () => {
+    const [started, own] = await Promise.all([
+      startServer(join(directory.path, "data")),
+      ownRedis(),
+    ]);
+    server = started;
+    connection = { host: "127.0.0.1", port: own.port };
+    redisUrl = `redis://127.0.0.1:${own.port}`;
+    redis = new Redis(connection);
+    cleanups.push(() => redis.disconnect());
+  });
+
+  after(async () => {
+    for (const cleanup of cleanups.reverse()) await cleanup();
+    server.signal("SIGKILL");
+    await server.ended;
+    directory.remove();
+  });
+
+  for (const [version, flags] of [
+    [5, ""],
+    [6, ` ${move}`],
+  ] as const) {
+    test(`jobs of BullMQ ${version} keep their fields and their order${flags}`, async () => {
+      const name = `mixed-${version}`;
+      const counts = await fill(name, version);
+      const [expected, keys] = [await jobsOf(oldQueue(name)), await dump(`bull:${name}:`)];
+      const dry = await imported(`-q ${name} --completed --dry-run`, redisUrl, {
+        QUORUMQ_URL: "-",
+      });
+      assertHas(dry.imported, counts);
+      const report = await imported(`-q ${name} --completed${flags}`);
+      assertHas(report.imported, counts);
+      assertHas(report.quorumq, counts);
+      if (flags === "") assert.deepEqual(await dump(`bull:${name}:`), keys);
+      else {
+        const kinds = (await redis.keys(`bull:${name}:*`)).map((key) => key.split(":")[2] ?? "");
+        const others = kinds.filter((kind) => !/^(meta|id|events|marker|pc)$/u.test(kind));
+        assert.deepEqual(others, []);
+      }
+      const queue = newQueue(name);
+      assert.deepEqual(await jobsOf(queue), expected);
+      assert.deepEqual((await queue.getJobLogs("2")).logs, ["first line"]);
+      assert.equal((await queue.add("again", {}, { deduplication: { id: "only" } })).id, "7");
+      const order = ["front", "first", "second", "high", "high again", "low"];
+      assert.deepEqual(await workOff(name), order);
+    });
+  }
+
+  test("a queue that version 5 paused arrives with its jobs, paused and with its limits", async () => {
+    const old = oldQueue("paused", 5);
+    await old.addBulk(bulk(5));
+    await old.pause();
+    await old.setGlobalConcurrency(3);
+    await old.setGlobalRateLimit(100, 1000);
+    assert.equal((await imported("-q paused")).imported.waiting, 5);
+    const queue = newQueue("paused");
+    assert.equal(await queue.isPaused(), true);
+    assert.equal(await queue.getGlobalConcurrency(), 3);
+    assert.deepEqual(await queue.getGlobalRateLimit(), { max: 100, duration: 1000 });
+    assert.deepEqual(await workOff("paused"), []);
+    await queue.resume();
+    await old.setGlobalConcurrency(4);
+    await imported("-q paused");
+    assert.equal(await queue.getGlobalConcurrency(), 4);
+    assert.deepEqual(await workOff("paused"), ["0", "1", "2", "3", "4"]);
+  });
+
+  test("a job in backoff is due when Redis says, not at its timestamp plus its delay", async () => {
+    const timestamp = Date.now() - 5 * hourMs;
+    await oldQueue("backoff").add("old", {}, { attempts: 2, backoff: hourMs, timestamp });
+    await (await take(oldWorker("backoff"))).moveToFailed(new Error("once"), "token", false);
+    const dueAt = Math.floor(Number(await redis.zscore("bull:backoff:delayed", "1")) / 4096);
+    await imported("-q backoff");
+    const page = await fetch(`${server.url}/v1/queues/backoff/tasks?section=delayed`);
+    const { tasks } = (await page.json()) as { tasks: { runAt: string }[] };
+    assert.ok(Math.abs(Date.parse(tasks[0]?.runAt ?? "") - dueAt) <= 1000);
+    await newQueue("backoff").promoteJobs();
+    const job = await take(newWorker("backoff"));
+    await job.moveToFailed(new Error("twice"), "token", false);
+    assert.equal(await job.getState(), "failed");
+  });
+
+  test("neither a second copy nor a move runs a job again that was completed and removed", async () => {
+    const old = oldQueue("repeat");
+    await old.addBulk(bulk(3, { removeOnComplete: true }));
+    await old.add("custom", {}, { jobId: "x", removeOnComplete: true, timestamp: 1 });
+    await imported("-q repeat");
+    assert.equal((await workOff("repeat")).length, 4);
+    await old.remove("x");
+    await old.add("same id", {}, { jobId: "x", removeOnComplete: true });
+    assert.equal((await imported("-q repeat")).importedEarlier, 3);
+    assert.deepEqual(await workOff("repeat"), ["same id"]);
+    await old.add("new", {});
+    assert.equal((await imported(`-q repeat ${move}`)).redis.waiting, 0);
+    assert.deepEqual(await workOff("repeat"), ["new"]);
+  });
+
+  test("a numeric id that both sides have given out drops no job", async () => {
+    const [old, queue] = [oldQueue("ids"), newQueue("ids")];
+    await queue.add("new 1", {});
+    await queue.add("new x", {}, { jobId: "x" });
+    const used = Number((await queue.add("new 2", {})).id);
+    await old.add("old 1", {});
+    await old.add("old x", {}, { jobId: "x" });
+    await redis.set("bull:ids:id", used + 100_000);
+    const kept = await old.add("old 2", {});
+    const report = await imported(`-q ids ${move}`);
+    assert.deepEqual([idsOf(report.renamed.jobs), idsOf(report.duplicates.jobs)], [["1"], ["x"]]);
+    assert.equal((await queue.getJob(kept.id ?? ""))?.name, "old 2");
+    const { id } = await newQueue("ids").add("new 3", {});
+    assert.ok(Number(id) > constants.importIdGap);
+    await redis.set("bull:ids:id", Number(id) - 1);
+    await old.add("old 3", {});
+    await imported(`-q ids ${move}`);
+    const names = ["new 1", "new x", "new 2", "old 1", "old 2", "new 3", "old 3"];
+    assert.deepEqual(await workOff("ids"), names);
+  });
+
+  test("job schedulers and both forms of repeatable jobs go on as job schedulers", async () => {
+    const old = oldQueue("cron", 5);
+    const oldest = "oldest::::0 0 1 1 *";
+    await redis.zadd("bull:cron:repeat", 1, oldest);
+    const add = (name: string, repeat: object) => old.add(name, { name }, { repeat } as never);
+    await add("oldest", { pattern: "0 0 1 1 *" });
+    await redis.del(`bull:cron:repeat:${oldest}`);
+    const { repeatJobKey: hashed = "" } = await add("hashed", { every: 1000 * hourMs, limit: 9 });
+    const template = { name: "modern", data: { name: "modern" }, opts: { attempts: 2 } };
+    await old.upsertJobScheduler("modern", { pattern: "0 0 2 1 *", tz: "Asia/Tokyo" }, template);
+    await old.upsertJobScheduler("both", { pattern: "0 0 3 1 *" });
+    const queue = newQueue("cron");
+    await queue.upsertJobScheduler("both", { pattern: "0 0 4 1 *" });
+    const modern = await oldQueue("cron").getJobScheduler("modern");
+    assert.equal((await imported("-q cron --dry-run")).imported.schedulers, 4);
+    const report = await imported(`-q cron ${move}`);
+    assertHas(report.redis, { delayed: 0, schedulers: 0 });
+    assertHas(report.quorumq, { delayed: 4, schedulers: 4 });
+    assert.deepEqual(await queue.getJobScheduler("modern"), modern);
+    assert.equal((await queue.getJobScheduler("both"))?.pattern, "0 0 4 1 *");
+    await queue.promoteJobs();
+    assert.deepEqual((await workOff("cron")).sort(), ["both", "hashed", "modern", "oldest"]);
+    const ids = {
+      modern: "modern",
+      hashed,
+      oldest: createHash("md5").update(oldest).digest("hex"),
+    };
+    for (const [name, id] of Object.entries(ids)) {
+      const scheduler = await queue.getJobScheduler(id);
+      assert.equal(scheduler?.iterationCount, 2, name);
+      assert.deepEqual((await queue.getJob(`repeat:${id}:${scheduler?.next}`))?.data, { name });
+    }
+  });
+
+  test("flows and jobs that are too large are named, and stay usable in Redis", async () => {
+    const old = oldQueue("left");
+    await old.add("before", {});
+    const children = bulk(constants.importBatchJobs + 1).map((job) => ({
+      ...job,
+      queueName: "left",
+    }));
+    const flow = closing(new six.FlowProducer({ connection }));
+    await flow.add({ name: "parent", queueName: "left", children: children as never });
+    const large = await old.add("large", "x".repeat(constants.payloadBytes));
+    await large.log("kept");
+    await old.add("after", {});
+    const waiting = idsOf(await old.getJobs("waiting", 0, -1, true)).slice(1, -1);
+    for (const flags of ["--dry-run", move]) {
+      const { code, report } = await runImport(`-q left ${flags}`);
+      assert.deepEqual([code, report.left.count], [1, children.length + 2]);
+      const reasons = new Map(report.left.jobs.map(({ name, reason }) => [name, reason]));
+      assert.match(
+        `${reasons.get("0")}, ${reasons.get("parent")}`,
+        /^flow: child.*, flow: parent$/u,
+      );
+      assert.ok(reasons.has("large"));
+    }
+    assert.deepEqual(await workOff("left"), ["before", "after"]);
+    const stayed = idsOf(await old.getJobs("waiting", 0, -1, true));
+    assert.deepEqual(stayed, [large.id, ...waiting.slice(0, -1)]);
+    assert.equal((await take(oldWorker("left"))).data, large.data);
+    assert.deepEqual((await old.getJobLogs(large.id ?? "")).logs, ["kept"]);
+  });
+
+  test("a move follows producers, retries and stalled jobs, and leaves active jobs alone", async () => {
+    const [old, worker, queue] = [oldQueue("live", 5), oldWorker("live", 5), newQueue("live")];
+    await old.addBulk(bulk(3, { attempts: 2 }));
+    const [finishing, failing, stalling] = [
+      await take(worker),
+      await take(worker),
+      await take(worker),
+    ];
+    const cli = startCli(["import", "bullmq", redisUrl, "-q", "live", "--move"], {
+      env: { QUORUMQ_URL: server.url },
+    });
+    cleanups.push(() => cli.child.kill("SIGKILL"));
+    await cli.until("following new jobs");
+    assert.equal(await queue.count(), 0);
+    const id = /^id=(\d+) .*name=quorumq-import /mu.exec(`${await redis.client("LIST")}`)?.[1];
+    assert.equal(await redis.client("KILL", "ID", id ?? ""), 1);
+    await old.add("added", {});
+    await finishing.moveToCompleted(null, "token", false);
+    await failing.moveToFailed(new Error("again"), "token", false);
+    await redis.del(`bull:live:${stalling.id}:lock`);
+    await until(async () => (await queue.count()) === 3);
+    cli.child.kill("SIGINT");
+    const { code, stdout } = await cli.ended;
+    assert.equal(code, 0, stdout);
+    assert.match(stdout, /live +moved +3 .*\n +in Redis +0 .*\n +in QuorumQ +3 /u);
+    assert.equal((await queue.getJob(failing.id ?? ""))?.attemptsMade, 1);
+    assert.deepEqual((await workOff("live")).sort(), ["1", "2", "added"]);
+  });
+
+  for (const moment of ["before", "after"] as const) {
+    test(`a move that is killed ${moment} a commit loses and repeats no job`, async () => {
+      const name = `killed-${moment}`;
+      await oldQueue(name).addBulk(bulk(4, { removeOnComplete: true }));
+      const proxy = createServer(async (request, response) => {
+        const body = await textOf(request);
+        const isCreate = body.includes('"op":"create"');
+        if (isCreate && moment === "before") return void cli.child.kill("SIGKILL");
+        const { method = "GET", url } = request;
+        const headers = { "content-type": "application/json" };
+        const reply = await fetch(`${server.url}${url}`, { method, headers, body: body || null });
+        if (isCreate) cli.child.kill("SIGKILL");
+        else response.writeHead(reply.status, headers).end(await reply.text());
+      }).listen(0, "127.0.0.1");
+      cleanups.push(() => proxy.close());
+      await once(proxy, "listening");
+      const cli = startCli(["import", "bullmq", redisUrl, "-q", name, "--move"], {
+        env: { QUORUMQ_URL: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}` },
+      });
+      assert.equal((await cli.ended).code, "SIGKILL");
+      assert.equal(await oldWorker(name).getNextJob("token", { block: false }), undefined);
+      const first = await workOff(name);
+      assert.equal(first.length, moment === "before" ? 0 : 4);
+      assert.match((await runImport(`-q ${name}`)).error, /finish it with --move/u);
+      const target = (await redis.hget(`bull:${name}:quorumq:batch`, "target")) ?? "";
+      await redis.hset(`bull:${name}:quorumq:batch`, "target", "elsewhere");
+      assert.match((await runImport(`-q ${name} ${move}`)).error, /another cluster/u);
+      await redis.hset(`bull:${name}:quorumq:batch`, "target", target);
+      await imported(`-q ${name} ${move}`);
+      assert.deepEqual([...first, ...(await workOff(name))], ["0", "1", "2", "3"]);
+    });
+  }
+
+  test("two importers at once create each job once, in order", async () => {
+    const count = 3 * constants.importBatchJobs;
+    const jobs = await oldQueue("twice").addBulk(bulk(count));
+    const reports = await Promise.all([1, 2].map(() => imported(`-q twice ${move}`)));
+    assert.equal((reports[0]?.imported.waiting ?? 0) + (reports[1]?.imported.waiting ?? 0), count);
+    assert.deepEqual(idsOf(await newQueue("twice").getJobs("waiting", 0, -1, true)), idsOf(jobs));
+  });
+
+  test("a Redis that is out of memory can be emptied", async (t) => {
+    await oldQueue("full").addBulk(bulk(2));
+    await redis.config("SET", "maxmemory", 1);
+    t.after(() => redis.config("SET", "maxmemory", 0));
+    assert.equal((await imported(`-q full ${move}`)).imported.waiting, 2);
+  });
+
+  test("queues are found by prefix and name, with the throttles of finished jobs", async () => {
+    const throttled = { deduplication: { id: "a:de:b", ttl: hourMs } };
+    await oldQueue("mail", 5, { prefix: "app:test" }).add("gone", {}, throttled);
+    await redis.del("app:test:mail:wait", "app:test:mail:1");
+    await oldQueue("video", 6, { prefix: "app:test" }).add("one", {});
+    await oldQueue("mail", 6, { prefix: "app:live" }).add("one", {});
+    await redis.hset("app:test:foreign:meta", "a", "b");
+    const namesOf = async (args: string) =>
+      (await runImport(args)).queues.map(({ queue }) => queue);
+    assert.deepEqual(await namesOf("--prefix app:test"), ["app:test:mail", "app:test:video"]);
+    const both = await namesOf("--prefix app:* -q m* --dry-run");
+    assert.deepEqual(both, ["app:live:mail", "app:test:mail"]);
+    assert.equal(
+      (await newQueue("mail", { prefix: "app:test" }).add("two", {}, throttled)).id,
+      "1",
+    );
+    assertHas(await runImport("--prefix app:test -q mail -q nothing"), { code: 4 });
+  });
+
+  test("TLS, passwords and databases are used, and errors do not show the password", async () => {
+    const certs = join(directory.path, "certs");
+    await runInProcess(`certs 127.0.0.1 --out ${certs}`, {});
+    const [ca, cert, key] = ["ca", "127.0.0.1", "127.0.0.1-key"].map((n) =>
+      join(certs, `${n}.pem`),
+    );
+    const password = `${canary}@/`;
+    const { port } = await ownRedis((port) => ({
+      port: 0,
+      "tls-port": port,
+      "tls-ca-cert-file": `${ca}`,
+      "tls-cert-file": `${cert}`,
+      "tls-key-file": `${key}`,
+      requirepass: password,
+    }));
+    const [caPem, certPem, keyPem] = [ca, cert, key].map((path) => readFileSync(`${path}`));
+    const tls = { ca: caPem, cert: certPem, key: keyPem };
+    const secure = { host: "127.0.0.1", port, password, db: 3, tls };
+    await oldQueue("secure", 5, { connection: secure }).add("one", {});
+    const files = `--redis-tls-ca ${ca} --redis-tls-cert ${cert} --redis-tls-key ${key}`;
+    const urlOf = (secret: string, db = 3) =>
+      `rediss://:${encodeURIComponent(secret)}@127.0.0.1:${port}/${db}`;
+    assert.equal((await imported(files, urlOf(password))).imported.waiting, 1);
+    await imported(files, urlOf(""), { QUORUMQ_REDIS_PASSWORD: password });
+    const failures = [
+      [files, urlOf(`${canary}-wrong`), 77],
+      [files, urlOf(""), 77],
+      [files, urlOf(password, 0), 4],
+      [files, urlOf(password, 99), 78],
+      ["--dry-run", urlOf(password), 78],
+      ["--dry-run", `redis://:${canary}@127.0.0.1:${await freePort()}`, 69],
+      ["--dry-run", `http://:${canary}@127.0.0.1`, 64],
+    ] as const;
+    for (const [args, url, expected] of failures) {
+      const { code, error } = await runImport(args, url);
+      assert.equal(code, expected, error);
+    }
+    assert.ok(!(await runInProcess(`import ${urlOf(password)}`, {})).stderr.includes(canary));
+  });
+
+  test("the queues of all nodes of a Redis Cluster are moved, by their hash tags", async () => {
+    const nodes = [];
+    // The slot of {b} is in the first half, and that of {a} in the second.
+    for (const [name, prefix, first] of [
+      ["{b}", "bull", 0],
+      ["jobs", "{a}", 8192],
+    ] as const) {
+      const bus = await freePort();
+      const { port } = await ownRedis(() => ({ "cluster-enabled": "yes", "cluster-port": bus }));
+      const client = new Redis({ host: "127.0.0.1", port });
+      cleanups.push(() => client.disconnect());
+      await client.call("CLUSTER", "ADDSLOTSRANGE", first, first + 8191);
+      if (nodes[0]) await client.call("CLUSTER", "MEET", "127.0.0.1", nodes[0].port, nodes[0].bus);
+      nodes.push({ name, prefix, port, bus, client });
+    }
+    for (const { name, prefix, port, client } of nodes) {
+      await until(async () => `${await client.call("CLUSTER", "INFO")}`.includes("state:ok"));
+      await oldQueue(name, 6, { prefix, connection: { host: "127.0.0.1", port } }).addBulk(bulk(2));
+    }
+    const { code, error } = await runImport(
+      `--prefix * ${move}`,
+      `redis://127.0.0.1:${nodes[0]?.port}`,
+    );
+    assert.equal(code, 0, error);
+    for (const { name, prefix } of nodes) assert.equal(await newQueue(name, { prefix }).count(), 2);
+  });
+});
