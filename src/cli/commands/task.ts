@@ -1,4 +1,4 @@
-/** `quorumq task`: inspects and cancels tasks. */
+/** `quorumq task`: inspects, updates and cancels tasks. */
 
 import { pickTaskFields, taskFieldList } from "../../base/task/fields.ts";
 import { shortTaskId } from "../../base/task/id.ts";
@@ -8,9 +8,11 @@ import { compactJson } from "../../client/http/json-source.ts";
 import type { TaskRecord, TaskWorker } from "../../client/http/types/records.ts";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseChoice, parseCount, parseQueue, parseSeconds, parseTimeFlag } from "../flags.ts";
+import { jsonBytes, readInput } from "../inputs.ts";
 import type { Cell } from "../output.ts";
 import { scanPages } from "../scan.ts";
 import type { CliSession } from "../session.ts";
+import { taskFieldsOf } from "../task-options.ts";
 import { printable } from "../terminal.ts";
 import { exceptionLines } from "./exception-view.ts";
 import { redriveCommand } from "./redrive-hint.ts";
@@ -75,6 +77,32 @@ export async function runTask(
       return waitForResult(session, { id, waitSeconds });
     }
   }
+}
+
+export interface UpdateFlags {
+  readonly file?: string;
+  readonly attributes?: string;
+}
+
+export async function runTaskUpdate(
+  session: CliSession,
+  [id = "", text]: readonly string[],
+  flags: UpdateFlags,
+): Promise<number> {
+  const { file } = flags;
+  if (text !== undefined && file !== undefined) {
+    throw usageError("payload: give it once, as an argument or by --file");
+  }
+  const given = file === undefined ? text : await readInput(session.terminal, file);
+  const payload = given === undefined ? undefined : jsonBytes(Buffer.from(given), "payload", false);
+  const { attributes } = taskFieldsOf({ attributes: flags.attributes });
+  if (payload === undefined && attributes === undefined) {
+    throw usageError("specify a payload or --attributes");
+  }
+  const client = await session.client();
+  const task = await client.tasks.update(await resolveTaskId(client, id), { payload, attributes });
+  session.output.print(task, () => [`${task.id} updated`]);
+  return cliExitCodes.ok;
 }
 
 /** Cancels the tasks in order, prints each as it is canceled, and stops at the first failure. */

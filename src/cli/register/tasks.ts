@@ -9,7 +9,9 @@ import {
   runTaskCleanup,
   runTaskErrors,
   runTaskList,
+  runTaskUpdate,
   type TaskFlags,
+  type UpdateFlags,
 } from "../commands/task.ts";
 import {
   runTaskRetry,
@@ -17,7 +19,6 @@ import {
   runTaskSteps,
   type StepFlags,
 } from "../commands/task-steps.ts";
-import { runTaskUpdate, type UpdateFlags } from "../commands/task-update.ts";
 import type { WorkFlags } from "../commands/work.ts";
 import { runWorkerList } from "../commands/workers.ts";
 import type { Registry } from "../registry.ts";
