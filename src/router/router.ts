@@ -18,7 +18,6 @@ import type { ProgressReport } from "../base/task/progress.ts";
 import type { QueueSettings } from "../base/task/queue-settings.ts";
 import type { TaskState } from "../base/task/state.ts";
 import type { UniqueOutcome, UniqueRule } from "../base/task/unique.ts";
-import type { UpdateTaskCommand } from "../queue/commands/update.ts";
 import type { RecordHeader } from "../queue/state/task-record.ts";
 import type { ResultView, TaskRead } from "../shard/queries/task-reads.ts";
 import type { ForwardPolicy } from "./shard-routes.ts";
@@ -278,7 +277,7 @@ export interface Router {
   update(
     tenant: string,
     id: Uint8Array,
-    update: Pick<UpdateTaskCommand, "payload" | "attributes">,
+    update: { readonly payload: Buffer | null; readonly attributes: string | null },
   ): Promise<TaskView>;
   /** @throws QueueError not_found */
   task(tenant: string, id: Uint8Array, consistency: ReadConsistency): Promise<TaskView>;

@@ -110,3 +110,23 @@ test("the running tasks of a queue that joins a limit count in all shards", asyn
     ]);
   }
 });
+
+test("the keys of an ordered single-shard queue start at once and within their limit, among 12 shards", async () => {
+  const settings = { singleShard: true, ordered: true, limits: ["m"] };
+  const tasks = [..."xyzxyz"].map((fairnessKey, i) => ({
+    queue: "a",
+    payload: `t${i}`,
+    fairnessKey,
+  }));
+  const complete = (id: string) =>
+    request("POST /tasks/:id/result", { id }, { leaseToken: "latest", state: "completed" });
+  await check(12, [
+    request("PUT /limits/:name", { name: "m" }, { keyRate: 1, keyPeriodSeconds: 1 }),
+    request("PUT /queues/:queue", { queue: "a" }, settings),
+    request("POST /tasks/batch", {}, { tasks }),
+    request(claimRoute, {}, {}),
+    ...["t0", "t1", "t2"].map(complete),
+    request(claimRoute, {}, { waitSeconds: 3 }),
+    { kind: "wait", ms: 1500 },
+  ]);
+});

@@ -140,6 +140,12 @@ export function copyTargetOf(text: string): CopyTarget {
   return { queue: text.slice(0, at), tag: text.slice(at + 1) };
 }
 
+/** Returns the queues that receive a queue's copies and dead letters. */
+export function targetQueuesOf(settings: QueueSettings | null): string[] {
+  const copies = (settings?.copyTo ?? []).map((text) => copyTargetOf(text).queue);
+  return settings?.deadLetterQueue === undefined ? copies : [...copies, settings.deadLetterQueue];
+}
+
 export const breakerRanges = {
   breakerFailures: { minimum: 1, maximum: 1000 },
   keyBreakerFailures: { minimum: 1, maximum: 1000 },

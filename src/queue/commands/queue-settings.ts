@@ -11,6 +11,7 @@ import {
   encodeQueueSettings,
   hasDeadLetterCycle,
   type QueueSettings,
+  targetQueuesOf,
   transactionSettingOf,
 } from "../../base/task/queue-settings.ts";
 import { noTopic, settingsWithTopic } from "../../base/topics.ts";
@@ -20,7 +21,6 @@ import { footprintOfQueues, noFootprint } from "../footprint.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
 import { queuePool } from "../pools.ts";
 import { queueBytes } from "../state/queue.ts";
-import { targetQueuesOf } from "../state/queue-names.ts";
 import type { State } from "../state/state.ts";
 
 /** Replaces all settings of a queue. */

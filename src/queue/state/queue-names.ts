@@ -3,7 +3,7 @@
  * queues, and those that their settings name as targets of copies and dead letters. A target counts
  * before its first task creates it, so that a copy never has to wait for the quota.
  */
-import { copyTargetOf, type QueueSettings } from "../../base/task/queue-settings.ts";
+import { type QueueSettings, targetQueuesOf } from "../../base/task/queue-settings.ts";
 
 export class QueueNames {
   /** Called after a name came into use (1) or out of use (-1). Not part of the state. */
@@ -55,10 +55,4 @@ export class QueueNames {
     else this.targets.delete(name);
     if (wasUsed !== this.has(name)) this.observer?.(name, change);
   }
-}
-
-/** Returns the queues that receive a queue's copies and dead letters. */
-export function targetQueuesOf(settings: QueueSettings | null): string[] {
-  const copies = (settings?.copyTo ?? []).map((text) => copyTargetOf(text).queue);
-  return settings?.deadLetterQueue === undefined ? copies : [...copies, settings.deadLetterQueue];
 }

@@ -1,7 +1,10 @@
 /** The rules for the setting `singleShard` that depend on a queue's tasks or on other queues. */
 import { QueueError } from "../../base/errors.ts";
-import { copyTargetOf, type QueueSettings } from "../../base/task/queue-settings.ts";
-import { targetQueuesOf } from "../../queue/state/queue-names.ts";
+import {
+  copyTargetOf,
+  type QueueSettings,
+  targetQueuesOf,
+} from "../../base/task/queue-settings.ts";
 
 export interface QueueFacts {
   readonly shardCount: number;

@@ -36,7 +36,9 @@ export const retentionByCount: Feature = (model) => {
 
     update() {
       displaceOldest();
-      for (const task of displaced) if (!isKept(task)) model.move(task, "retentionEnd", "deleted");
+      // A unique task holds its key only while it exists, so only time removes it.
+      for (const task of displaced)
+        if (!isKept(task) && task.origin !== "unique") model.move(task, "retentionEnd", "deleted");
     },
   };
 };

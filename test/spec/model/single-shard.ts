@@ -11,6 +11,9 @@ function targetsOf({ copyTo = [], deadLetterQueue }: QueueSettings): string[] {
 /** Returns whether a client's request has put the task at its place in the queue. */
 const isListed = ({ origin, cause }: Task) => origin === "client" && cause === "create";
 
+const optionsOf = ({ fields: { payload, attributes, tags, ...options } }: Task) =>
+  JSON.stringify(options);
+
 export const singleShard: Feature = (model) => {
   const isSingleShard = (queue: string) => model.settings(queue).singleShard === true;
 
@@ -35,13 +38,13 @@ export const singleShard: Feature = (model) => {
         throw new Difference("home shard", `${task.name} is in shard ${task.shard}`);
     },
 
-    /** claims.ts checks the order between requests. Within one, it is that of their tasks. */
+    /** claims.ts checks the order between requests. Within one, equal options keep theirs. */
     checkDelivery(task, _delivery, { passedOver }) {
       if (!isSingleShard(task.queue) || !isListed(task)) return;
       for (const other of model.tasks.slice(0, model.tasks.indexOf(task))) {
         const isRival = passedOver.includes(other) && isListed(other) && other.step === task.step;
         const isAlike = other.queue === task.queue && other.priority === task.priority;
-        if (isRival && isAlike && other.fields.fairnessKey === task.fields.fairnessKey)
+        if (isRival && isAlike && optionsOf(other) === optionsOf(task))
           throw new Difference("order", `${task.name} started before ${other.name}`);
       }
     },
