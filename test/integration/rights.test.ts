@@ -535,6 +535,9 @@ describe("each field that names something", () => {
       for (const { route, location, field } of namedFields) {
         // A new workflow has no tasks but those of the request.
         if (route.id === "createWorkflow" && field.reference === "workflowTask") continue;
+        // These need a single-shard queue; see unit/transactions/rights.test.ts.
+        const isOfTransactions = route.id === "runTransactions" || route.id === "readQueue";
+        if (isOfTransactions && field.reference === "selectedTask") continue;
         // codeQ's routes ignore the field.
         if (prefix === "/v1/codeq" && field.reference === "batchMember") continue;
         const probe = probeOf(field);

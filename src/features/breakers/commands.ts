@@ -10,13 +10,13 @@ import type { Limiter } from "../limits/limiter.ts";
 import { limitersOf } from "../limits/state.ts";
 import type { BreakerMove } from "./breaker.ts";
 
-export interface QueueName {
+export interface BreakerQueue {
   readonly tenant: string;
   readonly queue: string;
 }
 
 /** Rejected with `not_found` if the breaker has changed since the coordinator read it. */
-export interface MoveBreakerCommand extends QueueName, BreakerMove {
+export interface MoveBreakerCommand extends BreakerQueue, BreakerMove {
   readonly kind: "moveBreaker";
 }
 
@@ -30,7 +30,7 @@ export const breakerModule = {
   commands: [moveBreaker],
 } as const satisfies QueueModule;
 
-export function findLimiter(state: State, { tenant, queue }: QueueName): Limiter | undefined {
+export function findLimiter(state: State, { tenant, queue }: BreakerQueue): Limiter | undefined {
   const found = state.findQueue(tenant, queue);
   return found ? limitersOf(state).limiterOf(found) : undefined;
 }

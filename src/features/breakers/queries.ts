@@ -4,18 +4,18 @@ import { type Query, subtypedQueryNumber } from "../../shard/queries/query.ts";
 import type { Limiter } from "../limits/limiter.ts";
 import { limitersOf } from "../limits/state.ts";
 import type { BreakerPhase } from "./breaker.ts";
-import { findLimiter, type QueueName } from "./commands.ts";
+import { findLimiter, type BreakerQueue } from "./commands.ts";
 
 export interface BreakersArgs {
   /** The queues, or a page number among all queues with a breaker. Page numbers wrap around. */
-  readonly which: readonly QueueName[] | number;
+  readonly which: readonly BreakerQueue[] | number;
 }
 
 /**
  * One shard's part of a breaker, as JSON with wire names. Times are relative, because the clocks of
  * two shards may differ.
  */
-export interface BreakerView extends QueueName {
+export interface BreakerView extends BreakerQueue {
   /**
    * The queue's threshold of consecutive failures and, in `restMs`, how long the breaker stays
    * open.

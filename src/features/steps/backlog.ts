@@ -47,7 +47,7 @@ import {
   loadTask,
   rowOrNull,
   setStepsColumn,
-  type TaskAddress,
+  type StepTaskAddress,
   TaskSteps,
 } from "./state.ts";
 
@@ -63,7 +63,7 @@ export const stepBacklogPrefix = "i";
  */
 const itemKinds = ["report", "cancel", "delete", "wake", "repair"] as const;
 
-interface BacklogItem extends TaskAddress, ChildReport {
+interface BacklogItem extends StepTaskAddress, ChildReport {
   readonly kind: (typeof itemKinds)[number];
   /** The number of the task's rows, and its lease token, when the item was added; 0 in a report. */
   readonly number: number;

@@ -15,7 +15,7 @@ import { enqueueTasks, operations } from "../../queue/transition.ts";
 import type { EntryTest } from "./directory.ts";
 import { entryKind, entryState, hasSubject, kindAt, newEntry, type StepEntry } from "./entry.ts";
 import { decodeStepName } from "./names.ts";
-import { idOfTask, setStepsColumn, type TaskAddress, type TaskSteps } from "./state.ts";
+import { idOfTask, setStepsColumn, type StepTaskAddress, type TaskSteps } from "./state.ts";
 
 /** Append-only: they are logged. */
 export const changeOps = {
@@ -42,7 +42,7 @@ export const changeOps = {
  * | invoke     | the child's priority             | its queue   | its task record            |
  * | suspend    |                                  |             | the names, one on each line |
  */
-export interface StepChange extends TaskAddress {
+export interface StepChange extends StepTaskAddress {
   readonly op: number;
   readonly token: number;
   readonly name: string;

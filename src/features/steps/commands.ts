@@ -70,7 +70,7 @@ import {
   type StepEntry,
 } from "./entry.ts";
 import { checkSteps } from "./invariants.ts";
-import { hasTask, setStepsColumn, type TaskAddress, TaskSteps, viewOfEntry } from "./state.ts";
+import { hasTask, setStepsColumn, type StepTaskAddress, TaskSteps, viewOfEntry } from "./state.ts";
 
 const level = featureLevels.steps;
 
@@ -225,7 +225,7 @@ function confirmRevoked(
 }
 
 /** A command for one task. */
-interface TaskCommand extends TaskAddress {
+interface TaskCommand extends StepTaskAddress {
   readonly tenant: string;
 }
 

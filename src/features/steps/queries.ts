@@ -8,10 +8,10 @@ import { wire } from "../../shard/queries/wire.ts";
 import { checkHolder, stepErrorCodec } from "./commands.ts";
 import { anyEntry } from "./directory.ts";
 import { entryCodec, entryKind, type StepEntry } from "./entry.ts";
-import { hasTask, type TaskAddress, TaskSteps, viewOfEntry } from "./state.ts";
+import { hasTask, type StepTaskAddress, TaskSteps, viewOfEntry } from "./state.ts";
 
 /** The property names of the arguments are wire names. */
-export interface StepLoad extends TaskAddress {
+export interface StepLoad extends StepTaskAddress {
   readonly token: number;
   /** The number of finished steps to leave out, from the first. */
   readonly skip: number;
@@ -98,7 +98,7 @@ function viewsOf(state: State, steps: TaskSteps, skip: number | null, spareBytes
   });
 }
 
-interface TaskStepsArgs extends TaskAddress {
+interface TaskStepsArgs extends StepTaskAddress {
   readonly tenant: string;
   readonly allowed?: readonly string[];
   /** Selects one step, with its whole value. */

@@ -20,7 +20,7 @@ import { type EntryTest, StepDirectory } from "./directory.ts";
 import { entryKind, entryState, hasName, kindAt, type StepEntry } from "./entry.ts";
 
 /** A task's place in its shard. */
-export interface TaskAddress {
+export interface StepTaskAddress {
   readonly blockKey: string;
   readonly offset: number;
 }
@@ -101,7 +101,7 @@ export function hasTask(block: TaskBlock | null | undefined, offset: number): bl
 }
 
 /** Loads a task without a prefetch; null if it does not exist. */
-export function loadTask(state: State, { blockKey, offset }: TaskAddress): FoundTask | null {
+export function loadTask(state: State, { blockKey, offset }: StepTaskAddress): FoundTask | null {
   state.loadBlock(blockKey);
   const block = state.block(blockKey);
   return hasTask(block, offset) ? { block, offset } : null;
@@ -110,7 +110,7 @@ export function loadTask(state: State, { blockKey, offset }: TaskAddress): Found
 const scratchId = Buffer.alloc(taskIdBytes);
 
 /** @param id - a valid task id of this shard */
-export function addressOfId(id: string): TaskAddress {
+export function addressOfId(id: string): StepTaskAddress {
   parseTaskId(id, scratchId);
   const length = blockKeyLength(scratchId);
   const offset = length === taskIdBytes ? 0 : (scratchId[length] as number);

@@ -34,13 +34,13 @@ import {
   transactionCodec,
 } from "./operations.ts";
 import {
-  type ClaimOutcome,
-  claimOutcomeCodec,
+  type StoredClaim,
+  storedClaimCodec,
   outcomesCodec,
   type RequestPart,
-  readProgress,
+  readRequestProgress,
   requestPartFields,
-  saveProgress,
+  saveRequestProgress,
   type TransactionOutcome,
 } from "./sessions.ts";
 import { findSingleShardQueue } from "./single-shard.ts";
@@ -81,7 +81,7 @@ export interface RequestResult {
   readonly count: number;
   /** Those from the command's position on. */
   readonly outcomes: readonly TransactionOutcome[];
-  readonly claim: ClaimOutcome | null;
+  readonly claim: StoredClaim | null;
   /** The command's creates and its operations on leases, for metrics. */
   readonly created: number;
   readonly settled: number;
@@ -93,7 +93,7 @@ const resultCodec = {
     nowMs: field.varint,
     count: field.varint,
     outcomes: outcomesCodec,
-    claim: claimOutcomeCodec,
+    claim: storedClaimCodec,
     created: field.varint,
     settled: field.varint,
   }),
@@ -177,7 +177,7 @@ class TransactionRunner {
 function transact(state: State, command: TransactCommand, at: LogPosition): RequestResult {
   const queue = findSingleShardQueue(state, command);
   if (queue === null) return resultOf(state, "notSingleShard");
-  const progress = readProgress(state, queue, command);
+  const progress = readRequestProgress(state, queue, command);
   if (progress === null) return resultOf(state, "outOfTurn");
   const { position, transactions } = command;
   const runner = new TransactionRunner(state, queue, at);
@@ -190,7 +190,7 @@ function transact(state: State, command: TransactCommand, at: LogPosition): Requ
     if (json !== null) all.push({ index: count, json });
   }
   const isNew = count > progress.count || transactions.length === 0;
-  if (isNew) saveProgress(state, queue, command, { ...progress, count, outcomes: all });
+  if (isNew) saveRequestProgress(state, queue, command, { ...progress, count, outcomes: all });
   const { created, settled } = runner.executor;
   const outcomes = position === 0 ? all : all.filter(({ index }) => index >= position);
   return resultOf(state, isNew ? "applied" : "repeated", { count, outcomes, created, settled });
@@ -267,7 +267,7 @@ function prefetchClaim(state: State, command: ClaimInQueueCommand) {
   const planned = state.moduleState(plannedClaim);
   if (planned.command !== command) {
     const queue = findSingleShardQueue(state, command);
-    const isDue = queue !== null && readProgress(state, queue, command)?.claim === null;
+    const isDue = queue !== null && readRequestProgress(state, queue, command)?.claim === null;
     const allowance = isDue ? allowanceOf(state, queue, command) : 0;
     const count = typeof allowance === "number" ? allowance : 0;
     const { tenant, bytesMax, leaseMs, workerId } = command;
@@ -286,7 +286,7 @@ function claimInQueue(state: State, command: ClaimInQueueCommand, at: LogPositio
   [planned.command, planned.planner] = [null, null];
   const queue = findSingleShardQueue(state, command);
   if (queue === null) return resultOf(state, "notSingleShard");
-  const progress = readProgress(state, queue, command);
+  const progress = readRequestProgress(state, queue, command);
   if (progress === null) return resultOf(state, "outOfTurn");
   if (progress.claim !== null) return resultOf(state, "repeated", { claim: progress.claim });
   const leaseToken = state.tokenAt(at.index, at.position);
@@ -296,7 +296,7 @@ function claimInQueue(state: State, command: ClaimInQueueCommand, at: LogPositio
   }
   const json = JSON.stringify(refusal ?? chargeWindow(state, queue, command.window, tasks.length));
   const outcome = { tasks, leaseToken, json };
-  saveProgress(state, queue, command, { ...progress, claim: outcome });
+  saveRequestProgress(state, queue, command, { ...progress, claim: outcome });
   return resultOf(state, "applied", { claim: outcome });
 }
 

@@ -22,7 +22,7 @@ import type {
   LoggedSettle,
   LoggedUpdate,
   TaskOperation,
-  TaskPlacement,
+  LoggedPlacement,
   ValueOperation,
 } from "./operations.ts";
 import { deleteValue, putValue, readValue } from "./values.ts";
@@ -126,7 +126,7 @@ export class TransactionExecutor {
     return null;
   }
 
-  private dueOf({ runAtMs, delayMs }: TaskPlacement): number {
+  private dueOf({ runAtMs, delayMs }: LoggedPlacement): number {
     return runAtMs > 0 ? this.state.dueAt(runAtMs) : this.state.counters.timeMs + delayMs;
   }
 

@@ -36,7 +36,7 @@ interface TaskChange extends TaskAddress {
 }
 
 /** When and where a task enters the queue. */
-export interface TaskPlacement {
+export interface LoggedPlacement {
   /** Unix time in ms; 0 = none. Takes precedence over `delayMs`. */
   readonly runAtMs: number;
   readonly delayMs: number;
@@ -56,7 +56,7 @@ export interface LoggedCreate extends TaskChange {
 }
 
 /** A complete, fail, retry, release or extend. */
-export interface LoggedSettle extends TaskChange, TaskPlacement {
+export interface LoggedSettle extends TaskChange, LoggedPlacement {
   readonly kind: "settle";
   /** The value of `settleOps` in `group`. */
   readonly op: number;
@@ -82,7 +82,7 @@ export type TaskOperation =
   | LoggedCreate
   | LoggedSettle
   | LoggedUpdate
-  | (TaskChange & TaskPlacement & { readonly kind: "reschedule" })
+  | (TaskChange & LoggedPlacement & { readonly kind: "reschedule" })
   | (TaskChange & { readonly kind: "rank"; readonly rank: number; readonly front: boolean })
   | (TaskChange & { readonly kind: "redrive"; readonly front: boolean })
   | (TaskChange & { readonly kind: "remove" })

@@ -45,7 +45,7 @@ const noBytes = Buffer.alloc(0);
 const scratchId = Buffer.alloc(taskIdBytes);
 
 /** Returns the id of the task at an address. */
-export function formatAddress(
+export function taskIdAt(
   { blockKey, offset }: TaskAddress,
   shard: number,
   shards: number,
@@ -111,7 +111,7 @@ function* serializeTasks(
   for (const [i, read] of reads.entries()) {
     if (read === null) texts.push(null);
     else {
-      const id = formatAddress(addresses[i] as TaskAddress, shard.id, shard.shardCount);
+      const id = taskIdAt(addresses[i] as TaskAddress, shard.id, shard.shardCount);
       texts.push(serializer.inQueue({ id, ...read }, view, read.result?.result ?? null));
     }
     yield;

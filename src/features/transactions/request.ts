@@ -140,7 +140,7 @@ export class RequestConverter {
       if (loggedBytes > constants.transactionBytes)
         throw fieldTooLarge(path, constants.transactionBytes);
       const noSpace =
-        !grows && this.call.service.context.router.admission.checkResultSize(storedBytes);
+        !grows && this.call.service.checkResultSize(storedBytes);
       return noSpace ? rejectedTransaction(noSpace) : transaction;
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
@@ -227,7 +227,7 @@ export class RequestConverter {
   private operation(body: OperationBody, path: string): LoggedOperation {
     const { right, required, allowed } = rules[body.op];
     for (const name in body) {
-      if (allowed.has(name)) continue;
+      if (allowed.has(name) || isRawNull(body[name as keyof OperationBody])) continue;
       throw fieldError(fieldPath(path, name), `is not a field of the operation ${body.op}`);
     }
     for (const name of required) {
@@ -425,9 +425,14 @@ function errorOf({ error = "" }: { readonly error?: string }, path: string): Buf
   return Buffer.from(error);
 }
 
+/** The reader drops other fields that are null. Of all JSON values, only `null` starts with an "n". */
+function isRawNull(value: unknown): boolean {
+  const { bytes, from = 0 } = value as Partial<RawJson>;
+  return bytes?.[from] === 110;
+}
+
 function eventDataOf(json: RawJson | undefined, path: string, name: string): Buffer | null {
-  // Of all JSON values, only `null` starts with an "n".
-  if (json === undefined || json.bytes[json.from] === 110) return null;
+  if (json === undefined || isRawNull(json)) return null;
   const { bytes, from, to } = json;
   if (bytes[from] !== 123) throw fieldError(`${path}.${name}`, "must be a JSON object");
   if (to - from > constants.eventDataBytes)

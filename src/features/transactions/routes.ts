@@ -15,7 +15,7 @@ import { settingsResponse } from "../../edge/http/routes/queues.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { anyQueueUser, type QueueCall, queueRoute } from "./calls.ts";
 import type { LoggedTransaction } from "./operations.ts";
-import { formatAddress, isSingleShardQuery, queueReadQuery } from "./queries.ts";
+import { taskIdAt, isSingleShardQuery, queueReadQuery } from "./queries.ts";
 import { checkValueKey, RequestConverter } from "./request.ts";
 import {
   declareQueueBody,
@@ -26,7 +26,7 @@ import {
   transactionsSchema,
 } from "./schema.ts";
 import type { QueueName } from "./single-shard.ts";
-import { type ClaimedInQueue, Submission } from "./submission.ts";
+import type { ClaimedInQueue } from "./submission.ts";
 
 export const transactionRoutes = [
   queueRoute({
@@ -114,7 +114,7 @@ async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBo
   // The claim does not wait, so the worker counts as connected from now on for a while.
   if (worker) call.deps.workers.claimStarted(worker, () => originOfRequest(call.request))(false);
   const request = { ...name, session, sequence, transactions, claim };
-  const response = await new Submission(call.service, request).run();
+  const response = await call.service.submit(request);
   const claimed = denial ?? response.claim;
   let json = `{"nowMs":${response.nowMs},"results":[${response.results.join()}]`;
   if (claimed instanceof QueueError)
@@ -152,7 +152,7 @@ function claimJson(call: QueueCall, claimed: ClaimedInQueue, workerId: string): 
   const { deps, tenant } = call;
   const [origin, shard] = [originOfRequest(call.request), call.service.homeOf(nameOf(call))];
   for (const task of tasks) {
-    const id = formatAddress(task, shard, deps.router.shardCount);
+    const id = taskIdAt(task, shard, deps.router.shardCount);
     deps.holders.record({ tenant, id, leaseToken, workerId }, origin);
   }
   const token = texts.length > 0 ? `,"leaseToken":"${leaseToken}"` : "";

@@ -5,6 +5,7 @@ import type { ShardClient } from "../../router/shard-client.ts";
 import type { Query } from "../../shard/queries/query.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { QueueName } from "./single-shard.ts";
+import { type QueueRequest, type QueueResponse, Submission } from "./submission.ts";
 
 const notUpgraded = new QueueError(
   "upgrading",
@@ -24,6 +25,16 @@ export class TransactionService {
   homeOf({ tenant, queue }: QueueName): number {
     if (this.shards.routes.featureLevel < featureLevels.transactions) throw notUpgraded;
     return this.shards.shardOf(tenant, queue);
+  }
+
+  /** Runs a request's transactions and its claim. @throws QueueError upgrading, precondition_failed */
+  async submit(request: QueueRequest): Promise<QueueResponse> {
+    return new Submission(this.context, this.homeOf(request), request).run();
+  }
+
+  /** Returns why a settle that stores this many bytes is rejected now, or null. */
+  checkResultSize(bytes: number): QueueError | null {
+    return this.context.router.admission.checkResultSize(bytes);
   }
 
   /** Runs a linearizable query on the queue's home shard. @throws QueueError upgrading */

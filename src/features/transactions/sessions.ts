@@ -35,7 +35,7 @@ export interface TransactionOutcome {
   readonly json: string;
 }
 
-export interface ClaimOutcome {
+export interface StoredClaim {
   readonly tasks: readonly TaskAddress[];
   readonly leaseToken: number;
   /** The JSON object with the result's other members. */
@@ -47,15 +47,15 @@ export interface RequestProgress {
   /** The number of transactions that have their result. */
   readonly count: number;
   readonly outcomes: readonly TransactionOutcome[];
-  readonly claim: ClaimOutcome | null;
+  readonly claim: StoredClaim | null;
 }
 
 export const outcomesCodec = listOf(
   recordOf<TransactionOutcome>({ index: field.varint, json: field.utf8 }),
 );
 
-export const claimOutcomeCodec = nullable(
-  recordOf<ClaimOutcome>({
+export const storedClaimCodec = nullable(
+  recordOf<StoredClaim>({
     tasks: listOf(taskAddressCodec),
     leaseToken: field.varint,
     json: field.utf8,
@@ -66,14 +66,14 @@ const progressCodec = recordOf<RequestProgress>({
   sequence: field.varint,
   count: field.varint,
   outcomes: outcomesCodec,
-  claim: claimOutcomeCodec,
+  claim: storedClaimCodec,
 });
 
 /**
  * Returns how far the command's request has come. Returns null if the command is out of turn: the
  * session has a later request, or this one has not reached the command's position.
  */
-export function readProgress(
+export function readRequestProgress(
   state: State,
   queue: Queue,
   part: RequestPart,
@@ -88,7 +88,7 @@ export function readProgress(
   return position === 0 ? { sequence, count: 0, outcomes: [], claim: null } : null;
 }
 
-export function saveProgress(
+export function saveRequestProgress(
   state: State,
   queue: Queue,
   part: RequestPart,

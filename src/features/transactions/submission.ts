@@ -1,6 +1,7 @@
 /** Submits the commands of one request (commands.ts): usually two, which share a log entry. */
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import type { FeatureContext } from "../feature.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
 import type {
   ClaimInQueueCommand,
@@ -10,8 +11,7 @@ import type {
 } from "./commands.ts";
 import { type LoggedTransaction, rejectedTransaction } from "./operations.ts";
 import { queueTasksQuery } from "./queries.ts";
-import type { TransactionService } from "./service.ts";
-import type { ClaimOutcome, RequestPart } from "./sessions.ts";
+import type { StoredClaim, RequestPart } from "./sessions.ts";
 import { notSingleShard } from "./single-shard.ts";
 import { sizeOfTransaction } from "./sizes.ts";
 
@@ -20,7 +20,7 @@ export interface QueueRequest extends Omit<RequestPart, "position"> {
   readonly claim: LoggedClaim | null;
 }
 
-export interface ClaimedInQueue extends ClaimOutcome {
+export interface ClaimedInQueue extends StoredClaim {
   /** The JSON of the tasks whose leases are still held. */
   readonly texts: readonly string[];
 }
@@ -45,7 +45,7 @@ const outOfTurn = new QueueError(
 const hasEffect = ({ status }: RequestResult) => status === "applied";
 
 export class Submission {
-  private readonly service: TransactionService;
+  private readonly context: FeatureContext;
   private readonly router: ShardRouter;
   private readonly request: QueueRequest;
   private readonly shard: number;
@@ -60,11 +60,11 @@ export class Submission {
   /** Whether the local replica has applied the claim, and so can serve its tasks at once. */
   private isClaimLocal = false;
 
-  constructor(service: TransactionService, request: QueueRequest) {
-    this.service = service;
-    this.router = service.context.router;
+  constructor(context: FeatureContext, shard: number, request: QueueRequest) {
+    this.context = context;
+    this.router = context.router;
     this.request = request;
-    this.shard = service.homeOf(request);
+    this.shard = shard;
     this.transactions = request.transactions;
     this.results = new Array<string>(request.transactions.length).fill("{}");
     this.startedMs = this.router.nowMs();
@@ -98,7 +98,7 @@ export class Submission {
     }
     const claimed = await this.readClaim(claim, result);
     return {
-      nowMs: this.nowMs || this.service.context.clock.wallMs(),
+      nowMs: this.nowMs || this.context.clock.wallMs(),
       results: this.results,
       claim: claimed,
     };
@@ -111,7 +111,7 @@ export class Submission {
 
   private submit(command: TransactCommand | ClaimInQueueCommand, bytes: number) {
     const options = { bytes, forward: "ifConcerned", hasEffect } as const;
-    return this.service.shards.submit(this.shard, command, options).catch((error: unknown) => {
+    return this.context.shards.submit(this.shard, command, options).catch((error: unknown) => {
       if (error instanceof QueueError) return error;
       throw error;
     });
@@ -160,14 +160,14 @@ export class Submission {
       throw result;
     }
     this.check(result);
-    const outcome = result.claim as ClaimOutcome;
+    const outcome = result.claim as StoredClaim;
     const { tasks: addresses, leaseToken } = outcome;
     const { tenant, queue } = this.request;
     const demand = { tenant, queues: [queue], count };
     this.router.demand.record(demand, addresses.length === 0 ? "missed" : "arrived");
     if (addresses.length === 0) return this.claimError ?? { ...outcome, texts: [] };
     if (hasEffect(result)) this.observe(this.router.metrics.claim, addresses.length);
-    const { shards } = this.service;
+    const { shards } = this.context;
     const args = { tenant, queue, addresses, view: "full", leaseToken } as const;
     const texts = await (this.isClaimLocal
       ? shards.queryStale(this.shard, queueTasksQuery, args)

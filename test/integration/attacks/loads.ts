@@ -407,6 +407,47 @@ const placement: Load = {
   actions: { report: ({ tenant }) => tenant.send("GET /admin/placement") },
 };
 
+const transact = (tenant: Tenant, operations: readonly object[], claim?: object) =>
+  tenant.sendBatch("POST /queues/single/transactions", {
+    transactions: operations.map((one) => ({ operations: [one] })),
+    claim,
+  });
+
+const transactions: Load = {
+  async setUp({ tenant }) {
+    await tenant.send("POST /queues/single/declare", { eventLogSize: 100_000 });
+    const attributes = Object.fromEntries(listOf(10_000, (i) => [`a${i}`, i]));
+    const large = { externalId: "large", payload: largePayload, attributes, delaySeconds: 86_400 };
+    await transact(tenant, [{ op: "create", ...large }]);
+  },
+  actions: {
+    work: ({ tenant, scaled }, n) =>
+      transact(
+        tenant,
+        listOf(scaled(batchItems), (i) => {
+          return { op: "create", externalId: longName(n, i), payload: i, rank: i, maxAttempts: 1 };
+        }),
+        { count: batchItems, leaseSeconds: 0.01 },
+      ),
+    rewrite: ({ tenant, scaled }) =>
+      transact(
+        tenant,
+        listOf(scaled(100), (n) => ({ op: "update", externalId: "large", attributes: { n } })),
+      ),
+    values: ({ tenant, scaled }, n) =>
+      transact(
+        tenant,
+        listOf(scaled(batchItems), (i) => ({ op: "put", key: longName(n, i), value: "", ttlSeconds: 1 })),
+      ),
+    read: ({ tenant }) =>
+      tenant.send("POST /queues/single/read", {
+        tasks: listOf(batchItems, () => ({ externalId: "large" })),
+      }),
+    list: ({ tenant }) => tenant.send("GET /queues/single/tasks?section=failed&limit=1000"),
+    events: ({ tenant }) => tenant.send("GET /queues/single/events?after=0&operation=publish"),
+  },
+};
+
 /** Keyed by the names in src/node/features.ts. */
 export const featureLoads: Readonly<Record<string, Load>> = {
   limits,
@@ -420,6 +461,7 @@ export const featureLoads: Readonly<Record<string, Load>> = {
   unique,
   steps,
   webhooks,
+  transactions,
   topics,
   clock,
   placement,

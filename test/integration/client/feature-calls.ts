@@ -120,6 +120,17 @@ async function callEventLog({ queues, tasks }: Client): Promise<void> {
   await queues.purge("logged", { ids: [id] });
 }
 
+async function callTransactions({ queues }: Client): Promise<void> {
+  assert.equal((await queues.declare("txn", { doneRetentionSeconds: 60 })).singleShard, true);
+  const session = queues.openSession("txn");
+  const created = session.transact({ operations: [{ op: "create", externalId: "a", payload: 1 }] });
+  const { tasks } = await session.claim({ count: 1, leaseSeconds: 30, workerId: "w" });
+  assert.deepEqual([await created, tasks[0]?.payload], [{}, 1]);
+  assert.equal((await queues.read("txn", { tasks: [{ externalId: "a" }] })).counts.leased, 1);
+  await session.transact({ operations: [{ op: "remove", externalId: "a" }] });
+  await session.close();
+}
+
 async function callSchedulesAndWorkflows({ schedules, workflows }: Client): Promise<void> {
   const task = { queue: "s", payload: 1 };
   await schedules.set("s", task, { cron: "@yearly" });
@@ -172,6 +183,7 @@ export const featureCalls = [
   callTasks,
   callQueues,
   callEventLog,
+  callTransactions,
   callSchedulesAndWorkflows,
   callCoordination,
   callSteps,

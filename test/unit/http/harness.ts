@@ -35,6 +35,7 @@ import { fakePlacement } from "./fakes/placement.ts";
 import { FakeRouter } from "./fakes/router.ts";
 import { FakeSchedules } from "./fakes/schedules.ts";
 import { fakeSteps } from "./fakes/steps.ts";
+import { fakeTransactions } from "./fakes/transactions.ts";
 import { FakeWorkflows } from "./fakes/workflows.ts";
 
 export interface Setup {
@@ -95,6 +96,7 @@ export class Harness {
       workflows: this.workflows,
       batches: fakeBatches,
       steps: fakeSteps,
+      transactions: fakeTransactions,
       ordering: {
         blockedKeys: () => Promise.resolve({ items: [], next: null }),
         skip: () => Promise.resolve("01890a5d-ac96-774b-bcce-b30209900000"),

@@ -17,7 +17,7 @@ const routes = [coreRoutes, ...features].flatMap(({ routes = [] }): readonly Htt
 
 /** Routes that submit no command. Changes to the cluster are tested with their services. */
 const readOnly =
-  /^GET |\/(link|count|watch|preview)$|\/admin\/(members|placement|leader|compaction)/u;
+  /^GET |\/(link|count|read|watch|preview)$|\/admin\/(members|placement|leader|compaction)/u;
 
 const names = {
   queue: "mail",
@@ -154,6 +154,15 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
       async () => {
         const tasks = ["a", "b", "c", "a"].map((idempotencyKey) => ({ ...task, idempotencyKey }));
         return { body: { tasks } };
+      },
+    ],
+    [
+      /\/transactions$/u,
+      async (node) => {
+        await node.prepare("POST /queues/:queue/declare");
+        const operations = [{ op: "create", externalId: "a", payload: 1 }];
+        const claim = { count: 1, leaseSeconds: 30 };
+        return { body: { session: "s", sequence: 1, transactions: [{ operations }], claim } };
       },
     ],
     [/\/tasks\/claim/u, async (node) => void (await node.prepare("POST /tasks"))],
