@@ -4,7 +4,7 @@ import { type Query, subtypedQueryNumber } from "../../shard/queries/query.ts";
 import type { Limiter } from "../limits/limiter.ts";
 import { limitersOf } from "../limits/state.ts";
 import type { BreakerPhase } from "./breaker.ts";
-import { findLimiter, type BreakerQueue } from "./commands.ts";
+import { type BreakerQueue, findLimiter } from "./commands.ts";
 
 export interface BreakersArgs {
   /** The queues, or a page number among all queues with a breaker. Page numbers wrap around. */

@@ -46,8 +46,8 @@ import {
   idOfTask,
   loadTask,
   rowOrNull,
-  setStepsColumn,
   type StepTaskAddress,
+  setStepsColumn,
   TaskSteps,
 } from "./state.ts";
 

@@ -15,7 +15,7 @@ import { enqueueTasks, operations } from "../../queue/transition.ts";
 import type { EntryTest } from "./directory.ts";
 import { entryKind, entryState, hasSubject, kindAt, newEntry, type StepEntry } from "./entry.ts";
 import { decodeStepName } from "./names.ts";
-import { idOfTask, setStepsColumn, type StepTaskAddress, type TaskSteps } from "./state.ts";
+import { idOfTask, type StepTaskAddress, setStepsColumn, type TaskSteps } from "./state.ts";
 
 /** Append-only: they are logged. */
 export const changeOps = {

@@ -70,7 +70,7 @@ import {
   type StepEntry,
 } from "./entry.ts";
 import { checkSteps } from "./invariants.ts";
-import { hasTask, setStepsColumn, type StepTaskAddress, TaskSteps, viewOfEntry } from "./state.ts";
+import { hasTask, type StepTaskAddress, setStepsColumn, TaskSteps, viewOfEntry } from "./state.ts";
 
 const level = featureLevels.steps;
 

@@ -34,13 +34,13 @@ import {
   transactionCodec,
 } from "./operations.ts";
 import {
-  type StoredClaim,
-  storedClaimCodec,
   outcomesCodec,
   type RequestPart,
   readRequestProgress,
   requestPartFields,
+  type StoredClaim,
   saveRequestProgress,
+  storedClaimCodec,
   type TransactionOutcome,
 } from "./sessions.ts";
 import { findSingleShardQueue } from "./single-shard.ts";

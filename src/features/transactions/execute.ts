@@ -19,10 +19,10 @@ import { finalStateOf, integerOf } from "./check.ts";
 import type {
   LoggedCreate,
   LoggedOperation,
+  LoggedPlacement,
   LoggedSettle,
   LoggedUpdate,
   TaskOperation,
-  LoggedPlacement,
   ValueOperation,
 } from "./operations.ts";
 import { deleteValue, putValue, readValue } from "./values.ts";

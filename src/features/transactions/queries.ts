@@ -45,11 +45,7 @@ const noBytes = Buffer.alloc(0);
 const scratchId = Buffer.alloc(taskIdBytes);
 
 /** Returns the id of the task at an address. */
-export function taskIdAt(
-  { blockKey, offset }: TaskAddress,
-  shard: number,
-  shards: number,
-): string {
+export function taskIdAt({ blockKey, offset }: TaskAddress, shard: number, shards: number): string {
   writeTaskId(latin1Bytes(blockKey), offset, shard, shards, scratchId);
   return formatTaskId(scratchId);
 }

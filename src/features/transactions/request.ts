@@ -139,8 +139,7 @@ export class RequestConverter {
       const { loggedBytes, storedBytes, grows } = sizeOfTransaction(transaction);
       if (loggedBytes > constants.transactionBytes)
         throw fieldTooLarge(path, constants.transactionBytes);
-      const noSpace =
-        !grows && this.call.service.checkResultSize(storedBytes);
+      const noSpace = !grows && this.call.service.checkResultSize(storedBytes);
       return noSpace ? rejectedTransaction(noSpace) : transaction;
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;

@@ -15,7 +15,7 @@ import { settingsResponse } from "../../edge/http/routes/queues.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { anyQueueUser, type QueueCall, queueRoute } from "./calls.ts";
 import type { LoggedTransaction } from "./operations.ts";
-import { taskIdAt, isSingleShardQuery, queueReadQuery } from "./queries.ts";
+import { isSingleShardQuery, queueReadQuery, taskIdAt } from "./queries.ts";
 import { checkValueKey, RequestConverter } from "./request.ts";
 import {
   declareQueueBody,

@@ -1,8 +1,8 @@
 /** Submits the commands of one request (commands.ts): usually two, which share a log entry. */
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import type { FeatureContext } from "../feature.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
+import type { FeatureContext } from "../feature.ts";
 import type {
   ClaimInQueueCommand,
   LoggedClaim,
@@ -11,7 +11,7 @@ import type {
 } from "./commands.ts";
 import { type LoggedTransaction, rejectedTransaction } from "./operations.ts";
 import { queueTasksQuery } from "./queries.ts";
-import type { StoredClaim, RequestPart } from "./sessions.ts";
+import type { RequestPart, StoredClaim } from "./sessions.ts";
 import { notSingleShard } from "./single-shard.ts";
 import { sizeOfTransaction } from "./sizes.ts";
 

@@ -437,7 +437,12 @@ const transactions: Load = {
     values: ({ tenant, scaled }, n) =>
       transact(
         tenant,
-        listOf(scaled(batchItems), (i) => ({ op: "put", key: longName(n, i), value: "", ttlSeconds: 1 })),
+        listOf(scaled(batchItems), (i) => ({
+          op: "put",
+          key: longName(n, i),
+          value: "",
+          ttlSeconds: 1,
+        })),
       ),
     read: ({ tenant }) =>
       tenant.send("POST /queues/single/read", {

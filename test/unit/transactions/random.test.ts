@@ -5,7 +5,10 @@
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
-import type { QueueReadResponse, TransactionResponse } from "../../../src/client/http/types/transactions.ts";
+import type {
+  QueueReadResponse,
+  TransactionResponse,
+} from "../../../src/client/http/types/transactions.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { checkInvariants, exportRows } from "../../../src/queue/invariants.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
@@ -62,7 +65,10 @@ class Scenario {
     const exchange = this.product.send(request, { ...specIdentity, tenant });
     await this.product.loop.runUntil(() => exchange.response !== null);
     const { status = 0, body: response } = exchange.response ?? {};
-    ok(status < 500 && (status < 300 || !/transactions|read/u.test(route)), JSON.stringify(response));
+    ok(
+      status < 500 && (status < 300 || !/transactions|read/u.test(route)),
+      JSON.stringify(response),
+    );
     return response as Body;
   }
 
@@ -71,8 +77,13 @@ class Scenario {
     await this.send("PUT /limits/:name", { concurrency: 4, keyConcurrency: 1 }, { name: "l" });
     await this.send("PUT /queues/:queue", { singleShard: true, ...this.pick(variants) });
     await this.send("POST /batches", { id: "batch" });
-    for (const [name, tenant] of [["other", specTenant], [queue, "outsider"]]) {
-      this.foreign.push(String((await this.send("POST /tasks", { queue: name, payload: 1 }, {}, tenant))["id"]));
+    for (const [name, tenant] of [
+      ["other", specTenant],
+      [queue, "outsider"],
+    ]) {
+      this.foreign.push(
+        String((await this.send("POST /tasks", { queue: name, payload: 1 }, {}, tenant))["id"]),
+      );
     }
     for (let step = 0; step < steps; step++) {
       const choice = this.below(20);
@@ -94,7 +105,9 @@ class Scenario {
     const { kv, state } = shards[homeShardOfQueue(specTenant, queue, this.shards)] as LiveShard;
     await loop.runInstant();
     const range = { gte: Buffer.of(0), lt: Buffer.of(255), limit: 1e6 };
-    const stored = (await loop.finish(kv.range(range))).map(({ key, value }): [string, Uint8Array] => [key.toString("latin1"), value]);
+    const stored = (await loop.finish(kv.range(range))).map(
+      ({ key, value }): [string, Uint8Array] => [key.toString("latin1"), value],
+    );
     const rows = exportRows(state, stored, moduleRegistry);
     checkInvariants(state, rows, moduleRegistry);
     // The log and the counters change with every entry, and a refused settle confirms a revoked lease.
@@ -105,15 +118,21 @@ class Scenario {
   private async createOtherwise(): Promise<void> {
     const task = { queue, payload: 0, maxAttempts: 1 + this.below(2) };
     const keyed = { ...task, ...this.some({ fairnessKey: "x" }, { batchId: "batch" }) };
-    const flow = [{ ...task, name: "a" }, { ...task, name: "b", after: ["a"] }, { ...task, name: "c" }];
+    const flow = [
+      { ...task, name: "a" },
+      { ...task, name: "b", after: ["a"] },
+      { ...task, name: "c" },
+    ];
     const [route, body] = this.pick<[string, object]>([
       ["POST /tasks/batch", { tasks: [keyed, keyed, keyed] }],
-      ["POST /tasks", { ...task, uniqueKey: "u", onDuplicate: "replace" }],
+      ["POST /tasks", { ...task, uniqueKey: "u", uniqueFor: "waiting", onDuplicate: "replace" }],
       ["POST /workflows", { tasks: flow }],
     ]);
     const text = JSON.stringify(await this.send(route, body));
-    ok(!text.includes('"code"') || text.includes("ordered"), text);
-    for (const [, id = ""] of text.matchAll(/"(?:id|taskId)":"([0-9a-f-]{36})"/gu)) this.ids.push(id);
+    // Some kinds of tasks cannot be created in an ordered queue, or with several shards.
+    ok(!text.includes('"code"') || /ordered|singleShard/u.test(text), text);
+    for (const [, id = ""] of text.matchAll(/"(?:id|taskId)":"([0-9a-f-]{36})"/gu))
+      this.ids.push(id);
     this.ids.splice(0, this.ids.length - 8);
   }
 
@@ -126,12 +145,18 @@ class Scenario {
     } else if (choice === 1) {
       await this.send("PUT /queues/:queue", { singleShard: true, ...this.pick(variants) });
     } else if (choice < 4) await this.suspend();
-    else await product.loop.finish(new Promise<void>((resolve) => product.loop.after(this.below(4000), resolve)));
+    else
+      await product.loop.finish(
+        new Promise<void>((resolve) => product.loop.after(this.below(4000), resolve)),
+      );
   }
 
   /** Lets an ordinary worker suspend a task, which then waits for a child in the same queue. */
   private async suspend(): Promise<void> {
-    const { id: taskId, leaseToken } = await this.send("POST /tasks/claim", { queues: [queue], workerId: "w" });
+    const { id: taskId, leaseToken } = await this.send("POST /tasks/claim", {
+      queues: [queue],
+      workerId: "w",
+    });
     if (typeof taskId !== "string") return;
     const items = [
       { taskId, leaseToken, op: "invoke", name: "child", task: { queue, payload: 1 } },
@@ -139,14 +164,16 @@ class Scenario {
     ];
     const body = { items: items.slice(0, 1 + this.below(2)) };
     const text = JSON.stringify(await this.send("POST /tasks/steps", body));
-    ok(!text.includes("invalid_argument"), text);
+    ok(!text.includes("invalid_argument") || text.includes("singleShard"), text);
     this.ids.push(taskId);
   }
 
   private reference(): Fields {
     const choice = this.below(12);
     if (choice === 0) return { id: this.pick(this.foreign) };
-    return choice < 6 && this.ids.length > 0 ? { id: this.pick(this.ids) } : { externalId: this.pick(externalIds) };
+    return choice < 6 && this.ids.length > 0
+      ? { id: this.pick(this.ids) }
+      : { externalId: this.pick(externalIds) };
   }
 
   private operation(task: Fields): Fields {
@@ -160,9 +187,21 @@ class Scenario {
       externalId: task["externalId"] ?? this.pick(externalIds),
       payload: large,
       ...placed(),
-      ...this.some({ rank: this.below(3) }, { fairnessKey: this.pick(["x", "y"]) }, { fairnessKey: "x" }, { maxAttempts: 1 }, { priority: 1 }, { attributes: { a: 1 } }),
+      ...this.some(
+        { rank: this.below(3) },
+        { fairnessKey: this.pick(["x", "y"]) },
+        { fairnessKey: "x" },
+        { maxAttempts: 1 },
+        { priority: 1 },
+        { attributes: { a: 1 } },
+      ),
       ...(this.below(8) === 0 && { webhook: "https://example.org/" }),
-      ...(this.below(8) === 0 && { finished: this.pick([{ state: "completed", result: 1 }, { state: "failed", error: "e" }]) }),
+      ...(this.below(8) === 0 && {
+        finished: this.pick([
+          { state: "completed", result: 1 },
+          { state: "failed", error: "e" },
+        ]),
+      }),
     });
     return this.pick<() => Fields>([
       create,
@@ -178,24 +217,50 @@ class Scenario {
       () => ({ op: "rank", ...task, rank: this.below(3), ...this.some({ front: true }) }),
       () => ({ op: "redrive", ...task, ...this.some({ front: true }) }),
       () => ({ op: "remove", ...task }),
-      () => ({ op: "update", ...task, ...this.some({ payload: large }, { attributes: { a: null } }, { attributes: { b: large } }, { progress: 1 }, { eventData: {} }) }),
+      () => ({
+        op: "update",
+        ...task,
+        ...this.some(
+          { payload: large },
+          { attributes: { a: null } },
+          { attributes: { b: large } },
+          { progress: 1 },
+          { eventData: {} },
+        ),
+      }),
       () => ({ op: "log", ...task, lines: ["l"], ...this.some({ keep: this.below(2) }) }),
-      () => this.pick([{ op: "put", key: "k", value: "v", ttlSeconds: 1 }, { op: "delete", key: "k" }]),
-      () => this.pick([{ op: "increment", key: this.pick(keys), by: 1 }, { op: "publish", data: {} }, { op: "trimEvents", keep: 1 }]),
+      () =>
+        this.pick([
+          { op: "put", key: "k", value: "v", ttlSeconds: 1 },
+          { op: "delete", key: "k" },
+        ]),
+      () =>
+        this.pick([
+          { op: "increment", key: this.pick(keys), by: 1 },
+          { op: "publish", data: {} },
+          { op: "trimEvents", keep: 1 },
+        ]),
     ])();
   }
 
   /** The operations mostly concern one task, so that they depend on each other. */
   private transaction() {
-    const task = this.below(3) === 0 && this.leased.length > 0 ? { id: this.pick(this.leased) } : this.reference();
-    const operations = Array.from({ length: this.pick([1, 1, 2, 2, 3]) }, () => this.operation(this.below(4) === 0 ? this.reference() : task));
+    const task =
+      this.below(3) === 0 && this.leased.length > 0
+        ? { id: this.pick(this.leased) }
+        : this.reference();
+    const operations = Array.from({ length: this.pick([1, 1, 2, 2, 3]) }, () =>
+      this.operation(this.below(4) === 0 ? this.reference() : task),
+    );
     return { operations };
   }
 
   private async transactAlone(): Promise<void> {
     const [before, transaction] = [await this.rows(), this.transaction()];
     const hasRevoked = this.product.shards.some(({ state }) => state.revoked.size > 0);
-    const { results } = await this.send<TransactionResponse>("POST /queues/:queue/transactions", { transactions: [transaction] });
+    const { results } = await this.send<TransactionResponse>("POST /queues/:queue/transactions", {
+      transactions: [transaction],
+    });
     const code = results[0]?.code;
     ok(code !== "invalid_argument", results[0]?.error);
     if (code === undefined) await this.checkEffect(transaction.operations.at(-1) as Fields);
@@ -205,9 +270,12 @@ class Scenario {
   private async checkEffect({ op, id, externalId }: Fields): Promise<void> {
     this.applied++;
     if (op !== "remove" && op !== "redrive") return;
-    const { tasks } = await this.send<QueueReadResponse>("POST /queues/:queue/read", { tasks: [{ id, externalId }] });
+    const { tasks } = await this.send<QueueReadResponse>("POST /queues/:queue/read", {
+      tasks: [{ id, externalId }],
+    });
     if (op === "remove") equal(tasks[0], null);
-    else ok(tasks[0]?.attempts === 0 && /ready|delayed/u.test(tasks[0].state), JSON.stringify(tasks));
+    else
+      ok(tasks[0]?.attempts === 0 && /ready|delayed/u.test(tasks[0].state), JSON.stringify(tasks));
   }
 
   private async transactInSession(): Promise<void> {
@@ -225,7 +293,7 @@ class Scenario {
   }
 }
 
-for (let seed = 1; seed <= iterations(20); seed++) {
+for (let seed = 1; seed <= iterations(150); seed++) {
   test(`random transactions keep the invariants, seed ${seed}`, async () => {
     const scenario = new Scenario(seed);
     await scenario.run(100);

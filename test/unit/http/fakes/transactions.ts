@@ -9,7 +9,10 @@ const results: Readonly<Record<string, unknown>> = {
   queueRead: JSON.stringify({ nowMs, counts, paused: false, tasks: [], values: [] }),
 };
 
-export const fakeTransactions: Pick<TransactionService, "homeOf" | "submit" | "checkResultSize" | "query"> = {
+export const fakeTransactions: Pick<
+  TransactionService,
+  "homeOf" | "submit" | "checkResultSize" | "query"
+> = {
   homeOf: () => 0,
   submit: async ({ transactions }) => ({
     nowMs,

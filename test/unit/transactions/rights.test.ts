@@ -1,0 +1,78 @@
+/** The rights of each operation of a transaction. random.test.ts names the tasks of other queues. */
+import { deepEqual, equal } from "node:assert/strict";
+import { after, before, test } from "node:test";
+import { sha256OfToken, type TokenEntry } from "../../../src/auth/token-entries.ts";
+import type { TransactionResponse } from "../../../src/client/http/types/transactions.ts";
+import { closeAll, type Harness, startHttp } from "../http/harness.ts";
+
+function entry(token: string, more: Pick<TokenEntry, "roles"> & Partial<TokenEntry>): TokenEntry {
+  const all = { scopes: null, queues: null };
+  return { sha256: sha256OfToken(token), subject: token, tenant: "acme", ...all, ...more };
+}
+
+const task = { externalId: "a" };
+const operations = [
+  { op: "create", ...task, payload: 1 },
+  { op: "remove", ...task },
+  { op: "reschedule", ...task },
+  { op: "rank", ...task, rank: 1 },
+  { op: "redrive", ...task },
+  { op: "complete", ...task },
+  { op: "fail", ...task, error: "" },
+  { op: "retry", ...task, error: "" },
+  { op: "release", ...task },
+  { op: "extend", ...task, leaseSeconds: 1 },
+  { op: "update", ...task },
+  { op: "log", ...task },
+  { op: "put", key: "k", value: "" },
+  { op: "delete", key: "k" },
+  { op: "increment", key: "k", by: 1 },
+  { op: "publish", data: {} },
+  { op: "trimEvents", keep: 0 },
+];
+const ofProducers = ["create", "remove", "reschedule", "rank", "redrive"];
+const ofWorkers = ["complete", "fail", "retry", "release", "extend", "claim"];
+let http: Harness;
+
+before(async () => {
+  http = await startHttp({
+    tokens: [
+      entry("producer", { roles: ["producer"] }),
+      entry("worker", { roles: ["worker"] }),
+      entry("admin", { roles: ["admin"] }),
+      entry("scoped", { roles: ["worker"], scopes: ["codeq:result", "codeq:claim"] }),
+      entry("mixed", { roles: ["producer"], queues: ["other"] }),
+      entry("mixed", { roles: ["worker"], queues: ["q"] }),
+    ],
+  });
+});
+after(closeAll);
+
+const post = (who: string, path: string, body: object) =>
+  http.post(`/v1/queues/${path}`, body, { authorization: `Bearer ${who}` });
+
+async function deniedTo(who: string): Promise<string[]> {
+  const transactions = operations.map((one) => ({ operations: [one] }));
+  const { body } = await post(who, "q/transactions", {
+    transactions,
+    claim: { count: 1, leaseSeconds: 1 },
+  });
+  const { results, claim } = body as unknown as TransactionResponse;
+  const names = [...operations.map(({ op }) => op), "claim"];
+  return names.filter((_, i) => (results[i] ?? claim)?.code === "permission_denied");
+}
+
+test("each operation needs its role and scope, and fails alone without them", async () => {
+  deepEqual(await deniedTo("producer"), ofWorkers);
+  deepEqual(await deniedTo("worker"), ofProducers);
+  deepEqual(await deniedTo("admin"), [...ofProducers, ...ofWorkers]);
+  deepEqual(await deniedTo("scoped"), [...ofProducers, "retry", "release", "extend"]);
+});
+
+test("a role for one queue does not count for another", async () => {
+  deepEqual(await deniedTo("mixed"), ofProducers);
+  for (const route of ["transactions", "read", "declare"]) {
+    const body = route === "transactions" ? { transactions: [] } : {};
+    equal((await post("mixed", `third/${route}`, body)).status, 403);
+  }
+});
