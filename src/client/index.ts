@@ -65,7 +65,6 @@ export * from "./http/types/steps.ts";
 export * from "./http/types/tasks.ts";
 export * from "./http/types/transactions.ts";
 export * from "./http/types/webhooks.ts";
-export type { QueueSession } from "./transactions/session.ts";
 export * from "./http/types/work.ts";
 export * from "./http/types/workflows.ts";
 export type { ApplicationLogger, ClientLogger, LogLine } from "./logger.ts";
@@ -124,6 +123,7 @@ export type {
   OpenTelemetrySpan,
   TracingOptions,
 } from "./tracing.ts";
+export type { QueueSession } from "./transactions/session.ts";
 export type { Worker, WorkerOptions } from "./worker/options.ts";
 export type { StopOptions } from "./worker/shutdown.ts";
 export type { DeliveredTasks, TransportEvents, WorkerTransport } from "./worker/transport.ts";

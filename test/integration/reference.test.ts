@@ -25,6 +25,7 @@ const testedElsewhere = Object.values({
   "operations.test.ts and long/containers.test.ts": /\/(running|backup|upgrading)\.md$/,
   "cli/placement.test.ts": /\/placement\.md$/,
   "cli/event-log.test.ts": /\/event-log\.md$/,
+  "client/transactions.test.ts": /\/transactions\.md$/,
   "telemetry.test.ts": /\/tracing\.md$/,
   "identity-providers.test.ts": /\/identity-providers\.md$/,
 });

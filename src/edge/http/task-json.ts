@@ -10,7 +10,7 @@ import { formatTime } from "../../base/rfc3339.ts";
 import { splitResult } from "../../base/task/artifacts.ts";
 import { decodeDependencyResults } from "../../base/task/dependency-results.ts";
 import { formatTaskId } from "../../base/task/id.ts";
-import { decodeMetadata, internalItems, itemIn } from "../../base/task/metadata.ts";
+import { decodeMetadata, externalIdIn, internalItems, itemIn } from "../../base/task/metadata.ts";
 import { systemTenant, webhookQueue } from "../../base/webhooks.ts";
 import type { TaskHistoryView } from "../../router/admin/task-history.ts";
 import type { Grant, ResultView, TaskState, TaskView } from "../../router/router.ts";
@@ -51,7 +51,13 @@ export class TaskSerializer {
     if (view === "ids") return this.write(task, "", "");
     const { result } = splitResult(stored);
     const more = result !== null && result.length > 0 ? `,${this.resultValue(result)}` : "";
-    return this.write(task, this.payload(task.payload), more);
+    // Only HTTP requests, which were validated, create or update a task with an external id.
+    const isJson = externalIdIn(task.metadata) !== "";
+    return this.write(
+      task,
+      isJson ? `"payload":${task.payload.toString()}` : this.payload(task.payload),
+      more,
+    );
   }
 
   /** Serializes a task with its progress and attempt history. */

@@ -108,7 +108,9 @@ function* serializeTasks(
     if (read === null) texts.push(null);
     else {
       const id = taskIdAt(addresses[i] as TaskAddress, shard.id, shard.shardCount);
-      texts.push(serializer.inQueue({ id, ...read }, view, read.result?.result ?? null));
+      texts.push(
+        serializer.inQueue(Object.assign(read, { id }), view, read.result?.result ?? null),
+      );
     }
     yield;
   }

@@ -46,7 +46,7 @@ export interface TenantQueues {
   readonly claimable: readonly (readonly QueueState[])[];
 }
 
-export interface QueueCounts {
+export interface ShardQueueCounts {
   readonly ready: number;
   readonly delayed: number;
   readonly leased: number;
@@ -105,7 +105,7 @@ function suspensionOf(
 /** The number of rows read to find the first one that has not been deleted. */
 const firstRows = 64;
 
-export async function countsOf(shard: ShardData, queue: Queue): Promise<QueueCounts> {
+export async function countsOf(shard: ShardData, queue: Queue): Promise<ShardQueueCounts> {
   const { createdPerSecond, settledPerSecond } = shard.state.rates.of(queue.id, shard.now());
   return {
     ready: queue.readyTotal,
@@ -120,7 +120,7 @@ export async function countsOf(shard: ShardData, queue: Queue): Promise<QueueCou
   };
 }
 
-/** Returns `QueueCounts.oldestReadyMs` from memory, or undefined if the store must be read. */
+/** Returns `ShardQueueCounts.oldestReadyMs` from memory, or undefined if the store must be read. */
 export function oldestReadyInMemory(queue: QueueState): number | undefined {
   let oldest = 0;
   for (let p = 0; p < 10; p++) {
@@ -132,7 +132,7 @@ export function oldestReadyInMemory(queue: QueueState): number | undefined {
   return oldest;
 }
 
-/** Reads `QueueCounts.oldestReadyMs` from the store, skipping rows that are being deleted. */
+/** Reads `ShardQueueCounts.oldestReadyMs` from the store, skipping rows that are being deleted. */
 export async function readOldestReady(shard: ShardData, queue: QueueState): Promise<number> {
   let oldest = 0;
   for (let p = 0; p < 10; p++) {
@@ -197,7 +197,7 @@ export function sumOutcomes(all: readonly (Partial<QueueOutcomes> | undefined)[]
 }
 
 /** A queue's counts in one shard, as reported to callers. */
-export interface QueueSummary extends Omit<QueueCounts, "oldestReadyMs"> {
+export interface QueueSummary extends Omit<ShardQueueCounts, "oldestReadyMs"> {
   /** 0 if no task is ready. */
   readonly oldestReadyAgeMs: number;
   /** The number of tasks in any state. */

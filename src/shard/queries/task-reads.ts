@@ -99,20 +99,20 @@ export function completeRead(
   const error =
     outcome.error || (state === "canceled" || state === "expired" ? state.toUpperCase() : "");
   const isFinished = state !== "delayed" && state !== "ready" && state !== "leased";
-  return {
-    ...head,
+  // A spread that is followed by more properties takes several times as long.
+  return Object.assign({}, head, {
     payload: records.subarray(cursor.payloadFrom, cursor.payloadTo),
     error,
     metadata: cursor.metadata(),
     result: isFinished
       ? {
-          status: head.state === "completed" ? "COMPLETED" : "FAILED",
+          status: head.state === "completed" ? ("COMPLETED" as const) : ("FAILED" as const),
           result: outcome.result,
           error,
           completedAtMs: head.updatedAtMs,
         }
       : null,
-  };
+  });
 }
 
 export interface Outcome {

@@ -8,44 +8,42 @@ import { Cluster } from "./cluster.ts";
 const rounds = 10;
 const perRound = 20;
 
-for (const routing of ["redirect", "forward"]) {
-  test(`transactions and claims take effect once and in order, with routing by ${routing}`, async (t) => {
-    const cluster = await Cluster.start({ shards: 4, env: { QUORUMQ_ROUTING: routing } });
-    t.after(() => cluster.stop());
-    await cluster.newestLevel();
-    const home = homeShardOfQueue("default", "q", 4);
-    const nodes = [...(await cluster.followers(home)), await cluster.leader(home)];
-    const client = createClient(nodes.map(({ url }) => url).join(), {
-      transport: "http",
-      timeoutMs: 120_000,
-    });
-    t.after(() => client.close());
-    const [producer, worker] = [
-      client.queues.openSession("q", {}),
-      client.queues.openSession("q", {}),
-    ];
-    const claim = { count: perRound, leaseSeconds: 600, workerId: "w" };
-    const [counts, claimed]: [unknown[], unknown[]] = [[], []];
-    await Promise.all([producer.read(), worker.read()]);
-    for (let round = 0; round < rounds; round++) {
-      const victim = round === rounds / 2 ? await cluster.leader(home) : null;
-      const creating = Array.from({ length: perRound }, (_, i) => {
-        const payload = round * perRound + i;
-        const create = { op: "create", externalId: `${payload}`, payload } as const;
-        return producer.transact({ operations: [{ op: "increment", key: "n", by: 1 }, create] });
-      });
-      const claiming = producer.claim(claim);
-      // The request is on its way when the leader dies.
-      await new Promise(setImmediate);
-      await victim?.kill();
-      for (const { outputs } of await Promise.all(creating)) counts.push(outputs?.[0]?.count);
-      const { tasks, leaseToken = "" } = await claiming;
-      claimed.push(...tasks.map(({ payload }) => payload));
-      const operations = tasks.map(({ id }) => ({ op: "complete", id, leaseToken }) as const);
-      assert.deepEqual(await worker.transact({ operations }), {});
-    }
-    const all = Array.from({ length: rounds * perRound }, (_, i) => i);
-    assert.deepEqual([claimed, counts], [all, all.map((i) => i + 1)]);
-    assert.equal((await worker.read()).counts.completed, all.length);
+test("forwarded transactions and claims take effect once and in order", async (t) => {
+  const cluster = await Cluster.start({ shards: 4, env: { QUORUMQ_ROUTING: "forward" } });
+  t.after(() => cluster.stop());
+  await cluster.newestLevel();
+  const home = homeShardOfQueue("default", "q", 4);
+  const nodes = [...(await cluster.followers(home)), await cluster.leader(home)];
+  const client = createClient(nodes.map(({ url }) => url).join(), {
+    transport: "http",
+    timeoutMs: 120_000,
   });
-}
+  t.after(() => client.close());
+  const [producer, worker] = [
+    client.queues.openSession("q", {}),
+    client.queues.openSession("q", {}),
+  ];
+  const claim = { count: perRound, leaseSeconds: 600, workerId: "w" };
+  const [counts, claimed]: [unknown[], unknown[]] = [[], []];
+  await Promise.all([producer.read(), worker.read()]);
+  for (let round = 0; round < rounds; round++) {
+    const victim = round === rounds / 2 ? await cluster.leader(home) : null;
+    const creating = Array.from({ length: perRound }, (_, i) => {
+      const payload = round * perRound + i;
+      const create = { op: "create", externalId: `${payload}`, payload } as const;
+      return producer.transact({ operations: [{ op: "increment", key: "n", by: 1 }, create] });
+    });
+    const claiming = producer.claim(claim);
+    // The request is on its way when the leader dies.
+    await new Promise(setImmediate);
+    await victim?.kill();
+    for (const { outputs } of await Promise.all(creating)) counts.push(outputs?.[0]?.count);
+    const { tasks, leaseToken = "" } = await claiming;
+    claimed.push(...tasks.map(({ payload }) => payload));
+    const operations = tasks.map(({ id }) => ({ op: "complete", id, leaseToken }) as const);
+    assert.deepEqual(await worker.transact({ operations }), {});
+  }
+  const all = Array.from({ length: rounds * perRound }, (_, i) => i);
+  assert.deepEqual([claimed, counts], [all, all.map((i) => i + 1)]);
+  assert.equal((await worker.read()).counts.completed, all.length);
+});

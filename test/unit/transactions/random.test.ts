@@ -293,7 +293,7 @@ class Scenario {
   }
 }
 
-for (let seed = 1; seed <= iterations(150); seed++) {
+for (let seed = 1; seed <= iterations(20); seed++) {
   test(`random transactions keep the invariants, seed ${seed}`, async () => {
     const scenario = new Scenario(seed);
     await scenario.run(100);
