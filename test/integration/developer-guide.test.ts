@@ -43,6 +43,8 @@ function createProject(): void {
     const target = name === "quorumq" ? root : join(root, "node_modules", name);
     symlinkSync(target, join(project, "node_modules", name));
   }
+  // Only the guide uses this package.
+  symlinkSync(join(root, "node_modules/bullmq"), join(project, "node_modules/bullmq"));
   for (const name of ["package.json", "tsconfig.json"])
     cpSync(join(example, name), join(project, name));
   cpSync(example, join(project, "shop"), {

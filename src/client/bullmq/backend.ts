@@ -47,6 +47,8 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   private readonly events: EventReader;
   private readonly presence: Presence;
   private connecting: Promise<void> | undefined;
+  /** For a running QueueEvents: resolves once it can miss no later event. */
+  private listening: Promise<void> | undefined;
   private isReady = false;
 
   /** @param name - empty for a `FlowProducer` */
@@ -84,8 +86,8 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
       this.connecting = undefined;
       throw error;
     });
-    const { started } = this.events;
-    return started ? Promise.all([this.connecting, started]).then(ignore) : this.connecting;
+    const { connecting, listening } = this;
+    return listening ? Promise.all([connecting, listening]).then(ignore) : connecting;
   }
 
   private async connect(): Promise<void> {
@@ -117,8 +119,9 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     this.events.close();
     this.claims.stopWaiting();
     this.presence.withdraw();
-    http.setStopping(true);
+    http.setState("closing");
     if (!force) await this.producer.idle();
+    this.producer.ids.giveBack();
     // A caller may follow a finished request with another, as in a conditional change.
     do {
       this.claims.releaseSpare();
@@ -130,9 +133,12 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     this.emit("close");
   }
 
-  async setName(name: string): Promise<void> {
+  /** A QueueEvents calls this when it starts to run. */
+  setName(name: string): Promise<void> {
     // A failure is reported by the first read of events, which BullMQ repeats.
-    await Promise.all([this.events.begin(), this.presence.announce(name)]).catch(ignore);
+    const started = Promise.all([this.events.begin(), this.presence.announce(name)]);
+    this.listening = started.then(ignore, ignore);
+    return this.listening;
   }
 
   /** Such a backend only reads single jobs, so it holds nothing that needs closing. */
@@ -199,13 +205,13 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
 
   async disconnectBlocking(): Promise<void> {
     this.claims.stopWaiting();
-    this.connection.http.setStopping(true);
+    this.connection.http.setState("stopping");
   }
 
   async reconnectBlocking(): Promise<void> {
     if (this.closing) return;
     this.claims.resumeWaiting();
-    this.connection.http.setStopping(false);
+    this.connection.http.setState("open");
   }
 
   moveToCompleted(

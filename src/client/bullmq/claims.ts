@@ -88,7 +88,7 @@ export class Claims {
     }
     const { emptyForMs } = this;
     this.emptyForMs = undefined;
-    if (emptyForMs !== undefined) return [null, 0, emptyForMs, 0];
+    if (emptyForMs !== undefined) return this.noJob(emptyForMs);
     const batch = this.join(workerId);
     batch.fillsSlots ||= isSlotToken(token);
     await batch.done;
@@ -131,7 +131,12 @@ export class Claims {
     const held = batch.jobs[batch.taken++];
     if (held && token !== null) return this.handOver(held, token);
     if (held) this.keepSpare([held]);
-    return [null, 0, batch.retryAfterMs, 0];
+    return this.noJob(batch.retryAfterMs);
+  }
+
+  /** A worker that learns of a rate limit while it closes would sleep through it first. */
+  private noJob(retryAfterMs: number): NextJob {
+    return [null, 0, this.interrupt.signal.aborted ? 0 : retryAfterMs, 0];
   }
 
   private async claim(batch: ClaimBatch): Promise<void> {

@@ -14,6 +14,7 @@ import type {
   TransactionOperation,
   TransactionResult,
 } from "../http/types/transactions.ts";
+import { realWallMs } from "../real-time.ts";
 import { isPermanent } from "../retry.ts";
 import { readValuePage } from "../transactions/event-log.ts";
 import { listSection } from "../transactions/sections.ts";
@@ -30,7 +31,7 @@ interface WaitingRequest {
 class PatientRequester extends HttpRequester {
   onOutage: ((error: Error) => void) | undefined;
   private readonly waiting = new Set<WaitingRequest>();
-  private state: "open" | "stopping" | "closed" = "open";
+  private state: "open" | "stopping" | "closing" | "closed" = "open";
   /** When requests began to fail, and when that is next reported; null while they succeed. */
   private outage: { readonly sinceMs: number; reportMs: number } | null = null;
 
@@ -42,12 +43,12 @@ class PatientRequester extends HttpRequester {
     options.signal?.throwIfAborted();
     options.signal?.addEventListener("abort", forward);
     this.waiting.add(waiting);
-    if (this.state === "stopping") this.limit(waiting);
+    if (this.state !== "open") this.limit(waiting);
     try {
-      for (;;) {
+      for (let call: CallOptions = { ...options, signal }; ; call = { signal }) {
         try {
           const observed = { ...request, observer: this.observer };
-          const response = await super.exchange(observed, { ...options, signal });
+          const response = await super.exchange(observed, call);
           this.outage = null;
           return response;
         } catch (error) {
@@ -64,13 +65,16 @@ class PatientRequester extends HttpRequester {
     }
   }
 
-  /** While stopping, a request is abandoned once it or the outage has lasted for a few seconds. */
-  setStopping(isStopping: boolean): void {
-    if (this.state === "closed") return;
-    this.state = isStopping ? "stopping" : "open";
+  /**
+   * While stopping, a request is abandoned once it or the outage has lasted for a few seconds. While
+   * closing, all later ones are abandoned with it.
+   */
+  setState(state: "open" | "stopping" | "closing"): void {
+    if (this.state === "closing" || this.state === "closed") return;
+    this.state = state;
     for (const waiting of this.waiting) {
       waiting.timer?.cancel();
-      if (isStopping) this.limit(waiting);
+      if (state !== "open") this.limit(waiting);
     }
   }
 
@@ -84,7 +88,8 @@ class PatientRequester extends HttpRequester {
     const leftMs = (this.outage?.sinceMs ?? nowMs) + constants.bullmqStopMs - nowMs;
     waiting.timer = this.effects.timers.after(Math.max(leftMs, constants.clientProbeMs), () => {
       this.outage ??= { sinceMs: nowMs, reportMs: Number.POSITIVE_INFINITY };
-      waiting.abort.abort(connectionClosed());
+      if (this.state === "closing") this.close();
+      else waiting.abort.abort(connectionClosed());
     });
   }
 
@@ -105,14 +110,14 @@ class PatientRequester extends HttpRequester {
   };
 }
 
-/** Whether a test has replaced the clock by which BullMQ computes its times. */
+/**
+ * Whether a test has replaced the clock by which BullMQ computes its times. Sinon, Jest and Vitest
+ * attach their `clock` to `Date`. A framework that merely wraps `Date.now` keeps the real time.
+ */
 export function isClockFaked(): boolean {
-  return Date.now !== nativeNow;
+  if (Date.now === realWallMs) return false;
+  return "clock" in Date || Math.abs(Date.now() - realWallMs()) > constants.bullmqClockSkewMs;
 }
-
-const nativeNow = /^function now\(\) \{\s+\[native code\]/u.test(String(Date.now))
-  ? Date.now
-  : undefined;
 
 export class Connection {
   readonly http: PatientRequester;
@@ -122,7 +127,7 @@ export class Connection {
   private declared: Promise<unknown> | undefined;
 
   constructor(options: HttpClientOptions, queue: string, eventLogSize?: number) {
-    this.http = new PatientRequester(options);
+    this.http = new PatientRequester({ ...options, timeoutMs: constants.sessionMs / 2 });
     this.queue = queue;
     this.path = encodePath`/v1/queues/${queue}`;
     const declaration = { ...queueDeclaration, ...(eventLogSize && { eventLogSize }) };

@@ -113,11 +113,6 @@ export class EventReader {
     this.connection = connection;
   }
 
-  /** Resolves once no later event can be missed, if reading has begun. */
-  get started(): Promise<unknown> | undefined {
-    return this.start;
-  }
-
   begin(): Promise<LogPosition> {
     this.start ??= this.connection.query(readEventPage, {}).then(
       ({ cursor }) => ({ cursor, skip: 0 }),

@@ -20,11 +20,15 @@ export class JobIds {
     this.connection = connection;
   }
 
-  /** Returns a reserved id, if any. An old one would be far behind those of other producers. */
-  take(): string | undefined {
-    if (this.next > this.last) return undefined;
+  /** Whether the reserved ids are recent. Old ones may be far behind those of other producers. */
+  get isFresh(): boolean {
     const ageMs = this.connection.http.clock.monotonicMs() - this.reservedMs;
-    return ageMs < constants.bullmqReservedIdsMs ? `${this.next++}` : undefined;
+    return ageMs < constants.bullmqReservedIdsMs;
+  }
+
+  /** Returns a reserved id, if any. */
+  take(): string | undefined {
+    return this.next > this.last ? undefined : `${this.next++}`;
   }
 
   skip(): void {
@@ -35,16 +39,26 @@ export class JobIds {
   /** Replaces the reserved ids by at least `count` new ones. */
   async reserve(count: number): Promise<void> {
     const { clock } = this.connection.http;
-    const isQuick = clock.monotonicMs() - this.reservedMs < constants.bullmqReservedIdsMs;
-    this.streak = isQuick ? this.streak + 1 : 0;
+    this.streak = this.isFresh ? this.streak + 1 : 0;
     const factor = 2 ** Math.max(this.streak - quickReservations, 0);
     const size = Math.max(count, Math.min(count * factor, constants.bullmqReservedIds));
     const by = this.skipped + size;
-    this.forget();
+    this.giveBack();
     const { outputs } = await this.connection.run({ op: "increment", key: valueKeys.id, by });
     this.last = outputs?.[0]?.count ?? 0;
     this.next = this.last - size + 1;
     this.reservedMs = clock.monotonicMs();
+  }
+
+  /** Returns the unused ids if no later ones were reserved, so that one producer leaves no gaps. */
+  giveBack(): void {
+    const { next, last } = this;
+    this.forget();
+    if (next > last) return;
+    const key = valueKeys.id;
+    const conditions = [{ key, value: `${last}` }];
+    const operations = [{ op: "put", key, value: `${next - 1}` } as const];
+    this.connection.session.transact({ conditions, operations }).catch(() => undefined);
   }
 
   /** Drops the reserved ids, because the counter has restarted. */

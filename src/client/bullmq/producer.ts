@@ -34,7 +34,8 @@ export class Producer {
 
   /** @returns the id of the job, or of the existing one that it duplicates */
   add(job: NewJob, customId: string | undefined): Promise<string> {
-    const id = this.draining ? undefined : this.idOf(customId);
+    const mustWait = this.draining || (customId === undefined && !this.ids.isFresh);
+    const id = mustWait ? undefined : this.idOf(customId);
     if (id !== undefined) return this.store(job, id, customId);
     return new Promise((resolve) => {
       this.backlog.push({ job, customId, resolve });
