@@ -115,11 +115,14 @@ export async function upsertScheduler(
   const key = valueKeys.scheduler(id);
   const now = Date.now();
   for (;;) {
-    const value = await connection.readValue(key);
+    const { values, paused } = await connection.session.read({ keys: [key] });
+    const [value = null] = values;
     const old = parseScheduler(value);
     const oldJobId = old && schedulerJobId(id, old.next);
     const oldTask = oldJobId === undefined ? null : await connection.readTask(oldJobId);
-    const replaced = oldTask?.state === "delayed" || oldTask?.state === "ready" ? oldTask : null;
+    // Redis leaves the waiting job of a paused queue, unless it has a priority.
+    const isWaiting = oldTask?.state === "ready" && (!paused || oldTask.rank !== undefined);
+    const replaced = isWaiting || oldTask?.state === "delayed" ? oldTask : null;
     let offset = repeat.offset ?? options.repeat?.offset ?? 0;
     let next = input.nextMillis;
     if (every) {
@@ -128,7 +131,10 @@ export async function upsertScheduler(
       offset ||= next - Math.floor(next / every) * every;
       if (replaced && previous !== undefined) next = previous;
     }
-    next = await findFreeSlot(connection, input, next, replaced);
+    const free = await findFreeSlot(connection, input, next, replaced);
+    // Redis would reuse the id of the job that is in the way. The replaced job's time is free.
+    if (free === undefined && !replaced) throw jobErrors.iterationExists("addJobScheduler");
+    next = free ?? old?.next ?? next;
     const keptOffset = replaced ? (repeat.offset ?? old?.fields["offset"]) : Math.floor(offset);
     const fields = fieldsOf(input, keptOffset, old?.fields["ic"]);
     const started = startIteration(connection, id, { next, fields }, { options, now });
@@ -143,17 +149,18 @@ export async function upsertScheduler(
   }
 }
 
+/** @returns undefined if the time of a cron pattern already has a job */
 async function findFreeSlot(
   connection: Connection,
   { id, repeat: { every } }: SchedulerInput,
   first: number,
   replaced: QueueTask | null,
-): Promise<number> {
+): Promise<number | undefined> {
   for (let slot = 0; slot <= spareSlots; slot++) {
     const millis = first + slot * (every ?? 0);
     const task = await connection.readTask(schedulerJobId(id, millis));
     if (task === null || task.id === replaced?.id) return millis;
-    if (!every) throw jobErrors.iterationExists("addJobScheduler");
+    if (!every) return undefined;
   }
   throw jobErrors.slotsBusy("addJobScheduler");
 }
