@@ -224,10 +224,10 @@ describe("code", () => {
     const packageImport =
       /(?:\bfrom |\bimport |\bimport\()"(?!node:|quorumq)((?:@[\w.-]+\/)?\w[\w.-]*)[/"]/g;
     const imported = new Set(inSrc.flatMap(({ code }) => captures(code, packageImport)));
-    const { dependencies, bundledLibraries } = JSON.parse(read("package.json"));
+    const { dependencies, peerDependencies, bundledLibraries } = JSON.parse(read("package.json"));
     assert.deepEqual(
       [...imported].sort(),
-      [...Object.keys(dependencies), ...bundledLibraries].sort(),
+      [...Object.keys({ ...dependencies, ...peerDependencies }), ...bundledLibraries].sort(),
     );
   });
 });

@@ -2,7 +2,7 @@
 import { EventEmitter } from "node:events";
 import type * as Bull from "bullmq";
 import type { HttpClientOptions } from "../http/types/client.ts";
-import { Claims, leaseSecondsOf } from "./claims.ts";
+import { JobClaims, leaseSecondsOf } from "./claims.ts";
 import { listClients, Presence } from "./clients.ts";
 import { Connection } from "./connection.ts";
 import { readDeduplicationJobId } from "./deduplication.ts";
@@ -15,13 +15,13 @@ import { defaultPrefix, jobOfTask, queueNameOf, valueKeys } from "./job-codec.ts
 import { anyToken, Locks } from "./locks.ts";
 import * as meta from "./meta.ts";
 import { readMetrics } from "./metrics.ts";
-import { type NewJob, Producer } from "./producer.ts";
+import { JobProducer, type NewJob } from "./producer.ts";
 import * as removal from "./removal.ts";
 import * as schedulers from "./schedulers.ts";
 import { type FailureFields, Settles } from "./settles.ts";
 
 /** The options of the BullMQ object that owns a backend. */
-export type OwnerOptions = Partial<Bull.WorkerOptions> &
+export type BullOptions = Partial<Bull.WorkerOptions> &
   Pick<Bull.QueueOptions, "streams"> & { readonly group?: GroupRules };
 
 type JobLike = Pick<Bull.MinimalJob, "id" | "opts">;
@@ -37,12 +37,12 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   private readonly server: HttpClientOptions;
   private readonly name: string;
   private readonly prefix: string;
-  private readonly options: OwnerOptions;
+  private readonly options: BullOptions;
   private readonly isWorker: boolean;
   private readonly connection: Connection;
-  private readonly producer: Producer;
+  private readonly producer: JobProducer;
   private readonly locks: Locks;
-  private readonly claims: Claims;
+  private readonly claims: JobClaims;
   private readonly settles: Settles;
   private readonly events: EventReader;
   private readonly presence: Presence;
@@ -52,7 +52,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   private isReady = false;
 
   /** @param name - empty for a `FlowProducer` */
-  constructor(server: HttpClientOptions, name: string, options: OwnerOptions, isWorker: boolean) {
+  constructor(server: HttpClientOptions, name: string, options: BullOptions, isWorker: boolean) {
     super();
     // A JobScheduler or a FlowProducer adds listeners to the backend that it borrows.
     this.setMaxListeners(0);
@@ -71,9 +71,9 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
       if (this.listenerCount("error") > 0) this.emit("error", error);
     };
     this.connection = connection;
-    this.producer = new Producer(connection);
+    this.producer = new JobProducer(connection);
     this.locks = new Locks(connection);
-    this.claims = new Claims(connection, this.locks, options);
+    this.claims = new JobClaims(connection, this.locks, options);
     this.settles = new Settles(connection, this.locks, this.claims, options);
     this.events = new EventReader(connection);
     this.presence = new Presence(connection);
@@ -366,7 +366,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   }
 
   async isFinished(jobId: string, withValue = false) {
-    const outcome = await getters.readOutcome(this.connection, jobId, this.toKey(jobId));
+    const outcome = await getters.readJobOutcome(this.connection, jobId, this.toKey(jobId));
     return withValue ? outcome : outcome[0];
   }
 
@@ -394,7 +394,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   // Settings and limits
 
   pause(isPaused: boolean) {
-    return meta.setPaused(this.connection, isPaused);
+    return meta.pauseOrResume(this.connection, isPaused);
   }
 
   isMaxed() {
@@ -436,7 +436,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   }
 
   removeRateLimitKey() {
-    return meta.deleteValue(this.connection, valueKeys.limiter);
+    return meta.deleteKey(this.connection, valueKeys.limiter);
   }
 
   // Deduplication
@@ -446,7 +446,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   }
 
   deleteDeduplicationKey(id: string) {
-    return meta.deleteValue(this.connection, valueKeys.deduplication(id));
+    return meta.deleteKey(this.connection, valueKeys.deduplication(id));
   }
 
   async removeDeduplicationKey(id: string, jobId: string): Promise<number> {

@@ -52,7 +52,7 @@ export function leaseSecondsOf(lockDurationMs: number): number {
   return Math.min(Math.max(lockDurationMs / 1000, 0.001), constants.leaseSecondsMax);
 }
 
-export class Claims {
+export class JobClaims {
   private readonly connection: Connection;
   private readonly locks: Locks;
   private readonly options: Partial<WorkerOptions>;

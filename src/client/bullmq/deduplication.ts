@@ -15,7 +15,7 @@ import {
   createOperationJson,
   type DeduplicationOptions,
   delayFieldsOf,
-  isFinished,
+  hasFinished,
   type JobRecord,
   placementOf,
   putDeduplicationKey,
@@ -42,7 +42,7 @@ async function readHolder(connection: Connection, id: string): Promise<Holder> {
 /** Native workers and operators finish and remove jobs without deleting their keys. */
 function isHeld(holder: Holder): holder is Holder & { readonly key: QueueValue } {
   const { key, task } = holder;
-  return key !== null && (key.ttlMs !== undefined || (task !== null && !isFinished(task)));
+  return key !== null && (key.ttlMs !== undefined || (task !== null && !hasFinished(task)));
 }
 
 export async function readDeduplicationJobId(connection: Connection, id: string) {

@@ -79,7 +79,7 @@ export async function isJobInState(connection: Connection, state: string, jobId:
 }
 
 /** Returns 1 and the result, 2 and the error, 0 if the job is unfinished, or -1 if it is missing. */
-export async function readOutcome(
+export async function readJobOutcome(
   connection: Connection,
   jobId: string,
   key: string,

@@ -6,7 +6,7 @@ import type { BackendFactory, IQueueBackend } from "bullmq";
 import { checkOptions } from "../check-options.ts";
 import { parseUrls } from "../http/send.ts";
 import type { HttpClientOptions } from "../http/types/client.ts";
-import { type OwnerOptions, QueueBackend } from "./backend.ts";
+import { type BullOptions, QueueBackend } from "./backend.ts";
 import type { GroupRules } from "./groups.ts";
 
 export type { GroupRules };
@@ -30,7 +30,7 @@ export function createBackendFactory(
   const urls = parseUrls(endpoints);
   const server = { ...options, endpoints: urls, discover: options.discover ?? true };
   return (name, owner, { withBlockingConnection = false } = {}) =>
-    new QueueBackend(server, name, owner as OwnerOptions, withBlockingConnection);
+    new QueueBackend(server, name, owner as BullOptions, withBlockingConnection);
 }
 
 const optionNames = new Set(["token", "tls", "discover"]);

@@ -290,7 +290,7 @@ export function jobStateOf({ state, rank }: Pick<QueueTask, "state" | "rank">): 
   return state === "delayed" || state === "completed" ? state : "failed";
 }
 
-export function isFinished({ state }: QueueTask): boolean {
+export function hasFinished({ state }: QueueTask): boolean {
   return state !== "ready" && state !== "delayed" && state !== "leased";
 }
 
@@ -320,7 +320,7 @@ export function jobOfTask(task: QueueTask, clockOffsetMs = 0): JobRecord {
   return {
     id: jobIdOf(task),
     name: attributes.name ?? "",
-    data: task.payload === undefined ? "{}" : JSON.stringify(task.payload),
+    data: task.payloadText ?? "{}",
     opts,
     timestamp: attributes.timestamp ?? Date.parse(task.createdAt),
     delay: state === "delayed" ? Math.trunc(attributes.delay ?? opts.delay ?? 0) : 0,
@@ -333,11 +333,11 @@ export function jobOfTask(task: QueueTask, clockOffsetMs = 0): JobRecord {
     stacktrace: attributes.stacktrace && JSON.stringify(attributes.stacktrace),
     returnvalue: state === "completed" ? JSON.stringify(task.result ?? null) : undefined,
     processedOn: attributes.fakeTimes?.processedOn ?? started ?? attributes.processedOn,
-    finishedOn: isFinished(task) ? finishedOnOf(task, clockOffsetMs) : undefined,
+    finishedOn: hasFinished(task) ? finishedOnOf(task, clockOffsetMs) : undefined,
     processedBy: task.workerId ? workerNameOf(task.workerId) : imported?.processedBy,
     repeatJobKey: attributes.repeatJobKey,
     deduplicationId: opts.deduplication?.id,
-    deferredFailure: isFinished(task) ? undefined : attributes.deferredFailure,
+    deferredFailure: hasFinished(task) ? undefined : attributes.deferredFailure,
   };
 }
 

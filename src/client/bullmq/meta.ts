@@ -61,7 +61,7 @@ export async function changeSettings(
   });
 }
 
-export async function setPaused(connection: Connection, isPaused: boolean): Promise<void> {
+export async function pauseOrResume(connection: Connection, isPaused: boolean): Promise<void> {
   await connection.declare();
   await connection.http.post("none", `${connection.path}/${isPaused ? "pause" : "resume"}`);
   await connection.run(publish({ event: isPaused ? "paused" : "resumed" }));
@@ -91,6 +91,6 @@ export async function readRateLimitTtl({ session }: Connection, maxJobs?: number
 }
 
 /** @returns 1 if the value existed, otherwise 0 */
-export async function deleteValue(connection: Connection, key: string): Promise<number> {
+export async function deleteKey(connection: Connection, key: string): Promise<number> {
   return (await connection.run({ op: "delete", key })).outputs?.[0]?.count ?? 0;
 }

@@ -14,7 +14,7 @@ interface Series {
 
 const minuteOf = (timestamp: number) => Math.floor(timestamp / 60_000);
 
-export class Metrics {
+export class JobMetrics {
   private readonly connection: Connection;
   /** The minute for which each series is known to be current. */
   private readonly minutes = new Map<FinishedState, number>();

@@ -15,7 +15,7 @@ interface WaitingAdd {
   readonly resolve: (id: Promise<string>) => void;
 }
 
-export class Producer {
+export class JobProducer {
   readonly ids: JobIds;
   private readonly connection: Connection;
   /** The adds from the first one that lacks an id. */

@@ -9,7 +9,7 @@ import { stateFilters } from "./getters.ts";
 import {
   attributesOf,
   finishedOnOf,
-  isFinished,
+  hasFinished,
   jobIdOf,
   jobOfTask,
   valueKeys,
@@ -44,7 +44,7 @@ export async function removeJob(connection: Connection, jobId: string): Promise<
 /** Removes tasks without events, except for the current jobs of schedulers. @returns their ids */
 async function removeSilently(connection: Connection, tasks: readonly QueueTask[]) {
   const isKept = await Promise.all(
-    tasks.map((task) => !isFinished(task) && isCurrentIteration(connection, task)),
+    tasks.map((task) => !hasFinished(task) && isCurrentIteration(connection, task)),
   );
   const isRemoved = await Promise.all(
     tasks.map((task, i) => !isKept[i] && removeTask(connection, task, silent)),
@@ -77,7 +77,7 @@ export async function clean(
   const removed: string[] = [];
   for await (const page of filter ? connection.pages({ ...filter, ...(limit && { limit }) }) : []) {
     const old = page.filter((task) => {
-      const job = jobOfTask({ ...task, payload: undefined }, connection.clockOffsetMs);
+      const job = jobOfTask(task, connection.clockOffsetMs);
       const processedOn = state === "prioritized" ? undefined : job.processedOn;
       return (job.finishedOn ?? processedOn ?? job.timestamp) <= timestamp;
     });

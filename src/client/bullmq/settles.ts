@@ -2,7 +2,7 @@
 import type { KeepJobs, MoveToDelayedOpts, WorkerOptions } from "bullmq";
 import { wellFormed } from "../error-text.ts";
 import type { JsonObject, TransactionOperation } from "../http/types/transactions.ts";
-import type { Claims, NextJob } from "./claims.ts";
+import type { JobClaims, NextJob } from "./claims.ts";
 import { type Connection, isClockFaked, type RawTransaction } from "./connection.ts";
 import { planFinish } from "./deduplication.ts";
 import { publish } from "./events.ts";
@@ -16,7 +16,7 @@ import {
   workerIdOf,
 } from "./job-codec.ts";
 import { errorOfLock, type Lock, type Locks, proofOf } from "./locks.ts";
-import { Metrics } from "./metrics.ts";
+import { JobMetrics } from "./metrics.ts";
 import { AgeRetention } from "./removal.ts";
 
 /** The error of an attempt, as BullMQ passes it. */
@@ -51,22 +51,22 @@ const drainedJson = JSON.stringify({
 export class Settles {
   private readonly connection: Connection;
   private readonly locks: Locks;
-  private readonly claims: Claims;
+  private readonly claims: JobClaims;
   private readonly options: Partial<WorkerOptions>;
-  private readonly metrics: Metrics;
+  private readonly metrics: JobMetrics;
   private readonly retention: AgeRetention;
 
   constructor(
     connection: Connection,
     locks: Locks,
-    claims: Claims,
+    claims: JobClaims,
     options: Partial<WorkerOptions>,
   ) {
     this.connection = connection;
     this.locks = locks;
     this.claims = claims;
     this.options = options;
-    this.metrics = new Metrics(connection);
+    this.metrics = new JobMetrics(connection);
     this.retention = new AgeRetention(connection);
   }
 

@@ -57,6 +57,11 @@ class SourceScanner {
   }
 
   private object(parsed: Envelope): void {
+    // An entry of an event log has no payload, and its `result` and `data` are the user's.
+    if ("cursor" in parsed && "operation" in parsed) {
+      this.skip();
+      return;
+    }
     // `result` is the worker's value in a task's outcome and in a step. Elsewhere it holds a record.
     const isRecord =
       typeof parsed["finishedAt"] === "string" ||
@@ -75,6 +80,9 @@ class SourceScanner {
         const start = this.at;
         this.skip();
         parsed[`${name}Text`] = this.text.slice(start, this.at);
+      } else if (name === "attributes" || (name === "result" && "maxAttempts" in parsed)) {
+        // A task's attributes and result are the user's, even if they have a member `payload`.
+        this.skip();
       } else {
         this.value(parsed[name]);
       }

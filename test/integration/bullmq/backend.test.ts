@@ -162,6 +162,18 @@ describe("adding jobs", concurrently, () => {
     assert.equal(JSON.stringify(second?.data), '{"z":1,"a":2}');
   });
 
+  test("a member named payload stays as it is in progress and results", async (t) => {
+    const { name, queue, add, next } = open(t);
+    const events = new QueueEvents(name, { connection, lastEventId: "0" });
+    t.after(() => events.close());
+    const completed = collect<{ returnvalue: unknown }>(events, "completed", 1);
+    const value = { payload: 1 };
+    await (await add("job")).updateProgress(value);
+    await (await next())?.moveToCompleted(value, "token", false);
+    const [job, [event]] = [await queue.getJob("1"), await completed];
+    assert.deepEqual([job?.progress, job?.returnvalue, event?.returnvalue], [value, value, value]);
+  });
+
   test("concurrent adds keep their order", async (t) => {
     const { queue, add } = open(t);
     const names = range(200).map(String);
@@ -330,7 +342,9 @@ describe("workers", concurrently, () => {
     const { queue, work } = open(t);
     await queue.addBulk(bulk(8));
     const limiter = { max: 5, duration: 3_600_000 };
-    const worker = work(async () => undefined, { limiter, concurrency: 3 });
+    // A worker that closes from within an event first sleeps for up to `maximumRateLimitDelay`.
+    const options = { limiter, concurrency: 3, maximumRateLimitDelay: 50 };
+    const worker = work(async () => undefined, options);
     await collect(worker, "completed", 5);
     await worker.close();
     assert.ok((await queue.getRateLimitTtl(5)) > 3_000_000);

@@ -21,6 +21,8 @@ export interface QueueTask {
   readonly state: TaskState;
   /** Absent in a list with `view=ids`, as are `attributes` and `result`. */
   readonly payload?: unknown;
+  /** Added by the SDK: the payload's JSON exactly as it was sent. */
+  readonly payloadText?: string;
   readonly attributes?: JsonObject;
   readonly priority: number;
   /** Absent if 0. */
