@@ -1,6 +1,7 @@
 /** Converts what BullMQ 5 and 6 store in Redis to the records of the `quorumq/bullmq` backend. */
 import { createHash } from "node:crypto";
 import { constants } from "../../base/constants/index.ts";
+import { taskFields } from "../../base/task/fields.ts";
 import {
   type JobOptions,
   type JobPlacement,
@@ -40,7 +41,8 @@ const optionNames: ReadonlyMap<string, string> = new Map([
   ["idof", "ignoreDependencyOnFailure"],
   ["rdof", "removeDependencyOnFailure"],
 ]);
-const externalIdChars = 512;
+const externalIdChars = taskFields.externalId.charsMax;
+const reasonChars = 200;
 
 const countNameOfSection = {
   active: "waiting",
@@ -189,6 +191,12 @@ export function isShortened({ fields: { stacktrace }, logs }: RedisEntry): boole
 export function keptLogLines(logs: readonly string[]): readonly string[] {
   const lines = logs.slice(-constants.taskLogLines);
   return lines.map((line) => line.slice(0, constants.taskLogLineChars).replace(/\p{Cs}$/u, ""));
+}
+
+/** Turns the server's error for a job's operation into a short text without the operation's path. */
+export function reasonOfRejection(error: string): string {
+  const reason = error.replace(/^transactions\[\d+\]\.operations\[\d+\]\./u, "");
+  return `rejected: ${reason.slice(0, reasonChars).replace(/\p{Cs}/gu, "")}`;
 }
 
 function parsed(json: string): unknown {

@@ -130,10 +130,10 @@ function verdictOf(mode: ImportMode, reports: readonly QueueReport[]): string {
   const sum = (of: (report: QueueReport) => number) => reports.reduce((n, r) => n + of(r), 0);
   const imported = sum((report) => totalJobs(report.imported));
   const left = sum((report) => report.left.count);
-  const rest = left > 0 ? `, ${left} cannot be` : "";
-  if (mode === "dry-run") return `Dry run: ${imported} jobs can be imported${rest}.`;
+  const rest = left > 0 ? `; left in Redis: ${left}` : "";
+  if (mode === "dry-run") return `Dry run. Jobs to import: ${imported}${rest}.`;
   const advice = reports.some(needsAnotherRun) ? " Run the command again for the rest." : "";
-  return `${imported} jobs were imported${rest}.${advice}`;
+  return `Jobs imported: ${imported}${rest}.${advice}`;
 }
 
 /** An active job may still come back for a retry. */

@@ -1,7 +1,10 @@
 /** Reads a whole queue in Redis without changing it, for a dry run or the final comparison. */
+
+import { JsonReader } from "../../api/json/reader.ts";
 import { constants } from "../../base/constants/index.ts";
-import { queueNameOf } from "../../client/bullmq/job-codec.ts";
-import { convertEntry, type ImportItem } from "./convert.ts";
+import { taskFields } from "../../base/task/fields.ts";
+import { createOperationJson, queueNameOf, toVisibleAscii } from "../../client/bullmq/job-codec.ts";
+import { convertEntry, type ImportItem, reasonOfRejection } from "./convert.ts";
 import { NamedJobs, type QueueReport, type QueueTally } from "./report.ts";
 import type {
   NamedJob,
@@ -90,7 +93,7 @@ export async function surveyQueue(
 export async function dryRun(queue: RedisQueue, scope: ImportScope, tally: QueueTally) {
   const left = await surveyQueue(queue, { ...scope, mode: "read" }, ({ entries }) => {
     for (const item of entries.map(convertEntry)) {
-      const reason = item.problem ?? sizeProblemOf(item);
+      const reason = item.problem ?? expectedRejectionOf(item);
       const id = item.job?.id ?? item.entry.id;
       tally.record(item.entry, reason ? { kind: "rejected", reason } : { kind: "created", id });
     }
@@ -99,10 +102,27 @@ export async function dryRun(queue: RedisQueue, scope: ImportScope, tally: Queue
   return reportOf(queue, scope, await queue.status(), tally, { left, pending: 0 });
 }
 
-function sizeProblemOf({ job }: ImportItem): string | undefined {
+const reader = new JsonReader(0);
+const anyFields = { fields: new Set<string>(), rawField: null, keepUnknown: false };
+
+/** Returns why a server with the default settings would reject a job, if it would. */
+function expectedRejectionOf({ job, placement }: ImportItem): string | undefined {
+  if (job === undefined) return undefined;
   const isLarge = (json = "") => Buffer.byteLength(json) > constants.payloadBytes;
-  if (!isLarge(job?.data) && !isLarge(job?.returnvalue)) return undefined;
-  return "its data or result exceeds the default of limits.payloadBytes";
+  if (isLarge(job.data) || isLarge(job.returnvalue)) {
+    return "its data or result exceeds the default of limits.payloadBytes";
+  }
+  if (toVisibleAscii(`${job.opts.group?.id}`).length > taskFields.fairnessKey.charsMax) {
+    return "its group's id is too long";
+  }
+  // The server's reader also limits the depth of JSON, and refuses keys such as `__proto__`.
+  const body = `{"transactions":[{"operations":[${createOperationJson(job, placement)}]}]}`;
+  try {
+    reader.parse(Buffer.from(body), anyFields);
+    return undefined;
+  } catch (error) {
+    return reasonOfRejection((error as Error).message);
+  }
 }
 
 export function addAll(to: NamedJobs, from: { count: number; jobs: readonly NamedJob[] }): void {

@@ -12,7 +12,13 @@ import {
 import { QuorumQError } from "../../client/errors.ts";
 import type { Condition, TransactionResult } from "../../client/http/types/transactions.ts";
 import type { QueueSession } from "../../client/transactions/session.ts";
-import { convertEntry, type EntryOutcome, type ImportItem, keptLogLines } from "./convert.ts";
+import {
+  convertEntry,
+  type EntryOutcome,
+  type ImportItem,
+  keptLogLines,
+  reasonOfRejection,
+} from "./convert.ts";
 import { errorOfTransaction, type ImportLedger, type LedgerState, markerKeys } from "./ledger.ts";
 import type { QueueTally } from "./report.ts";
 import type { EntryRejection, RedisBatch, RedisEntry } from "./source.ts";
@@ -25,8 +31,6 @@ interface PlannedEntry {
   readonly operations: readonly string[];
   readonly condition?: Condition | undefined;
 }
-
-const reasonChars = 200;
 
 /** Returns the id under which a job with a numeric id is imported, if that is not `taken` as well. */
 export function importedIdOf(id: string, { freeIds }: LedgerState, taken?: Set<string>): string {
@@ -228,11 +232,7 @@ export class BatchWriter {
     } else if (culprit === undefined) {
       this.entriesMax = Math.ceil(planned.length / 2);
     } else {
-      const reason = error.replace(/^transactions\[\d+\]\.operations\[\d+\]\./u, "");
-      this.problems.set(
-        culprit.index,
-        `rejected: ${reason.slice(0, reasonChars).replace(/\p{Cs}/gu, "")}`,
-      );
+      this.problems.set(culprit.index, reasonOfRejection(error));
       this.entriesMax = this.items.length;
     }
   }
@@ -242,11 +242,9 @@ function isCausedByContent(code: string): boolean {
   return code === "invalid_argument" || code === "payload_too_large";
 }
 
-const valueKeyBytes = 1024;
-
 /** Returns the values that exist. A key that is too long has none. */
 export async function readValues(session: QueueSession, wanted: readonly string[]) {
-  const keys = wanted.filter((key) => Buffer.byteLength(key) <= valueKeyBytes);
+  const keys = wanted.filter((key) => Buffer.byteLength(key) <= constants.valueKeyBytes);
   const found = new Map<string, string>();
   if (keys.length === 0) return found;
   for (const stored of (await session.read({ keys })).values) {

@@ -242,6 +242,14 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     assert.deepEqual(await workOff("repeat"), ["new"]);
   });
 
+  test("a batch with more operations than a transaction holds is split", async () => {
+    const jobs = await oldQueue("logged").addBulk(bulk(constants.importBatchJobs));
+    await Promise.all(jobs.map((job) => job.log(job.name)));
+    assert.equal((await imported("-q logged")).quorumq?.waiting, jobs.length);
+    const last = jobs.at(-1);
+    assert.deepEqual((await newQueue("logged").getJobLogs(last?.id ?? "")).logs, [last?.name]);
+  });
+
   test("a numeric id that both sides have given out drops no job", async () => {
     const [old, queue] = [oldQueue("ids"), newQueue("ids")];
     await queue.add("new 1", {});
@@ -297,7 +305,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     }
   });
 
-  test("flows and jobs that are too large are named, and stay usable in Redis", async () => {
+  test("flows and jobs that the server rejects are named, and stay usable in Redis", async () => {
     const old = oldQueue("left");
     await old.add("before", {});
     const children = bulk(constants.importBatchJobs + 1).map((job) => ({
@@ -308,21 +316,22 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     await flow.add({ name: "parent", queueName: "left", children: children as never });
     const large = await old.add("large", "x".repeat(constants.payloadBytes));
     await large.log("kept");
+    const hostile = await old.add("hostile", JSON.parse('{"__proto__":1}'));
     await old.add("after", {});
-    const waiting = idsOf(await old.getJobs("waiting", 0, -1, true)).slice(1, -1);
+    const waiting = idsOf(await old.getJobs("waiting", 0, -1, true)).slice(1, -3);
     for (const flags of ["--dry-run", move]) {
       const { code, report } = await runImport(`-q left ${flags}`);
-      assert.deepEqual([code, report.left.count], [1, children.length + 2]);
+      assert.deepEqual([code, report.left.count], [1, children.length + 3]);
       const reasons = new Map(report.left.jobs.map(({ name, reason }) => [name, reason]));
       assert.match(
         `${reasons.get("0")}, ${reasons.get("parent")}`,
         /^flow: child.*, flow: parent$/u,
       );
-      assert.ok(reasons.has("large"));
+      assert.ok(reasons.has("large") && reasons.has("hostile"));
     }
     assert.deepEqual(await workOff("left"), ["before", "after"]);
     const stayed = idsOf(await old.getJobs("waiting", 0, -1, true));
-    assert.deepEqual(stayed, [large.id, ...waiting.slice(0, -1)]);
+    assert.deepEqual(stayed, [large.id, hostile.id, ...waiting]);
     assert.equal((await take(oldWorker("left"))).data, large.data);
     assert.deepEqual((await old.getJobLogs(large.id ?? "")).logs, ["kept"]);
   });
