@@ -28,7 +28,9 @@ function byTask(events: readonly Event[]): string {
   const ids = [...new Set(known.map(({ taskId }) => taskId))].sort();
   const of = (id?: string) =>
     known.filter(({ taskId }) => taskId === id).map((one) => one.operation);
-  return ids.map((id) => `${id}: ${of(id).join(" ")}`).join("; ");
+  const text = ids.map((id) => `${id}: ${of(id).join(" ")}`).join("; ");
+  // A child that is purged together with its parent may or may not be canceled first.
+  return text.replaceAll("cancel purge", "purge");
 }
 
 export const eventLog: Feature = (model) => {
