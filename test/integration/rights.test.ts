@@ -537,7 +537,7 @@ describe("each field that names something", () => {
         if (route.id === "createWorkflow" && field.reference === "workflowTask") continue;
         // These need a single-shard queue; see unit/transactions/rights.test.ts.
         const isOfTransactions = route.id === "runTransactions" || route.id === "readQueue";
-        if (isOfTransactions && field.reference === "selectedTask") continue;
+        if (isOfTransactions && location !== "path") continue;
         // codeQ's routes ignore the field.
         if (prefix === "/v1/codeq" && field.reference === "batchMember") continue;
         const probe = probeOf(field);

@@ -39,6 +39,13 @@ export interface RawJson {
   readonly to: number;
 }
 
+/** Returns whether a field is RawJson with `null`. The reader drops other fields that are null. */
+export function isRawNull(value: unknown): boolean {
+  const { bytes, from = 0 } = (value ?? {}) as Partial<RawJson>;
+  // No other JSON value starts with an "n".
+  return bytes?.[from] === 110;
+}
+
 export interface BodyShape {
   /** The fields to build, in the body and in the items of its lists. */
   readonly fields: ReadonlySet<string>;

@@ -1,6 +1,6 @@
 /** Validates and authorizes the parts of a request, and converts them to their form in the log. */
 import type Type from "typebox";
-import type { RawJson } from "../../api/json/reader.ts";
+import { isRawNull, type RawJson } from "../../api/json/reader.ts";
 import { taskOptionFields } from "../../api/schemas/tasks.ts";
 import type { Identity, Scope } from "../../auth/authenticator.ts";
 import { ByteWriter, exceedsBytes } from "../../base/bytes.ts";
@@ -422,12 +422,6 @@ function errorOf({ error = "" }: { readonly error?: string }, path: string): Buf
   if (exceedsBytes(error, constants.errorBytes))
     throw fieldTooLarge(`${path}.error`, constants.errorBytes);
   return Buffer.from(error);
-}
-
-/** The reader drops other fields that are null. Of all JSON values, only `null` starts with an "n". */
-function isRawNull(value: unknown): boolean {
-  const { bytes, from = 0 } = value as Partial<RawJson>;
-  return bytes?.[from] === 110;
 }
 
 function eventDataOf(json: RawJson | undefined, path: string, name: string): Buffer | null {

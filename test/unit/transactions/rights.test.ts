@@ -1,5 +1,5 @@
 /** The rights of each operation of a transaction. random.test.ts names the tasks of other queues. */
-import { deepEqual, equal } from "node:assert/strict";
+import { deepEqual, equal, match } from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { sha256OfToken, type TokenEntry } from "../../../src/auth/token-entries.ts";
 import type { TransactionResponse } from "../../../src/client/http/types/transactions.ts";
@@ -67,6 +67,14 @@ test("each operation needs its role and scope, and fails alone without them", as
   deepEqual(await deniedTo("worker"), ofProducers);
   deepEqual(await deniedTo("admin"), [...ofProducers, ...ofWorkers]);
   deepEqual(await deniedTo("scoped"), [...ofProducers, "retry", "release", "extend"]);
+});
+
+test("a webhook needs its right, before anything else is checked", async () => {
+  const operation = { ...operations[0], webhook: "https://example.org/" };
+  const { text } = await post("worker", "q/transactions", {
+    transactions: [{ operations: [operation] }],
+  });
+  match(text, /"permission_denied".*"field":"transactions\[0\].operations\[0\].webhook"/u);
 });
 
 test("a role for one queue does not count for another", async () => {

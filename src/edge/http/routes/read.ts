@@ -1,6 +1,7 @@
 /** Routes that list, read, update and cancel tasks. */
 
 import type Type from "typebox";
+import { isRawNull } from "../../../api/json/reader.ts";
 import { apiField, emptyBody, naming, plain } from "../../../api/schemas/common.ts";
 import { taskFilterBody } from "../../../api/schemas/queues.ts";
 import {
@@ -212,7 +213,8 @@ export const readRoutes = [
     bodyBytes: "payload",
     response: [200, taskSchema, "The updated task"],
     async handle(call) {
-      const { payload: raw, attributes = null } = call.body;
+      const { payload: given, attributes = null } = call.body;
+      const raw = isRawNull(given) ? undefined : given;
       if (!raw && attributes === null) throw fieldError("payload", "or attributes is required");
       if (raw) checkPayload(raw, call.context.options.payloadBytes, "");
       if (attributes !== null) checkAttributes(call, attributes, "");
