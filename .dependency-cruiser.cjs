@@ -30,6 +30,8 @@ const layers = {
       // The admission step reads what commands declare, and what the state is charged.
       "queue/(module|footprint|pools|commands/create|state/queue|state/state)\\.ts",
       "storage/free-space\\.ts",
+      // The delivery job reads whether the settings log is empty.
+      "queue/commands/settings-log\\.ts",
     ],
     core: ["buffer", "crypto"],
   },
