@@ -7,7 +7,7 @@
  */
 
 /** The schemas of the HTTP API, from which clients derive their types. */
-const schemas = ["api/schemas/", "features/[^/]+/schema\\.ts"];
+const schemas = ["api/schemas/", "features/[^/]+/[a-z-]*schema\\.ts"];
 const edge = ["api/", "auth/", "router/"];
 const belowFeatures = "(?!node/|features/|client/|testing/|cli/|dashboard/|main)";
 

@@ -1,8 +1,6 @@
 /** What the HTTP routes of single-shard queues have in common. */
 import { apiField } from "../../api/schemas/common.ts";
-import { requestedQueue } from "../../edge/http/fields.ts";
 import { type HttpCall, routeFactory } from "../../edge/http/route.ts";
-import { queueTasksQuery, type TaskAddress, type TaskDetail } from "./queries.ts";
 import type { TransactionService } from "./service.ts";
 
 export type QueueCall<Body = unknown, Parameter extends string = never> = HttpCall<
@@ -25,16 +23,3 @@ export const anyQueueUser = {
   role: "any",
   anyOf: { roles: ["producer", "worker", "admin"] },
 } as const;
-
-/**
- * Reads tasks of the queue in the path, and serializes them; see `readQueueTasks`.
- * @throws QueueError upgrading, precondition_failed
- */
-export function queueTasksJson(
-  call: QueueCall,
-  addresses: readonly TaskAddress[],
-  view: TaskDetail,
-): Promise<readonly (string | null)[]> {
-  const args = { tenant: call.tenant, queue: requestedQueue(call), addresses, view };
-  return call.service.query(queueTasksQuery, args);
-}
