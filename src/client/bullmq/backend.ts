@@ -67,8 +67,8 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     // The backend of a FlowProducer sends nothing, but a connection needs the name of a queue.
     const queue = queueNameOf(name || "flows", this.prefix);
     const connection = new Connection(server, queue, eventLogSize);
-    connection.http.onOutage = (error) => {
-      if (this.listenerCount("error") > 0) this.emit("error", error);
+    connection.http.onError = (error) => {
+      if (!this.closing && this.listenerCount("error") > 0) this.emit("error", error);
     };
     this.connection = connection;
     this.producer = new JobProducer(connection);

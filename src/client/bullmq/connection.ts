@@ -1,6 +1,7 @@
 /** The link of one `Queue`, `Worker` or `QueueEvents` to its queue on the server. */
 import { constants } from "../../base/constants/index.ts";
 import type { TimerHandle } from "../../base/effects.ts";
+import { taskFields } from "../../base/task/fields.ts";
 import { QuorumQError } from "../errors.ts";
 import { encodePath } from "../http/encode.ts";
 import { HttpRequester, type RequestSpec } from "../http/request.ts";
@@ -29,7 +30,8 @@ interface WaitingRequest {
 
 /** Lets requests wait for the end of an outage, as Redis commands do, until BullMQ wants to stop. */
 class PatientRequester extends HttpRequester {
-  onOutage: ((error: Error) => void) | undefined;
+  /** Receives the errors that no call fails with. */
+  onError: ((error: unknown) => void) | undefined;
   private readonly waiting = new Set<WaitingRequest>();
   private state: "open" | "stopping" | "closing" | "closed" = "open";
   /** When requests began to fail, and when that is next reported; null while they succeed. */
@@ -105,7 +107,7 @@ class PatientRequester extends HttpRequester {
       if (nowMs < this.outage.reportMs || this.state !== "open") return;
       const lastedMs = nowMs - this.outage.sinceMs;
       this.outage.reportMs = nowMs + Math.min(lastedMs, constants.clientOutageReportMsMax);
-      this.onOutage?.(error);
+      this.onError?.(error);
     },
   };
 }
@@ -187,7 +189,11 @@ export class Connection {
   }
 
   async readTask(jobId: string): Promise<QueueTask | null> {
-    return (await this.session.read({ tasks: [referenceOf(jobId)] })).tasks[0] ?? null;
+    const reference = referenceOf(jobId);
+    // No job can have such an id, and the server would reject the read.
+    const { length } = reference.externalId ?? reference.id;
+    if (length === 0 || length > taskFields.externalId.charsMax) return null;
+    return (await this.session.read({ tasks: [reference] })).tasks[0] ?? null;
   }
 
   async readValue(key: string): Promise<QueueValue | null> {

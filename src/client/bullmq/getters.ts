@@ -1,4 +1,5 @@
 /** Counts and lists jobs by BullMQ's states. */
+import { constants } from "../../base/constants/index.ts";
 import { encodePath } from "../http/encode.ts";
 import type { TaskLog } from "../http/types/records.ts";
 import type { QueueCounts, SectionFilter } from "../http/types/transactions.ts";
@@ -53,7 +54,8 @@ export async function listJobIds(
   const filter = stateFilters[state];
   if (filter === undefined) return [];
   const { start, end, asc } = range;
-  const needsLength = start < 0 || end < -1;
+  // The length also bounds an offset that is beyond what the server accepts.
+  const needsLength = start < 0 || end < -1 || start > constants.batchItems;
   const length = needsLength
     ? countOf((await connection.session.read()).counts, state)
     : Number.POSITIVE_INFINITY;

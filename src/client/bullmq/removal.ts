@@ -140,7 +140,7 @@ export class AgeRetention {
         search.oldestMs = oldestMs ?? nowMs;
       },
       (error: unknown) => {
-        this.searches.delete(section);
+        search.oldestMs = cutoffMs;
         throw error;
       },
     );

@@ -90,11 +90,12 @@ export class Settles {
       settled = await this.send(jobId, command, transaction, finish.fetchNext ? token : null);
     }
     // The job has finished, so neither of these may fail it. The next job catches up on both.
+    const { onError = ignore } = this.connection.http;
     if (dataPoints) {
-      await this.metrics.record(state, settled.count ?? 0, finishedOn, dataPoints).catch(ignore);
+      await this.metrics.record(state, settled.count ?? 0, finishedOn, dataPoints).catch(onError);
     }
     if (keep.age !== undefined && keep.count !== 0) {
-      await this.retention.apply(state, keep.age, keep.limit, finishedOn)?.catch(ignore);
+      await this.retention.apply(state, keep.age, keep.limit, finishedOn)?.catch(onError);
     }
     return { result: settled.next, finishedOn };
   }
