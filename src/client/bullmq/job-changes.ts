@@ -15,6 +15,7 @@ import {
   finishedOnOf,
   jobIdOf,
   jobStateOf,
+  processedByOf,
   referenceOf,
 } from "./job-codec.ts";
 
@@ -118,6 +119,7 @@ function redrive(task: QueueTask, options: RetryOptions, front: boolean): Transa
     priorAttempts: options.resetAttemptsMade ? null : priorAttempts + attempts,
     priorStarts: options.resetAttemptsStarted ? null : priorStarts + attempts + expiredLeases,
     priorStalls: priorStalls + expiredLeases,
+    processedBy: processedByOf(task),
     processedOn: null,
     finishedOn: null,
     fakeTimes: null,

@@ -105,6 +105,7 @@ export interface JobAttributes {
   /** Of an imported job. They apply until its task is claimed. */
   processedOn?: number;
   finishedOn?: number;
+  /** A task forgets its worker when it is queued again. */
   processedBy?: string;
   /** Of a job that has finished under a fake clock, whose distance from the server's keeps changing. */
   fakeTimes?: { readonly processedOn?: number; readonly finishedOn: number };
@@ -315,7 +316,6 @@ export function jobOfTask(task: QueueTask, clockOffsetMs = 0): JobRecord {
   const state = jobStateOf(task);
   const { attempts, expiredLeases = 0, startedAt } = task;
   const opts = attributes.opts ?? { attempts: task.maxAttempts };
-  const imported = startedAt === undefined ? attributes : undefined;
   const started = startedAt === undefined ? undefined : Date.parse(startedAt) - clockOffsetMs;
   return {
     id: jobIdOf(task),
@@ -334,7 +334,7 @@ export function jobOfTask(task: QueueTask, clockOffsetMs = 0): JobRecord {
     returnvalue: state === "completed" ? JSON.stringify(task.result ?? null) : undefined,
     processedOn: attributes.fakeTimes?.processedOn ?? started ?? attributes.processedOn,
     finishedOn: hasFinished(task) ? finishedOnOf(task, clockOffsetMs) : undefined,
-    processedBy: task.workerId ? workerNameOf(task.workerId) : imported?.processedBy,
+    processedBy: processedByOf(task),
     repeatJobKey: attributes.repeatJobKey,
     deduplicationId: opts.deduplication?.id,
     deferredFailure: hasFinished(task) ? undefined : attributes.deferredFailure,
@@ -365,6 +365,11 @@ export function lockHolderOf(token: string): string {
 /** Returns the worker id of a claim: `bullmq/<worker's name>/<lock holder>`. */
 export function workerIdOf(token: string, name = ""): string {
   return `${workerIdPrefix}${toVisibleAscii(name).slice(0, 64)}/${lockHolderOf(token)}`;
+}
+
+/** Returns the name of the last worker with a name that has started the job. */
+export function processedByOf(task: QueueTask): string | undefined {
+  return (task.workerId && workerNameOf(task.workerId)) || attributesOf(task).processedBy;
 }
 
 function workerNameOf(workerId: string): string | undefined {

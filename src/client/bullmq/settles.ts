@@ -9,6 +9,7 @@ import { publish } from "./events.ts";
 import {
   attributesOf,
   delayFieldsOf,
+  processedByOf,
   referenceOf,
   storedReasonOf,
   storedTracesOf,
@@ -42,11 +43,16 @@ interface Settled {
   readonly count: number | undefined;
 }
 
-/** Redis adds this event when a job finishes and leaves the queue with nothing to do. */
-const drainedJson = JSON.stringify({
-  conditions: [{ atMost: { ready: 0, leased: 0 } }],
-  operations: [publish({ event: "drained" })],
-});
+/**
+ * Redis adds this event when a job finishes and leaves the queue with nothing to do. Delayed jobs count
+ * only if the worker asks for its next job.
+ */
+function drained(fetchesNext: boolean): RawTransaction {
+  return {
+    conditions: [{ atMost: { ready: 0, leased: 0, ...(fetchesNext && { delayed: 0 }) } }],
+    operations: [publish({ event: "drained" })],
+  };
+}
 
 export class Settles {
   private readonly connection: Connection;
@@ -85,7 +91,7 @@ export class Settles {
     let settled: Settled | null = null;
     while (settled === null) {
       const plan = id === undefined ? undefined : await planFinish(this.connection, id, jobId);
-      const operations = [...own, ...(plan?.operations ?? []), ...counting];
+      const operations = [...(plan?.operations ?? []), ...own, ...counting];
       const transaction = { conditions: plan?.conditions, operations };
       settled = await this.send(jobId, command, transaction, finish.fetchNext ? token : null);
     }
@@ -157,7 +163,7 @@ export class Settles {
     const sent = connection.transact(transaction);
     this.locks.delete(jobId);
     if (command === "moveToFinished" && this.locks.size === 0) {
-      connection.session.transactJson(drainedJson, 1).catch(ignore);
+      connection.transact(drained(nextToken !== null)).catch(ignore);
     }
     const batch = nextToken === null ? null : claims.join(workerIdOf(nextToken, this.options.name));
     let isSettled = false;
@@ -218,7 +224,11 @@ function requeue(
   const common = { ...reference, ...proofOf(lock), ...change.placement };
   const described = failure && describeFailure(failure);
   const priorStarts = (attributesOf(lock.task).priorStarts ?? 0) + 1;
-  const attributes = { ...change.attributes, ...(described?.attributes ?? { priorStarts }) };
+  const attributes = {
+    processedBy: processedByOf(lock.task),
+    ...change.attributes,
+    ...(described?.attributes ?? { priorStarts }),
+  };
   return [
     { op: "update", ...reference, attributes },
     described ? { op: "retry", ...common, ...described.fields } : { op: "release", ...common },
