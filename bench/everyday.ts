@@ -1,26 +1,18 @@
-import { once } from "node:events";
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
 import { ClusterProcess } from "./cluster-process.ts";
+import { type Candidate, measure, type Server } from "./everyday-measure.ts";
 import {
   type EverydayResults,
   everydayFolder,
   figuresOf,
-  type MeasuredSystem,
   type Period,
 } from "./everyday-results.ts";
-import {
-  type EverydayEvent,
-  type EverydayTarget,
-  type Shape,
-  shapes,
-} from "./load/everyday-shapes.ts";
+import { type Shape, shapes } from "./load/everyday-shapes.ts";
 import { buildLoad } from "./load-build.ts";
-import { forkEverydayLoad } from "./load-process.ts";
 import { describeMachine } from "./measure/machine.ts";
-import { cpuMs, parseCpuTicks, UsageSampler } from "./measure/process-usage.ts";
 import { median } from "./measurement.ts";
 import { NodeProcess } from "./node-process.ts";
 import { distFolder } from "./paths.ts";
@@ -44,19 +36,6 @@ const { values, positionals } = parseArgs({
   },
 });
 const nodeCount = Number(values.nodes);
-
-interface Server {
-  readonly target: EverydayTarget;
-  readonly pids: readonly number[];
-  diskBytes?(): number;
-  stop(): Promise<void>;
-}
-
-interface Candidate extends MeasuredSystem {
-  readonly dist?: URL;
-  readonly execArgv?: readonly string[];
-  start(): Promise<Server>;
-}
 
 function quorumq(name: string, dist: URL, execArgv: readonly string[]): Candidate {
   const env = {
@@ -104,53 +83,6 @@ const peers: Readonly<Record<string, () => Candidate>> = {
   }),
 };
 
-/** Returns the CPU times so far in ms: the servers' main threads, all their threads, and the client. */
-function cpuOf({ pids }: Server, clientPid: number): readonly [number, number, number] {
-  const mainMs = (pid: number) =>
-    10 * parseCpuTicks(readFileSync(`/proc/${pid}/task/${pid}/stat`, "latin1"));
-  const sum = (of: (pid: number) => number) => pids.reduce((total, pid) => total + of(pid), 0);
-  return [sum(mainMs), sum(cpuMs), cpuMs(clientPid)];
-}
-
-/** @throws Error if the load generator fails, as it does for a lost or duplicated task */
-async function measure(candidate: Candidate, shape: Shape): Promise<Period[]> {
-  const server = await candidate.start();
-  const plan = {
-    target: server.target,
-    shape: { ...shape, tasks: Math.ceil(shape.tasks * Number(values.scale)) },
-    seconds: shape.tasks === 0 ? Number(values.seconds) : 0,
-    retentionSeconds: Number(values.retention),
-  };
-  const child = forkEverydayLoad(plan, candidate.dist, candidate.execArgv);
-  const periods: Period[] = [];
-  const memory = new UsageSampler(server.pids[0] ?? 0);
-  let before = cpuOf(server, child.pid ?? 0);
-  child.on("message", (event: EverydayEvent) => {
-    const now = cpuOf(server, child.pid ?? 0);
-    if (event.kind === "end") {
-      const us = (i: 0 | 1 | 2) => Math.round((1000 * (now[i] - before[i])) / event.tasks);
-      periods.push({
-        phase: event.phase,
-        rate: Math.round((1000 * event.tasks) / event.ms),
-        createP99Ms: event.p99Ms,
-        mainUs: us(0),
-        othersUs: us(1) - us(0),
-        clientUs: us(2),
-        memoryMb: Math.round(memory.rssMax / 1e6),
-        diskMb: Math.round((server.diskBytes?.() ?? 0) / 1e6),
-      });
-      memory.rssMax = 0;
-      console.log(`${candidate.name}: ${JSON.stringify(periods.at(-1))}`);
-    }
-    before = now;
-  });
-  const [code] = await once(child, "exit");
-  memory.cancel();
-  await server.stop();
-  if (code !== 0) throw new Error(`${candidate.name}: the load generator exited with ${code}`);
-  return periods;
-}
-
 /** Prints each system's medians, and the median ratio of this build to it within a round. */
 function printSummary(title: string, runs: Readonly<Record<string, Period[][]>>): void {
   const [own = []] = Object.values(runs).map((rounds) => rounds.map(figuresOf));
@@ -184,9 +116,14 @@ const results: Record<string, Record<string, Period[][]>> = {};
 buildLoad();
 for (const [name, shape] of names.map((name) => [name, pick<Shape>(shapes, name)] as const)) {
   const runs: Record<string, Period[][]> = {};
+  const load = {
+    shape: { ...shape, tasks: Math.ceil(shape.tasks * Number(values.scale)) },
+    seconds: shape.tasks === 0 ? Number(values.seconds) : 0,
+    retentionSeconds: Number(values.retention),
+  };
   for (let round = 0; round < Number(values.rounds); round++) {
     for (const candidate of candidates) {
-      runs[candidate.name] = [...(runs[candidate.name] ?? []), await measure(candidate, shape)];
+      runs[candidate.name] = [...(runs[candidate.name] ?? []), await measure(candidate, load)];
     }
   }
   printSummary(shape.title, runs);

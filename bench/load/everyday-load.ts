@@ -26,14 +26,16 @@ class Run {
   worked = 0;
   private readonly system: System;
   private readonly inFlight: number;
+  private readonly tasksPerCall: number;
   private readonly seen = new Uint8Array(tasksMax / 8);
   private readonly createUs = createHistogram();
   private fromMs = 0;
   /** Callers of `untilWorked`, by the count that they wait for. */
   private readonly waiting = new Map<number, PromiseLike<void> & { resolve(): void }>();
 
-  constructor(system: System, { batch }: Shape) {
-    this.inFlight = batch ? batch * batchesInFlight : callsInFlight;
+  constructor(system: System, { batch, bulk }: Shape) {
+    this.inFlight = batch || bulk ? (batch ?? 1) * batchesInFlight : callsInFlight;
+    this.tasksPerCall = bulk ?? 1;
     this.system = system;
   }
 
@@ -53,7 +55,8 @@ class Run {
       while (shouldContinue()) {
         if (this.created - this.worked >= ahead) await this.untilWorked(this.worked + 1);
         const fromMs = performance.now();
-        await this.system.add(this.created++);
+        this.created += this.tasksPerCall;
+        await this.system.add(this.created - this.tasksPerCall);
         this.createUs.record(Math.ceil(1000 * (performance.now() - fromMs)) || 1);
       }
     };
@@ -107,14 +110,15 @@ function fail(reason: string): never {
 async function runInPhases(run: Run, tasks: number): Promise<void> {
   const warmUp = Math.ceil(tasks * warmUpShare);
   await run.create(() => run.created < warmUp);
+  const before = run.created;
   run.start();
-  await run.create(() => run.created < warmUp + tasks);
-  run.end("add", tasks);
+  await run.create(() => run.created < before + tasks);
+  run.end("add", run.created - before);
   const isWarm = run.untilWorked(warmUp).then(() => run.start());
   const finish = await run.work();
   await isWarm;
   await run.untilWorked(run.created);
-  run.end("work", tasks);
+  run.end("work", run.created - warmUp);
   await finish();
 }
 

@@ -17,6 +17,8 @@ export interface Shape {
   readonly resultBytes?: number;
   /** Tasks per message of a client without the SDK (protobuf-client.ts). */
   readonly batch?: number;
+  /** Jobs per call of BullMQ's `addBulk`. */
+  readonly bulk?: number;
 }
 
 export const shapes = {
@@ -60,15 +62,17 @@ export type EverydayTarget =
       /** Whether the build's producer creates unique tasks. Otherwise its HTTP client does. */
       readonly hasUniqueStream: boolean;
     }
-  | { readonly system: "bullmq" | "rabbitmq"; readonly port: number };
+  | { readonly system: "bullmq" | "rabbitmq"; readonly port: number }
+  | { readonly system: "bullmq on quorumq"; readonly node: Target }
+  | { readonly system: "bullmq on postgres"; readonly url: string };
 
 export interface EverydayPlan {
   readonly target: EverydayTarget;
   readonly shape: Shape;
   /** If positive, producers and worker run together for this long, instead of one after the other. */
   readonly seconds: number;
-  /** How long finished tasks are kept. */
-  readonly retentionSeconds: number;
+  /** How long finished tasks are kept. Without it, BullMQ keeps all of them. */
+  readonly retentionSeconds?: number;
 }
 
 /** The start of a measured period, or its end with the tasks done in it. */

@@ -1,19 +1,23 @@
 /** The clients of the everyday benchmark, each used as its documentation recommends. */
 
 import { randomUUID } from "node:crypto";
-import type { EverydayPlan, Shape } from "./everyday-shapes.ts";
+import type { ConnectionOptions } from "bullmq";
+import { distFolder } from "../paths.ts";
+import type { EverydayPlan, EverydayTarget, Shape } from "./everyday-shapes.ts";
 import { protobufClient } from "./protobuf-client.ts";
 import type { Target } from "./protocol.ts";
 import { connectSdk, importSdk } from "./sdk.ts";
 
 export interface System {
-  /** Resolves when the server has acknowledged the task. */
+  /** Resolves when the server has acknowledged the task, or the `bulk` that starts with it. */
   add(number: number): Promise<unknown>;
   /** Starts workers. The returned function stops them once their results are acknowledged. */
   work(concurrency: number, handler: (number: number) => void): Promise<() => Promise<unknown>>;
   /** Returns the number of unfinished tasks that the server has. */
   unfinished(): Promise<number>;
 }
+
+type BullmqTarget = Exclude<EverydayTarget, { readonly system: "quorumq" }>;
 
 interface Payload {
   readonly number: number;
@@ -66,21 +70,48 @@ async function quorumq(node: Target, hasUniqueStream: boolean, shape: Shape): Pr
   };
 }
 
+/** Makes the target BullMQ's default backend, and returns the option `connection` for it. */
+async function selectBackend(target: BullmqTarget): Promise<ConnectionOptions> {
+  const { createPostgresBackend, setDefaultBackendFactory } = await import("bullmq");
+  if (target.system === "bullmq on quorumq") {
+    const built = new URL("client/bullmq.cjs", distFolder).href;
+    const { createBackendFactory } = await import(built);
+    setDefaultBackendFactory(createBackendFactory(target.node.http, { token: target.node.token }));
+    return {};
+  }
+  if (target.system === "bullmq on postgres") {
+    setDefaultBackendFactory(createPostgresBackend);
+    return { connectionString: target.url, migrate: true } as ConnectionOptions;
+  }
+  return { host: "127.0.0.1", port: target.port, maxRetriesPerRequest: null };
+}
+
 /** BullMQ has fairness keys only in its commercial edition, so they are left out. */
-async function bullmq(port: number, { shape, retentionSeconds }: EverydayPlan): Promise<System> {
+async function bullmq(
+  target: BullmqTarget,
+  { shape, retentionSeconds }: EverydayPlan,
+): Promise<System> {
   const { Queue, Worker } = await import("bullmq");
-  const connection = { host: "127.0.0.1", port, maxRetriesPerRequest: null };
-  const defaultJobOptions = { removeOnComplete: { age: retentionSeconds } };
+  const connection = await selectBackend(target);
+  const defaultJobOptions = retentionSeconds ? { removeOnComplete: { age: retentionSeconds } } : {};
   const { names, priorityOf, payloadOf, result } = tasksOf(shape);
   const queues = names.map((name) => new Queue(name, { connection, defaultJobOptions }));
-  const { identity, priorities } = shape;
+  const { identity, priorities, bulk } = shape;
+  const jobOf = (number: number) => ({
+    name: "task",
+    data: payloadOf(number),
+    opts: {
+      ...(identity === "idempotency" && { jobId: randomUUID() }),
+      ...(identity?.startsWith("unique") && { deduplication: { id: randomUUID() } }),
+      ...(priorities && { priority: 1 + priorityOf(number) }),
+    },
+  });
   return {
-    async add(number) {
-      await queues[number % queues.length]?.add("task", payloadOf(number), {
-        ...(identity === "idempotency" && { jobId: randomUUID() }),
-        ...(identity?.startsWith("unique") && { deduplication: { id: randomUUID() } }),
-        ...(priorities && { priority: 1 + priorityOf(number) }),
-      });
+    add(number) {
+      const queue = queues[number % queues.length] as (typeof queues)[number];
+      if (bulk) return queue.addBulk(Array.from({ length: bulk }, (_, i) => jobOf(number + i)));
+      const { name, data, opts } = jobOf(number);
+      return queue.add(name, data, opts);
     },
     async work(total, handler) {
       const run = async ({ data }: { readonly data: Payload }) => {
@@ -142,5 +173,5 @@ async function rabbitmq(port: number, shape: Shape): Promise<System> {
 export function connectSystem(plan: EverydayPlan): Promise<System> {
   const { target, shape } = plan;
   if (target.system === "quorumq") return quorumq(target.node, target.hasUniqueStream, shape);
-  return target.system === "bullmq" ? bullmq(target.port, plan) : rabbitmq(target.port, shape);
+  return target.system === "rabbitmq" ? rabbitmq(target.port, shape) : bullmq(target, plan);
 }

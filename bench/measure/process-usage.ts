@@ -11,6 +11,25 @@ export function cpuMs(pid: number): number {
   return parseCpuTicks(stat) * msPerTick;
 }
 
+/** Like `cpuMs`, but includes the process's descendants, both running and ended. */
+export function treeCpuMs(pid: number): number {
+  try {
+    const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
+    const children =
+      readFileSync(`/proc/${pid}/task/${pid}/children`, "latin1").match(/\d+/g) ?? [];
+    // utime, stime, cutime and cstime
+    const ticks = stat
+      .slice(stat.lastIndexOf(")") + 2)
+      .split(" ")
+      .slice(11, 15);
+    const own = ticks.map((field) => Number(field) * msPerTick);
+    return [...own, ...children.map(Number).map(treeCpuMs)].reduce((sum, ms) => sum + ms);
+  } catch (error) {
+    if (hasExited(pid)) return 0;
+    throw error;
+  }
+}
+
 /**
  * Returns utime + stime. Fields are counted from the end of the process name, which may contain any
  * character.

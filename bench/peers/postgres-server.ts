@@ -30,6 +30,7 @@ function serverAccount() {
 export interface PostgresServer {
   /** The connection string of a superuser, without the name of a database. */
   readonly url: string;
+  readonly pid: number;
   stop(): Promise<void>;
 }
 
@@ -56,5 +57,5 @@ export async function startPostgresServer(folder: string): Promise<PostgresServe
     await stop();
     throw error;
   }
-  return { url: `postgresql://bench@127.0.0.1:${port}`, stop };
+  return { url: `postgresql://bench@127.0.0.1:${port}`, pid: daemon.pid, stop };
 }
