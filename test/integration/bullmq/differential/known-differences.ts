@@ -1,0 +1,71 @@
+/**
+ * Keeps the test away from the differences that docs/guide/bullmq.md lists. Automatic ids are the only
+ * other one: `Subject` replaces them with labels.
+ */
+import type { Job } from "bullmq";
+import type { JobArguments } from "./generator.ts";
+import type { Subject } from "./subject.ts";
+
+/** `promoteJobs` treats each job as `promote` does. Redis ignores priorities, and keeps `delay`. */
+export async function promoteJobs({ queue, isRedis }: Subject, count: number): Promise<void> {
+  if (!isRedis) return queue.promoteJobs({ count });
+  for (const job of await queue.getDelayed()) await job.promote();
+}
+
+/** `retryJobs` keeps priorities, which Redis ignores. */
+export async function retryJobs(
+  { queue, isRedis }: Subject,
+  options: { readonly state: "completed" | "failed"; readonly count: number },
+): Promise<void> {
+  const jobs = isRedis ? await queue.getJobs(options.state, 0, -1, true) : [];
+  if (jobs.every(({ priority }) => priority === 0)) return queue.retryJobs(options);
+  for (const job of jobs) {
+    job.opts.lifo = false;
+    await job.retry(options.state);
+  }
+}
+
+/** Of simultaneous adds, one with an id in use may follow later ones, so only the last has such ids. */
+export function withoutOvertaking(jobs: readonly JobArguments[]): JobArguments[] {
+  return jobs.map((job, i) => {
+    if (i === jobs.length - 1) return job;
+    const { deduplication: _, jobId, ...opts } = job.opts;
+    return { ...job, opts: { ...opts, ...(jobId && { jobId: `id-of-${job.label}` }) } };
+  });
+}
+
+/**
+ * Returns whether a job may move to the front of a priority. Redis orders all jobs that have done so by
+ * their ids, so only one may be there at a time.
+ */
+export async function mayMoveToFront(subject: Subject, job: Job, priority: number) {
+  if (priority === 0) return true;
+  const first = (await subject.queue.getPrioritized()).find((one) => one.priority === priority);
+  if (first !== undefined && subject.movedToFront.has(first.id as string)) return false;
+  subject.movedToFront.add(job.id as string);
+  return true;
+}
+
+/** Redis has no `drained` if the last job asks for a next one while it could not have got one. */
+export async function mayFetchNext({ queue, worker }: Subject): Promise<boolean> {
+  const [ready, isPaused, limitedMs] = await Promise.all([
+    queue.getJobCountByTypes("waiting", "prioritized"),
+    queue.isPaused(),
+    queue.getGlobalRateLimit().then((limit) => {
+      const max = (limit ?? worker.opts.limiter)?.max;
+      return max === undefined ? 0 : queue.getRateLimitTtl(max);
+    }),
+  ]);
+  return ready > 0 || !(isPaused || limitedMs > 0);
+}
+
+/** Redis damages its list of waiting jobs if it drains one with the job of a scheduler. */
+export async function mayDrain({ queue }: Subject): Promise<boolean> {
+  return (await queue.getWaiting()).every(({ repeatJobKey }) => repeatJobKey === undefined);
+}
+
+/** While a queue is paused, Redis adds a scheduler's new job without removing its waiting one. */
+export async function mayUpsertScheduler({ queue }: Subject, id: string): Promise<boolean> {
+  if (!(await queue.isPaused())) return true;
+  return (await queue.getWaiting()).every(({ repeatJobKey }) => repeatJobKey !== id);
+}
