@@ -71,6 +71,6 @@ function sourcesOf(folder) {
   return names
     .filter((name) => /\.(ts|tsx|cts|mjs)$/.test(name) && !name.includes("node_modules"))
     .map((name) => join(folder, name))
-    .filter((path) => !path.startsWith("src/client/example-service/")) // a package of its own
+    .filter((path) => !path.startsWith("src/client/example-")) // packages of their own
     .sort();
 }

@@ -28,8 +28,8 @@ interface Source {
 }
 
 const sources = ["src", "test", "bench"].flatMap(sourcesOf);
-/** The example service is a package of its own. */
-const inSrc = sources.filter(({ path }) => /^src\/(?!client\/example-service\/)/.test(path));
+/** The example applications are packages of their own. */
+const inSrc = sources.filter(({ path }) => /^src\/(?!client\/example-)/.test(path));
 
 function sourcesOf(folder: string): Source[] {
   if (!existsSync(join(root, folder))) return [];
