@@ -17,7 +17,8 @@ import { MailController, MailEvents, MailProcessor } from "./mail.ts";
         removeOnComplete: 10_000,
       },
     }),
-    BullBoardModule.forRoot({ route: "/queues", adapter: ExpressAdapter }),
+    // This release of the adapter has its own copy of bull-board's types, hence the cast.
+    BullBoardModule.forRoot({ route: "/queues", adapter: ExpressAdapter as never }),
     BullBoardModule.forFeature({ name: "mail", adapter: BullMQAdapter }),
   ],
   controllers: [MailController],

@@ -23,7 +23,7 @@ before(() => {
   const manifestOf = (folder: string) =>
     JSON.parse(readFileSync(join(folder, "package.json"), "utf8"));
   const { dependencies, devDependencies } = manifestOf(example);
-  const filter = (path: string) => !path.endsWith("node_modules");
+  const filter = (path: string) => !/\/(node_modules|dist)$/.test(path);
   cpSync(example, project.path, { recursive: true, filter });
   for (const [name, version] of Object.entries({ ...dependencies, ...devDependencies })) {
     if (name !== "quorumq") assert.equal(version, manifestOf(root).devDependencies[name], name);
@@ -34,9 +34,12 @@ before(() => {
 });
 
 async function startApplication(t: TestContext, cluster: Cluster) {
+  const compiler = join(root, "node_modules/typescript/bin/tsc");
+  const compiling = promisify(execFile)(process.execPath, [compiler], { cwd: project.path });
+  await compiling.catch((error) => assert.fail(error.stdout));
   const urls = cluster.nodes.map(({ url }) => url).join();
   const env = { PATH: process.env["PATH"] ?? "", PORT: "0", QUORUMQ_URL: urls };
-  const child = spawn(process.execPath, ["--import", "tsx", "main.ts"], {
+  const child = spawn(process.execPath, ["dist/main.js"], {
     cwd: project.path,
     env,
     stdio: ["ignore", "pipe", "inherit"],
@@ -79,12 +82,6 @@ interface BoardJob {
 interface BoardQueues {
   readonly queues: readonly [{ counts: Record<string, number>; jobs: readonly BoardJob[] }];
 }
-
-test("the NestJS example compiles", async () => {
-  const compiler = join(root, "node_modules/typescript/bin/tsc");
-  const compiling = promisify(execFile)(process.execPath, [compiler], { cwd: project.path });
-  await compiling.catch((error) => assert.fail(error.stdout));
-});
 
 test("the NestJS example loses no job and no event when the leader is killed", {
   timeout: 240_000,

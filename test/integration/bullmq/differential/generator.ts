@@ -4,7 +4,8 @@
  */
 import type { JobSchedulerTemplateOptions, JobsOptions, RepeatOptions } from "bullmq";
 import { createSeededRandom } from "../../../sim/seeded-random.ts";
-import { hourMs, type JobReference, type State, states } from "./subject.ts";
+import { withoutRevival } from "./known-differences.ts";
+import { hourMs, type JobArguments, type JobReference, type State, states } from "./subject.ts";
 
 /** An episode uses a random subset of these, so that those which it has meet often. */
 const features = [
@@ -37,13 +38,6 @@ const values = [
   null,
 ];
 
-export interface JobArguments {
-  readonly label: string;
-  readonly name: string;
-  readonly data: unknown;
-  readonly opts: JobsOptions;
-}
-
 export class Generator {
   /** Earlier than every operation of the episode. */
   readonly startMs = Date.now() - 1000;
@@ -65,8 +59,8 @@ export class Generator {
     return this.random.unit() < probability;
   }
 
-  pick<const T>(...choices: readonly T[]): T {
-    return choices[this.below(choices.length)] as T;
+  pick<const Choices extends readonly unknown[]>(...choices: Choices): Choices[number] {
+    return choices[this.below(choices.length)];
   }
 
   /** Returns the fields with this probability if the episode has the feature, to be spread. */
@@ -116,7 +110,7 @@ export class Generator {
       ...this.maybe("customIds", 0.4, { jobId: this.pick(...customIds) }),
       ...this.maybe("delays", 0.35, { delay: this.pick(0, this.delay(), this.delay()) }),
       ...this.maybe("cleaning", 0.3, { timestamp: this.startMs - 2 * hourMs }),
-      ...this.maybe("deduplication", 0.5, { deduplication: this.deduplication() }),
+      ...this.maybe("deduplication", 0.5, { deduplication: withoutRevival(this.deduplication()) }),
       ...this.maybe("priorities", 0.02, { priority: 2_097_152 }),
       ...this.maybe(null, 0.02, { sizeLimit: 10 }),
     };

@@ -2,9 +2,8 @@
  * Keeps the test away from the differences that docs/guide/bullmq.md lists. Automatic ids are the only
  * other one: `Subject` replaces them with labels.
  */
-import type { Job } from "bullmq";
-import type { JobArguments } from "./generator.ts";
-import type { Subject } from "./subject.ts";
+import type { DeduplicationOptions, Job } from "bullmq";
+import type { JobArguments, Subject } from "./subject.ts";
 
 /** `promoteJobs` treats each job as `promote` does. Redis ignores priorities, and keeps `delay`. */
 export async function promoteJobs({ queue, isRedis }: Subject, count: number): Promise<void> {
@@ -64,8 +63,18 @@ export async function mayDrain({ queue }: Subject): Promise<boolean> {
   return (await queue.getWaiting()).every(({ repeatJobKey }) => repeatJobKey === undefined);
 }
 
-/** While a queue is paused, Redis adds a scheduler's new job without removing its waiting one. */
-export async function mayUpsertScheduler({ queue }: Subject, id: string): Promise<boolean> {
-  if (!(await queue.isPaused())) return true;
-  return (await queue.getWaiting()).every(({ repeatJobKey }) => repeatJobKey !== id);
+/**
+ * While a queue is paused, Redis adds a scheduler's new job without removing its waiting one. When it
+ * does remove that job, a pattern's new job overwrites an earlier one with the same time.
+ */
+export async function mayUpsertScheduler({ queue }: Subject, id: string, isPattern: boolean) {
+  const own = (jobs: readonly Job[]) => jobs.filter(({ repeatJobKey }) => repeatJobKey === id);
+  if (isPattern && own(await queue.getJobs()).length > 1) return false;
+  return !(await queue.isPaused()) || own(await queue.getWaiting()).length === 0;
+}
+
+/** With these three options, Redis lets a job that has already finished hold the id for good. */
+export function withoutRevival(options: DeduplicationOptions): DeduplicationOptions {
+  const { ttl, extend, keepLastIfActive } = options;
+  return ttl && extend && keepLastIfActive ? { ...options, extend: false } : options;
 }

@@ -1,8 +1,8 @@
 /** The operations of the differential test. They use only BullMQ's public API. */
-import { Job, type JobJson, type JobProgress, UnrecoverableError } from "bullmq";
-import type { Feature, Generator, JobArguments } from "./generator.ts";
+import { Job, type JobJson, UnrecoverableError } from "bullmq";
+import type { Feature, Generator } from "./generator.ts";
 import * as known from "./known-differences.ts";
-import { hourMs, type JobReference, type State, type Subject, states } from "./subject.ts";
+import { hourMs, type JobArguments, type JobReference, type State, type Subject, states } from "./subject.ts";
 
 /** An operation with its arguments. It can be run on any subject. */
 export interface Step {
@@ -112,7 +112,7 @@ const producing = {
     "schedulers",
     (g) => [g.schedulerId(), g.repeatOptions(), { data: g.value(), opts: g.templateOptions() }],
     async (subject, id, repeat, template) =>
-      (await known.mayUpsertScheduler(subject, id)) &&
+      (await known.mayUpsertScheduler(subject, id, repeat.pattern !== undefined)) &&
       subject.queue.upsertJobScheduler(id, repeat, template),
   ),
   removeJobScheduler: operation(
@@ -207,7 +207,7 @@ const changingJobs = {
     2,
     "updates",
     ["active", ...states],
-    (g) => [g.pick<JobProgress>(0, 42, 250.5, "half", true, false, { b: 1, a: [] })],
+    (g) => [g.pick(0, 42, 250.5, "half", true, false, { b: 1, a: [] })],
     (job, _, progress) => job.updateProgress(progress),
   ),
   log: jobOperation(

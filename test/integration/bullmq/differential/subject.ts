@@ -4,6 +4,7 @@ import {
   type BackendFactory,
   type ConnectionOptions,
   Job,
+  type JobsOptions,
   type JobType,
   Queue,
   QueueEvents,
@@ -34,6 +35,13 @@ export interface Backend {
  * position in a state, modulo the number of jobs there.
  */
 export type JobReference = string | readonly [State, number];
+
+export interface JobArguments {
+  readonly label: string;
+  readonly name: string;
+  readonly data: unknown;
+  readonly opts: JobsOptions;
+}
 
 const marker = "marker";
 const eventTimeoutMs = 60_000;
