@@ -65,7 +65,7 @@ export async function mayDrain({ queue }: Subject): Promise<boolean> {
 
 /**
  * While a queue is paused, Redis adds a scheduler's new job without removing its waiting one. When it
- * does remove that job, a pattern's new job overwrites an earlier one with the same time.
+ * does remove that job, a pattern's new job reuses the id of one that has started at the same time.
  */
 export async function mayUpsertScheduler({ queue }: Subject, id: string, isPattern: boolean) {
   const own = (jobs: readonly Job[]) => jobs.filter(({ repeatJobKey }) => repeatJobKey === id);
