@@ -2,7 +2,14 @@
 import { Job, type JobJson, UnrecoverableError } from "bullmq";
 import type { Feature, Generator } from "./generator.ts";
 import * as known from "./known-differences.ts";
-import { hourMs, type JobArguments, type JobReference, type State, type Subject, states } from "./subject.ts";
+import {
+  hourMs,
+  type JobArguments,
+  type JobReference,
+  type State,
+  type Subject,
+  states,
+} from "./subject.ts";
 
 /** An operation with its arguments. It can be run on any subject. */
 export interface Step {
