@@ -4,7 +4,7 @@
  */
 import type { JobSchedulerTemplateOptions, JobsOptions, RepeatOptions } from "bullmq";
 import { createSeededRandom } from "../../../sim/seeded-random.ts";
-import { withoutRevival } from "./known-differences.ts";
+import { withoutOverwriting, withoutRevival } from "./known-differences.ts";
 import { hourMs, type JobArguments, type JobReference, type State, states } from "./subject.ts";
 
 /** An episode uses a random subset of these, so that those which it has meet often. */
@@ -115,7 +115,8 @@ export class Generator {
       ...this.maybe(null, 0.02, { sizeLimit: 10 }),
     };
     const data = this.chance(0.05) ? undefined : this.value();
-    return { label: `j${++this.jobs}`, name: this.pick("mail", "résumé", ""), data, opts };
+    const name = this.pick("mail", "résumé", "");
+    return withoutOverwriting({ label: `j${++this.jobs}`, name, data, opts });
   }
 
   templateOptions(): JobSchedulerTemplateOptions {

@@ -78,3 +78,9 @@ export function withoutRevival(options: DeduplicationOptions): DeduplicationOpti
   const { ttl, extend, keepLastIfActive } = options;
   return ttl && extend && keepLastIfActive ? { ...options, extend: false } : options;
 }
+
+/** In Redis, a job that was put aside overwrites one that has taken its id, so its id is unique. */
+export function withoutOverwriting(job: JobArguments): JobArguments {
+  if (!job.opts.jobId || !job.opts.deduplication?.keepLastIfActive) return job;
+  return { ...job, opts: { ...job.opts, jobId: `id-of-${job.label}` } };
+}
