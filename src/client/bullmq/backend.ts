@@ -2,6 +2,7 @@
 import { EventEmitter } from "node:events";
 import type * as Bull from "bullmq";
 import type { HttpClientOptions } from "../http/types/client.ts";
+import { CallOrder } from "./call-order.ts";
 import { JobClaims, leaseSecondsOf } from "./claims.ts";
 import { listClients, Presence } from "./clients.ts";
 import { Connection } from "./connection.ts";
@@ -46,6 +47,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   private readonly settles: Settles;
   private readonly events: EventReader;
   private readonly presence: Presence;
+  private readonly schedulerChanges = new CallOrder();
   private connecting: Promise<void> | undefined;
   /** For a running QueueEvents: resolves once it can miss no later event. */
   private listening: Promise<void> | undefined;
@@ -467,7 +469,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     jobOptions: Bull.JobsOptions,
   ) {
     const input = { id, nextMillis, templateData, templateOptions, repeat, jobOptions };
-    return schedulers.upsertScheduler(this.connection, input);
+    return this.schedulerChanges.run(id, () => schedulers.upsertScheduler(this.connection, input));
   }
 
   updateJobSchedulerNextMillis(
@@ -482,7 +484,8 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
 
   /** @returns 0 if the scheduler was removed, and 1 if there was none */
   async removeJobScheduler(id: string): Promise<number> {
-    return (await schedulers.removeScheduler(this.connection, id)) ? 0 : 1;
+    const remove = () => schedulers.removeScheduler(this.connection, id);
+    return (await this.schedulerChanges.run(id, remove)) ? 0 : 1;
   }
 
   async getJobScheduler(id: string): Promise<[string[] | null, string | null]> {

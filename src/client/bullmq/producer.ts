@@ -1,4 +1,5 @@
 /** Adds jobs, in the order of the calls. */
+import { CallOrder } from "./call-order.ts";
 import type { Connection } from "./connection.ts";
 import { addDeduplicated } from "./deduplication.ts";
 import { errorOfResult } from "./errors.ts";
@@ -21,8 +22,7 @@ export class JobProducer {
   /** The adds from the first one that lacks an id. */
   private backlog: WaitingAdd[] = [];
   private draining: Promise<void> | undefined;
-  /** By deduplication id, the last add in progress that may change what the id refers to. */
-  private readonly deduplicating = new Map<string, Promise<unknown>>();
+  private readonly deduplicating = new CallOrder();
   /** The adds that may still need further requests. */
   private inProgress = 0;
   private idleWaiters: (() => void)[] = [];
@@ -105,13 +105,7 @@ export class JobProducer {
   private deduplicate(job: JobRecord): Promise<string | null> {
     const { id = "", replace, extend, reschedule, keepLastIfActive } = job.opts.deduplication ?? {};
     const add = () => addDeduplicated(this.connection, job);
-    const previous = this.deduplicating.get(id);
-    const added = previous ? previous.then(add) : add();
-    if (previous || replace || extend || reschedule || keepLastIfActive) {
-      const forget = () => this.deduplicating.get(id) === done && this.deduplicating.delete(id);
-      const done: Promise<unknown> = added.then(forget, forget);
-      this.deduplicating.set(id, done);
-    }
-    return added;
+    const mustWait = replace || extend || reschedule || keepLastIfActive;
+    return mustWait || this.deduplicating.has(id) ? this.deduplicating.run(id, add) : add();
   }
 }
