@@ -92,16 +92,35 @@ class Shard extends Driver {
 }
 
 describe("retention by count", () => {
-  test("maxCompleted 0 frees an idempotency key in any queue, and keeps failed tasks", async () => {
+  test("maxCompleted 0 frees an idempotency key once retries have ended, and keeps failed tasks", async () => {
     const shard = await Shard.open({ maxCompleted: 0 });
     const key = blockKeyOf(1, true);
     const op = { kind: "create", tenant, queue, priority: 0, key, tasks: [task] } as const;
     await shard.run({ ...op, hash: "a".repeat(16) });
     await shard.work();
+    await shard.advance(constants.createRetryMs - 1000);
+    await shard.restart();
+    await shard.run({ ...op, hash: "a".repeat(16) });
+    equal(shard.stateOf(key), "completed");
+    await shard.advance(2000);
     equal(shard.stateOf(key), "removed");
     await shard.run({ ...op, hash: "b".repeat(16) });
     await shard.work("fail");
     equal(shard.stateOf(key), "failed");
+  });
+
+  test("a repeated block is recognized although some of its tasks exceed the count", async () => {
+    const shard = await Shard.open({ singleShard, maxCompleted: 1 });
+    const [key, hash, tasks] = [blockKeyOf(1, false), "a".repeat(16), [task, task, task]];
+    const op = { kind: "create", tenant, queue, priority: 0, key, hash, tasks } as const;
+    await shard.run(op);
+    await shard.work();
+    await shard.work();
+    equal(shard.engine.peek(key)?.live, 3);
+    await shard.advance(constants.createRetryMs + 1000);
+    equal(sectionCounts(shard.queue).completed, 1);
+    await shard.work();
+    equal(sectionCounts(shard.queue).completed, 1);
   });
 
   test("a webhook gets the outcome of a task that is removed at once", async () => {

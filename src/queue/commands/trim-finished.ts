@@ -3,7 +3,9 @@
  * after all other follow-ups. What exceeds its budget is left to a leader job.
  *
  * A task that a feature still needs is exempt. It counts among the newest tasks like any other, but
- * is passed over when its turn comes, and removed by `endExemption` or by time.
+ * is passed over when its turn comes, and removed by `endExemption` or by time. So is a task
+ * whose create may still be repeated, because only its block recognizes the repetition; its retention
+ * is shortened to the end of that time.
  */
 import { asBuffer } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
@@ -31,7 +33,7 @@ import type { Queue } from "../state/queue.ts";
 import type { QueueSections } from "../state/queue-sections.ts";
 import { decodeSectionRow, finishedSectionOf, sectionPrefix } from "../state/section-index.ts";
 import type { State } from "../state/state.ts";
-import { moveTask, operations } from "../transition.ts";
+import { moveTask, operations, Transition } from "../transition.ts";
 
 /**
  * Limits the section of a task that has just finished to its newest `count` tasks. With 0, it removes
@@ -56,8 +58,16 @@ function isExempt(state: State, block: TaskBlock, offset: number): boolean {
 }
 
 function removeUnlessExempt(state: State, block: TaskBlock, offset: number): void {
-  if (isFinished(block.get(col.STATE, offset)) && !isExempt(state, block, offset))
+  if (!isFinished(block.get(col.STATE, offset)) || isExempt(state, block, offset)) return;
+  // Rounded, so that tasks share the rows of the retention index.
+  const retriedUntil = Math.ceil((block.createdAt + constants.createRetryMs) / 1000) * 1000;
+  if (block.requestHash === null || retriedUntil <= state.counters.timeMs) {
     moveTask(state, operations.retentionEnd, block, offset, taskState.removed);
+    return;
+  }
+  const transition = new Transition(state, block);
+  transition.setDue(offset, Math.min(retriedUntil, block.get(col.DUE, offset)));
+  transition.commit();
 }
 
 /**

@@ -14,7 +14,14 @@ test("every node lists a single-shard queue in order", async (t) => {
   await cluster.newestLevel();
   const { queues, tasks, workers } = clients[0] ?? assert.fail();
   await queues.set("q", { singleShard: true, maxCompleted: 0 });
-  const first = await tasks.enqueue("q", 0);
+  const url = cluster.nodes[0]?.url;
+  // Without the SDK's idempotency key, which would postpone the removal.
+  const created = await fetch(`${url}/v1/tasks`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ queue: "q", payload: 0 }),
+  });
+  const first = (await created.json()) as { id: string };
   for (let n = 1; n < 5; n++) await tasks.enqueue("q", n, n % 2 ? { fairnessKey: "k" } : {});
   const runAt = new Date(Date.now() + 7_200_000);
   await tasks.enqueue("q", "later", { runAt });
@@ -40,7 +47,7 @@ test("every node lists a single-shard queue in order", async (t) => {
 
   const claimed = await workers.claim({ queues: ["q"], leaseSeconds: 300, waitSeconds: 30 });
   const { id, leaseToken } = claimed ?? assert.fail();
-  const isGone = assert.rejects(first.result(), { code: "not_found" });
+  const waiting = fetch(`${url}/v1/tasks/${first.id}/result?waitSeconds=30`);
   await workers.complete(id, { leaseToken, result: 1 });
-  await isGone;
+  assert.equal((await waiting).status, 404);
 });

@@ -142,7 +142,13 @@ test("tasks with large attributes are split into frames, and can be updated in t
 test("every node shows when a single-shard queue's task started, and cancels it into removal", async () => {
   const client = createClient({ url: other.url });
   await client.queues.set("single", { singleShard: true, maxFailed: 0 });
-  const { id } = await client.tasks.enqueue("single", 1);
+  // Without the SDK's idempotency key, which would postpone the removal.
+  const created = await fetch(`${other.url}/v1/tasks`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ queue: "single", payload: 1 }),
+  });
+  const { id } = (await created.json()) as { id: string };
   await createHttpClient({ endpoints: other.url }).claim({ queues: ["single"], waitSeconds: 10 });
   for (const { url } of cluster.nodes) {
     const task = await createHttpClient({ endpoints: url }).getTask(id);

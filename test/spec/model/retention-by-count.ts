@@ -1,10 +1,19 @@
 /** queues.md, `maxCompleted` and `maxFailed`: only the newest finished tasks are retained. */
 import type { Feature } from "./model.ts";
+import { deleteAfter } from "./retention.ts";
 import { isFinished, type Task } from "./task.ts";
+
+/** How long after its creation a task with an idempotency key is exempt, in ms. */
+const retryMs = 600_000;
 
 export const retentionByCount: Feature = (model) => {
   /** The finished tasks that newer ones have displaced. Each is deleted once no feature keeps it. */
   const displaced = new Set<Task>();
+  const createdAt = new Map<Task, number>();
+  const retriedUntil = (task: Task) =>
+    task.origin === "client" && task.fields.idempotencyKey !== undefined
+      ? (createdAt.get(task) ?? model.now) + retryMs
+      : null;
 
   function maxFor({ queue, state }: Task): number | undefined {
     const { maxCompleted, maxFailed } = model.settings(queue);
@@ -16,7 +25,8 @@ export const retentionByCount: Feature = (model) => {
   /** Of the tasks that finished at once, the product chooses the oldest. */
   function displaceOldest(): void {
     const counted = model.tasks.filter((task) => isFinished(task) && !displaced.has(task));
-    const rank = (task: Task) => (model.shown(task) ? 2 - Number(isKept(task)) : 0);
+    const rank = (task: Task) =>
+      model.shown(task) ? 2 - Number(isKept(task) || retriedUntil(task) !== null) : 0;
     counted.sort((a, b) => a.step - b.step || rank(a) - rank(b));
     for (const [i, task] of counted.entries()) {
       if (!model.settings(task.queue).singleShard) continue;
@@ -35,10 +45,15 @@ export const retentionByCount: Feature = (model) => {
     },
 
     update() {
+      for (const task of model.tasks) if (!createdAt.has(task)) createdAt.set(task, model.now);
       displaceOldest();
       // A unique task holds its key only while it exists, so only time removes it.
-      for (const task of displaced)
-        if (!isKept(task) && task.origin !== "unique") model.move(task, "retentionEnd", "deleted");
+      for (const task of displaced) {
+        if (isKept(task) || task.origin === "unique") continue;
+        const end = retriedUntil(task);
+        if (end === null) model.move(task, "retentionEnd", "deleted");
+        else deleteAfter(model, task, end);
+      }
     },
   };
 };

@@ -1,6 +1,6 @@
 /**
  * Single-shard workload: each round fills a queue of its own, and works it off while some leases expire.
- * The queue lists its tasks in order, refunds expired leases, and retains no more than its settings allow.
+ * The queue lists its tasks in order, and refunds expired leases.
  */
 import { featureLevels } from "../../../../src/base/feature-level.ts";
 import { homeShardOfQueue } from "../../../../src/base/task/home-shard.ts";
@@ -58,9 +58,6 @@ async function runRound(api: ApiClient, queue: string): Promise<void> {
     await list(api, queue, "completed"),
     await list(api, queue, "failed"),
   ];
-  const isBounded =
-    completed.length <= settings.maxCompleted && failed.length <= settings.maxFailed;
-  must(isBounded, "retention by count bounds the finished tasks", queue);
   for (const { id, state, attempts } of [...completed, ...failed])
     must(state !== "dead" && attempts === 1, "an expired lease uses no attempt", id, attempts);
 }
