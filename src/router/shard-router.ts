@@ -406,7 +406,7 @@ export class ShardRouter implements Router, ShardListener {
     } as const;
     const options = { forward: "ifConcerned", errors: cancelErrors } as const;
     // With `maxFailed: 0` the cancel removes the task, so that it can be read only beforehand.
-    const mayRemove = this.routes.any()?.tenant(tenant)?.hasSettings === true;
+    const mayRemove = this.routes.any()?.tenant(tenant)?.hasMaxFailed === true;
     const before =
       mayRemove && (await this.reads.task(tenant, id, "linearizable").catch(() => null));
     await new ShardClient(this).submit(shard, command, options);

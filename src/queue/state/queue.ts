@@ -18,6 +18,8 @@ export class Tenant {
   cursor = 0;
   /** Whether any of its queues has settings, or had some since the process started. */
   hasSettings = false;
+  /** Whether one of its queues has had `maxFailed`, so that a cancel may remove its task. */
+  hasMaxFailed = false;
   /** The sum of its queues' `storedTasks`, which they keep current. */
   tasks = 0;
   /** The sum of its queues' `leased`. */
@@ -153,6 +155,7 @@ export class Queue {
     this.tenant.names.settingsChanged(this.ownSettings, settings);
     this.ownSettings = settings;
     if (settings !== null) this.tenant.hasSettings = true;
+    if (settings?.maxFailed !== undefined) this.tenant.hasMaxFailed = true;
     if (settings?.singleShard) this.sections ??= new QueueSections();
   }
 

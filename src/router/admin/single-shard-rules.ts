@@ -2,6 +2,7 @@
 import { QueueError } from "../../base/errors.ts";
 import {
   copyTargetOf,
+  keepsKeyOrder,
   type QueueSettings,
   targetQueuesOf,
 } from "../../base/task/queue-settings.ts";
@@ -33,6 +34,7 @@ export async function checkSingleShard(
   }
   if (facts.shardCount > 1) {
     checkTargets(next, settingsOf);
+    checkKeyOrder(name, next, queues);
     for (const [source, { settings }] of is && !was ? (queues ?? []) : []) {
       if (!targetQueuesOf(settings).includes(name)) continue;
       throw invalid(
@@ -64,6 +66,28 @@ function checkTargets(
   for (const [field, queue] of targets) {
     if (!settingsOf(queue)?.singleShard) continue;
     throw invalid(field, `the single-shard queue ${queue} cannot receive copies, ${stay}`);
+  }
+}
+
+/** An ordered queue needs a key's tasks in the key's shard, which a single-shard source cannot provide. */
+function checkKeyOrder(
+  name: string,
+  next: QueueSettings,
+  queues: Awaited<ReturnType<QueueFacts["queues"]>>,
+): void {
+  if (!next.ordered && targetQueuesOf(next).length === 0) return;
+  const settingsOf = (queue: string) => (queue === name ? next : queues?.get(queue)?.settings);
+  for (const source of [name, ...(queues?.keys() ?? [])]) {
+    const settings = settingsOf(source);
+    if (!settings?.singleShard) continue;
+    const unordered = { ...settings, ordered: false };
+    if (!keepsKeyOrder(source, (queue) => (queue === source ? unordered : settingsOf(queue))))
+      continue;
+    const other = next.ordered ? "ordered" : "deadLetterQueue";
+    throw invalid(
+      source === name ? "singleShard" : other,
+      `an ordered queue cannot receive copies or dead letters of the single-shard queue ${source}, ${stay}`,
+    );
   }
 }
 

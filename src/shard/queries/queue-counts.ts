@@ -42,6 +42,8 @@ export interface TenantQueues {
   readonly queues: ReadonlyMap<string, QueueState>;
   /** False if none of the queues has settings. */
   readonly hasSettings: boolean;
+  /** False if none of the queues has `maxFailed`. */
+  readonly hasMaxFailed: boolean;
   /** Per priority the queues that have ready tasks and are not paused. */
   readonly claimable: readonly (readonly QueueState[])[];
 }

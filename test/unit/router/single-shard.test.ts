@@ -115,6 +115,24 @@ test("a single-shard queue receives no copies or dead letters", async () => {
   await rejects(set("later", { singleShard }), { field: "singleShard" });
 });
 
+test("a single-shard queue does not feed an ordered queue, whichever setting comes last", async () => {
+  const set = (queue: string, settings: object) => shards.admin.setQueue(tenant, queue, settings);
+  await set("line", { ordered: true });
+  await rejects(set("feed", { singleShard, copyTo: ["line"] }), { field: "singleShard" });
+  await set("feed", { singleShard, ordered: true, copyTo: ["between"] });
+  await rejects(set("between", { ordered: true }), { field: "ordered" });
+  await rejects(set("between", { deadLetterQueue: "line" }), { field: "deadLetterQueue" });
+});
+
+test("only a tenant with maxFailed reads a task before it cancels it", async () => {
+  const hasMaxFailed = () => shards.router.routes.any()?.tenant("cancels")?.hasMaxFailed;
+  await shards.admin.setQueue("cancels", "q", { maxAttempts: 2 });
+  equal(hasMaxFailed(), false);
+  await shards.admin.setQueue("cancels", "q", { maxFailed: 0 });
+  const [id] = await shards.create("cancels", [{}]);
+  equal((await shards.router.cancel("cancels", id as Buffer)).state, "canceled");
+});
+
 test("tasks outside the home shard raise a health warning", async () => {
   const queue = "strays";
   await shards.create(
