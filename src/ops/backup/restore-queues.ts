@@ -1,8 +1,8 @@
 /**
  * Restores tasks from a backup into the queues of a running server, for example to undo an
  * accidental purge. Tasks that still exist on the server are left unchanged. Each restored task
- * gets an idempotency key derived from its old id, so the command can be repeated without creating
- * duplicates.
+ * keeps its external id, or else gets an idempotency key derived from its old id, so the command can
+ * be repeated without creating duplicates.
  */
 
 import type { Timers } from "../../base/effects.ts";
@@ -34,7 +34,8 @@ export interface RestoreCounts {
 
 interface RestorableTask {
   readonly id: string;
-  /** The JSON body for `POST /v1/tasks`. */
+  readonly hasExternalId: boolean;
+  /** The JSON body for `POST /v1/tasks`, or with an external id, of the operation `create`. */
   readonly task: string;
 }
 
@@ -62,17 +63,16 @@ export class QueuesRestorer {
       for await (const page of readTaskPages(shard, filter, pageTasks)) {
         const found: RestorableTask[] = [];
         for (const { id: bytes, task } of page) {
-          const id = formatTaskId(bytes);
-          const body = task && bodyOf(task, id);
-          if (body === null) this.counts.skipped++;
-          else found.push({ id, task: body });
+          const restorable = task && restorableOf(task, formatTaskId(bytes));
+          if (restorable === null) this.counts.skipped++;
+          else found.push(restorable);
         }
-        await this.send(found);
+        await this.send(queue, found);
       }
     }
   }
 
-  private async send(found: readonly RestorableTask[]): Promise<void> {
+  private async send(queue: string, found: readonly RestorableTask[]): Promise<void> {
     const missing: RestorableTask[] = [];
     for (let at = 0; at < found.length; at += concurrentLookups) {
       const some = found.slice(at, at + concurrentLookups);
@@ -80,6 +80,31 @@ export class QueuesRestorer {
       missing.push(...some.filter((_, i) => known[i] === false));
     }
     this.counts.known += found.length - missing.length;
+    await this.createInBatch(missing.filter(({ hasExternalId }) => !hasExternalId));
+    await this.createInTransactions(
+      queue,
+      missing.filter(({ hasExternalId }) => hasExternalId),
+    );
+  }
+
+  private async createInTransactions(
+    queue: string,
+    missing: readonly RestorableTask[],
+  ): Promise<void> {
+    if (missing.length === 0) return;
+    const body = `{"transactions":[${missing.map(({ task }) => `{"operations":[${task}]}`).join()}]}`;
+    const path = `/v1/queues/${encodeURIComponent(queue)}/transactions`;
+    const { results } = (await this.request(path, body)) as {
+      readonly results: readonly { code?: string; error?: string }[];
+    };
+    const failed = results.filter(({ code }) => code !== undefined);
+    const rejected = failed.filter(({ code }) => code !== "idempotency_conflict");
+    this.counts.restored += results.length - failed.length;
+    this.counts.known += failed.length - rejected.length;
+    if (rejected[0]) throw this.rejection(rejected[0].error);
+  }
+
+  private async createInBatch(missing: readonly RestorableTask[]): Promise<void> {
     if (missing.length === 0) return;
     const body = `{"tasks":[${missing.map(({ task }) => task).join()}]}`;
     const response = (await this.request("/v1/tasks/batch", body)) as {
@@ -133,7 +158,7 @@ export class QueuesRestorer {
 }
 
 /** Returns the create request for a task, or null if it cannot be recreated over HTTP. */
-function bodyOf(task: TaskRead, id: string): string | null {
+function restorableOf(task: TaskRead, id: string): RestorableTask | null {
   const {
     schedule: _,
     scheduledAt: __,
@@ -156,15 +181,17 @@ function bodyOf(task: TaskRead, id: string): string | null {
     ...fields,
     // A dead-letter copy may have one tag more than a request allows.
     tags: fields.tags?.slice(0, taskFields.tags.itemsMax),
-    queue: task.queue,
     priority: task.priority,
     maxAttempts: task.maxAttempts,
-    idempotencyKey: `restored:${id}`,
+    ...(externalId === undefined
+      ? { queue: task.queue, idempotencyKey: `restored:${id}` }
+      : { op: "create", externalId, rank: task.rank }),
     ...(task.runAtMs > 0 && { runAt: formatTime(task.runAtMs) }),
   });
   // Insert the payload verbatim: parsing it would round long numbers.
   const more = attributes === undefined ? "" : `,"attributes":${attributes}`;
-  return `${members.slice(0, -1)}${more},"payload":${payload}}`;
+  const body = `${members.slice(0, -1)}${more},"payload":${payload}}`;
+  return { id, hasExternalId: externalId !== undefined, task: body };
 }
 
 function decodeFields({ metadata }: TaskRead) {
