@@ -82,6 +82,13 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
   growth?(state: State, command: C): Growth | null;
   /** Returns what to log instead of rejecting the command for its `growth`; null to reject it. */
   withoutGrowth?(state: State, command: C): ReducedCommand<C, R> | null;
+  /** Returns whether the command may lease tasks. If it was forwarded, the leader admits it as a claim. */
+  claims?(command: C): boolean;
+  /**
+   * Returns the most bytes that the command stores for one task without a footprint. If it was
+   * forwarded, the leader checks them against its own disk, as it does the results of a settle.
+   */
+  resultBytes?(command: C): number;
   /** Returns what must be loaded first. Called repeatedly until it returns null. */
   prefetch?(state: State, command: C): Prefetch[] | null;
   /** Executes the command. Everything that `prefetch` requested is in memory. */

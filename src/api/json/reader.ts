@@ -86,6 +86,8 @@ export class JsonReader extends JsonScanner {
   private pauseAt = 0;
   /** Whether an exception is being built. What a handler threw must not get its settle rejected. */
   private isInException = false;
+  /** The objects built so far. Nested lists would otherwise allow millions. */
+  private objects = 0;
 
   /**
    * Parses a body into an object whose values are scalars, lists of scalars or of such objects,
@@ -123,6 +125,7 @@ export class JsonReader extends JsonScanner {
     if (!isUtf8(bytes)) throw new QueueError("invalid_argument", "the body is not valid UTF-8");
     this.start(bytes, 0, bytes.length, true);
     this.shape = shape;
+    this.objects = 0;
     this.isInException = false;
     const building = this.buildBody();
     return () => {
@@ -180,6 +183,8 @@ export class JsonReader extends JsonScanner {
     const built: Record<string, unknown> = {};
     let count = 0;
     let nulls: string[] | null = null;
+    if (this.shape.nestedRawFields && ++this.objects > constants.transactionBodyObjects)
+      this.reject(`exceeds the limit of ${constants.transactionBodyObjects} objects in a body`);
     this.enter();
     if (this.next() === closeBrace) return this.leave(built);
     for (;;) {

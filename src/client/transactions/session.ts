@@ -276,7 +276,8 @@ async function isolatingFaults<Call extends Pending<never>>(
   try {
     await send(calls);
   } catch (error) {
-    const code = error instanceof QuorumQError ? error.code : "";
+    // A declaration that fails is the fault of no call.
+    const code = error instanceof QuorumQError && error.field !== "singleShard" ? error.code : "";
     if (calls.length > 1 && (code === "invalid_argument" || code === "payload_too_large")) {
       const half = calls.length >> 1;
       await isolatingFaults(calls.slice(0, half), send);

@@ -1,5 +1,7 @@
 /** What the HTTP routes of single-shard queues have in common. */
 import { apiField } from "../../api/schemas/common.ts";
+import type { Identity } from "../../auth/authenticator.ts";
+import { identityAs } from "../../edge/http/authorize.ts";
 import { type HttpCall, routeFactory } from "../../edge/http/route.ts";
 import type { TransactionService } from "./service.ts";
 
@@ -23,3 +25,11 @@ export const anyQueueUser = {
   role: "any",
   anyOf: { roles: ["producer", "worker", "admin"] },
 } as const;
+
+export type QueueRole = (typeof anyQueueUser.anyOf.roles)[number];
+
+/** Returns the caller's identity in a role; null if the token does not have the role for the queue. */
+export function identityIn(call: QueueCall, role: QueueRole, queue: string): Identity | null {
+  const identity = identityAs(call, role);
+  return identity && (identity.queues === null || identity.mayUse(queue)) ? identity : null;
+}

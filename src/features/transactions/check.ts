@@ -76,6 +76,11 @@ const leaseLost = refusal("lease_lost", "the caller does not hold the task's lea
 const exists = refusal("idempotency_conflict", "the queue has a task with this external id");
 const wrongState = refusal("precondition_failed", "the task's state does not allow the operation");
 const conditionFailed = refusal("precondition_failed", "a condition is not met");
+const needsProducer = refusal(
+  "permission_denied",
+  "replacing the payload of a task that is not leased needs the role producer or admin",
+  "payload",
+);
 const movedTwice = refusal(
   "precondition_failed",
   "a task with a webhook, an ordered key, a unique key, steps, a workflow or a batch changes its state only once in a transaction",
@@ -268,6 +273,7 @@ export class TransactionCheck {
       case "remove":
         return this.move(task, offset, taskState.removed);
       case "update":
+        if (operation.onlyIfLeased && state !== taskState.leased) return needsProducer;
         return this.checkUpdate(operation, block);
       case "log":
         this.workBytes += operation.report.length + this.logBytesOf(block, offset);
@@ -354,8 +360,10 @@ export class TransactionCheck {
     this.records.set(blockKey, after);
     this.workBytes += Math.max(before.length, after.length);
     // Merging attributes takes several times as long as copying them.
-    if (attributes !== null)
-      this.workBytes += 3 * Math.min(after.length, constants.attributesBytes);
+    if (attributes !== null) {
+      const merged = Math.min(after.length, constants.attributesBytes);
+      this.workBytes += 3 * Math.max(merged, attributes.length);
+    }
     return null;
   }
 }

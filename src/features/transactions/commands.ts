@@ -11,6 +11,7 @@ import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../qu
 import { type Footprint, footprintOfTasks, noFootprint } from "../../queue/footprint.ts";
 import type { TaskGroup } from "../../queue/guard.ts";
 import type { CommandType, LogPosition, QueueModule } from "../../queue/module.ts";
+import { type Growth, remoteKeyPool } from "../../queue/pools.ts";
 import { col, taskState } from "../../queue/state/block.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import type { State } from "../../queue/state/state.ts";
@@ -212,6 +213,26 @@ function footprintOfTransact(state: State, command: TransactCommand): Footprint 
   };
 }
 
+function resultBytesOf({ transactions }: TransactCommand): number {
+  const sizes = transactions.map(sizeOfTransaction);
+  return Math.max(0, ...sizes.map(({ grows, storedBytes }) => (grows ? 0 : storedBytes)));
+}
+
+/** Returns the memory of the keys that the creates add to limits whose home is another shard. */
+function growthOfTransact(state: State, command: TransactCommand): Growth | null {
+  if (state.home.shards === 1) return null;
+  let bytes = 0;
+  for (const name of footprintOfTasks(state, command, 0, 0).queues) {
+    const limiter = state.findQueue(command.tenant, name)?.limiter;
+    if (!limiter) continue;
+    for (const { operations } of command.transactions) {
+      for (const one of operations)
+        if (one.kind === "create") bytes += limiter.remoteKeyGrowth(one.rules);
+    }
+  }
+  return bytes > 0 ? { pool: remoteKeyPool, bytes } : null;
+}
+
 const transactCommand: CommandType<TransactCommand, RequestResult> = {
   ...structCodec<TransactCommand>("transact", {
     ...requestPartFields,
@@ -220,6 +241,8 @@ const transactCommand: CommandType<TransactCommand, RequestResult> = {
   number: 190,
   level: featureLevels.transactions,
   admission: footprintOfTransact,
+  growth: growthOfTransact,
+  resultBytes: resultBytesOf,
   result: resultCodec,
   /** Blocks are read without a prefetch, because most of them are in memory or do not exist. */
   prefetch(state, command) {
@@ -325,6 +348,7 @@ const claimCommand: CommandType<ClaimInQueueCommand, RequestResult> = {
   number: 191,
   level: featureLevels.transactions,
   admission: "settle",
+  claims: ({ count }) => count > 0,
   result: resultCodec,
   prefetch: prefetchClaim,
   apply: claimInQueue,

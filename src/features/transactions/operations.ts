@@ -76,6 +76,8 @@ export interface LoggedUpdate extends TaskChange {
   readonly attributes: string | null;
   /** See base/task/progress.ts. */
   readonly report: Buffer | null;
+  /** Whether the caller's rights allow the update only while the task is leased. */
+  readonly onlyIfLeased: boolean;
 }
 
 export type TaskOperation =
@@ -199,7 +201,13 @@ const operationCodec = unionOf<LoggedOperation>({
   rank: { ...change, rank: varint, front: bool },
   redrive: { ...change, front: bool },
   remove: change,
-  update: { ...change, payload: bytes, attributes: nullable(utf8), report: bytes },
+  update: {
+    ...change,
+    payload: bytes,
+    attributes: nullable(utf8),
+    report: bytes,
+    onlyIfLeased: bool,
+  },
   log: { ...address, report: sized, keep: varint },
   put: { key: utf8, value: sized, ttlMs: varint, keepTtl: bool },
   delete: { key: utf8 },

@@ -35,7 +35,7 @@ export type TaskDetail = "ids" | "full";
 export interface QueueTasksArgs extends QueueName {
   readonly addresses: readonly TaskAddress[];
   readonly view: TaskDetail;
-  /** Selects only the tasks that are leased with this token. A claim has bounded their size. */
+  /** Reads the tasks of a claim: only those that are leased with this token, with shortened errors. */
   readonly leaseToken?: number;
 }
 
@@ -52,7 +52,7 @@ export function taskIdAt({ blockKey, offset }: TaskAddress, shard: number, shard
 
 /**
  * Returns the JSON of each task, or null if the queue does not have it. The list ends early once the
- * tasks reach `constants.listBytes`.
+ * tasks reach `constants.listBytes`; those of a claim only if they have grown beyond a claim's size.
  * @throws QueueError precondition_failed
  */
 export async function readQueueTasks(
@@ -62,6 +62,8 @@ export async function readQueueTasks(
   const { tenant, view, leaseToken } = args;
   const queue = requireSingleShardQueue(shard.state, args);
   const reads: (TaskRead | null)[] = [];
+  const bytesMax = leaseToken === undefined ? constants.listBytes : constants.claimHttpBytes;
+  const errorChars = Math.floor(constants.claimErrorChars / args.addresses.length);
   let bytes = 0;
   for (const { blockKey, offset } of args.addresses) {
     const block = blockKey === "" ? null : findBlock(shard, blockKey);
@@ -71,9 +73,11 @@ export async function readQueueTasks(
       else
         read = tryRead(shard, block, offset) ?? (await readTask(shard, tenant, blockKey, offset));
     }
-    reads.push(leaseToken === undefined || read?.leaseToken === leaseToken ? read : null);
-    if (read !== null && leaseToken === undefined) bytes += sizeOf(read);
-    if (bytes >= constants.listBytes) break;
+    if (leaseToken !== undefined)
+      read = read?.leaseToken === leaseToken ? withErrorUpTo(read, errorChars) : null;
+    reads.push(read);
+    if (read !== null) bytes += sizeOf(read) + (leaseToken === undefined ? read.error.length : 0);
+    if (bytes > bytesMax) break;
   }
   return reads.length === 0 ? [] : shard.inSteps(tenant, serializeTasks(shard, args, reads));
 }
@@ -94,8 +98,14 @@ async function readWithoutRecord(shard: ShardData, block: TaskBlock, offset: num
   return { ...head, payload: noBytes, error, metadata: block.rules?.bytes ?? null, result: null };
 }
 
-function sizeOf({ payload, metadata, result, error }: TaskRead): number {
-  return payload.length + (metadata?.length ?? 0) + (result?.result?.length ?? 0) + error.length;
+function withErrorUpTo(read: TaskRead, chars: number): TaskRead {
+  if (read.error.length <= chars) return read;
+  // Copied, because a slice would keep the whole text in memory.
+  return { ...read, error: Buffer.from(read.error.slice(0, chars)).toString() };
+}
+
+function sizeOf({ payload, metadata, result }: TaskRead): number {
+  return payload.length + (metadata?.length ?? 0) + (result?.result?.length ?? 0);
 }
 
 function* serializeTasks(

@@ -12,7 +12,6 @@ import { keyedIdIn, parseTaskId, shardOfTask, taskIdBytes } from "../../base/tas
 import { encodeMetadata, rulesIn } from "../../base/task/metadata.ts";
 import { encodeProgressReport } from "../../base/task/progress.ts";
 import { isProvisional } from "../../base/task/provisional-lease.ts";
-import { identityAs } from "../../edge/http/authorize.ts";
 import {
   checkAttributes,
   clampOrDefault,
@@ -28,7 +27,7 @@ import { encodeException } from "../../queue/state/task-exceptions.ts";
 import { encodeTaskRecord } from "../../queue/state/task-record.ts";
 import { externalTaskId } from "../../router/request-hash.ts";
 import { locateTask } from "../../router/task-reads.ts";
-import type { QueueCall } from "./calls.ts";
+import { identityIn, type QueueCall, type QueueRole } from "./calls.ts";
 import type { LoggedClaim } from "./commands.ts";
 import {
   countNames,
@@ -49,7 +48,7 @@ import {
   type transactionBody,
 } from "./schema.ts";
 import type { QueueName } from "./single-shard.ts";
-import { sizeOfTransaction } from "./sizes.ts";
+import { sizeOfConditions, sizeOfTransaction } from "./sizes.ts";
 
 type OperationBody = Type.Static<typeof operationBody>;
 type ConditionBody = Type.Static<typeof conditionBody>;
@@ -115,7 +114,7 @@ export class RequestConverter {
   private readonly call: QueueCall;
   private readonly name: QueueName;
   private readonly home: number;
-  private readonly identities = new Map<"producer" | "worker", Identity | null>();
+  private readonly identities = new Map<QueueRole, Identity | null>();
 
   /** @throws QueueError upgrading */
   constructor(call: QueueCall, name: QueueName) {
@@ -150,12 +149,15 @@ export class RequestConverter {
   claim(body: Type.Static<typeof claimBody>): LoggedClaim {
     const { window } = body;
     const leaseMs = delayMsOf(body.leaseSeconds);
+    const conditions = this.conditions(body.conditions, "claim");
+    if (sizeOfConditions(conditions) > constants.transactionCommandBytes)
+      throw fieldTooLarge("claim.conditions", constants.transactionCommandBytes);
     return {
       count: body.count,
       bytesMax: this.call.deps.router.nodeBudget.buffers.claimHttpBytes,
       leaseMs: isProvisional(leaseMs) ? leaseMs + 1 : leaseMs,
       workerId: body.workerId ?? this.call.identity.subject,
-      conditions: this.conditions(body.conditions, "claim"),
+      conditions,
       maxLeased: body.maxLeased ?? null,
       window: window
         ? {
@@ -170,15 +172,20 @@ export class RequestConverter {
   /** Returns why the token lacks a right in this queue, or null. */
   denialOf(right: OperationRight, field: string): QueueError | null {
     const role = right === "producer" ? right : "worker";
-    if (!this.identities.has(role)) this.identities.set(role, identityAs(this.call, role));
-    const identity = this.identities.get(role);
+    const identity = this.identityOf(role);
     const { queue } = this.name;
     let text = `the token has no role ${role} for the queue ${queue}`;
-    if (identity && (identity.queues === null || identity.mayUse(queue))) {
+    if (identity) {
       if (right === "producer" || identity.can(right)) return null;
       text = `the token has no scope ${right}`;
     }
     return new QueueError("permission_denied", text, { field });
+  }
+
+  private identityOf(role: QueueRole): Identity | null {
+    const { identities } = this;
+    if (!identities.has(role)) identities.set(role, identityIn(this.call, role, this.name.queue));
+    return identities.get(role) ?? null;
   }
 
   address({ id, externalId }: TaskReference, path: string): TaskAddress {
@@ -288,7 +295,18 @@ export class RequestConverter {
         const report =
           progress === undefined ? null : encodeProgressReport({ progress, progressText });
         const payload = this.bytes(body.payload, path, "payload");
-        return { kind: "update", blockKey, offset, eventData, payload, attributes, report };
+        const onlyIfLeased =
+          payload !== null && !this.identityOf("producer") && !this.identityOf("admin");
+        return {
+          kind: "update",
+          blockKey,
+          offset,
+          eventData,
+          payload,
+          attributes,
+          report,
+          onlyIfLeased,
+        };
       }
       case "log": {
         const keep = Math.min(body.keep ?? constants.taskLogLines, constants.taskLogLines);

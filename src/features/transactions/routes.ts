@@ -8,12 +8,12 @@ import type { Steps } from "../../base/fair-scheduler.ts";
 import { pickQueueSettings } from "../../base/task/queue-settings.ts";
 import { originOfRequest } from "../../edge/http/context.ts";
 import { requestedQueue, requireTransactionsLevel } from "../../edge/http/fields.ts";
-import { audited, inSteps } from "../../edge/http/handler-tools.ts";
+import { audited, holdResponse, inSteps } from "../../edge/http/handler-tools.ts";
 import { editQueueSettings } from "../../edge/http/queue-settings.ts";
 import { JsonText } from "../../edge/http/route.ts";
 import { settingsResponse } from "../../edge/http/routes/queues.ts";
 import { fieldError } from "../../edge/http/validation.ts";
-import { anyQueueUser, type QueueCall, queueRoute } from "./calls.ts";
+import { anyQueueUser, identityIn, type QueueCall, queueRoute } from "./calls.ts";
 import type { LoggedTransaction } from "./operations.ts";
 import { isSingleShardQuery, queueReadQuery, taskIdAt } from "./queries.ts";
 import { checkValueKey, RequestConverter } from "./request.ts";
@@ -87,6 +87,14 @@ async function declare(call: QueueCall<Type.Static<typeof declareQueueBody>>) {
     // The request that declared the queue may not have reached its home shard yet.
     if (current.singleShard && (await call.service.query(isSingleShardQuery, { tenant, queue })))
       return current;
+    if (
+      !current.singleShard &&
+      Object.keys(current).length > 0 &&
+      !identityIn(call, "admin", queue)
+    ) {
+      const text = `the queue ${queue} has settings, so declaring it needs the role admin`;
+      throw new QueueError("permission_denied", text);
+    }
     const next = current.singleShard ? current : { ...call.body, ...current, singleShard: true };
     await audited(call, "declare queue", { queue }, () =>
       call.deps.admin.setQueue(tenant, queue, next, unchanged),
@@ -120,6 +128,8 @@ async function runTransactions(call: QueueCall<Type.Static<typeof transactionsBo
   if (claimed instanceof QueueError)
     json += `,"claim":{"tasks":[],${itemErrorJson(claimed, {}).slice(1)}`;
   else if (claimed) json += `,"claim":${claimJson(call, claimed, claim?.workerId ?? "")}`;
+  // Other responses to writes are small, and never dropped. A session repeats this one.
+  if (claim) holdResponse(call, json.length);
   return new JsonText(`${json}}`);
 }
 

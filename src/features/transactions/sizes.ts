@@ -1,11 +1,11 @@
 /** What transactions add to a shard, for admission and for the size of commands. */
 import { settleOps } from "../../queue/command.ts";
-import type { LoggedOperation, LoggedTransaction } from "./operations.ts";
+import type { LoggedCondition, LoggedOperation, LoggedTransaction } from "./operations.ts";
 
 /** The size in the log of a condition or an operation, without its texts. */
 const overheadBytes = 48;
 
-/** Returns the approximate bytes that an operation stores; 0 if it only removes or moves. */
+/** Returns the approximate bytes that an operation stores. */
 function storedBytesOf(operation: LoggedOperation): number {
   switch (operation.kind) {
     case "create": {
@@ -31,9 +31,11 @@ function storedBytesOf(operation: LoggedOperation): number {
       return Buffer.byteLength(operation.key);
     case "publish":
       return operation.data.length;
-    default:
-      // Their events displace older ones.
+    case "delete":
+    case "trimEvents":
       return 0;
+    default:
+      return sizeOf(operation.eventData);
   }
 }
 
@@ -47,35 +49,42 @@ export interface TransactionSize {
   readonly unfinished: number;
   readonly storedBytes: number;
   readonly loggedBytes: number;
+  /** Whether it ends a lease or removes a task. */
+  readonly frees: boolean;
   /**
-   * Whether it needs admission. One that ends a lease and adds no task does not: what it stores counts as
-   * the task's result.
+   * Whether it needs admission. One that frees something and adds no task does not: what it stores
+   * counts as a task's result.
    */
   readonly grows: boolean;
 }
 
+/** Returns the approximate size of conditions in the log, in bytes. */
+export function sizeOfConditions(conditions: readonly LoggedCondition[]): number {
+  let bytes = overheadBytes * conditions.length;
+  for (const condition of conditions) {
+    if ("key" in condition) bytes += 3 * condition.key.length;
+    if (condition.kind === "value") bytes += condition.value.length;
+  }
+  return bytes;
+}
+
 export function sizeOfTransaction(transaction: LoggedTransaction): TransactionSize {
   const { rejection, conditions, operations } = transaction;
-  let [created, unfinished, storedBytes, endsLease] = [0, 0, 0, false];
+  let [created, unfinished, storedBytes, frees] = [0, 0, 0, false];
   let otherBytes =
-    (rejection?.length ?? 0) + overheadBytes * (conditions.length + operations.length);
-  for (const condition of conditions) {
-    if ("key" in condition) otherBytes += 3 * condition.key.length;
-    if (condition.kind === "value") otherBytes += condition.value.length;
-  }
+    (rejection?.length ?? 0) + sizeOfConditions(conditions) + overheadBytes * operations.length;
   for (const operation of operations) {
-    const bytes = storedBytesOf(operation);
-    storedBytes += bytes;
+    storedBytes += storedBytesOf(operation);
     if (operation.kind === "create") {
       created++;
       if (operation.outcome === null) unfinished++;
     } else if (operation.kind === "settle") {
-      endsLease ||= operation.op !== settleOps.heartbeat;
+      frees ||= operation.op !== settleOps.heartbeat;
       otherBytes += operation.workerId.length;
     } else if (operation.kind === "delete") otherBytes += 3 * operation.key.length;
-    else if (bytes === 0 && "eventData" in operation) otherBytes += sizeOf(operation.eventData);
-    if (operation.kind === "redrive") unfinished++;
+    else if (operation.kind === "remove") frees = true;
+    else if (operation.kind === "redrive") unfinished++;
   }
-  const grows = created + unfinished > 0 || (storedBytes > 0 && !endsLease);
-  return { created, unfinished, storedBytes, loggedBytes: storedBytes + otherBytes, grows };
+  const grows = created + unfinished > 0 || (storedBytes > 0 && !frees);
+  return { created, unfinished, storedBytes, loggedBytes: storedBytes + otherBytes, frees, grows };
 }

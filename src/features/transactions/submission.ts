@@ -13,7 +13,7 @@ import { type LoggedTransaction, rejectedTransaction } from "./operations.ts";
 import { queueTasksQuery } from "./queries.ts";
 import type { RequestPart, StoredClaim } from "./sessions.ts";
 import { notSingleShard } from "./single-shard.ts";
-import { sizeOfTransaction } from "./sizes.ts";
+import { sizeOfConditions, sizeOfTransaction, type TransactionSize } from "./sizes.ts";
 
 export interface QueueRequest extends Omit<RequestPart, "position"> {
   readonly transactions: readonly LoggedTransaction[];
@@ -33,8 +33,25 @@ export interface QueueResponse {
   readonly claim: ClaimedInQueue | QueueError | null;
 }
 
-/** The errors with which admission rejects a command, and which another node would repeat. */
-const admissionCodes: readonly string[] = ["rate_limited", "overloaded", "insufficient_storage"];
+type SizeTest = (size: TransactionSize) => boolean;
+
+const addsTasks: SizeTest = ({ unfinished }) => unfinished > 0;
+const grows: SizeTest = (size) => size.grows;
+
+/**
+ * The errors with which admission rejects a command, and which another node would repeat. Each has the
+ * transactions that can cause it, in the order in which they are given up.
+ */
+const causesOf: Readonly<Record<string, readonly SizeTest[]>> = {
+  rate_limited: [addsTasks],
+  overloaded: [grows],
+  insufficient_storage: [
+    grows,
+    ({ storedBytes }) => storedBytes > constants.reserveResultBytes,
+    ({ storedBytes }) => storedBytes > 0,
+  ],
+};
+const admissionCodes = Object.keys(causesOf);
 
 const outOfTurn = new QueueError(
   "precondition_failed",
@@ -135,22 +152,33 @@ export class Submission {
     return result.count;
   }
 
-  /** Fails the next transactions that need admission, so that the others can run. @throws the error */
+  /** Fails those of the next transactions that caused the error, so that the others can run. @throws the error */
   private rejectGrowth(error: QueueError, count: number): void {
     const { position, transactions } = this;
-    const isRejected = (one: LoggedTransaction, i: number) =>
-      i >= position && i < position + count && sizeOfTransaction(one).grows;
-    if (!admissionCodes.includes(error.code) || !transactions.some(isRejected)) throw error;
+    const pending = transactions.slice(position).map(sizeOfTransaction);
+    const sizes = pending.slice(0, count);
+    const { claim, session } = this.request;
+    // The client retries creates after an overload, unless that holds back what could end it.
+    const isRetried =
+      error.code === "overloaded" &&
+      (session !== "" || position === 0) &&
+      claim === null &&
+      sizes.some(addsTasks) &&
+      !pending.some(({ frees }) => frees);
+    const isCause = causesOf[error.code]?.find((test) => sizes.some(test));
+    if (isRetried || !isCause) throw error;
     const rejected = rejectedTransaction(error);
-    this.transactions = transactions.map((one, i) => (isRejected(one, i) ? rejected : one));
+    this.transactions = transactions.map((one, i) => {
+      const size = sizes[i - position];
+      return size && isCause(size) ? rejected : one;
+    });
   }
 
   private claim(claim: LoggedClaim): Promise<RequestResult | QueueError> {
     const count = this.claimError ? 0 : claim.count;
     const part = this.partAt(this.transactions.length);
     this.isClaimLocal = this.router.routes.leads(this.shard);
-    const { conditions } = claim;
-    const { loggedBytes } = sizeOfTransaction({ rejection: null, conditions, operations: [] });
+    const loggedBytes = sizeOfConditions(claim.conditions);
     return this.submit({ kind: "claimInQueue", ...part, ...claim, count }, loggedBytes);
   }
 

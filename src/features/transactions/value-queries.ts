@@ -25,7 +25,7 @@ export function viewValue(shard: ShardData, queue: Queue, key: string): ValueVie
   return found.expiresAtMs === 0 ? view : { ...view, ttlMs: Math.ceil(found.expiresAtMs - nowMs) };
 }
 
-/** Reads values until their texts reach `constants.listBytes`. */
+/** Reads values until their JSON reaches `constants.listBytes`. */
 function* viewValues(
   shard: ShardData,
   queue: Queue | undefined,
@@ -34,7 +34,7 @@ function* viewValues(
   const views: (ValueView | null)[] = [];
   for (let bytes = 0; views.length < keys.length && bytes < constants.listBytes; ) {
     const view = queue ? viewValue(shard, queue, keys[views.length] as string) : null;
-    bytes += view?.value.length ?? 0;
+    bytes += Buffer.byteLength(JSON.stringify(view));
     if (views.push(view) % 64 === 0) yield;
   }
   return views;

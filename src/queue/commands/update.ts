@@ -111,8 +111,10 @@ const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
   }),
   number: 195,
   level: featureLevels.transactions,
-  admission: (_, { payload, attributes }) =>
-    footprintOfBytes((payload?.length ?? 0) + (attributes?.length ?? 0)),
+  admission(state, { blockKey, payload, attributes }) {
+    const rewritten = state.block(blockKey)?.recordBytes ?? 0;
+    return footprintOfBytes(rewritten + (payload?.length ?? 0) + (attributes?.length ?? 0));
+  },
   prefetch: (state, { blockKey }) => prefetchBlock(state, blockKey, null),
   apply(state, { tenant, blockKey, offset, payload, attributes }) {
     const block = state.block(blockKey);

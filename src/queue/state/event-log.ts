@@ -249,7 +249,8 @@ export class EventLogs implements DeferredRows {
     const count = Math.max(0, header.end - keep - header.dropped);
     header.dropped += count;
     if (header.dropped === header.end) log.closeTail();
-    this.sweep(log, chunksPerAppend);
+    // Deleting a chunk reads it, and one command may have a thousand trims.
+    this.sweep(log, 0);
     return count;
   }
 

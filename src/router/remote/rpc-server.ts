@@ -70,12 +70,16 @@ function submit(deps: PeerRequestDeps, request: PeerRequest): void {
   if (!isForwardable(deps.registry, command)) {
     throw new DecodeError(`a ${command.kind} cannot be forwarded`);
   }
-  if (command.kind === "settle") {
-    // The forwarding node checked only its own disk. Check the mean result size against this one.
-    const resultBytes = command.groups.length / command.count - settleItemBytes;
-    const rejected = deps.admission.checkResultSize(resultBytes);
-    if (rejected) throw rejected;
-  }
+  // The forwarding node checked only its own disk and memory. For a settle, the mean size counts.
+  const type = deps.registry.commandType(command.kind);
+  const resultBytes =
+    command.kind === "settle"
+      ? command.groups.length / command.count - settleItemBytes
+      : (type?.resultBytes?.(command) ?? 0);
+  const rejected = deps.admission.checkResultSize(resultBytes);
+  if (rejected) throw rejected;
+  if (type?.claims?.(command) && "tenant" in command)
+    deps.admission.admitForwardedClaim(shard, command.tenant);
   deps.admission.submit(shard, command, length, {
     done: (result) => request.reply([encodeCommandResult(deps.registry, result)]),
     failed: (error) => request.reject(error),

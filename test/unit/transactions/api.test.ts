@@ -281,12 +281,14 @@ test("creates beyond the quota fail without holding back the request's settles",
   const { run, claim } = await start(t, { settings: { tenants: { tasks: 2 } } });
   await run(create("a"), create("b"));
   await claim({ count: 1 });
-  const [refused, settled, claimed] = await Promise.all([
+  const [refused, stored, settled, claimed] = await Promise.all([
     run(create("c")),
+    run({ op: "put", key: "k", value: "v" }),
     run({ op: "complete", ...held("a") }),
     claim(),
   ]);
   deepEqual([refused.code, settled, claimed], ["rate_limited", {}, "b"]);
+  equal(stored.code, undefined);
 });
 
 test("a closed queue refuses creates, and a paused one claims", async (t) => {
@@ -357,4 +359,48 @@ test("declare keeps a queue's settings, and other queues refuse transactions", a
   deepEqual(await queues.declare("r", { doneRetentionSeconds: 9, eventLogSize: 5 }), expected);
   deepEqual(await queues.declare("r", { eventLogSize: 6 }), expected);
   match((await post({ transactions: [] }, "r/transactions")).text, /"results":\[\]/u);
+});
+
+test("a claim shortens long errors, and its repetition ends early if its tasks have grown", async (t) => {
+  const { run, post, claim } = await start(t);
+  const names = [..."abcdefghijk"];
+  const large = "x".repeat(1_000_000);
+  await run(...names.map((name) => create(name)));
+  await claim({ count: 1 });
+  await run({ op: "retry", ...held("a"), error: large, front: true });
+  const request = { session: "s", sequence: 1, transactions: [], claim: worker };
+  const { tasks = [] } = (await post(request)).claim ?? {};
+  deepEqual([tasks.length, tasks[0]?.error?.length], [11, Math.floor(2 ** 19 / 11)]);
+  for (const externalId of names) await run({ op: "update", externalId, payload: large });
+  equal((await post(request)).claim?.tasks.length, 9);
+});
+
+test("the conditions of a claim fit in a command", async (t) => {
+  const { post } = await start(t);
+  const conditions = new Array(5).fill({ key: "k", value: "x".repeat(1_000_000) });
+  const { status, field } = await post({ transactions: [], claim: { ...worker, conditions } });
+  deepEqual([status, field], [413, "claim.conditions"]);
+});
+
+test("attributes that only remove members count as work", async (t) => {
+  const { run } = await start(t);
+  const attributes = { ["x".repeat(250_000)]: null };
+  await run(create("a"));
+  const updates = new Array(18).fill({ op: "update", externalId: "a", attributes });
+  match((await run(...updates)).error ?? "", /reads and rewrites/u);
+});
+
+test("a list of values ends by the size of its JSON", async (t) => {
+  const { run, post } = await start(t);
+  await run({ op: "put", key: "k", value: "\u0001".repeat(400_000) });
+  const { text } = await post({ keys: new Array(10).fill("k") }, "q/read");
+  equal((JSON.parse(text) as { values: unknown[] }).values.length, 2);
+});
+
+test("a body has a bounded number of objects", async (t) => {
+  const { post } = await start(t);
+  const transactions = new Array(40).fill({ operations: new Array(1000).fill({}) });
+  const { status, text } = await post({ transactions });
+  equal(status, 400);
+  match(text, /objects in a body/u);
 });

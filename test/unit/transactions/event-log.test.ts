@@ -230,6 +230,10 @@ describe("trimming", () => {
     publish(driver, 1, total);
     const { epoch } = read(driver, "end");
     assert.equal(trimEvents(driver.engine.state, queueOf(driver), 2), total - 2);
+    assert.equal(
+      driver.engine.state.eventLogs.byQueue.get(queueOf(driver).id)?.header.firstChunk,
+      0,
+    );
     assert.deepEqual(read(driver, "start").numbers, [total - 1, total]);
     assert.equal(read(driver, { epoch, number: total - 2 }).isTruncated, false);
     assert.equal(read(driver, { epoch, number: total - 3 }).isTruncated, true);

@@ -84,3 +84,10 @@ test("a role for one queue does not count for another", async () => {
     equal((await post("mixed", `third/${route}`, body)).status, 403);
   }
 });
+
+test("declaring a queue that has settings needs the role admin", async () => {
+  const statuses: number[] = [];
+  for (const who of ["producer", "worker", "admin"])
+    statuses.push((await post(who, "q/declare", {})).status);
+  deepEqual(statuses, [403, 403, 200]);
+});

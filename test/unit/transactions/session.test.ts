@@ -131,3 +131,11 @@ test("close waits for the calls in progress, and rejects later ones", async (t) 
   deepEqual(result, counted(1));
   await rejects(session.read(), { code: "closed" });
 });
+
+test("a declaration that fails is sent once for all calls", async (t) => {
+  const { session, client, sent } = await start(t);
+  await client.tasks.enqueue("q", 1);
+  const calls = Array.from({ length: 8 }, () => session.transact(count));
+  await Promise.all(calls.map((call) => rejects(call, { field: "singleShard" })));
+  deepEqual(sent, ["declare"]);
+});
