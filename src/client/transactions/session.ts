@@ -181,7 +181,7 @@ export class QueueSession {
         operations > constants.transactionOperations || chars > constants.sessionRequestChars;
       return claims <= 1 && !isFull;
     });
-    await isolatingFaults(batch, (part) => this.sendWrites(part));
+    await bisectOnError(batch, (part) => this.sendWrites(part));
     this.finishedWrites += batch.length;
   }
 
@@ -202,7 +202,7 @@ export class QueueSession {
       items += tasks.length + keys.length;
       return items <= constants.batchItems && after <= this.finishedWrites;
     });
-    return isolatingFaults(batch, (part) => this.sendReads(part));
+    return bisectOnError(batch, (part) => this.sendReads(part));
   }
 
   private async sendReads(batch: readonly Read[]): Promise<void> {
@@ -269,7 +269,7 @@ export class QueueSession {
  * Sends calls together. If the server rejects the request as a whole for its content, they are sent in
  * halves, so that only the faulty call fails. Never rejects.
  */
-async function isolatingFaults<Call extends Pending<never>>(
+async function bisectOnError<Call extends Pending<never>>(
   calls: readonly Call[],
   send: (calls: readonly Call[]) => Promise<void>,
 ): Promise<void> {
@@ -280,8 +280,8 @@ async function isolatingFaults<Call extends Pending<never>>(
     const code = error instanceof QuorumQError && error.field !== "singleShard" ? error.code : "";
     if (calls.length > 1 && (code === "invalid_argument" || code === "payload_too_large")) {
       const half = calls.length >> 1;
-      await isolatingFaults(calls.slice(0, half), send);
-      await isolatingFaults(calls.slice(half), send);
+      await bisectOnError(calls.slice(0, half), send);
+      await bisectOnError(calls.slice(half), send);
     } else for (const call of calls) call.reject(error);
   }
 }

@@ -113,8 +113,8 @@ export class Limit {
   }
 }
 
-/** Returns what `KeyAllocations.isConfined` must be. */
-export function isConfined({ tenant, limiters, keyAllocations }: Limit): boolean {
+/** Returns what `KeyAllocations.isColocated` must be. */
+export function isColocated({ tenant, limiters, keyAllocations }: Limit): boolean {
   const { shards } = keyAllocations.home;
   let home = -1;
   for (const { queue } of shards === 1 ? [] : limiters) {

@@ -36,7 +36,7 @@ import {
   type CostlyTask,
   compareKeyQueues,
   costOf,
-  isConfined,
+  isColocated,
   KeyQueue,
   keyQueueName,
   Limit,
@@ -525,10 +525,10 @@ export class ShardLimiters implements Limiters {
   /** Moves the permits of a limit's keys between their home shards and that of its queues. */
   private updateConfinement(limit: Limit): void {
     const { keyAllocations, remotePools, memory, tenant } = limit;
-    if (keyAllocations.isConfined === isConfined(limit)) return;
+    if (keyAllocations.isColocated === isColocated(limit)) return;
     const { overlay, counters } = this.host;
     for (const pool of limit.keys.values()) pool.expire(counters.timeMs);
-    keyAllocations.isConfined = !keyAllocations.isConfined;
+    keyAllocations.isColocated = !keyAllocations.isColocated;
     // At startup the queues are loaded first, and must not remove the rows that follow them.
     const { parts, ledgers, floors } = keyAllocations;
     if (parts.size + ledgers.size + floors.length > 0) dropKeys(overlay, limit);

@@ -47,7 +47,7 @@ import {
 } from "./values.ts";
 
 /** Why a transaction has no effect. The property names are those of the API. */
-export interface Refusal {
+export interface Rejection {
   readonly code: ErrorCode;
   readonly error: string;
   readonly field?: string;
@@ -67,39 +67,39 @@ interface PlannedTask {
 
 const stateNames = ["absent", ...taskStates];
 
-function refusal(code: ErrorCode, error: string, field?: string): Refusal {
+function rejection(code: ErrorCode, error: string, field?: string): Rejection {
   return field === undefined ? { code, error } : { code, error, field };
 }
 
-const noSuchTask = refusal("not_found", "no such task");
-const leaseLost = refusal("lease_lost", "the caller does not hold the task's lease");
-const exists = refusal("idempotency_conflict", "the queue has a task with this external id");
-const wrongState = refusal("precondition_failed", "the task's state does not allow the operation");
-const conditionFailed = refusal("precondition_failed", "a condition is not met");
-const needsProducer = refusal(
+const noSuchTask = rejection("not_found", "no such task");
+const leaseLost = rejection("lease_lost", "the caller does not hold the task's lease");
+const exists = rejection("idempotency_conflict", "the queue has a task with this external id");
+const wrongState = rejection("precondition_failed", "the task's state does not allow the operation");
+const conditionFailed = rejection("precondition_failed", "a condition is not met");
+const needsProducer = rejection(
   "permission_denied",
   "replacing the payload of a task that is not leased needs the role producer or admin",
   "payload",
 );
-const movedTwice = refusal(
+const movedTwice = rejection(
   "precondition_failed",
   "a task with a webhook, an ordered key, a unique key, steps, a workflow or a batch changes its state only once in a transaction",
 );
-const redriveRefused = refusal(
+const redriveRejected = rejection(
   "precondition_failed",
   "the task's workflow or key does not let it run again",
 );
-const tooMuchWork = refusal(
+const tooMuchWork = rejection(
   "payload_too_large",
   `the transaction reads and rewrites more than ${constants.transactionBytes} bytes: split it`,
 );
-const noEventLog = refusal("precondition_failed", "the queue has no event log", "eventLogSize");
-export const notAnInteger = refusal(
+const noEventLog = rejection("precondition_failed", "the queue has no event log", "eventLogSize");
+export const notAnInteger = rejection(
   "precondition_failed",
   "the value and the sum must be decimal integers within ±(2^53 - 1)",
   "key",
 );
-export const tooManyValues = refusal(
+export const tooManyValues = rejection(
   "overloaded",
   `a queue has at most ${constants.valuesPerQueue} values`,
 );
@@ -157,31 +157,31 @@ export class TransactionCheck {
   }
 
   /** Returns null if the transaction can be executed. */
-  run({ conditions, operations }: LoggedTransaction): Refusal | null {
+  run({ conditions, operations }: LoggedTransaction): Rejection | null {
     const unmet = this.checkConditions(conditions);
     if (unmet !== null) return unmet;
     this.operationCount = operations.length;
     if (operations.length > 1) this.tasks = new Map();
     for (let i = 0; i < operations.length; i++) {
-      const refused = this.checkOperation(operations[i] as LoggedOperation) ?? this.checkWork();
-      if (refused !== null) return { ...refused, operation: i };
+      const rejected = this.checkOperation(operations[i] as LoggedOperation) ?? this.checkWork();
+      if (rejected !== null) return { ...rejected, operation: i };
     }
     return null;
   }
 
-  checkConditions(conditions: readonly LoggedCondition[]): Refusal | null {
+  checkConditions(conditions: readonly LoggedCondition[]): Rejection | null {
     for (let i = 0; i < conditions.length; i++) {
-      const refused = this.checkCondition(conditions[i] as LoggedCondition) ?? this.checkWork();
-      if (refused !== null) return { ...refused, condition: i };
+      const rejected = this.checkCondition(conditions[i] as LoggedCondition) ?? this.checkWork();
+      if (rejected !== null) return { ...rejected, condition: i };
     }
     return null;
   }
 
-  private checkWork(): Refusal | null {
+  private checkWork(): Rejection | null {
     return this.workBytes > constants.transactionBytes ? tooMuchWork : null;
   }
 
-  private checkCondition(condition: LoggedCondition): Refusal | null {
+  private checkCondition(condition: LoggedCondition): Rejection | null {
     let isMet: boolean;
     if (condition.kind === "states") {
       const { state } = this.findTask(condition);
@@ -220,7 +220,7 @@ export class TransactionCheck {
     return task;
   }
 
-  private checkOperation(operation: LoggedOperation): Refusal | null {
+  private checkOperation(operation: LoggedOperation): Rejection | null {
     switch (operation.kind) {
       case "put":
       case "delete":
@@ -233,13 +233,13 @@ export class TransactionCheck {
       default: {
         const task = this.findTask(operation);
         const { state } = task;
-        const refused = this.checkTask(operation, task);
-        return refused && withState(refused, state);
+        const rejected = this.checkTask(operation, task);
+        return rejected && withState(rejected, state);
       }
     }
   }
 
-  private checkValue(operation: ValueOperation): Refusal | null {
+  private checkValue(operation: ValueOperation): Rejection | null {
     const { key } = operation;
     this.values ??= new Map();
     const planned = this.values.get(key);
@@ -255,7 +255,7 @@ export class TransactionCheck {
     return isNew && ++this.newValues > freeValues(this.state, this.queue) ? tooManyValues : null;
   }
 
-  private checkTask(operation: TaskOperation, task: PlannedTask): Refusal | null {
+  private checkTask(operation: TaskOperation, task: PlannedTask): Rejection | null {
     if (operation.kind === "create") return this.checkCreate(operation, task);
     const { block, state } = task;
     const { offset } = operation;
@@ -288,7 +288,7 @@ export class TransactionCheck {
     return key === null ? 0 : (this.state.readRow(key)?.length ?? 0);
   }
 
-  private move(task: PlannedTask, offset: number, to: number): Refusal | null {
+  private move(task: PlannedTask, offset: number, to: number): Rejection | null {
     const { block } = task;
     if (task.hasMoved && block !== null && isFollowedUp(block, offset)) return movedTwice;
     if (block?.rules?.workflow) this.hasMovedWorkflowTask = true;
@@ -298,16 +298,16 @@ export class TransactionCheck {
     return null;
   }
 
-  private checkCreate(operation: LoggedCreate, task: PlannedTask): Refusal | null {
+  private checkCreate(operation: LoggedCreate, task: PlannedTask): Rejection | null {
     const { state, queue } = this;
     const owner = state.block(operation.blockKey)?.queue ?? queue;
     if (task.state !== taskState.removed || owner !== queue) return exists;
     const placed = { tenant: queue.tenant.name, queue: queue.name, priority: operation.priority };
     const code = checkQueueAccepts(state, placed);
     if (code === errorCodes.queue_closed.number)
-      return refusal("queue_closed", "the queue is closed");
+      return rejection("queue_closed", "the queue is closed");
     if (code !== 0) {
-      return refusal(
+      return rejection(
         "invalid_argument",
         "priority is not one of the queue's priorities",
         "priority",
@@ -316,7 +316,7 @@ export class TransactionCheck {
     const fanOut = fanOutOf(state, placed);
     // Any operation before this one may add a key as well.
     if (!hasKeyCapacity(state, fanOut * this.operationCount) && taskKeyIn(operation.rules) !== "") {
-      return refusal("overloaded", "the shard has too many fairness keys");
+      return rejection("overloaded", "the shard has too many fairness keys");
     }
     this.workBytes += (fanOut - 1) * operation.record.length;
     task.state = operation.outcome === null ? taskState.ready : finalStateOf(operation.outcome);
@@ -326,7 +326,7 @@ export class TransactionCheck {
     return null;
   }
 
-  private checkSettle(operation: LoggedSettle, task: PlannedTask): Refusal | null {
+  private checkSettle(operation: LoggedSettle, task: PlannedTask): Rejection | null {
     const { block } = task;
     if (block === null || task.state !== taskState.leased) return leaseLost;
     if (checkLease(block, operation, operation.workerId) !== 0) return leaseLost;
@@ -337,16 +337,16 @@ export class TransactionCheck {
   }
 
   /** A workflow's guard judges by the other tasks' states, which must therefore be current. */
-  private checkGuards({ block }: PlannedTask, offset: number): Refusal | null {
+  private checkGuards({ block }: PlannedTask, offset: number): Rejection | null {
     if (block === null) return null;
-    if (block.rules?.workflow && this.hasMovedWorkflowTask) return redriveRefused;
+    if (block.rules?.workflow && this.hasMovedWorkflowTask) return redriveRejected;
     const groups = [{ block, offsets: [offset] }];
     const { state } = this;
     const isVetoed = state.guards.some((guard) => guard.veto(state, groups)(block, offset));
-    return isVetoed ? redriveRefused : null;
+    return isVetoed ? redriveRejected : null;
   }
 
-  private checkUpdate(operation: LoggedUpdate, block: TaskBlock | null): Refusal | null {
+  private checkUpdate(operation: LoggedUpdate, block: TaskBlock | null): Rejection | null {
     const { blockKey, offset, payload, attributes } = operation;
     if (payload === null && attributes === null) return null;
     this.records ??= new Map();
@@ -355,7 +355,7 @@ export class TransactionCheck {
     const after = updatedRecords(before, offset, update);
     if (after === null) {
       const text = `the attributes would exceed ${constants.attributesBytes} bytes, or the task's block its size`;
-      return refusal("payload_too_large", text);
+      return rejection("payload_too_large", text);
     }
     this.records.set(blockKey, after);
     this.workBytes += Math.max(before.length, after.length);
@@ -373,6 +373,6 @@ export function finalStateOf(group: Buffer): number {
   return group[0] === settleOps.complete ? taskState.completed : taskState.failed;
 }
 
-function withState(refused: Refusal, state: number): Refusal {
-  return { ...refused, state: stateNames[state] as string };
+function withState(rejected: Rejection, state: number): Rejection {
+  return { ...rejected, state: stateNames[state] as string };
 }

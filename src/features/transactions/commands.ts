@@ -21,7 +21,7 @@ import {
   integerOf,
   isFollowedUp,
   notAnInteger,
-  type Refusal,
+  type Rejection,
   TransactionCheck,
   taskNameOf,
   tooManyValues,
@@ -71,7 +71,7 @@ export interface ClaimInQueueCommand extends RequestPart, LoggedClaim {
   readonly kind: "claimInQueue";
 }
 
-const statuses = ["applied", "repeated", "notSingleShard", "outOfTurn"] as const;
+const statuses = ["applied", "repeated", "notSingleShard", "outOfOrder"] as const;
 
 export interface RequestResult {
   readonly kind: "requestPart";
@@ -149,11 +149,11 @@ class TransactionRunner {
     if (transaction.rejection !== null) return transaction.rejection;
     const { state } = this;
     const check = new TransactionCheck(state, this.queue);
-    const refusal = check.run(transaction);
+    const rejection = check.run(transaction);
     this.workBytes += check.workBytes;
-    if (refusal !== null) {
+    if (rejection !== null) {
       if (state.revoked.size > 0) this.confirmRevoked(transaction);
-      return JSON.stringify(refusal);
+      return JSON.stringify(rejection);
     }
     const outputs = this.executor.run(transaction.operations);
     if (state.pendingFollowUps.size > 0) {
@@ -179,7 +179,7 @@ function transact(state: State, command: TransactCommand, at: LogPosition): Requ
   const queue = findSingleShardQueue(state, command);
   if (queue === null) return resultOf(state, "notSingleShard");
   const progress = readRequestProgress(state, queue, command);
-  if (progress === null) return resultOf(state, "outOfTurn");
+  if (progress === null) return resultOf(state, "outOfOrder");
   const { position, transactions } = command;
   const runner = new TransactionRunner(state, queue, at);
   const all = [...progress.outcomes];
@@ -261,10 +261,10 @@ const transactCommand: CommandType<TransactCommand, RequestResult> = {
 };
 
 /** Returns how many tasks a claim may take, or why it takes none. */
-function allowanceOf(state: State, queue: Queue, command: LoggedClaim): number | Partial<Refusal> {
-  const refusal = new TransactionCheck(state, queue).checkConditions(command.conditions);
-  if (refusal?.code === "precondition_failed") return { condition: refusal.condition ?? 0 };
-  if (refusal !== null) return refusal;
+function allowanceOf(state: State, queue: Queue, command: LoggedClaim): number | Partial<Rejection> {
+  const rejection = new TransactionCheck(state, queue).checkConditions(command.conditions);
+  if (rejection?.code === "precondition_failed") return { condition: rejection.condition ?? 0 };
+  if (rejection !== null) return rejection;
   const { maxLeased, window } = command;
   let count =
     maxLeased === null ? command.count : Math.min(command.count, maxLeased - queue.leased);
@@ -281,7 +281,7 @@ const plannedClaim = {
   memory: { boundedBy: "one claim" },
   create: () => ({
     command: null as ClaimInQueueCommand | null,
-    refusal: null as Partial<Refusal> | null,
+    rejection: null as Partial<Rejection> | null,
     planner: null as ClaimPlanner | null,
   }),
 };
@@ -297,7 +297,7 @@ function prefetchClaim(state: State, command: ClaimInQueueCommand) {
     const queues = [command.queue];
     const ordinary = { kind: "claim", tenant, queues, count, bytesMax, leaseMs, workerId } as const;
     planned.command = command;
-    planned.refusal = typeof allowance === "number" ? null : allowance;
+    planned.rejection = typeof allowance === "number" ? null : allowance;
     planned.planner = count === 0 ? null : new ClaimPlanner(state, ordinary);
   }
   return planned.planner?.prefetch() ?? null;
@@ -305,19 +305,19 @@ function prefetchClaim(state: State, command: ClaimInQueueCommand) {
 
 function claimInQueue(state: State, command: ClaimInQueueCommand, at: LogPosition): RequestResult {
   const planned = state.moduleState(plannedClaim);
-  const { refusal, planner } = planned;
+  const { rejection, planner } = planned;
   [planned.command, planned.planner] = [null, null];
   const queue = findSingleShardQueue(state, command);
   if (queue === null) return resultOf(state, "notSingleShard");
   const progress = readRequestProgress(state, queue, command);
-  if (progress === null) return resultOf(state, "outOfTurn");
+  if (progress === null) return resultOf(state, "outOfOrder");
   if (progress.claim !== null) return resultOf(state, "repeated", { claim: progress.claim });
   const leaseToken = state.tokenAt(at.index, at.position);
   const tasks: TaskAddress[] = [];
   for (const { block, offsets } of planner ? claim(state, planner.plan, leaseToken).grants : []) {
     for (const offset of offsets) tasks.push({ blockKey: block.key, offset });
   }
-  const json = JSON.stringify(refusal ?? chargeWindow(state, queue, command.window, tasks.length));
+  const json = JSON.stringify(rejection ?? chargeWindow(state, queue, command.window, tasks.length));
   const outcome = { tasks, leaseToken, json };
   saveRequestProgress(state, queue, command, { ...progress, claim: outcome });
   return resultOf(state, "applied", { claim: outcome });

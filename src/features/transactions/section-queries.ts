@@ -49,7 +49,7 @@ async function findEntries(shard: ShardData, queue: Queue, args: SectionPageArgs
     // One more than the page shows whether another page follows.
     const wanted = Math.max(offset + limit + 1 - found.length, read * rereadRows);
     const rows = Math.min(wanted, constants.sectionReadRows);
-    const { entries, horizon } = await scanSection(shard, queue, args, {
+    const { entries, scannedTo } = await scanSection(shard, queue, args, {
       after,
       isDescending,
       rows,
@@ -60,8 +60,8 @@ async function findEntries(shard: ShardData, queue: Queue, args: SectionPageArgs
       const { position } = found[limit - 1] as SectionEntry;
       return { entries: found.slice(0, limit), next: { after: position, offset } };
     }
-    if (horizon === null) return { entries: found, next: null };
-    after = horizon;
+    if (scannedTo === null) return { entries: found, next: null };
+    after = scannedTo;
   }
   return { entries: found, next: { after, offset } };
 }
@@ -138,7 +138,7 @@ export const sectionCountQuery: Query<
       const range = { after: next, isDescending: false, rows: constants.sectionReadRows };
       const batch: SectionBatch = await scanSection(shard, queue, args, range);
       count += batch.entries.length;
-      next = batch.horizon;
+      next = batch.scannedTo;
     }
     return { count, next };
   },

@@ -50,7 +50,7 @@ export interface SectionBatch {
   /** In the order of the scan. There may be none even if more follow. */
   readonly entries: SectionEntry[];
   /** The position up to which the section was read; null if that is its end. */
-  readonly horizon: string | null;
+  readonly scannedTo: string | null;
 }
 
 export interface ScanRange {
@@ -108,24 +108,24 @@ export async function scanSection(
   const sources = sourcesOf(shard.state, queue, selection);
   const batches = await Promise.all(sources.map((source) => scanSource(shard, source, range)));
   const entries = batches.flatMap((batch) => batch.entries);
-  const horizons = batches.map(({ horizon }) => horizon);
-  return firstEntries(entries, horizons, range);
+  const ends = batches.map(({ scannedTo }) => scannedTo);
+  return firstEntries(entries, ends, range);
 }
 
-/** Sorts entries, and keeps at most `rows` of those that are within all horizons. */
+/** Sorts entries, and keeps at most `rows` of those that are within all ends. */
 function firstEntries(
   entries: readonly SectionEntry[],
-  horizons: readonly (string | null)[],
+  ends: readonly (string | null)[],
   { isDescending, rows }: ScanRange,
 ): SectionBatch {
   const sign = isDescending ? -1 : 1;
   const compare = (a: string, b: string) => (a === b ? 0 : a < b ? -sign : sign);
-  const [horizon = null] = horizons.filter((one) => one !== null).sort(compare);
+  const [scannedTo = null] = ends.filter((one) => one !== null).sort(compare);
   const kept = entries
-    .filter(({ position }) => horizon === null || compare(position, horizon) <= 0)
+    .filter(({ position }) => scannedTo === null || compare(position, scannedTo) <= 0)
     .sort((a, b) => compare(a.position, b.position));
-  if (kept.length <= rows) return { entries: kept, horizon };
-  return { entries: kept.slice(0, rows), horizon: (kept[rows - 1] as SectionEntry).position };
+  if (kept.length <= rows) return { entries: kept, scannedTo };
+  return { entries: kept.slice(0, rows), scannedTo: (kept[rows - 1] as SectionEntry).position };
 }
 
 async function scanSource(
@@ -137,7 +137,7 @@ async function scanSource(
   const start = after === "" ? null : shifted(after, -shiftMs);
   const gte = prefix + (start !== null && !isDescending && start >= from ? `${start}\0` : from);
   const lt = prefix + (start !== null && isDescending && start < to ? start : to);
-  if (gte >= lt) return { entries: [], horizon: null };
+  if (gte >= lt) return { entries: [], scannedTo: null };
   const entryOf = (key: string, value: Uint8Array): SectionEntry => {
     return { position: shifted(key.slice(prefix.length), shiftMs), key, value: asBuffer(value) };
   };

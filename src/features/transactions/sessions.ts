@@ -70,7 +70,7 @@ const progressCodec = recordOf<RequestProgress>({
 });
 
 /**
- * Returns how far the command's request has come. Returns null if the command is out of turn: the
+ * Returns how far the command's request has come. Returns null if the command is out of order: the
  * session has a later request, or this one has not reached the command's position.
  */
 export function readRequestProgress(

@@ -53,7 +53,7 @@ const causesOf: Readonly<Record<string, readonly SizeTest[]>> = {
 };
 const admissionCodes = Object.keys(causesOf);
 
-const outOfTurn = new QueueError(
+const outOfOrder = new QueueError(
   "precondition_failed",
   "sequence is lower than that of the session's last request",
   { field: "sequence" },
@@ -110,7 +110,7 @@ export class Submission {
     }
     if (claim === null) return { nowMs: this.nowMs, results: this.results, claim: null };
     let result = await claiming;
-    if (result === null || result instanceof QueueError || result.status === "outOfTurn") {
+    if (result === null || result instanceof QueueError || result.status === "outOfOrder") {
       result = await this.claim(claim);
     }
     const claimed = await this.readClaim(claim, result);
@@ -136,7 +136,7 @@ export class Submission {
 
   private check(result: RequestResult): void {
     if (result.status === "notSingleShard") throw notSingleShard;
-    if (result.status === "outOfTurn") throw outOfTurn;
+    if (result.status === "outOfOrder") throw outOfOrder;
     this.nowMs = result.nowMs;
   }
 

@@ -59,7 +59,7 @@ const allocateKeys = keyCommand<AllocateKeysCommand>(
     const claims = claimed && new Map(claimed);
     const { timeMs: nowMs } = state.counters;
     for (const { key, notes } of keys) {
-      if (limit.keyAllocations.isConfined || limit.keyAllocations.isRemote(key)) continue;
+      if (limit.keyAllocations.isColocated || limit.keyAllocations.isRemote(key)) continue;
       const pool = limitersOf(state).findPool(limit, key);
       const rule = limit.keyRule(key);
       const used = { tasks: pool?.leased ?? 0, permits: pool?.window.usedAt(nowMs) ?? 0 };

@@ -83,7 +83,7 @@ export class KeyAllocations {
    * Whether the limit applies only to single-shard queues with the same home. That shard then has the
    * permits of all keys, and nothing is allocated. Derived from the queues' settings.
    */
-  isConfined = false;
+  isColocated = false;
 
   constructor(home: ShardPosition) {
     this.home = home;
@@ -91,7 +91,7 @@ export class KeyAllocations {
 
   isRemote(key: string): boolean {
     const { shard, shards } = this.home;
-    return shards > 1 && !this.isConfined && homeShardOfKey(key, shards) !== shard;
+    return shards > 1 && !this.isColocated && homeShardOfKey(key, shards) !== shard;
   }
 
   floorOf(key: string): number {
