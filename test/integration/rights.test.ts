@@ -208,6 +208,9 @@ function callRoute(
 }
 
 const isRejected = ({ status }: Reply): boolean => status === 401 || status === 403;
+/** Only an admin may declare a queue to which other routes have given settings. */
+const ownQueueOf = ({ path }: Operation): RequestTarget =>
+  path.endsWith("/declare") ? { queue: "declared" } : {};
 const named = ({ method, path }: Operation): string => `${method} ${path}`;
 
 describe("each route of the document", () => {
@@ -232,7 +235,7 @@ describe("each route of the document", () => {
       const allowed = operation["x-roles"];
       if (allowed === undefined) continue;
       const responses = [null, "unknown", ...roles].map(async (who) => {
-        const reply = await callRoute(operation, who);
+        const reply = await callRoute(operation, who, ownQueueOf(operation));
         const isRight =
           who === null || who === "unknown"
             ? reply.status === 401
@@ -248,7 +251,7 @@ describe("each route of the document", () => {
     const wrong: string[] = [];
     for (const operation of operations.filter((one) => one["x-roles"]?.includes("worker"))) {
       const responses = scopes.map(async (scope) => {
-        const reply = await callRoute(operation, `without-${scope}`);
+        const reply = await callRoute(operation, `without-${scope}`, ownQueueOf(operation));
         if (isRejected(reply) !== (operation["x-scope"] === scope)) {
           wrong.push(`${named(operation)} without ${scope}: ${reply.status}`);
         }
