@@ -74,7 +74,10 @@ function rejection(code: ErrorCode, error: string, field?: string): Rejection {
 const noSuchTask = rejection("not_found", "no such task");
 const leaseLost = rejection("lease_lost", "the caller does not hold the task's lease");
 const exists = rejection("idempotency_conflict", "the queue has a task with this external id");
-const wrongState = rejection("precondition_failed", "the task's state does not allow the operation");
+const wrongState = rejection(
+  "precondition_failed",
+  "the task's state does not allow the operation",
+);
 const conditionFailed = rejection("precondition_failed", "a condition is not met");
 const needsProducer = rejection(
   "permission_denied",

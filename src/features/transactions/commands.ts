@@ -261,7 +261,11 @@ const transactCommand: CommandType<TransactCommand, RequestResult> = {
 };
 
 /** Returns how many tasks a claim may take, or why it takes none. */
-function allowanceOf(state: State, queue: Queue, command: LoggedClaim): number | Partial<Rejection> {
+function allowanceOf(
+  state: State,
+  queue: Queue,
+  command: LoggedClaim,
+): number | Partial<Rejection> {
   const rejection = new TransactionCheck(state, queue).checkConditions(command.conditions);
   if (rejection?.code === "precondition_failed") return { condition: rejection.condition ?? 0 };
   if (rejection !== null) return rejection;
@@ -317,7 +321,9 @@ function claimInQueue(state: State, command: ClaimInQueueCommand, at: LogPositio
   for (const { block, offsets } of planner ? claim(state, planner.plan, leaseToken).grants : []) {
     for (const offset of offsets) tasks.push({ blockKey: block.key, offset });
   }
-  const json = JSON.stringify(rejection ?? chargeWindow(state, queue, command.window, tasks.length));
+  const json = JSON.stringify(
+    rejection ?? chargeWindow(state, queue, command.window, tasks.length),
+  );
   const outcome = { tasks, leaseToken, json };
   saveRequestProgress(state, queue, command, { ...progress, claim: outcome });
   return resultOf(state, "applied", { claim: outcome });
