@@ -98,7 +98,7 @@ describe("retention by count", () => {
     const op = { kind: "create", tenant, queue, priority: 0, key, tasks: [task] } as const;
     await shard.run({ ...op, hash: "a".repeat(16) });
     await shard.work();
-    await shard.advance(constants.createRetryMs - 1000);
+    await shard.advance(constants.repeatedCreateMs - 1000);
     await shard.restart();
     await shard.run({ ...op, hash: "a".repeat(16) });
     equal(shard.stateOf(key), "completed");
@@ -117,7 +117,7 @@ describe("retention by count", () => {
     await shard.work();
     await shard.work();
     equal(shard.engine.peek(key)?.live, 3);
-    await shard.advance(constants.createRetryMs + 1000);
+    await shard.advance(constants.repeatedCreateMs + 1000);
     equal(sectionCounts(shard.queue).completed, 1);
     await shard.work();
     equal(sectionCounts(shard.queue).completed, 1);

@@ -30,7 +30,7 @@ export const transactionConstants = {
    * How long after its creation retention by count keeps a task whose create may be repeated, in ms.
    * It covers the retries of the SDK and of the CLI.
    */
-  createRetryMs: 600_000,
+  repeatedCreateMs: 600_000,
   /** The rows of a queue's index that a list or a count reads at once: about 2 ms. */
   sectionReadRows: 2_048,
   /** The number of such reads after which it returns a cursor. */
