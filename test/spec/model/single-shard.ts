@@ -17,6 +17,17 @@ const optionsOf = ({ fields: { payload, attributes, tags, ...options } }: Task) 
 export const singleShard: Feature = (model) => {
   const isSingleShard = (queue: string) => model.settings(queue).singleShard === true;
 
+  /** Returns whether, after a change, tasks of a single-shard queue could reach an ordered one. */
+  function feedsOrderedQueue(changed: string, next: QueueSettings): boolean {
+    const settingsOf = (queue: string) => (queue === changed ? next : model.settings(queue));
+    return [changed, ...model.queues.keys()].some((source) => {
+      if (!settingsOf(source).singleShard) return false;
+      const reached = new Set(targetsOf(settingsOf(source)));
+      for (const queue of reached) reached.add(settingsOf(queue).deadLetterQueue ?? queue);
+      return [...reached].some((queue) => queue !== source && settingsOf(queue).ordered);
+    });
+  }
+
   return {
     forbidsSettings(queue, settings) {
       const [was, is] = [isSingleShard(queue), settings.singleShard === true];
@@ -24,6 +35,7 @@ export const singleShard: Feature = (model) => {
       if (!is && (settings.eventLogSize || settings.maxCompleted || settings.maxFailed))
         return true;
       if (was !== is && model.tasks.some((task) => task.queue === queue)) return true;
+      if (model.shards > 1 && feedsOrderedQueue(queue, settings)) return true;
       const isFed = [...model.queues.values()].some((other) => targetsOf(other).includes(queue));
       return model.shards > 1 && ((is && isFed) || targetsOf(settings).some(isSingleShard));
     },
