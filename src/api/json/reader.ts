@@ -55,7 +55,8 @@ export interface BodyShape {
   readonly objectFields?: ReadonlySet<string>;
   /**
    * If present, lists and object fields are built down to `nestedDepth`, and these fields are returned
-   * as RawJson at any depth.
+   * as RawJson at any depth. They and `attributes` are then checked only for their grammar and depth,
+   * because such a request carries the documents of other systems, which accept any JSON.
    */
   readonly nestedRawFields?: ReadonlySet<string> | undefined;
   /**
@@ -198,8 +199,10 @@ export class JsonReader extends JsonScanner {
       if (!isKnown || isText || this.isRaw(name, isField)) {
         const { bytes, at: from, depthMax } = this;
         this.depthMax = this.depth + constants.jsonDepth;
+        this.isStrict = !isKnown || this.shape.nestedRawFields === undefined;
         this.begin();
         while (!this.walk(this.pauseAt)) yield;
+        this.isStrict = true;
         this.depthMax = depthMax;
         if (isKnown && isText) built[name] = bytes.toString("utf8", from, this.at);
         else if (isKnown) built[name] = { bytes, from, to: this.at } satisfies RawJson;

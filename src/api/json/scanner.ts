@@ -43,7 +43,7 @@ export class JsonScanner {
   private readonly prototypeHash: KeyHash;
   private readonly keys = new KeySet();
   protected readonly seed: number;
-  private isStrict = true;
+  protected isStrict = true;
 
   /** @param seed - 32 secret bits that make key hashes unpredictable */
   constructor(seed: number) {

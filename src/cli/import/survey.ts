@@ -103,7 +103,13 @@ export async function dryRun(queue: RedisQueue, scope: ImportScope, tally: Queue
 }
 
 const reader = new JsonReader(0);
-const anyFields = { fields: new Set<string>(), rawField: null, keepUnknown: false };
+const operationShape = {
+  fields: new Set(["payload", "attributes", "finished", "result"]),
+  objectFields: new Set(["finished"]),
+  nestedRawFields: new Set(["payload", "result"]),
+  rawField: null,
+  keepUnknown: false,
+};
 
 /** Returns why a server with the default settings would reject a job, if it would. */
 function expectedRejectionOf({ job, placement }: ImportItem): string | undefined {
@@ -115,10 +121,9 @@ function expectedRejectionOf({ job, placement }: ImportItem): string | undefined
   if (toVisibleAscii(`${job.opts.group?.id}`).length > taskFields.fairnessKey.charsMax) {
     return "its group's id is too long";
   }
-  // The server's reader also limits the depth of JSON, and refuses keys such as `__proto__`.
-  const body = `{"transactions":[{"operations":[${createOperationJson(job, placement)}]}]}`;
+  // The server's reader also limits the depth of JSON.
   try {
-    reader.parse(Buffer.from(body), anyFields);
+    reader.parse(Buffer.from(createOperationJson(job, placement)), operationShape);
     return undefined;
   } catch (error) {
     return reasonOfRejection((error as Error).message);

@@ -307,7 +307,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
 
   test("flows and jobs that the server rejects are named, and stay usable in Redis", async () => {
     const old = oldQueue("left");
-    await old.add("before", {});
+    await old.add("before", JSON.parse('{"__proto__":1}'));
     const children = bulk(constants.importBatchJobs + 1).map((job) => ({
       ...job,
       queueName: "left",
@@ -316,7 +316,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     await flow.add({ name: "parent", queueName: "left", children: children as never });
     const large = await old.add("large", "x".repeat(constants.payloadBytes));
     await large.log("kept");
-    const hostile = await old.add("hostile", JSON.parse('{"__proto__":1}'));
+    const hostile = await old.add("hostile", JSON.parse("[".repeat(65) + "]".repeat(65)));
     await old.add("after", {});
     const waiting = idsOf(await old.getJobs("waiting", 0, -1, true)).slice(1, -3);
     for (const flags of ["--dry-run", move]) {

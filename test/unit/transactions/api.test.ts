@@ -60,7 +60,7 @@ test("tasks are claimed by rank and position, and completed with their results",
 
 test("payloads, attributes and results keep their bytes", async (t) => {
   const { post } = await start(t);
-  const json = '{"n":12345678901234567890.10}';
+  const json = String.raw`{"n":12345678901234567890.10,"__proto__":{"constructor":{"prototype":"\ud800"}}}`;
   const operation = `{"op":"create","externalId":"a","payload":${json},"attributes":${json},"finished":{"state":"completed","result":${json}}}`;
   deepEqual((await post(`{"transactions":[{"operations":[${operation}]}]}`)).results, [{}]);
   const { text } = await post({ tasks: [{ externalId: "a" }] }, "q/read");
@@ -347,6 +347,26 @@ test("an invalid transaction names its field, and does not fail the others", asy
   const operations = new Array(501).fill({ op: "delete", key: "k" });
   equal((await post({ transactions: [{ operations }, { operations }] })).field, "transactions");
   equal((await post({ session: "s", transactions: [] })).field, "sequence");
+});
+
+test("the request's own fields are parsed strictly, and a session fails only the faulty call", async (t) => {
+  const { post, session, run } = await start(t);
+  for (const member of ['"x":{"__proto__":1}', '"rank":1e400', String.raw`"error":"\ud800"`]) {
+    const json = `{"operations":[{"op":"create","externalId":"a","payload":{},${member}}]}`;
+    equal((await post(`{"transactions":[${json}]}`)).status, 400);
+    const neighbor = run({ op: "put", key: "k", value: "" });
+    await rejects(session.transactJson(json, 1), { code: "invalid_argument" });
+    equal((await neighbor).code, undefined);
+  }
+});
+
+test("removing a task with a webhook is its one change of state", async (t) => {
+  const { run, claim } = await start(t);
+  await run(create("a", { webhook: "https://example.org/" }));
+  await claim();
+  const remove = { op: "remove", externalId: "a" } as const;
+  equal((await run({ op: "fail", ...held("a"), error: "" }, remove)).code, "precondition_failed");
+  deepEqual(await run(remove, create("a")), {});
 });
 
 test("declare keeps a queue's settings, and other queues refuse transactions", async (t) => {
