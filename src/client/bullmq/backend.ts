@@ -7,7 +7,7 @@ import { JobClaims, leaseSecondsOf } from "./claims.ts";
 import { listClients, Presence } from "./clients.ts";
 import { Connection } from "./connection.ts";
 import { readDeduplicationJobId } from "./deduplication.ts";
-import { flowsUnsupported } from "./errors.ts";
+import { errorOfBulk, flowsUnsupported, throwCompletionError } from "./errors.ts";
 import { EventReader, eventIdOf, publish } from "./events.ts";
 import * as getters from "./getters.ts";
 import { applyGroupRules, type GroupRules } from "./groups.ts";
@@ -185,13 +185,11 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     if (entries.some(({ job }) => job.parentKey)) throw flowsUnsupported();
     const adds = entries.map(({ job, jobId }) => this.addJob(job, jobId));
     const outcomes = await Promise.allSettled(adds);
-    for (const [index, outcome] of outcomes.entries()) {
-      if (outcome.status === "fulfilled") onJobAdded?.(index, outcome.value);
-    }
-    return outcomes.map((outcome) => {
-      if (outcome.status === "rejected") throw outcome.reason;
-      return outcome.value;
-    });
+    const ids = outcomes.map((one) => (one.status === "fulfilled" ? one.value : undefined));
+    for (const [index, id] of ids.entries()) if (id !== undefined) onJobAdded?.(index, id);
+    const failure = outcomes.find((one) => one.status === "rejected");
+    if (failure) throw errorOfBulk(failure.reason, ids);
+    return ids as string[];
   }
 
   // Working on jobs
@@ -224,7 +222,9 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     wantsNext: boolean,
   ) {
     const [jobId, fetchNext] = [`${job.id}`, wantsNext && this.isWorker && !this.closing];
-    return this.settles.finish({ state: "completed", jobId, token, fetchNext, remove, result });
+    return this.settles
+      .finish({ state: "completed", jobId, token, fetchNext, remove, result })
+      .catch(throwCompletionError);
   }
 
   moveToFailed(

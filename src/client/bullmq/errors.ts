@@ -1,5 +1,5 @@
 /** The errors that BullMQ and its applications recognize by their message or code. */
-import { errorOfAck, type QuorumQError } from "../errors.ts";
+import { errorOfAck, QuorumQError } from "../errors.ts";
 import type { TransactionResult } from "../http/types/transactions.ts";
 
 function coded(code: number, message: string): Error {
@@ -39,6 +39,32 @@ export function flowsUnsupported(): Error {
   );
 }
 
+const rejectionCodes = new Set(["invalid_argument", "payload_too_large", "insufficient_storage"]);
+
+/**
+ * BullMQ takes a failed completion for a failed attempt, and would repeat the processor's side effects.
+ * It does not retry after an error with this name.
+ */
+export function throwCompletionError(error: unknown): never {
+  if (!(error instanceof QuorumQError && rejectionCodes.has(error.code))) throw error;
+  const text = `The processor succeeded, but its return value was rejected: ${error.message}`;
+  throw Object.assign(new Error(text, { cause: error }), { name: "UnrecoverableError" });
+}
+
+/**
+ * Returns the error of an `addBulk` that has added only some jobs.
+ * @param jobIds - by position in the call; undefined for a job that was rejected
+ */
+export function errorOfBulk(first: unknown, jobIds: readonly (string | undefined)[]): unknown {
+  // BullMQ recognizes its own errors by their message.
+  if (!(first instanceof QuorumQError)) return first;
+  const added = jobIds.filter((id) => id !== undefined).length;
+  const text = `addBulk added ${added} of ${jobIds.length} jobs. The job at index ${jobIds.indexOf(undefined)} failed: ${first.message}`;
+  return Object.assign(new QuorumQError(first.code, text, { cause: first }), { jobIds });
+}
+
 export function errorOfResult({ code = "", error = "", field }: TransactionResult): QuorumQError {
-  return errorOfAck({ code, message: error, field });
+  // The position in the request means nothing to the application.
+  const message = error.replace(/^transactions\[\d+\]\.operations\[\d+\]\./u, "");
+  return errorOfAck({ code, message, field });
 }

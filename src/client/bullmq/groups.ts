@@ -1,12 +1,13 @@
 /** The rules for a queue's groups, which are per-key limits and the queue's setting `ordered`. */
+import { QuorumQError } from "../errors.ts";
 import { encodePath } from "../http/encode.ts";
 import type { Connection } from "./connection.ts";
-import { queueNameOf } from "./job-codec.ts";
+import { queueNameOf, valueKeys } from "./job-codec.ts";
 import { changeSettings } from "./meta.ts";
 
 /**
  * The option `group` of a `Worker` or `Queue`. The rules are stored with the queue and apply to all of
- * its workers. Setting them needs the role `admin`.
+ * its workers. Changing them needs the role `admin`, for all queues unless only `ordered` changes.
  */
 export interface GroupRules {
   /** The maximum number of active jobs per group. */
@@ -25,18 +26,30 @@ export async function applyGroupRules(connection: Connection, rules: GroupRules)
   const { concurrency, limit, ordered } = rules;
   const name = queueNameOf(connection.queue, "groups");
   const hasLimit = concurrency !== undefined || limit !== undefined;
-  if (hasLimit) {
-    const body = {
-      keyConcurrency: concurrency,
-      keyRate: limit?.max,
-      keyPeriodSeconds: limit && limit.duration / 1000,
-    };
-    await connection.http.put("none", encodePath`/v1/limits/${name}`, {}, { body });
-  }
-  await changeSettings(connection, ({ limits = [], onDead = "skip" }) => ({
+  if (hasLimit) await setGroupLimit(connection, name, rules);
+  await changeSettings(connection, ({ limits = [], onDead = "skip", ordered: wasOrdered }) => ({
     ...(hasLimit && !limits.includes(name) && { limits: [...limits, name] }),
     // As everywhere in BullMQ, a job that has failed for good does not hold back others.
     ...(ordered && { ordered, onDead }),
-    ...(ordered === false && { ordered, onDead: undefined as never }),
+    ...(ordered === false && wasOrdered && { ordered, onDead: undefined as never }),
   }));
+}
+
+/** A process that may not set the limit continues if another one has set the same. */
+async function setGroupLimit(connection: Connection, name: string, rules: GroupRules) {
+  const { concurrency, limit } = rules;
+  const body = {
+    keyConcurrency: concurrency,
+    keyRate: limit?.max,
+    keyPeriodSeconds: limit && limit.duration / 1000,
+  };
+  const [key, value] = [valueKeys.groupLimit, JSON.stringify(body)];
+  const isRecorded = (await connection.readValue(key))?.value === value;
+  try {
+    await connection.http.put("none", encodePath`/v1/limits/${name}`, {}, { body });
+  } catch (error) {
+    const isDenied = error instanceof QuorumQError && error.code === "permission_denied";
+    if (!isDenied || !isRecorded) throw error;
+  }
+  if (!isRecorded) await connection.run({ op: "put", key, value });
 }

@@ -4,6 +4,7 @@
  */
 import { createHash } from "node:crypto";
 import { constants } from "../../base/constants/index.ts";
+import { wellFormed } from "../error-text.ts";
 import type {
   JsonObject,
   QueueDeclaration,
@@ -387,9 +388,9 @@ export const valueKeys = {
   /** The jobs that have started in the current window of the rate limit. It expires with it. */
   limiter: "limiter",
   /** The id of the job that holds a deduplication id. It expires if the id has a `ttl`. */
-  deduplication: (id: string) => `de:${id}`,
+  deduplication: (id: string) => wellFormed(`de:${id}`),
   /** With `keepLastIfActive`, the job to add after the active one, as the JSON of a `JobRecord`. */
-  deduplicationNext: (id: string) => `dn:${id}`,
+  deduplicationNext: (id: string) => wellFormed(`dn:${id}`),
   /** A `SchedulerRecord` as JSON. */
   scheduler: (id: string) => `repeat:${id}`,
   /** The position in the event log up to which workers have reported stalled jobs. */
@@ -397,6 +398,8 @@ export const valueKeys = {
   /** The number of jobs that workers with `metrics` have finished, and their series per minute. */
   finishedCount: (state: string) => `metrics:${state}`,
   finishedSeries: (state: string) => `metrics:${state}:data`,
+  /** The limit of the queue's groups as it was last set, for processes that may not read limits. */
+  groupLimit: "groups",
   /** A connected `Worker` or `QueueEvents`. */
   client: (id: string) => `client:${id}`,
 } as const;

@@ -49,12 +49,21 @@ export function eventLogSizeOf(maxLen: number): number {
   return Math.min(Math.max(Math.ceil(maxLen) || 1, 1), constants.eventLogSizeMax);
 }
 
-/** Changes some of the queue's settings, which needs the role `admin`. */
+/** Changes some of the queue's settings. It needs the role `admin`, unless they are so already. */
 export async function changeSettings(
   connection: Connection,
   change: (current: QueueSettings) => QueueSettings,
 ): Promise<void> {
   await connection.declare();
+  // Any role may declare the queue again, which returns its settings.
+  const declared = await connection.http.post(
+    "raw",
+    `${connection.path}/declare`,
+    {},
+    { body: queueDeclaration },
+  );
+  const before = pickQueueSettings(declared as object) ?? {};
+  if (JSON.stringify({ ...before, ...change(before) }) === JSON.stringify(before)) return;
   await connection.http.update(connection.path, async (body) => {
     const current = pickQueueSettings(body ?? {}) ?? {};
     return { ...current, ...change(current) };

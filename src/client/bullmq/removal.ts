@@ -104,7 +104,9 @@ export async function obliterate(connection: Connection, force: boolean): Promis
     left = (await connection.session.read()).counts;
   }
   const values = await connection.listValues("");
-  const doomed = values.filter(({ key }) => !key.startsWith(valueKeys.client("")));
+  const doomed = values.filter(
+    ({ key }) => key !== valueKeys.groupLimit && !key.startsWith(valueKeys.client("")),
+  );
   await Promise.all([
     ...doomed.map(({ key }) => connection.run({ op: "delete", key })),
     connection.run({ op: "trimEvents", keep: 0 }),

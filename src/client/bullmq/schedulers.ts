@@ -2,6 +2,7 @@
  * BullMQ's job schedulers. Each is a value that changes together with the job of its next iteration.
  * BullMQ computes the times of cron patterns, and leaves those of intervals to the backend.
  */
+import { isDeepStrictEqual } from "node:util";
 import type { JobsOptions, RepeatableOptions } from "bullmq";
 import type { QueueTask, QueueValue } from "../http/types/transactions.ts";
 import { type Connection, inSameState, sliceRange, unchanged } from "./connection.ts";
@@ -114,10 +115,17 @@ export async function upsertScheduler(
   const { every, startDate } = repeat;
   const key = valueKeys.scheduler(id);
   const now = Date.now();
+  let firstRevision: number | undefined;
   for (;;) {
     const { values, paused } = await connection.session.read({ keys: [key] });
     const [value = null] = values;
     const old = parseScheduler(value);
+    firstRevision ??= value?.revision ?? 0;
+    // A job that was added during this call, with the same definition, needs no replacing. Otherwise
+    // the call could lose the race against the workers of a frequent scheduler again and again.
+    if (old && value?.revision !== firstRevision && hasDefinition(old, input)) {
+      return [schedulerJobId(id, old.next), Math.max(old.next - now, 0)];
+    }
     const oldJobId = old && schedulerJobId(id, old.next);
     const oldTask = oldJobId === undefined ? null : await connection.readTask(oldJobId);
     // Redis leaves the waiting job of a paused queue, unless it has a priority.
@@ -140,13 +148,20 @@ export async function upsertScheduler(
     const started = startIteration(connection, id, { next, fields }, { options, now });
     const conditions = [
       unchanged(key, value),
-      ...(oldJobId === undefined ? [] : [inSameState(oldJobId, oldTask)]),
-      ...(started.jobId === oldJobId ? [] : [inSameState(started.jobId, null)]),
+      // It does not matter whether the old job becomes due meanwhile, or what a started one does.
+      ...(replaced ? [{ id: replaced.id, states: ["delayed", "ready"] } as const] : []),
+      ...(replaced && started.jobId === oldJobId ? [] : [inSameState(started.jobId, null)]),
     ];
     const removal = replaced ? [{ op: "remove", id: replaced.id, eventData: silent } as const] : [];
     const operations = [...removal, ...started.operations];
     if (await connection.attempt({ conditions, operations })) return [started.jobId, started.delay];
   }
+}
+
+/** With a `limit`, an upsert also restarts the count of iterations, so it always changes something. */
+function hasDefinition({ fields }: SchedulerRecord, input: SchedulerInput): boolean {
+  const offset = input.repeat.offset ?? fields["offset"];
+  return !input.repeat.limit && isDeepStrictEqual(fieldsOf(input, offset, fields["ic"]), fields);
 }
 
 /** @returns undefined if the time of a cron pattern already has a job */
@@ -158,8 +173,9 @@ async function findFreeSlot(
 ): Promise<number | undefined> {
   for (let slot = 0; slot <= spareSlots; slot++) {
     const millis = first + slot * (every ?? 0);
-    const task = await connection.readTask(schedulerJobId(id, millis));
-    if (task === null || task.id === replaced?.id) return millis;
+    const jobId = schedulerJobId(id, millis);
+    if (replaced && jobIdOf(replaced) === jobId) return millis;
+    if ((await connection.readTask(jobId)) === null) return millis;
     if (!every) return undefined;
   }
   throw jobErrors.slotsBusy("addJobScheduler");

@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { type EventEmitter, on } from "node:events";
+import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -21,7 +22,8 @@ import {
   Worker,
   type WorkerOptions,
 } from "bullmq";
-import { createBackendFactory } from "../../../src/client/bullmq/index.ts";
+import type { Connection, RawTransaction } from "../../../src/client/bullmq/connection.ts";
+import { createBackendFactory, type GroupRules } from "../../../src/client/bullmq/index.ts";
 import { type Client, createClient } from "../../../src/client/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
@@ -174,6 +176,24 @@ describe("adding jobs", concurrently, () => {
     assert.deepEqual([job?.progress, job?.returnvalue, event?.returnvalue], [value, value, value]);
   });
 
+  test("any JSON is stored as data, progress and result", async (t) => {
+    const { queue, next } = open(t);
+    const json = String.raw`{"__proto__":{"a":1e+300},"constructor":{"prototype":"\ud800"}}`;
+    const added = await queue.add("\ud800", JSON.parse(json), { deduplication: { id: "\ud800" } });
+    await added.updateProgress(JSON.parse(json));
+    await (await next())?.moveToCompleted(JSON.parse(json), "token", false);
+    const { data, progress, returnvalue } = (await queue.getJob("1")) as Job;
+    for (const value of [data, progress, returnvalue]) assert.equal(JSON.stringify(value), json);
+  });
+
+  test("an addBulk with a rejected job reports which were added", async (t) => {
+    const jobs = ["", "x".repeat(2 ** 20), ""].map((data) => ({ name: "job", data }));
+    await assert.rejects(open(t).queue.addBulk(jobs), {
+      message: /^addBulk added 2 of 3 jobs. The job at index 1 failed: payload/,
+      jobIds: ["1", undefined, "3"],
+    });
+  });
+
   test("concurrent adds keep their order", async (t) => {
     const { queue, add } = open(t);
     const names = range(200).map(String);
@@ -237,6 +257,20 @@ describe("locks and retries", concurrently, () => {
       [job?.failedReason, job?.attemptsMade, job?.attemptsStarted, stalled],
       ["job stalled more than allowable limit", 1, 3, ["1", "1"]],
     );
+  });
+
+  test("a job whose return value is rejected fails without a retry", async (t) => {
+    const { queue, add, work } = open(t);
+    const results = ["x".repeat(2 ** 20), JSON.parse("[".repeat(65) + "]".repeat(65))];
+    for (const i of results.keys()) await add(`${i}`, { attempts: 3 });
+    work(async ({ name }) => results[Number(name)]).on("error", () => undefined);
+    await eventually(async () => (await queue.getFailedCount()) === 2);
+    const failed = await queue.getFailed();
+    assert.deepEqual(
+      failed.map(({ attemptsStarted }) => attemptsStarted),
+      [1, 1],
+    );
+    for (const job of failed) assert.match(job.failedReason, /return value was rejected/);
   });
 
   test("maxStalledCount does not apply to a scheduler's job", async (t) => {
@@ -326,6 +360,20 @@ describe("workers", concurrently, () => {
     const beforeMs = Date.now();
     await next();
     assert.ok(((await queue.getJobScheduler("fast"))?.next ?? 0) >= beforeMs);
+  });
+
+  test("an unchanged upsert ends even if a worker always takes the pending job first", async (t) => {
+    const { queue, next } = open(t);
+    await queue.upsertJobScheduler("fast", { every: 1 });
+    const link = Reflect.get(queue.getBackend(), "connection") as unknown as Connection;
+    const attempt = link.attempt.bind(link);
+    const { mock } = t.mock.method(link, "attempt", async (transaction: RawTransaction) => {
+      if (mock.callCount() < 3) await eventually(next);
+      return attempt(transaction);
+    });
+    const { id } = await queue.upsertJobScheduler("fast", { every: 1 });
+    assert.equal(mock.callCount(), 1);
+    assert.equal((await eventually(next)).id, id);
   });
 
   test("a paused queue counts its jobs as waiting", async (t) => {
@@ -425,6 +473,34 @@ describe("beyond BullMQ", concurrently, () => {
     await Promise.all(["fails", "second", "third"].map((name) => add(name, options)));
     await completed;
     assert.deepEqual(started, ["fails", "fails", "second", "third"]);
+  });
+
+  test("any token can pass the rules of groups that an admin has stored", async (t) => {
+    const file = join(directory.path, "tokens.json");
+    const [admin, producer] = ["a".repeat(32), "p".repeat(32)];
+    const entries = [
+      { token: admin, subject: "a", tenantId: "t", roles: ["admin"] },
+      { token: producer, subject: "p", tenantId: "t", roles: ["producer"], queues: ["q"] },
+    ];
+    writeFileSync(file, JSON.stringify(entries), { mode: 0o600 });
+    const guarded = await startServer(join(directory.path, "guarded"), {
+      QUORUMQ_STORAGE_NUM_SHARDS: "1",
+      QUORUMQ_AUTH_TOKENS_FILE: file,
+    });
+    t.after(async () => {
+      guarded.signal("SIGTERM");
+      await guarded.ended;
+    });
+    const connect = (token: string, group: GroupRules) => {
+      const backend = createBackendFactory(guarded.url, { token })("q", { connection, group }, {});
+      return backend.waitUntilReady().finally(() => backend.close());
+    };
+    const [rules, denied] = [{ concurrency: 2, ordered: true }, { code: "permission_denied" }];
+    await assert.rejects(connect(producer, rules), denied);
+    await connect(admin, rules);
+    await connect(producer, rules);
+    await assert.rejects(connect(producer, { concurrency: 3 }), denied);
+    await assert.rejects(connect(producer, { ordered: false }), denied);
   });
 
   test("native workers and producers share the queue", async (t) => {
