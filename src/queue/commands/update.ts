@@ -17,7 +17,7 @@ import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
 import { fitsInline } from "./create.ts";
 import { prefetchBlock } from "./task-refs.ts";
 
-export interface TaskUpdate {
+export interface RecordEdit {
   /** Replaces the payload. The caller has checked its size. */
   readonly payload?: Uint8Array | undefined;
   /** The text of a valid JSON object, which is merged into the attributes (`mergeAttributes`). */
@@ -33,7 +33,7 @@ export function updateTask(
   state: State,
   block: TaskBlock,
   offset: number,
-  update: TaskUpdate,
+  update: RecordEdit,
 ): number {
   if (update.payload === undefined && update.attributes === undefined) return 0;
   const records = updatedRecords(storedRecords(state, block), offset, update);
@@ -65,7 +65,7 @@ export function storedRecords(state: State, block: TaskBlock): Buffer {
  * Returns a block's records after an update, or null if they would be too large. It changes nothing,
  * so a transaction can check its updates with it first.
  */
-export function updatedRecords(records: Buffer, offset: number, update: TaskUpdate): Buffer | null {
+export function updatedRecords(records: Buffer, offset: number, update: RecordEdit): Buffer | null {
   const cursor = new RecordCursor(records);
   for (let i = 0; i <= offset; i++) cursor.next();
   let metadata = cursor.metadata();
@@ -90,7 +90,7 @@ export interface UpdateTaskCommand {
   readonly tenant: string;
   readonly blockKey: string;
   readonly offset: number;
-  /** See `TaskUpdate`; null = unchanged. */
+  /** See `RecordEdit`; null = unchanged. */
   readonly payload: Buffer | null;
   readonly attributes: string | null;
 }
