@@ -77,8 +77,8 @@ export class QueueSession {
   private submittedWrites = 0;
   private finishedWrites = 0;
   private declared: Promise<unknown> | null = null;
-  /** The server's wall time minus the monotonic clock; null before the first response. */
-  private offsetMs: number | null = null;
+  /** The server's wall time minus that of this process. */
+  private offsetMs = 0;
   private idleWaiters: (() => void)[] = [];
   private isClosed = false;
 
@@ -90,12 +90,9 @@ export class QueueSession {
     this.id = randomHex(http.effects.random, 16);
   }
 
-  /** The server's wall time in ms since 1970, as estimated from the last response. */
+  /** The server's wall time in ms since 1970, as estimated from its responses. */
   get nowMs(): number {
-    const { clock } = this.http;
-    return this.offsetMs === null
-      ? clock.wallMs()
-      : Math.floor(clock.monotonicMs() + this.offsetMs);
+    return Math.floor(this.http.clock.wallMs() + this.offsetMs);
   }
 
   /** Runs a transaction. If it has no effect, the result has a `code`; the promise does not reject. */
@@ -243,14 +240,17 @@ export class QueueSession {
       if (this.declaration) await this.declare();
       return http.request(request, options);
     };
+    const sentMs = http.clock.wallMs();
     const response = (await send().catch((error: unknown) => {
       const isUndeclared = error instanceof QuorumQError && error.field === "singleShard";
       if (!isUndeclared || this.declared === null) throw error;
       this.declared = null;
       return send();
     })) as Response;
-    // The estimate is never ahead, so a task that is due by it is due on the server too.
-    this.offsetMs = response.nowMs - http.clock.monotonicMs();
+    // The server has read its clock at some time during the request. An estimate that agrees with that
+    // stays, so that a late response is not taken for a difference between the clocks.
+    const [lowMs, highMs] = [response.nowMs - http.clock.wallMs(), response.nowMs - sentMs];
+    this.offsetMs = Math.max(Math.min(this.offsetMs, highMs), lowMs);
     return response;
   }
 

@@ -1,5 +1,5 @@
 /** The SDK's session, against a real node over a link that loses requests and responses. */
-import { deepEqual, equal, rejects } from "node:assert/strict";
+import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { HttpRequester } from "../../../src/client/http/request.ts";
 import type { QueueDeclaration } from "../../../src/client/http/types/transactions.ts";
@@ -23,7 +23,8 @@ async function start(t: TestContext, declaration: QueueDeclaration | null = {}) 
   const link = testServerEffects().get(server.url)?.testServer as TestServerLink;
   const sent: string[] = [];
   /** What happens to the next requests with transactions. */
-  const faults: ("lostRequest" | "lostResponse" | "forbidden")[] = [];
+  const faults: ("lostRequest" | "lostResponse" | "lateResponse" | "forbidden")[] = [];
+  let lateMs = 0;
   const send: TestServerLink["send"] = async (request) => {
     const route = request.path.split("/").at(-1) ?? "";
     const fault = route === "transactions" ? faults.shift() : undefined;
@@ -32,9 +33,15 @@ async function start(t: TestContext, declaration: QueueDeclaration | null = {}) 
     if (fault === "lostRequest") throw new Error("reset");
     const response = await link.send(request);
     if (fault === "lostResponse") throw new Error("reset");
+    if (fault === "lateResponse") lateMs += 10_000;
     return response;
   };
-  const effects = { ...createClientEffects(), testServer: { ...link, send } };
+  const real = createClientEffects();
+  const clock = {
+    wallMs: () => real.clock.wallMs() + lateMs,
+    monotonicMs: () => real.clock.monotonicMs() + lateMs,
+  };
+  const effects = { ...real, clock, testServer: { ...link, send } };
   const http = new HttpRequester({ endpoints: server.url, effects });
   return {
     ...server,
@@ -84,6 +91,15 @@ test("lost requests and responses neither repeat nor reorder anything", async (t
     [one, other].map(({ tasks }) => tasks.map((task) => task.externalId)),
     [["a"], ["b"]],
   );
+});
+
+test("a late response does not set back the estimate of the server's clock", async (t) => {
+  const { session, faults } = await start(t);
+  await session.read();
+  const beforeMs = session.nowMs;
+  faults.push("lateResponse");
+  await session.transact(count);
+  ok(session.nowMs > beforeMs + 5_000);
 });
 
 test("a call that makes the whole body invalid fails alone", async (t) => {
