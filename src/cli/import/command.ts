@@ -7,7 +7,7 @@ import { CliError, cliExitCodes, usageError } from "../exit-codes.ts";
 import { parseSeconds } from "../flags.ts";
 import { createProgress } from "../progress.ts";
 import type { CliSession } from "../session.ts";
-import { type ImportContext, QueueImport } from "./queue-import.ts";
+import { type ImportContext, QueueImport, withRetries } from "./queue-import.ts";
 import { RedisConnection, type RedisFlags } from "./redis.ts";
 import { needsAnotherRun, type QueueReport, QueueTally, reportLines, totalJobs } from "./report.ts";
 import {
@@ -141,12 +141,12 @@ class ImportRun {
   private failure: { readonly error: unknown } | null = null;
 
   constructor(
-    context: ImportContext,
+    context: Omit<ImportContext, "signal" | "note">,
     redis: RedisConnection,
     selection: QueueSelection,
     idleMs: number,
   ) {
-    this.context = context;
+    this.context = { ...context, signal: this.stopped.signal, note: (text) => this.note(text) };
     this.redis = redis;
     this.selection = selection;
     this.idleMs = idleMs;
@@ -172,7 +172,11 @@ class ImportRun {
       throw this.failure.error;
     }
     const reports: QueueReport[] = [];
-    for (const one of imports.values()) reports.push(await one.compare());
+    // The end of the move does not end the retries of its comparison.
+    const comparing = { ...context, signal: new AbortController().signal };
+    for (const one of imports.values()) {
+      reports.push(await withRetries(comparing, () => one.compare()));
+    }
     return reports;
   }
 
@@ -180,11 +184,14 @@ class ImportRun {
     const added = new Map<string, QueueImport>();
     for (const queue of queues) {
       if (this.imports.has(queue.base)) continue;
-      added.set(queue.base, await QueueImport.open(this.context, queue));
+      const open = () => QueueImport.open(this.context, queue);
+      added.set(queue.base, await withRetries(this.context, open));
     }
     if (added.size === 0) return;
     for await (const throttles of findThrottles(this.redis, added)) {
-      await Promise.all(throttles.map((one) => added.get(one.base)?.importThrottle(one)));
+      const write = () =>
+        Promise.all(throttles.map((one) => added.get(one.base)?.importThrottle(one)));
+      await withRetries(this.context, write);
     }
     for (const [base, one] of added) {
       this.imports.set(base, one);

@@ -18,6 +18,8 @@ export interface ImportItem {
   /** Absent for a scheduler without a pending job. */
   readonly job?: JobRecord;
   readonly placement?: JobPlacement;
+  /** The job that `keepLastIfActive` has deferred until `job` finishes. */
+  readonly next?: JobRecord | undefined;
   readonly scheduler?: { readonly id: string; readonly record: SchedulerRecord };
   /** Why it cannot be imported. */
   readonly problem?: string;
@@ -77,7 +79,18 @@ export function convertEntry(entry: RedisEntry): ImportItem {
     dueAt: section === "delayed" ? Math.floor(Number(entry.score) / scoresPerMs) : undefined,
     finished: section === "failed" || section === "completed" ? section : undefined,
   };
-  return withScheduler({ entry, job, placement }, stored as StoredOptions);
+  return withScheduler(
+    { entry, job, placement, next: deferredJobOf(entry) },
+    stored as StoredOptions,
+  );
+}
+
+/** Early versions choose the id only when they add the job. The backend then sets its timestamp. */
+function deferredJobOf({ id, deduplicationNext: fields }: RedisEntry): JobRecord | undefined {
+  if (fields === undefined) return undefined;
+  const { jid = `redis:${id}-next`, name = "", data, opts = "{}" } = fields;
+  const options = publicOptions((parsed(opts) ?? {}) as StoredOptions);
+  return { id: jid, name, data: data || "{}", opts: options, timestamp: 0 };
 }
 
 function jobOfEntry({ id, section, fields }: RedisEntry, stored: StoredOptions): JobRecord {

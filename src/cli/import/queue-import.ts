@@ -17,10 +17,11 @@ import {
 import { QuorumQError } from "../../client/errors.ts";
 import { encodePath } from "../../client/http/encode.ts";
 import type { HttpRequester } from "../../client/http/request.ts";
-import type { ValuePage } from "../../client/http/types/transactions.ts";
+import { readValuePage } from "../../client/transactions/event-log.ts";
 import { QueueSession } from "../../client/transactions/session.ts";
 import { CliError, cliExitCodes } from "../exit-codes.ts";
 import type { CliSession } from "../session.ts";
+import { printable } from "../terminal.ts";
 import { errorOfTransaction, ImportLedger } from "./ledger.ts";
 import { type QueueReport, QueueTally } from "./report.ts";
 import type {
@@ -46,6 +47,10 @@ export interface ImportContext extends ImportScope {
   readonly cli: CliSession;
   readonly http: HttpRequester;
   readonly isMoving: boolean;
+  /** Aborted when the import is to end. */
+  readonly signal: AbortSignal;
+  /** Prints a line for the operator. */
+  note(text: string): void;
 }
 
 /** Errors that may pass. The ledger makes it safe to repeat a write whose outcome is unknown. */
@@ -100,6 +105,7 @@ export class QueueImport {
     else if (status.hasBatch) throw unfinishedMove(source);
     const queue = queueNameOf(source.name, source.prefix);
     const session = new QueueSession(context.http, queue, queueDeclaration);
+    if (context.isMoving) await checkMayCreate(session);
     const opened = new QueueImport(
       context,
       source,
@@ -126,8 +132,8 @@ export class QueueImport {
     this.idleMs = isIdle && moved?.isLast ? this.nowMs - this.lastBusyMs : null;
     const writer = new BatchWriter(this.session, ledger, this.tally, batch);
     const write = async () => (await this.importSettings(batch.meta)) && writer.write();
-    if (!(await this.patiently(write))) {
-      await ledger.reload();
+    if (!(await withRetries(this.context, write))) {
+      await withRetries(this.context, () => ledger.reload());
       this.isCaughtUp = false;
       return true;
     }
@@ -161,19 +167,6 @@ export class QueueImport {
     const delayMs = constants.importRescanMs + this.passed;
     if (isLast) this.rescanAtMs = Math.min(this.rescanAtMs, this.nowMs + delayMs);
     return { batch, isLast };
-  }
-
-  private async patiently<T>(action: () => Promise<T>): Promise<T> {
-    const untilMs = this.nowMs + constants.importRetryMs;
-    for (;;) {
-      try {
-        return await action();
-      } catch (error) {
-        const isTransient = error instanceof QuorumQError && transientCodes.has(error.code);
-        if (!isTransient || this.nowMs > untilMs) throw error;
-        await this.context.cli.sleep(constants.importRetryDelayMs);
-      }
-    }
   }
 
   /**
@@ -245,19 +238,43 @@ export class QueueImport {
     const { ready, ranked, delayed, leased, failed, completed } = (await this.session.read())
       .counts;
     let schedulers = 0;
-    const query = new URLSearchParams({ prefix: valueKeys.scheduler("") });
-    for (;;) {
-      const page = (await this.context.http.get(
-        "raw",
-        `${this.path}/values?${query}`,
-      )) as ValuePage;
+    let cursor: string | undefined;
+    const queue = queueNameOf(this.source.name, this.source.prefix);
+    do {
+      const query = { prefix: valueKeys.scheduler(""), cursor };
+      const page = await readValuePage(this.context.http, queue, query);
       schedulers += page.values.length;
-      if (page.cursor === undefined) break;
-      query.set("cursor", page.cursor);
-    }
+      cursor = page.cursor;
+    } while (cursor !== undefined);
     const waiting = ready - ranked;
     return { waiting, prioritized: ranked, delayed, active: leased, failed, completed, schedulers };
   }
+}
+
+/** Repeats an action after transient errors, for a limited time or until the import is stopped. */
+export async function withRetries<T>(context: ImportContext, action: () => Promise<T>): Promise<T> {
+  const { cli, signal } = context;
+  const untilMs = cli.effects.clock.monotonicMs() + constants.importRetryMs;
+  for (let isFirst = true; ; isFirst = false) {
+    try {
+      return await action();
+    } catch (error) {
+      const isTransient = error instanceof QuorumQError && transientCodes.has(error.code);
+      if (!isTransient || signal.aborted || cli.effects.clock.monotonicMs() > untilMs) throw error;
+      if (isFirst) context.note(`quorumq: ${printable(error.message)} (${error.code}); retrying`);
+      await cli.sleep(constants.importRetryDelayMs);
+    }
+  }
+}
+
+/**
+ * Jobs that are taken and then rejected run nowhere, so a move first tries whether it may create tasks.
+ * The second `create` conflicts with the first, and so the transaction has no effect.
+ */
+async function checkMayCreate(session: QueueSession): Promise<void> {
+  const create = { op: "create", externalId: "import:check", payload: {} } as const;
+  const result = await session.transact({ operations: [create, create] });
+  if (result.code !== "idempotency_conflict") throw errorOfTransaction(result);
 }
 
 function unfinishedMove({ base }: RedisQueue): CliError {

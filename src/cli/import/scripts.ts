@@ -76,6 +76,11 @@ local function takeDeduplication(entry)
   local key = base .. 'de:' .. entry.fields.deid
   if call('GET', key) ~= entry.id then return end
   entry.deduplicationTtlMs = call('PTTL', key)
+  local nextKey = base .. 'dn:' .. entry.fields.deid
+  if call('EXISTS', nextKey) == 1 then
+    entry.deduplicationNext = hashOf(nextKey)
+    doomed[#doomed + 1] = nextKey
+  end
   local opts = entry.fields.opts or ''
   if entry.deduplicationTtlMs < 0 or opts:find('"extend":true', 1, true) or opts:find('"replace":true', 1, true) then
     doomed[#doomed + 1] = key
@@ -95,6 +100,9 @@ local function visitJob(section, id, score)
   if section == 'waiting-children' or
     call('EXISTS', key .. ':dependencies', key .. ':processed', key .. ':failed', key .. ':unsuccessful') > 0 then
     return leave(id, fields.name, 'flow: parent')
+  end
+  if fields.deid and not fields.finishedOn and call('HEXISTS', base .. 'dn:' .. fields.deid, 'pk') == 1 then
+    return leave(id, fields.name, 'flow: keepLastIfActive has deferred a child until it finishes')
   end
   local reason = hasRejected and call('HGET', rejectedKey, id)
   if reason then return leave(id, fields.name, reason) end
@@ -241,6 +249,8 @@ local function putBackJob(entry, reason)
   if ttlMs and call('SETNX', base .. 'de:' .. entry.fields.deid, id) == 1 and ttlMs >= 0 then
     call('PEXPIRE', base .. 'de:' .. entry.fields.deid, ttlMs)
   end
+  local nextKey = entry.deduplicationNext and base .. 'dn:' .. entry.fields.deid
+  if nextKey and call('EXISTS', nextKey) == 0 then store(nextKey, entry.deduplicationNext) end
   if isList[section] then
     -- Only version 5 has a list for a paused queue, and it replaces the other one on a resume.
     local meta = call('HMGET', base .. 'meta', 'paused', 'version')
@@ -266,6 +276,9 @@ for _, rejection in ipairs(rejections) do
 end
 return call('DEL', batchKey)
 `;
+
+/** Returns 1 if KEYS[1] is the `meta` hash that a `Queue` writes. It reads no other key. */
+export const isQueueMetaScript = "return redis.call('HEXISTS', KEYS[1], 'opts.maxLenEvents')";
 
 /** Returns a queue's `RedisStatus`. The counter values are text, which keeps all their digits. */
 export const statusScript = `${prelude}

@@ -2,7 +2,7 @@
 import { randomUUID } from "node:crypto";
 import { constants } from "../../base/constants/index.ts";
 import type { RedisConnection } from "./redis.ts";
-import { releaseScript, scanScript, statusScript } from "./scripts.ts";
+import { isQueueMetaScript, releaseScript, scanScript, statusScript } from "./scripts.ts";
 
 export type RedisHash = Readonly<Record<string, string>>;
 
@@ -32,6 +32,8 @@ export interface RedisEntry {
   readonly logs?: readonly string[];
   /** Present if the job holds its deduplication id; -1 if that does not expire. */
   readonly deduplicationTtlMs?: number;
+  /** The job that `keepLastIfActive` has deferred until this one finishes. */
+  readonly deduplicationNext?: RedisHash;
   /** The scheduler or repeatable job whose next run this is. */
   readonly scheduler?: { readonly id: string; readonly next: string; readonly fields: RedisHash };
 }
@@ -185,8 +187,7 @@ export async function findQueues(
       if (!matchesAny(prefixes, prefix) || !matchesAny(names, name)) continue;
       const queue = new RedisQueue(redis, prefix, name);
       // Other programs have such keys too, and so has a job with the id `meta`.
-      const { meta } = await queue.status();
-      if ("opts.maxLenEvents" in meta || (await redis.exists(`${queue.base}id`))) {
+      if ((await redis.run(isQueueMetaScript, key)) || (await redis.exists(`${queue.base}id`))) {
         found.set(queue.base, queue);
       }
     }

@@ -117,12 +117,14 @@ export class BatchWriter {
 
   private async readValues(): Promise<void> {
     const keys: string[] = [];
-    for (const { entry, job, scheduler, problem } of this.items.slice(this.done)) {
+    for (const { entry, job, next, scheduler, problem } of this.items.slice(this.done)) {
       if (problem !== undefined) continue;
       if (this.usesMarkers) keys.push(markerOf(entry).key);
       if (scheduler) keys.push(valueKeys.scheduler(scheduler.id));
       if (entry.scheduler) keys.push(markerKeys.scheduler(entry.scheduler.id));
-      if (job?.deduplicationId) keys.push(valueKeys.deduplication(job.deduplicationId));
+      if (!job?.deduplicationId) continue;
+      keys.push(valueKeys.deduplication(job.deduplicationId));
+      if (next) keys.push(valueKeys.deduplicationNext(job.deduplicationId));
     }
     this.values = await readValues(this.session, keys);
   }
@@ -172,7 +174,9 @@ export class BatchWriter {
     if (this.usesMarkers && isCopied(entry, values)) return { kind: "present" };
     if (entry.scheduler && scheduler) {
       // The scheduler in QuorumQ adds its own jobs, or it was removed there.
-      if (values.has(markerKeys.scheduler(entry.scheduler.id))) return { kind: "present" };
+      if (values.has(markerKeys.scheduler(entry.scheduler.id))) {
+        return { kind: "duplicate", reason: "its job scheduler was copied with an earlier job" };
+      }
       if (values.has(valueKeys.scheduler(scheduler.id))) {
         return { kind: "duplicate", reason: "QuorumQ has a job scheduler with this id" };
       }
@@ -182,7 +186,8 @@ export class BatchWriter {
     return { kind: "created", id };
   }
 
-  private createOperations({ entry, job, placement, scheduler }: ImportItem, id: string): string[] {
+  private createOperations(item: ImportItem, id: string): string[] {
+    const { entry, job, placement, next, scheduler } = item;
     const more: object[] = scheduler ? [putScheduler(scheduler.id, scheduler.record)] : [];
     if (job === undefined) return more.map((operation) => JSON.stringify(operation));
     const { logs, deduplicationTtlMs: ttlMs } = entry;
@@ -190,6 +195,11 @@ export class BatchWriter {
     const held = ttlMs === undefined || ttlMs === 0 ? undefined : job.deduplicationId;
     if (held && !this.values.has(valueKeys.deduplication(held))) {
       more.push(putDeduplicationKey(held, id, ttlMs));
+    }
+    const nextKey = valueKeys.deduplicationNext(job.deduplicationId ?? "");
+    if (next && !this.values.has(nextKey)) {
+      const value = JSON.stringify({ ...next, id: importedIdOf(next.id, this.ledger.state) });
+      more.push({ op: "put", key: nextKey, value });
     }
     const create = createOperationJson(id === job.id ? job : { ...job, id }, placement);
     return [create, ...more.map((operation) => JSON.stringify(operation))];

@@ -305,6 +305,31 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     }
   });
 
+  test("a copy ends after an old producer has upserted a copied scheduler again", async () => {
+    const upsert = (pattern: string) => oldQueue("upsert").upsertJobScheduler("s", { pattern });
+    await upsert("0 0 1 1 *");
+    await imported("-q upsert");
+    const { id } = await upsert("0 0 2 1 *");
+    assert.deepEqual(idsOf((await imported("-q upsert")).duplicates.jobs), [id]);
+  });
+
+  test("the job that keepLastIfActive has deferred follows its holder, also back to Redis", async () => {
+    const [old, worker] = [oldQueue("deferred"), oldWorker("deferred")];
+    for (const [id, data] of [
+      ["moved", ""],
+      ["rejected", "x".repeat(constants.payloadBytes)],
+    ] as const) {
+      const opts = { attempts: 2, lifo: true, deduplication: { id, keepLastIfActive: true } };
+      await old.add(id, data, opts);
+      const job = await take(worker);
+      await old.add(`after ${id}`, {}, opts);
+      await job.moveToFailed(new Error("again"), "token", false);
+    }
+    assert.equal((await runImport(`-q deferred ${move}`)).report.left.count, 1);
+    assert.deepEqual(await workOff("deferred"), ["moved", "after moved"]);
+    assert.deepEqual(await redis.keys("bull:deferred:dn:*"), ["bull:deferred:dn:rejected"]);
+  });
+
   test("flows and jobs that the server rejects are named, and stay usable in Redis", async () => {
     const old = oldQueue("left");
     await old.add("before", JSON.parse('{"__proto__":1}'));
@@ -406,6 +431,13 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     assert.deepEqual(idsOf(await newQueue("twice").getJobs("waiting", 0, -1, true)), idsOf(jobs));
   });
 
+  test("a move takes no job if the queue does not accept tasks", async () => {
+    await oldQueue("closed").add("stays", {});
+    assert.ok((await fetch(`${server.url}/v1/queues/closed/close`, { method: "POST" })).ok);
+    assert.match((await runImport(`-q closed ${move}`)).error, /closed/u);
+    assert.equal(await oldQueue("closed").getWaitingCount(), 1);
+  });
+
   test("a Redis that is out of memory can be emptied", async (t) => {
     await oldQueue("full").addBulk(bulk(2));
     await redis.config("SET", "maxmemory", 1);
@@ -420,6 +452,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
     await oldQueue("video", 6, { prefix: "app:test" }).add("one", {});
     await oldQueue("mail", 6, { prefix: "app:live" }).add("one", {});
     await redis.hset("app:test:foreign:meta", "a", "b");
+    await redis.sadd("app:test:foreign:active", "a");
     const namesOf = async (args: string) =>
       (await runImport(args)).queues.map(({ queue }) => queue);
     assert.deepEqual(await namesOf("--prefix app:test"), ["app:test:mail", "app:test:video"]);
