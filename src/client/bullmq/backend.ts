@@ -479,7 +479,14 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     jobOptions: Bull.JobsOptions,
     producerId?: string,
   ) {
-    return schedulers.advanceScheduler(this.connection, { id, nextMillis, jobOptions }, producerId);
+    const input = { id, nextMillis, jobOptions };
+    return schedulers
+      .advanceScheduler(this.connection, input, producerId)
+      .catch((error: unknown) => {
+        // BullMQ may now drop the job without settling it.
+        if (producerId !== undefined) this.locks.delete(producerId);
+        throw error;
+      });
   }
 
   /** @returns 0 if the scheduler was removed, and 1 if there was none */

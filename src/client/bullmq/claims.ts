@@ -14,7 +14,7 @@ import {
   unchanged,
   waitSecondsOf,
 } from "./connection.ts";
-import { errorOfResult } from "./errors.ts";
+import { connectionClosed, errorOfResult } from "./errors.ts";
 import {
   attributesOf,
   dueAtOf,
@@ -164,8 +164,14 @@ export class JobClaims {
     if (result.code !== undefined) throw errorOfResult(result);
     const { tasks, leaseToken = "", retryAfterMs = 0 } = result;
     const jobs = tasks.map((task) => this.locks.add(task, batch.workerId, leaseToken));
-    for (const held of jobs) {
-      if (held.task.expiredLeases) await this.failIfStalledTooOften(held);
+    try {
+      for (const held of jobs) {
+        if (held.task.expiredLeases) await this.failIfStalledTooOften(held);
+      }
+    } catch (error) {
+      this.keepSpare(jobs);
+      this.releaseSpare();
+      throw error;
     }
     batch.retryAfterMs = retryAfterMs;
     batch.jobs = jobs;
@@ -254,10 +260,15 @@ export class JobClaims {
     this.watchSpare();
   }
 
-  /** @returns whether a job may be available, or false if the wait has ended or was interrupted */
+  /**
+   * @returns whether a job may be available, or false if the wait has ended or was interrupted
+   * @throws after `stopWaiting`
+   */
   async wait(seconds: number): Promise<boolean> {
     const { connection } = this;
     const { signal } = this.interrupt;
+    // A worker that is resumed before its pause is complete reconnects only after such an error.
+    if (signal.aborted) throw connectionClosed();
     const { clock } = connection.http;
     const endMs = clock.monotonicMs() + seconds * 1000;
     const { maxLeased } = this.currentLimits();
@@ -282,7 +293,7 @@ export class JobClaims {
     return false;
   }
 
-  /** Ends the current wait, and later ones at once. */
+  /** Ends the current wait, and fails later ones. */
   stopWaiting(): void {
     this.interrupt.abort();
   }

@@ -215,15 +215,19 @@ export class Connection {
     }
   }
 
-  async listValues(prefix: string): Promise<QueueValue[]> {
-    const values: QueueValue[] = [];
+  async *valuePages(prefix: string): AsyncGenerator<readonly QueueValue[]> {
     let cursor: string | undefined;
     do {
       const query = { prefix: prefix || undefined, cursor, limit: constants.batchItems };
       const page = await this.query(readValuePage, query);
-      values.push(...page.values);
+      yield page.values;
       cursor = page.cursor;
     } while (cursor !== undefined);
+  }
+
+  async listValues(prefix: string): Promise<QueueValue[]> {
+    const values: QueueValue[] = [];
+    for await (const page of this.valuePages(prefix)) values.push(...page);
     return values;
   }
 }

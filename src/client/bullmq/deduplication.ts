@@ -105,10 +105,11 @@ function planAdd(
     return { operations: [next, putDeduplicationKey(id, jobId), event(jobId, job.id)], jobId };
   }
   // Redis has no event for a job that cannot be replaced, but the conditions must still be checked.
-  if (options.replace) return { operations: [{ op: "publish", data: {} }], jobId };
+  if (options.replace) return { operations: [], jobId };
   const operations = [event(jobId, job.id)];
   if (extend && ttl > 0) operations.push(hold(options, jobId));
-  if (options.reschedule && state === "delayed") {
+  // A job that its ordered group holds back has no due time.
+  if (options.reschedule && state === "delayed" && holder.task?.runAt !== undefined) {
     const delay = job.opts.delay ?? 0;
     const { placement, attributes } = delayFieldsOf(job.timestamp, delay, clockOffsetMs);
     const reference = referenceOf(jobId);
@@ -124,7 +125,7 @@ function hold({ id, ttl, keepLastIfActive }: DeduplicationOptions, jobId: string
 
 /**
  * Returns what must happen together with the end of a job that has a deduplication id: the id is
- * freed unless it has a `ttl`, and a job that `keepLastIfActive` has put aside is added.
+ * freed unless it has a `ttl`, and a job that `keepLastIfActive` has deferred is added.
  */
 export async function planFinish(
   connection: Connection,

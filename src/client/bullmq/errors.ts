@@ -1,4 +1,7 @@
-/** The errors that BullMQ and its applications recognize by their message or code. */
+/**
+ * The errors that BullMQ and its applications recognize by their message or code. These messages, and
+ * those of `obliterate` and of a job that has stalled too often, are therefore BullMQ's (MIT license).
+ */
 import { errorOfAck, QuorumQError } from "../errors.ts";
 import type { TransactionResult } from "../http/types/transactions.ts";
 
@@ -28,8 +31,14 @@ export const jobErrors = {
 };
 
 /** BullMQ takes this message for an outage: it repeats the call later, and does not fail the job. */
+const closedMessage = "Connection is closed.";
+
 export function connectionClosed(cause?: unknown): Error {
-  return new Error("Connection is closed.", cause === undefined ? undefined : { cause });
+  return new Error(closedMessage, cause === undefined ? undefined : { cause });
+}
+
+export function isConnectionClosed(error: unknown): boolean {
+  return error instanceof Error && error.message === closedMessage;
 }
 
 export function flowsUnsupported(): Error {

@@ -1,6 +1,7 @@
 /** BullMQ's settings of a queue, its pause and its rate limit. */
 import { constants } from "../../base/constants/index.ts";
 import { pickQueueSettings, type QueueSettings } from "../../base/task/queue-settings.ts";
+import { QuorumQError } from "../errors.ts";
 import type { QueueValue } from "../http/types/transactions.ts";
 import { type Connection, unchanged } from "./connection.ts";
 import { publish } from "./events.ts";
@@ -33,14 +34,33 @@ export async function changeMeta(
       if (next === undefined) delete after[field];
       else after[field] = `${next}`;
     }
+    const sizeOf = (meta: QueueMeta) =>
+      eventLogSizeOf(Number(meta[eventLogSizeField] ?? queueDeclaration.eventLogSize));
+    // The field is stored only once it applies, so that the next process tries again.
+    if (sizeOf(after) !== sizeOf(before) && !(await resizeEventLog(connection, sizeOf(after)))) {
+      after[eventLogSizeField] = `${sizeOf(before)}`;
+    }
     if (JSON.stringify(after) === JSON.stringify(before)) return 0;
     const conditions = [unchanged(valueKeys.meta, value)];
     if (!(await connection.attempt({ conditions, operations: [putMeta(after)] }))) continue;
-    const sizeOf = (meta: QueueMeta) =>
-      eventLogSizeOf(Number(meta[eventLogSizeField] ?? queueDeclaration.eventLogSize));
-    const eventLogSize = sizeOf(after);
-    if (eventLogSize !== sizeOf(before)) await changeSettings(connection, () => ({ eventLogSize }));
     return Math.abs(Object.keys(after).length - Object.keys(before).length);
+  }
+}
+
+/** @returns false if it is denied. That is emitted as an error, because `Queue` ignores a rejection. */
+async function resizeEventLog(connection: Connection, eventLogSize: number): Promise<boolean> {
+  const { http, path } = connection;
+  // Any role can read the settings in this way.
+  const settings = await http.post("raw", `${path}/declare`, {}, { body: queueDeclaration });
+  if ((settings as QueueSettings).eventLogSize === eventLogSize) return true;
+  try {
+    await changeSettings(connection, () => ({ eventLogSize }));
+    return true;
+  } catch (error) {
+    if (!(error instanceof QuorumQError && error.code === "permission_denied")) throw error;
+    const text = `streams.events.maxLen cannot be changed to ${eventLogSize}: ${error.message}`;
+    http.onError?.(new QuorumQError(error.code, text, { cause: error }));
+    return false;
   }
 }
 

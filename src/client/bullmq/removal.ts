@@ -1,6 +1,6 @@
 /** Removes jobs: one, those of a state, or the whole queue. */
 import { constants } from "../../base/constants/index.ts";
-import type { JsonObject, QueueTask } from "../http/types/transactions.ts";
+import type { Condition, JsonObject, QueueTask } from "../http/types/transactions.ts";
 import { type Connection, inSameState, isClockFaked } from "./connection.ts";
 import { freeAfterRemoval } from "./deduplication.ts";
 import { jobErrors } from "./errors.ts";
@@ -14,15 +14,22 @@ import {
   jobOfTask,
   valueKeys,
 } from "./job-codec.ts";
-import { isCurrentIteration } from "./schedulers.ts";
+import { removalConditionsOf } from "./schedulers.ts";
+
+const obliteratePasses = 8;
 
 /** Removes a job unless its state has changed, and frees its deduplication id. */
-async function removeTask(connection: Connection, task: QueueTask, eventData: JsonObject) {
+async function removeTask(
+  connection: Connection,
+  task: QueueTask,
+  eventData: JsonObject,
+  conditions: readonly Condition[] = [],
+) {
   const jobId = jobIdOf(task);
   const id = attributesOf(task).opts?.deduplication?.id;
   const [isRemoved] = await Promise.all([
     connection.attempt({
-      conditions: [inSameState(jobId, task)],
+      conditions: [inSameState(jobId, task), ...conditions],
       operations: [{ op: "remove", id: task.id, eventData }],
     }),
     id !== undefined && connection.attempt(freeAfterRemoval(id, jobId)),
@@ -35,20 +42,21 @@ export async function removeJob(connection: Connection, jobId: string): Promise<
   for (;;) {
     const task = await connection.readTask(jobId);
     if (task === null) return 1;
-    if (await isCurrentIteration(connection, task)) throw jobErrors.scheduled(jobId, "removeJob");
+    const conditions = await removalConditionsOf(connection, task);
+    if (conditions === null) throw jobErrors.scheduled(jobId, "removeJob");
     if (task.state === "leased") return 0;
-    if (await removeTask(connection, task, task.rank ? { isPrioritized: true } : {})) return 1;
+    const eventData = task.rank ? { isPrioritized: true } : {};
+    if (await removeTask(connection, task, eventData, conditions)) return 1;
   }
 }
 
 /** Removes tasks without events, except for the current jobs of schedulers. @returns their ids */
 async function removeSilently(connection: Connection, tasks: readonly QueueTask[]) {
-  const isKept = await Promise.all(
-    tasks.map((task) => !hasFinished(task) && isCurrentIteration(connection, task)),
-  );
-  const isRemoved = await Promise.all(
-    tasks.map((task, i) => !isKept[i] && removeTask(connection, task, silent)),
-  );
+  const remove = async (task: QueueTask) => {
+    const conditions = hasFinished(task) ? [] : await removalConditionsOf(connection, task);
+    return conditions !== null && removeTask(connection, task, silent, conditions);
+  };
+  const isRemoved = await Promise.all(tasks.map(remove));
   return tasks.filter((_, i) => isRemoved[i]).map(jobIdOf);
 }
 
@@ -95,7 +103,9 @@ export async function obliterate(connection: Connection, force: boolean): Promis
   if (!paused) throw new Error("Cannot obliterate non-paused queue");
   if (counts.leased > 0 && !force) throw new Error("Cannot obliterate queue with active jobs");
   const sections = ["leased", "delayed", "ready", "completed", "failed"] as const;
-  for (let left = counts; sections.some((section) => left[section] > 0); ) {
+  let left = counts;
+  // Further passes find the jobs that have changed their state. Producers may never stop adding.
+  for (let pass = 0; pass < obliteratePasses && sections.some((one) => left[one] > 0); pass++) {
     for (const section of sections.filter((one) => left[one] > 0)) {
       for await (const page of connection.pages({ section, view: "ids", limit: left[section] })) {
         await Promise.all(page.map((task) => removeTask(connection, task, silent)));
@@ -103,14 +113,13 @@ export async function obliterate(connection: Connection, force: boolean): Promis
     }
     left = (await connection.session.read()).counts;
   }
-  const values = await connection.listValues("");
-  const doomed = values.filter(
-    ({ key }) => key !== valueKeys.groupLimit && !key.startsWith(valueKeys.client("")),
-  );
-  await Promise.all([
-    ...doomed.map(({ key }) => connection.run({ op: "delete", key })),
-    connection.run({ op: "trimEvents", keep: 0 }),
-  ]);
+  for await (const page of connection.valuePages("")) {
+    const values = page.filter(
+      ({ key }) => key !== valueKeys.groupLimit && !key.startsWith(valueKeys.client("")),
+    );
+    await Promise.all(values.map(({ key }) => connection.run({ op: "delete", key })));
+  }
+  await connection.run({ op: "trimEvents", keep: 0 });
   await connection.http.post("none", `${connection.path}/resume`);
 }
 

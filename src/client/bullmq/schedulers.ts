@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from "node:util";
 import type { JobsOptions, RepeatableOptions } from "bullmq";
-import type { QueueTask, QueueValue } from "../http/types/transactions.ts";
+import type { Condition, QueueTask, QueueValue } from "../http/types/transactions.ts";
 import { type Connection, inSameState, sliceRange, unchanged } from "./connection.ts";
 import { jobErrors } from "./errors.ts";
 import { publish, silent } from "./events.ts";
@@ -66,12 +66,22 @@ export async function readScheduler(connection: Connection, id: string) {
   return parseScheduler(await connection.readValue(valueKeys.scheduler(id)));
 }
 
-/** Returns whether a task is the job that its scheduler needs in order to continue. */
-export async function isCurrentIteration(connection: Connection, task: QueueTask) {
+/**
+ * Returns the conditions under which a task can be removed without stopping its scheduler, or null if it
+ * is the job that the scheduler needs in order to continue.
+ */
+export async function removalConditionsOf(
+  connection: Connection,
+  task: QueueTask,
+): Promise<Condition[] | null> {
   const id = attributesOf(task).repeatJobKey;
-  if (id === undefined) return false;
-  const scheduler = await readScheduler(connection, id);
-  return scheduler !== undefined && schedulerJobId(id, scheduler.next) === jobIdOf(task);
+  if (id === undefined) return [];
+  const key = valueKeys.scheduler(id);
+  const value = await connection.readValue(key);
+  const scheduler = parseScheduler(value);
+  if (scheduler && schedulerJobId(id, scheduler.next) === jobIdOf(task)) return null;
+  // An upsert could create a new job with the same id.
+  return [unchanged(key, value)];
 }
 
 /** Redis does not store options that are null. */

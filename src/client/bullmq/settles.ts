@@ -1,10 +1,13 @@
 /** Moves active jobs to another state, and fetches the next job in the same round trip. */
 import type { KeepJobs, MoveToDelayedOpts, WorkerOptions } from "bullmq";
+import { constants } from "../../base/constants/index.ts";
 import { wellFormed } from "../error-text.ts";
+import { QuorumQError } from "../errors.ts";
 import type { JsonObject, TransactionOperation } from "../http/types/transactions.ts";
 import type { JobClaims, NextJob } from "./claims.ts";
 import { type Connection, isClockFaked, type RawTransaction } from "./connection.ts";
 import { planFinish } from "./deduplication.ts";
+import { connectionClosed, isConnectionClosed } from "./errors.ts";
 import { publish } from "./events.ts";
 import {
   attributesOf,
@@ -37,6 +40,11 @@ export type Finish = {
   | { readonly state: "failed"; readonly failure: FailureFields }
 );
 
+export interface FinishedJob {
+  readonly result: NextJob | [];
+  readonly finishedOn: number;
+}
+
 interface Settled {
   readonly next: NextJob | [];
   /** The output of the last operation. */
@@ -61,6 +69,8 @@ export class Settles {
   private readonly options: Partial<WorkerOptions>;
   private readonly metrics: JobMetrics;
   private readonly retention: AgeRetention;
+  /** By job id, the tokens of the completions that an outage has interrupted. */
+  private readonly interrupted = new Map<string, string>();
 
   constructor(
     connection: Connection,
@@ -76,9 +86,30 @@ export class Settles {
     this.retention = new AgeRetention(connection);
   }
 
-  async finish(finish: Finish): Promise<{ result: NextJob | []; finishedOn: number }> {
+  finish(finish: Finish): Promise<FinishedJob> {
+    const { jobId, token, state } = finish;
+    if (state === "failed") return this.sendFinish(finish);
+    this.interrupted.delete(jobId);
+    return this.sendFinish(finish).catch((error: unknown) => {
+      if (isConnectionClosed(error)) {
+        if (this.interrupted.size === constants.bullmqHeldJobs) this.interrupted.clear();
+        this.interrupted.set(jobId, token);
+      }
+      throw error;
+    });
+  }
+
+  /** A closing worker reports an interrupted completion as the job's failure, which it is not. */
+  private checkNotCompleted(jobId: string, token: string): void {
+    if (this.interrupted.get(jobId) !== token) return;
+    this.interrupted.delete(jobId);
+    throw connectionClosed();
+  }
+
+  private async sendFinish(finish: Finish): Promise<FinishedJob> {
     const { jobId, token, state } = finish;
     const command = "moveToFinished";
+    this.checkNotCompleted(jobId, token);
     const finishedOn = Date.now();
     const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
     const keep = this.keepOf(finish);
@@ -88,22 +119,44 @@ export class Settles {
       ? [{ op: "increment", key: valueKeys.finishedCount(state), by: 1 } as const]
       : [];
     const id = attributesOf(lock.task).opts?.deduplication?.id;
-    let settled: Settled | null = null;
-    while (settled === null) {
-      const plan = id === undefined ? undefined : await planFinish(this.connection, id, jobId);
+    const send = (plan?: RawTransaction) => {
       const operations = [...(plan?.operations ?? []), ...own, ...counting];
       const transaction = { conditions: plan?.conditions, operations };
-      settled = await this.send(jobId, command, transaction, finish.fetchNext ? token : null);
-    }
+      return this.send(jobId, command, transaction, finish.fetchNext ? token : null);
+    };
+    const settled = await (id === undefined ? send() : this.sendDeduplicated(id, jobId, send));
     // The job has finished, so neither of these may fail it. The next job catches up on both.
     const { onError = ignore } = this.connection.http;
     if (dataPoints) {
-      await this.metrics.record(state, settled.count ?? 0, finishedOn, dataPoints).catch(onError);
+      await this.metrics.record(state, settled?.count ?? 0, finishedOn, dataPoints).catch(onError);
     }
     if (keep.age !== undefined && keep.count !== 0) {
       await this.retention.apply(state, keep.age, keep.limit, finishedOn)?.catch(onError);
     }
-    return { result: settled.next, finishedOn };
+    return { result: settled?.next ?? [], finishedOn };
+  }
+
+  /** Finishes a job that has a deduplication id, even if the server rejects the job that follows it. */
+  private async sendDeduplicated(
+    id: string,
+    jobId: string,
+    send: (plan?: RawTransaction) => Promise<Settled | null>,
+  ): Promise<Settled | null> {
+    const { connection } = this;
+    try {
+      for (;;) {
+        const settled = await send(await planFinish(connection, id, jobId));
+        if (settled !== null) return settled;
+      }
+    } catch (error) {
+      if (!(error instanceof QuorumQError)) throw error;
+    }
+    const settled = await send();
+    // The job's end may have made room. If not, the next add with this id replaces the deferred job.
+    await planFinish(connection, id, jobId)
+      .then((plan) => connection.attempt(plan))
+      .catch(connection.http.onError ?? ignore);
+    return settled;
   }
 
   private keepOf({ remove, state }: Finish): { count?: number; age?: number; limit?: number } {
@@ -121,6 +174,7 @@ export class Settles {
     { skipAttempt, fieldsToUpdate = {}, fetchNext }: MoveToDelayedOpts,
   ): Promise<NextJob | []> {
     const command = "moveToDelayed";
+    this.checkNotCompleted(jobId, token);
     const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
     const { clockOffsetMs } = this.connection;
     const { placement, attributes } = delayFieldsOf(time.timestamp, time.delay, clockOffsetMs);
@@ -135,6 +189,7 @@ export class Settles {
   /** Queues a job again at once after a failed attempt. */
   async retry(jobId: string, token: string, lifo: boolean, failure: FailureFields): Promise<void> {
     const command = "retryJob";
+    this.checkNotCompleted(jobId, token);
     const lock = this.locks.own(jobId, token) ?? (await this.locks.find(jobId, token, command));
     const placement = { front: Boolean(lifo) && !lock.task.rank };
     const operations = requeue(jobId, lock, failure, { placement });

@@ -196,11 +196,9 @@ function historyMembers({ progress, attempts }: TaskHistoryView): string {
 
 /** Serializes a task's optional fields, each preceded by a comma. The attributes are verbatim. */
 export function fieldMembers(metadata: Buffer): string {
-  const fields: { attributes?: string | undefined } = decodeMetadata(metadata);
-  const { attributes } = fields;
-  if (attributes === undefined) return membersOf(fields);
-  fields.attributes = undefined;
-  return `${membersOf(fields)},"attributes":${attributes}`;
+  const fields = decodeMetadata(metadata);
+  if (fields.attributes === undefined) return membersOf(fields);
+  return `${membersOf({ ...fields, attributes: undefined })},"attributes":${fields.attributes}`;
 }
 
 /** Serializes an object's fields, each preceded by a comma. */

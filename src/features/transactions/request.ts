@@ -114,7 +114,6 @@ export class RequestConverter {
   private readonly call: QueueCall;
   private readonly name: QueueName;
   private readonly home: number;
-  private readonly groups = new SettleGroupWriter();
   private readonly identities = new Map<QueueRole, Identity | null>();
 
   /** @throws QueueError upgrading */
@@ -383,14 +382,14 @@ export class RequestConverter {
     task: TaskAddress,
     eventData: Buffer | null,
   ): LoggedSettle {
-    const writer = this.groups;
+    const writer = new SettleGroupWriter();
     const id = idWithOffset(task.offset);
     if (body.op === "complete") writer.complete(id, 0, 0, this.bytes(body.result, path, "result"));
     else if (body.op === "fail") writer.fail(id, 0, 0, errorOf(body, path), null);
     else if (body.op === "retry") writer.nack(id, 0, 0, 0, errorOf(body, path));
     else if (body.op === "release") writer.postpone(id, 0, 0, 0, noBytes);
     else writer.heartbeat(id, 0, 0, delayMsOf(body.leaseSeconds ?? 0));
-    const group = writer.take();
+    const group = writer.finish();
     const exception = body.exception && boundException(body.exception);
     const { runAtMs, delayMs } = this.timeOf(body, path);
     return {

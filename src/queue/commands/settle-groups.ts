@@ -114,15 +114,6 @@ export class SettleGroupWriter {
     this.flush();
     return this.out.finish();
   }
-
-  /** Returns a copy of the groups, and empties the writer for further use. */
-  take(): Buffer {
-    this.flush();
-    const groups = this.out.copy();
-    this.out.reset();
-    this.count = 0;
-    return groups;
-  }
 }
 
 /** A cursor over groups and their items. Its fields describe the current ones. */

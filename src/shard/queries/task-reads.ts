@@ -86,7 +86,7 @@ export async function readTask(
   return null;
 }
 
-/** Assembles a task from its columns, records and outcome. It extends and returns `head`. */
+/** Assembles a task from its columns, records and outcome. */
 export function completeRead(
   head: Head,
   records: Buffer,
@@ -99,7 +99,8 @@ export function completeRead(
   const error =
     outcome.error || (state === "canceled" || state === "expired" ? state.toUpperCase() : "");
   const isFinished = state !== "delayed" && state !== "ready" && state !== "leased";
-  return Object.assign(head, {
+  // A spread that is followed by more properties takes several times as long.
+  return Object.assign({}, head, {
     payload: records.subarray(cursor.payloadFrom, cursor.payloadTo),
     error,
     metadata: cursor.metadata(),

@@ -348,6 +348,30 @@ describe("locks and retries", concurrently, () => {
 });
 
 describe("workers", concurrently, () => {
+  test("a worker that is resumed before its pause is complete waits for jobs again", async (t) => {
+    const { add, work } = open(t);
+    const worker = work(() => new Promise(() => undefined), { concurrency: 2 });
+    const active = collect(worker, "active", 1);
+    await add("first");
+    await active;
+    void worker.pause();
+    await worker.resume();
+    const again = collect(worker, "active", 1);
+    await (await add("second", { delay: 3_600_000 })).changeDelay(200);
+    assert.deepEqual(namesOf(await again), ["second"]);
+  });
+
+  test("a job completes even if the job that keepLastIfActive has deferred is rejected", async (t) => {
+    const { name, add, next } = open(t);
+    const deduplication = { id: "d", keepLastIfActive: true };
+    await add("first", { deduplication });
+    const job = (await next()) as Job;
+    await add("deferred", { deduplication });
+    await client.queues.close(name);
+    await job.moveToCompleted(null, "token", false);
+    assert.equal(await job.getState(), "completed");
+  });
+
   test("an interval starts at once, and missed runs are not made up", async (t) => {
     const { queue, next } = open(t);
     const first = await queue.upsertJobScheduler("slow", { every: 10_000_000 });
