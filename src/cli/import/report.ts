@@ -95,7 +95,7 @@ export function reportLines(output: Output, mode: ImportMode, reports: readonly 
   });
   const columns = ["QUEUE", "JOBS", ...jobCountNames.map((name) => name.toUpperCase())];
   const notes = reports.flatMap((report) => notesOf(mode, report)).map(printable);
-  return [output.table(columns, rows), "", ...notes, verdictOf(mode, reports)];
+  return [output.table(columns, rows), "", ...notes, summaryOf(mode, reports)];
 }
 
 function notesOf(mode: ImportMode, report: QueueReport): readonly string[] {
@@ -126,7 +126,7 @@ function notesOf(mode: ImportMode, report: QueueReport): readonly string[] {
   return notes;
 }
 
-function verdictOf(mode: ImportMode, reports: readonly QueueReport[]): string {
+function summaryOf(mode: ImportMode, reports: readonly QueueReport[]): string {
   const sum = (of: (report: QueueReport) => number) => reports.reduce((n, r) => n + of(r), 0);
   const imported = sum((report) => totalJobs(report.imported));
   const left = sum((report) => report.left.count);

@@ -27,7 +27,7 @@ end
 export const scanScript = `${prelude}
 local request = cjson.decode(ARGV[2])
 local isTaking, cursors = request.mode == 'take', request.cursors
-local entries, left, seen, doomed, removals = {}, {}, {}, {}, {}
+local entries, left, seen, keysToDelete, removals = {}, {}, {}, {}, {}
 local budget, bytes, passed = request.jobs, 0, 0
 local finished = 0
 
@@ -62,7 +62,7 @@ end
 local function schedulerOf(id, score)
   seen[repeatKey .. id] = true
   remove(repeatKey, id)
-  doomed[#doomed + 1] = repeatKey .. ':' .. id
+  keysToDelete[#keysToDelete + 1] = repeatKey .. ':' .. id
   return { id = id, next = score, fields = hashOf(repeatKey .. ':' .. id) }
 end
 
@@ -79,11 +79,11 @@ local function takeDeduplication(entry)
   local nextKey = base .. 'dn:' .. entry.fields.deid
   if call('EXISTS', nextKey) == 1 then
     entry.deduplicationNext = hashOf(nextKey)
-    doomed[#doomed + 1] = nextKey
+    keysToDelete[#keysToDelete + 1] = nextKey
   end
   local opts = entry.fields.opts or ''
   if entry.deduplicationTtlMs < 0 or opts:find('"extend":true', 1, true) or opts:find('"replace":true', 1, true) then
-    doomed[#doomed + 1] = key
+    keysToDelete[#keysToDelete + 1] = key
   end
 end
 
@@ -107,7 +107,7 @@ local function visitJob(section, id, score)
   local reason = hasRejected and call('HGET', rejectedKey, id)
   if reason then return leave(id, fields.name, reason) end
   seen[key] = true
-  doomed[#doomed + 1] = key
+  keysToDelete[#keysToDelete + 1] = key
   local entry = { section = section == 'due' and 'delayed' or section, id = id, score = score, fields = fields }
   local due = fields.rjk and not fields.finishedOn and call('ZSCORE', repeatKey, fields.rjk)
   if due and isIteration(id, due) then entry.scheduler = schedulerOf(fields.rjk, due) end
@@ -118,7 +118,7 @@ local function visitJob(section, id, score)
   local logs = call('LRANGE', key .. ':logs', 0, -1)
   if #logs > 0 then
     entry.logs = logs
-    doomed[#doomed + 1] = key .. ':logs'
+    keysToDelete[#keysToDelete + 1] = key .. ':logs'
   end
   if fields.deid then takeDeduplication(entry) end
   return add(entry)
@@ -222,7 +222,7 @@ for key, offsets in pairs(trims) do
   end
 end
 for key, members in pairs(removals) do call('ZREM', key, unpack(members)) end
-if #doomed > 0 then call('DEL', unpack(doomed)) end
+if #keysToDelete > 0 then call('DEL', unpack(keysToDelete)) end
 return reply(request.id, request.target, list)
 `;
 

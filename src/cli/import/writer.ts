@@ -102,7 +102,7 @@ export class BatchWriter {
       const result = await this.commit(planned);
       if (result.condition === 0) return false;
       if (result.code !== undefined) {
-        await this.learnFrom(result, planned);
+        await this.handleFailure(result, planned);
         continue;
       }
       this.done += planned.length;
@@ -226,23 +226,23 @@ export class BatchWriter {
   }
 
   /** Makes sure that the next plan differs from the one that failed, or throws. */
-  private async learnFrom(result: TransactionResult, planned: readonly PlannedEntry[]) {
+  private async handleFailure(result: TransactionResult, planned: readonly PlannedEntry[]) {
     const { code = "", error = code, condition, operation = -1 } = result;
     if (condition !== undefined) return this.readValues();
     const owners = planned.flatMap((entry) => entry.operations.map(() => entry));
-    const culprit = planned.length === 1 ? planned[0] : owners[operation];
-    if (code === "idempotency_conflict" && culprit?.outcome.kind === "created") {
-      this.taken.add(culprit.outcome.id);
+    const failedEntry = planned.length === 1 ? planned[0] : owners[operation];
+    if (code === "idempotency_conflict" && failedEntry?.outcome.kind === "created") {
+      this.taken.add(failedEntry.outcome.id);
       // Conflicts seldom come alone, and each would cost a transaction.
       const ids = planned.flatMap(({ outcome }) => (outcome.kind === "created" ? outcome.id : []));
       const { tasks } = await this.session.read({ tasks: ids.map(referenceOf) });
       for (const task of tasks) if (task !== null) this.taken.add(jobIdOf(task));
-    } else if (!isCausedByContent(code) || (culprit && this.problems.has(culprit.index))) {
+    } else if (!isCausedByContent(code) || (failedEntry && this.problems.has(failedEntry.index))) {
       throw errorOfTransaction(result);
-    } else if (culprit === undefined) {
+    } else if (failedEntry === undefined) {
       this.entriesMax = Math.ceil(planned.length / 2);
     } else {
-      this.problems.set(culprit.index, reasonOfRejection(error));
+      this.problems.set(failedEntry.index, reasonOfRejection(error));
       this.entriesMax = this.items.length;
     }
   }

@@ -123,7 +123,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
     this.presence.withdraw();
     http.setState("closing");
     if (!force) await this.producer.idle();
-    this.producer.ids.giveBack();
+    this.producer.ids.releaseUnused();
     // A caller may follow a finished request with another, as in a conditional change.
     do {
       this.claims.releaseSpare();
@@ -195,7 +195,7 @@ export class QueueBackend extends EventEmitter implements Bull.IQueueBackend {
   // Working on jobs
 
   async moveToActive(token: string) {
-    if (!this.isReady) await this.claims.pacingErrors(this.waitUntilReady());
+    if (!this.isReady) await this.claims.delayRejection(this.waitUntilReady());
     return this.claims.next(token);
   }
 

@@ -93,11 +93,11 @@ export class JobClaims {
     batch.fillsSlots ||= isSlotToken(token);
     await batch.done;
     const next = this.take(batch, token);
-    return batch.failure ? this.pacingErrors(Promise.reject(batch.failure.error)) : next;
+    return batch.failure ? this.delayRejection(Promise.reject(batch.failure.error)) : next;
   }
 
   /** Delays a rejection, because the worker asks for a job again at once after an error. */
-  pacingErrors<Value>(work: Promise<Value>): Promise<Value> {
+  delayRejection<Value>(work: Promise<Value>): Promise<Value> {
     return work.catch(async (error: unknown) => {
       const { signal } = this.interrupt;
       await this.connection.http.pause(constants.bullmqClaimRetryMs, signal).catch(() => undefined);

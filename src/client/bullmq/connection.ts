@@ -29,7 +29,7 @@ interface WaitingRequest {
 }
 
 /** Lets requests wait for the end of an outage, as Redis commands do, until BullMQ wants to stop. */
-class PatientRequester extends HttpRequester {
+class RetryingRequester extends HttpRequester {
   /** Receives the errors that no call fails with. */
   onError: ((error: unknown) => void) | undefined;
   private readonly waiting = new Set<WaitingRequest>();
@@ -122,14 +122,14 @@ export function isClockFaked(): boolean {
 }
 
 export class Connection {
-  readonly http: PatientRequester;
+  readonly http: RetryingRequester;
   readonly session: QueueSession;
   readonly queue: string;
   readonly path: string;
   private declared: Promise<unknown> | undefined;
 
   constructor(options: HttpClientOptions, queue: string, eventLogSize?: number) {
-    this.http = new PatientRequester({ ...options, timeoutMs: constants.sessionMs / 2 });
+    this.http = new RetryingRequester({ ...options, timeoutMs: constants.sessionMs / 2 });
     this.queue = queue;
     this.path = encodePath`/v1/queues/${queue}`;
     const declaration = { ...queueDeclaration, ...(eventLogSize && { eventLogSize }) };

@@ -43,7 +43,7 @@ export class JobIds {
     const factor = 2 ** Math.max(this.streak - quickReservations, 0);
     const size = Math.max(count, Math.min(count * factor, constants.bullmqReservedIds));
     const by = this.skipped + size;
-    this.giveBack();
+    this.releaseUnused();
     const { outputs } = await this.connection.run({ op: "increment", key: valueKeys.id, by });
     this.last = outputs?.[0]?.count ?? 0;
     this.next = this.last - size + 1;
@@ -51,7 +51,7 @@ export class JobIds {
   }
 
   /** Returns the unused ids if no later ones were reserved, so that one producer leaves no gaps. */
-  giveBack(): void {
+  releaseUnused(): void {
     const { next, last } = this;
     this.forget();
     if (next > last) return;
