@@ -396,7 +396,7 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
       await oldQueue(name).addBulk(bulk(4, { removeOnComplete: true }));
       const proxy = createServer(async (request, response) => {
         const body = await textOf(request);
-        const isCreate = body.includes('"op":"create"');
+        const isCreate = body.includes('"op":"create","externalId":"1"');
         if (isCreate && moment === "before") return void cli.child.kill("SIGKILL");
         const { method = "GET", url } = request;
         const headers = { "content-type": "application/json" };
