@@ -362,13 +362,16 @@ describe("workers", concurrently, () => {
   });
 
   test("a job completes even if the job that keepLastIfActive has deferred is rejected", async (t) => {
-    const { name, add, next } = open(t);
+    const { name, add, work } = open(t);
     const deduplication = { id: "d", keepLastIfActive: true };
     await add("first", { deduplication });
-    const job = (await next()) as Job;
+    const errors: Error[] = [];
+    const worker = work(null).on("error", (error) => errors.push(error));
+    const job = (await worker.getNextJob("token", { block: false })) as Job;
     await add("deferred", { deduplication });
     await client.queues.close(name);
     await job.moveToCompleted(null, "token", false);
+    assert.match(errors.join(), /the queue is closed/);
     assert.equal(await job.getState(), "completed");
   });
 
