@@ -1,5 +1,6 @@
 /** The calls of `client.queues` that declare a single-shard queue and run transactions on it. */
 import { pickQueueSettings } from "../../base/task/queue-settings.ts";
+import { checkOptions } from "../check-options.ts";
 import { clientClosed } from "../errors.ts";
 import { type Api, inputOf } from "../http/api.ts";
 import { encodePath } from "../http/encode.ts";
@@ -30,15 +31,17 @@ export interface TransactionCalls {
   openSession(queue: string, declaration?: QueueDeclaration): QueueSession;
 }
 
+const declaredNames = [
+  "eventLogSize",
+  "requeueExpiredLeases",
+  "doneRetentionSeconds",
+  "deadRetentionSeconds",
+] as const;
+
 export function createTransactionCalls(api: Api): TransactionCalls {
   return {
     async declare(queue, options) {
-      const input = inputOf(options, [
-        "eventLogSize",
-        "requeueExpiredLeases",
-        "doneRetentionSeconds",
-        "deadRetentionSeconds",
-      ]);
+      const input = inputOf(options, declaredNames);
       const body = await api.post("raw", encodePath`/v1/queues/${queue}/declare`, input);
       return pickQueueSettings(body as QueueSettingsRecord) ?? {};
     },
@@ -49,7 +52,8 @@ export function createTransactionCalls(api: Api): TransactionCalls {
     },
     openSession(queue, declaration) {
       if (api.calls.isClosed) throw clientClosed();
-      return new QueueSession(api.http, queue, declaration);
+      const checked = declaration && checkOptions(declaration, new Set(declaredNames));
+      return new QueueSession(api.http, queue, checked);
     },
   };
 }

@@ -75,7 +75,7 @@ function rule(
 const onTask = ["id", "externalId", "eventData"];
 const onLease = [...onTask, "leaseToken", "workerId"];
 const placed = ["runAt", "delaySeconds", "front"];
-const retained = ["keepCount", "keepSeconds"];
+const retained = ["keepCount", "retentionSeconds"];
 const ofNewTask = ["eventData", "priority", "maxAttempts", "rank", "finished"];
 
 const rules: Readonly<Record<OperationBody["op"], OperationRule>> = {
@@ -406,7 +406,7 @@ export class RequestConverter {
       workerId: body.leaseToken === undefined ? (body.workerId ?? this.call.identity.subject) : "",
       exception: exception ? encodeException(exception) : null,
       keepCount: body.keepCount ?? null,
-      retentionMs: body.keepSeconds === undefined ? null : delayMsOf(body.keepSeconds),
+      retentionMs: body.retentionSeconds === undefined ? null : delayMsOf(body.retentionSeconds),
     };
   }
 

@@ -133,7 +133,7 @@ export const operationBody = strictObject({
   error: Optional(text("fail, retry: why the attempt failed")),
   exception: Optional(exceptionBody),
   keepCount: count("complete, fail: the finished tasks of this kind to retain"),
-  keepSeconds: Optional(
+  retentionSeconds: Optional(
     apiField.number("complete, fail: the task's retention", {
       minimum: 0,
       maximum: constants.delaySecondsMax,

@@ -415,8 +415,10 @@ describe("old names", () => {
         (name) => `${page}: ${name}`,
       ),
     );
+    // A step's field, and the headings of a table.
+    const isUnrelated = /steps\.md: `until`$|bullmq-import\.md: (FAILED|COMPLETED)$/u;
     assert.deepEqual(
-      found.filter((one) => one !== "src/docs/features/steps.md: `until`"),
+      found.filter((one) => !isUnrelated.test(one)),
       [],
     );
   });

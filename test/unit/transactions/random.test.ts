@@ -178,7 +178,7 @@ class Scenario {
 
   private operation(task: Fields): Fields {
     const placed = () => this.some({ front: true }, { delaySeconds: 2 });
-    const kept = () => this.some({ keepCount: this.below(3) }, { keepSeconds: this.below(3) });
+    const kept = () => this.some({ keepCount: this.below(3) }, { retentionSeconds: this.below(3) });
     const isHeld = this.leased.length > 0 && this.below(4) > 0;
     const held = { ...(isHeld ? { id: this.pick(this.leased) } : task), workerId: "w" };
     const large = "x".repeat(this.pick([1, 200, 2000]));

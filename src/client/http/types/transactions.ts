@@ -104,7 +104,7 @@ interface Retention {
    */
   readonly keepCount?: number;
   /** The task's retention, in place of `doneRetentionSeconds`. */
-  readonly keepSeconds?: number;
+  readonly retentionSeconds?: number;
 }
 
 type OnTask<Op extends string, Fields = unknown> = { readonly op: Op } & TaskReference &

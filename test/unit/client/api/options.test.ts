@@ -32,6 +32,7 @@ const leading: Readonly<Record<string, readonly unknown[]>> = {
   "tasks.enqueue": ["mail", {}],
   "tasks.enqueueMany": [[]],
   "tasks.signal": ["a", "b", 1],
+  "tasks.update": ["a", { payload: 1 }],
   "queues.set": ["mail", {}],
   "queues.update": ["mail", () => ({})],
   "schedules.set": ["a", { queue: "a", payload: 1 }],
@@ -54,7 +55,7 @@ test("every call of every namespace rejects an unknown option", async () => {
       if (name === "handle") continue;
       const args = leading[`${namespace}.${name}`] ?? Array(call.length - 1).fill("a");
       const message = "timeoutMS: unknown option";
-      const own = name.startsWith("create") && !["create", "createLink"].includes(name);
+      const own = /^(create(?!$|Link$)|openSession$)/u.test(name);
       await assertRejected(
         () => call(...args, { timeoutMS: 1 }),
         own ? message : `${message}; did you mean timeoutMs?`,
