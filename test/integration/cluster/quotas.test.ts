@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { createHttpClient } from "../../../src/client/index.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
+import { untilSettled } from "./placement.ts";
 
 const env = {
   QUORUMQ_TENANTS_TASKS: "100",
@@ -72,6 +73,9 @@ for (const [name, setup] of Object.entries(setups)) {
       }
     };
 
+    // Shards move to their processes just after the start, and creates can fail meanwhile.
+    if (setup.env?.["QUORUMQ_PROCESSES"]) await untilSettled(cluster);
+    await cluster.until("n1-0 exists", async () => (await post(first, ["n1-0"])) === "" || null);
     const terms = await termsOf(cluster);
     await fill("tenants.queues", ({ id }) => Array.from({ length: 30 }, (_, i) => `${id}-${i}`));
     await fill("tenants.tasks", () => Array(1000).fill("n1-0"));
