@@ -112,6 +112,9 @@ async function runSession(text: string, folder: string, url: string): Promise<vo
   assert.match(await runShell(script, folder, url), new RegExp(`^${parts.join("[^]*?")}$`));
 }
 
+/** Its commands need Redis, so bullmq/import.test.ts runs them. */
+const importPage = "bullmq-import.md";
+
 createProject();
 const pages = readdirSync(guide).map((page) => ({ page, folder: writeFiles(page) }));
 
@@ -129,7 +132,7 @@ for (const { page, folder } of pages) {
     for (const { language, text } of blocksOf(join(guide, page))) {
       if (language === "console") await runSession(text, folder, url);
       // The project and the node stand for these commands.
-      else if (language !== "ts")
+      else if (language !== "ts" && page !== importPage)
         assert.equal(text, "npm install zod tsx vitest\nnpx quorumq serve\n");
     }
   });

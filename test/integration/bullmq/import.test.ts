@@ -74,7 +74,7 @@ async function workOff(name: string): Promise<string[]> {
 }
 
 async function runImport(args: string, url = redisUrl, env: Env = {}) {
-  const end = await runInProcess(`import bullmq ${url} --json ${args}`, {
+  const end = await runInProcess(`import bullmq ${url} --json ${args}`.trim(), {
     env: { QUORUMQ_URL: server.url, ...env },
   });
   assert.ok(!`${end.stdout}${end.stderr}`.includes(canary), "no password is printed");
@@ -192,6 +192,25 @@ describe("import bullmq", { ...requires(redisServer()), timeout: 180_000 }, () =
       assert.deepEqual(await workOff(name), order);
     });
   }
+
+  test("the guide's commands count, copy and move a queue", async () => {
+    const own = await ownRedis();
+    const old = oldQueue("guide", 6, { connection: { host: "127.0.0.1", port: own.port } });
+    await old.addBulk(bulk(3));
+    const guide = new URL("../../../src/docs/guide/bullmq-import.md", import.meta.url);
+    const commands = readFileSync(guide, "utf8").matchAll(/^quorumq import bullmq \S+(.*)#/gmu);
+    const counts: number[][] = [];
+    for (const [, flags = ""] of commands) {
+      // The guide's move runs until Ctrl-C.
+      await imported(flags.trim().replace("--move", move), `redis://127.0.0.1:${own.port}`);
+      counts.push([await old.count(), await newQueue("guide").count()]);
+    }
+    assert.deepEqual(counts, [
+      [3, 0],
+      [3, 3],
+      [0, 3],
+    ]);
+  });
 
   test("a queue that version 5 paused arrives with its jobs, paused and with its limits", async () => {
     const old = oldQueue("paused", 5);
