@@ -31,7 +31,7 @@ class ClientTest(Case):
         fields = set(document["components"]["schemas"]["CreateTask"]["properties"])
         set_by_server = {"schedule", "scheduledAt", "workflowId", "workflowTask"}
         options = dict.fromkeys(EnqueueOptions.__annotations__, 1)
-        options |= {"run_at": datetime.now(timezone.utc), "tags": []}
+        options |= {"run_at": datetime.now(timezone.utc), "tags": [], "attributes": {}}
         self.assertEqual({"queue", "payload", *encode_options(options)}, fields - set_by_server)
 
     def test_durations_and_times_are_converted(self):
