@@ -242,6 +242,8 @@ export interface Router {
   readonly isLowOnMemory: () => boolean;
   /** A feature level that all members support (base/feature-level.ts). */
   readonly featureLevel: number;
+  /** Returns `upgrading`, `not_leader` or `no_leader` unless the cluster is known to have a level. */
+  levelError(level: number, feature: string): QueueError | null;
   /**
    * Returns a queue's settings from the local replica, or null if it uses the server's defaults.
    * They may be briefly stale after a change.

@@ -256,6 +256,10 @@ export class ShardRouter implements Router, ShardListener {
     return this.routes.featureLevel;
   }
 
+  levelError(level: number, feature: string): QueueError | null {
+    return this.routes.levelError(level, feature);
+  }
+
   queueSettings(tenant: string, queue: string): QueueSettings | null {
     // Every shard stores the settings.
     const queues = this.routes.any()?.tenant(tenant);

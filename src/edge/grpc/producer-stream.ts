@@ -17,7 +17,7 @@ import { present } from "../../base/assert.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
 import type { WorkStep } from "../../base/fair-scheduler.ts";
-import { featureLevels, upgradingError } from "../../base/feature-level.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import type { CreateBatch, CreateResults } from "../../router/router.ts";
 import { findCreateDenial } from "./field-rights.ts";
 import { createDraft, fillDraft, isSmall } from "./fields.ts";
@@ -49,8 +49,6 @@ const noResults = {
 
 /** Processes a frame in short steps. After it yields "suspend", it must arrange for `resume`. */
 type FrameSteps<Result = void> = Generator<"suspend" | undefined, Result, void>;
-
-const attributesTooEarly = upgradingError("attributes");
 
 export class ProducerHandler {
   readonly core: StreamCore<ProducerClientEvent>;
@@ -127,7 +125,7 @@ export class ProducerHandler {
 
   private checkLevel({ fields }: CreateFrame): QueueError | null {
     if (fields?.attributes === undefined) return null;
-    return this.deps.router.featureLevel < featureLevels.transactions ? attributesTooEarly : null;
+    return this.deps.router.levelError(featureLevels.transactions, "attributes");
   }
 
   private receiveSingle(frame: CreateFrame): void {

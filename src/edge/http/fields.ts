@@ -5,7 +5,7 @@ import { apiField } from "../../api/schemas/common.ts";
 import { exceedsBytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
-import { featureLevels, upgradingError } from "../../base/feature-level.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import { parseTime } from "../../base/rfc3339.ts";
 import { parseTaskId } from "../../base/task/id.ts";
 import { keepsKeyOrder, resolveMaxAttempts } from "../../base/task/queue-settings.ts";
@@ -175,7 +175,8 @@ interface NewTaskBody {
 
 /** @throws QueueError upgrading unless the cluster supports what the field asks for */
 export function requireTransactionsLevel({ deps }: HttpCall, field: string): void {
-  if (deps.router.featureLevel < featureLevels.transactions) throw upgradingError(field);
+  const error = deps.router.levelError(featureLevels.transactions, field);
+  if (error) throw error;
 }
 
 /**

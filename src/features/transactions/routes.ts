@@ -160,7 +160,8 @@ function* convertAll(
 function claimJson(call: QueueCall, claimed: ClaimedInQueue, workerId: string): string {
   const { tasks, texts, leaseToken, json } = claimed;
   const { deps, tenant } = call;
-  const [origin, shard] = [originOfRequest(call.request), call.service.homeOf(nameOf(call))];
+  const origin = originOfRequest(call.request);
+  const shard = call.service.shards.shardOf(tenant, requestedQueue(call));
   for (const task of tasks) {
     const id = taskIdAt(task, shard, deps.router.shardCount);
     deps.holders.record({ tenant, id, leaseToken, workerId }, origin);

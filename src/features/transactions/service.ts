@@ -1,16 +1,11 @@
 /** Calls on single-shard queues, all of which go to the queue's home shard. */
-import { QueueError } from "../../base/errors.ts";
+import type { QueueError } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import type { ShardClient } from "../../router/shard-client.ts";
 import type { Query } from "../../shard/queries/query.ts";
 import type { FeatureContext } from "../feature.ts";
 import type { QueueName } from "./single-shard.ts";
 import { type QueueRequest, type QueueResponse, Submission } from "./submission.ts";
-
-const notUpgraded = new QueueError(
-  "upgrading",
-  `single-shard queues need the cluster's feature level ${featureLevels.transactions}`,
-);
 
 export class TransactionService {
   readonly context: FeatureContext;
@@ -21,10 +16,12 @@ export class TransactionService {
     this.shards = context.shards;
   }
 
-  /** Returns the queue's home shard. @throws QueueError upgrading */
+  /** Returns the queue's home shard. @throws QueueError upgrading, not_leader, no_leader */
   homeOf({ tenant, queue }: QueueName): number {
-    if (this.shards.routes.featureLevel < featureLevels.transactions) throw notUpgraded;
-    return this.shards.shardOf(tenant, queue);
+    const home = this.shards.shardOf(tenant, queue);
+    const error = this.shards.routes.levelError(featureLevels.transactions, "singleShard", home);
+    if (error) throw error;
+    return home;
   }
 
   /** Runs a request's transactions and its claim. @throws QueueError upgrading, precondition_failed */

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { type Client, createClient } from "../../../src/client/index.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
+import { changePlacement, shardsOnDisk, untilSettled } from "./placement.ts";
 
 const settings = { singleShard: true, eventLogSize: 1_000 };
 
@@ -78,6 +79,18 @@ test("waits and lists work on the node with the shard, and on one without it", a
     await checkWaits(cluster, connect(node));
     await checkValues(node, connect(node));
   }
+});
+
+test("a drained node refers the queue's clients to its leader", async (t) => {
+  const { cluster, connect } = await start(t, { nodes: 2, env: { QUORUMQ_REPLICAS: "1" } });
+  const drained = cluster.node("n2");
+  await changePlacement(cluster.node("n1"), { drain: "n2" });
+  await untilSettled(cluster, () => shardsOnDisk(drained).length === 0);
+  // Each client would prefer the leader after its first redirect.
+  await connect(drained).queues.declare("q", { eventLogSize: 10 });
+  await connect(drained).tasks.enqueue("q", 1, { attributes: { a: 1 } });
+  const { events } = await connect(drained).queues.readEventLog("q", { after: "0" });
+  assert.equal(events.length, 1);
 });
 
 test("waits end on a follower, and a reader misses no event when the leader dies", async (t) => {

@@ -6,7 +6,7 @@
 import { defaultBudget } from "../../../../src/base/constants/budget.ts";
 import { errorCodes, type QueueError } from "../../../../src/base/errors.ts";
 import { FairScheduler } from "../../../../src/base/fair-scheduler.ts";
-import { newestFeatureLevel } from "../../../../src/base/feature-level.ts";
+import { newestFeatureLevel, upgradingError } from "../../../../src/base/feature-level.ts";
 import { RequestBudget } from "../../../../src/base/request-budget.ts";
 import { formatTaskId } from "../../../../src/base/task/id.ts";
 import type { ProgressReport } from "../../../../src/base/task/progress.ts";
@@ -60,6 +60,8 @@ export class FakeRouter implements Router {
   isUnderPressure = false;
   readonly isLowOnMemory = () => this.isUnderPressure;
   featureLevel = newestFeatureLevel;
+  levelError = (level: number, feature: string) =>
+    this.featureLevel < level ? upgradingError(feature) : null;
   queueSettings = () => null;
   inheritedAttempts = (_tenant: string, _queue: string, serverDefault: number) => serverDefault;
   readonly shardCount = 1;
