@@ -60,7 +60,13 @@ const layers = {
     ],
   },
   // Offline tools open a store the way a node does, with the modules of all features.
-  ops: { src: [belowFeatures, "node/(features|node-tls|open-replica)\\.ts"] },
+  ops: {
+    src: [
+      belowFeatures,
+      "node/(features|node-tls|open-replica)\\.ts",
+      "features/transactions/section-queries\\.ts",
+    ],
+  },
   features: { src: [belowFeatures], core: ["crypto", "net"], npm: ["fastify", "typebox"] },
   node: { src: ["(?!client/|testing/|cli/|dashboard/|main)"] },
   client: { src: ["api/", ...schemas], npm: ["bullmq", "@grpc/grpc-js", "@opentelemetry/api", "@standard-schema/spec", "eventsource-parser", "typebox"] },

@@ -11,7 +11,7 @@ import type { QueueError } from "../../base/errors.ts";
 import { type OpenReplicaDeps, openReplica } from "../../node/open-replica.ts";
 import { SettleGroupWriter } from "../../queue/commands/settle-groups.ts";
 import { scanQuery, tasksQuery } from "../../shard/queries/core-queries.ts";
-import type { Scan, ScanFilter } from "../../shard/queries/listing.ts";
+import type { Scan, ScanFilter, TaskRef } from "../../shard/queries/listing.ts";
 import { maskOf, type TaskRead } from "../../shard/queries/task-reads.ts";
 import type { Shard, ShardListener } from "../../shard/shard-port.ts";
 import type { ShardDirectory } from "../../storage/store-directory.ts";
@@ -94,7 +94,8 @@ async function releaseAll(shard: Shard): Promise<RestoredShard> {
 async function releaseQueue(shard: Shard, tenant: string, queue: string): Promise<number> {
   const filter = { tenant, queue, states: maskOf(["leased"]), tag: null };
   let released = 0;
-  for await (const page of readTaskPages(shard, filter, constants.stepTasks)) {
+  const leased = scanTasks(shard, filter, constants.stepTasks);
+  for await (const page of readTaskPages(shard, filter.tenant, leased)) {
     const writer = new SettleGroupWriter();
     for (const { id, task } of page) if (task) writer.release(id, 0, task.leaseToken);
     if (writer.count > 0) await settle(shard, tenant, writer);
@@ -106,16 +107,28 @@ async function releaseQueue(shard: Shard, tenant: string, queue: string): Promis
 /** A page that spans blocks holds at most this many bytes of payloads and fields. */
 const pageBytes = 256 * 1024;
 
-/** Yields all tasks that match the filter, in pages of at most `limit`. */
-export async function* readTaskPages({ reads }: Shard, filter: ScanFilter, limit: number) {
+/** Yields all tasks that match the filter in the order of their ids, in pages of at most `limit`. */
+export async function* scanTasks({ reads }: Shard, filter: ScanFilter, limit: number) {
   for (let after: string | null = ""; after !== null; ) {
     const bounds = { after, limit, rows: constants.listRowsExamined };
     const scan: Scan = await reads.query(scanQuery, { filter, bounds });
+    yield scan.refs;
+    after = scan.end;
+  }
+}
+
+/** Reads the tasks of each page, and splits the pages that are large. */
+export async function* readTaskPages(
+  { reads }: Shard,
+  tenant: string,
+  pages: AsyncIterable<readonly TaskRef[]>,
+) {
+  for await (const all of pages) {
     let page: { readonly id: Buffer; readonly task: TaskRead | null }[] = [];
     let bytes = 0;
-    for (let at = 0; at < scan.refs.length; ) {
-      const refs = scan.refs.slice(at);
-      const tasks = await reads.query(tasksQuery, { tenant: filter.tenant, refs });
+    for (let at = 0; at < all.length; ) {
+      const refs = all.slice(at);
+      const tasks = await reads.query(tasksQuery, { tenant, refs });
       const added = tasks.reduce((sum, task) => sum + sizeOf(task), 0);
       if (page.length > 0 && bytes + added > pageBytes) {
         yield page;
@@ -128,7 +141,6 @@ export async function* readTaskPages({ reads }: Shard, filter: ScanFilter, limit
       at += tasks.length;
     }
     if (page.length > 0) yield page;
-    after = scan.end;
   }
 }
 

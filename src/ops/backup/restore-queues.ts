@@ -8,12 +8,19 @@
 import type { Timers } from "../../base/effects.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { taskFields } from "../../base/task/fields.ts";
-import { formatTaskId } from "../../base/task/id.ts";
+import { formatTaskId, parseTaskId, taskIdBytes } from "../../base/task/id.ts";
 import { decodeMetadata } from "../../base/task/metadata.ts";
 import { ConfigError } from "../../config/config.ts";
+import {
+  type SectionCursor,
+  type SectionPageView,
+  sectionPageQuery,
+} from "../../features/transactions/section-queries.ts";
+import { rankMax } from "../../queue/state/ranks.ts";
+import { locateTask } from "../../router/task-reads.ts";
 import { maskOf, type TaskRead } from "../../shard/queries/task-reads.ts";
 import type { Shard } from "../../shard/shard-port.ts";
-import { readTaskPages } from "./release-leases.ts";
+import { readTaskPages, scanTasks } from "./release-leases.ts";
 
 export interface QueuesTarget {
   /** Base URL of a node. */
@@ -60,7 +67,10 @@ export class QueuesRestorer {
     const { tenant, queues } = this.target;
     for (const queue of queues) {
       const filter = { tenant, queue, states: maskOf(["ready", "delayed"]), tag: null };
-      for await (const page of readTaskPages(shard, filter, pageTasks)) {
+      const waiting = shard.state.findQueue(tenant, queue)?.sections
+        ? listInQueueOrder(shard, tenant, queue)
+        : scanTasks(shard, filter, pageTasks);
+      for await (const page of readTaskPages(shard, tenant, waiting)) {
         const found: RestorableTask[] = [];
         for (const { id: bytes, task } of page) {
           const restorable = task && restorableOf(task, formatTaskId(bytes));
@@ -154,6 +164,27 @@ export class QueuesRestorer {
   private rejection(reason = "no reason given"): ConfigError {
     const progress = `${this.counts.restored} tasks were restored, and the command can be repeated`;
     return new ConfigError([`--to: the server rejected a task: ${reason}; ${progress}`]);
+  }
+}
+
+/** Yields the waiting tasks of a single-shard queue, whose ids say nothing about their order. */
+async function* listInQueueOrder({ reads, state }: Shard, tenant: string, queue: string) {
+  const selection = { tenant, queue, minRank: 0, maxRank: rankMax, beforeMs: null };
+  const list = { ...selection, isDescending: false, limit: pageTasks, view: "ids" } as const;
+  const id = Buffer.alloc(taskIdBytes);
+  for (const section of ["ready", "delayed"] as const) {
+    for (let next: SectionCursor | null = { after: "", offset: 0 }; next !== null; ) {
+      const page: SectionPageView = await reads.query(sectionPageQuery, {
+        ...list,
+        section,
+        ...next,
+      });
+      yield page.tasks.map((json) => {
+        parseTaskId((JSON.parse(json) as { readonly id: string }).id, id);
+        return { id: id.toString("latin1"), ...locateTask(id, state.home.shards) };
+      });
+      next = page.next;
+    }
   }
 }
 

@@ -4,6 +4,7 @@ import { type TestContext, test } from "node:test";
 import { ByteWriter } from "../../../src/base/bytes.ts";
 import { constants } from "../../../src/base/constants/index.ts";
 import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
+import { keyedIdIn } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
 import type { FeatureContext } from "../../../src/features/feature.ts";
 import type { LoggedOperation } from "../../../src/features/transactions/operations.ts";
@@ -16,6 +17,7 @@ import type { Command } from "../../../src/queue/registry.ts";
 import { encodeTaskRecord } from "../../../src/queue/state/task-record.ts";
 import { encodeCommand, rpcKinds } from "../../../src/router/remote/rpc-codec.ts";
 import { executeForwarded, type PeerRequestDeps } from "../../../src/router/remote/rpc-server.ts";
+import { externalTaskId } from "../../../src/router/request-hash.ts";
 import { changeAllShards } from "../../../src/router/settings-delivery.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
@@ -133,6 +135,25 @@ test("a worker replaces the payload only of a leased task", async (t) => {
   deepEqual(await run(create(), update), ["", "permission_denied"]);
   await node.claim(tenant, queue, 1);
   deepEqual(await run(update), [""]);
+});
+
+test("restored tasks keep their order", async (t) => {
+  const { shards, home, run } = await start(t, 4);
+  const names = Array.from({ length: 250 }, (_, i) => `job-${i}`);
+  const named = (externalId: string) => {
+    const id = keyedIdIn(externalTaskId(tenant, queue, externalId), home.id, shards.ids.length);
+    return { ...create({ externalId }), blockKey: id.toString("latin1") };
+  };
+  await run(...names.map(named));
+  const { url, client, close } = await createTestServer();
+  t.after(close);
+  await client.queues.declare(queue, {});
+  const target = { url, token: "", tenant, queues: new Set([queue]) };
+  await new QueuesRestorer(target, createTimers()).restoreShard(home);
+  const restored: unknown[] = [];
+  for await (const { externalId } of client.queues.listTasks(queue, { section: "ready" }))
+    restored.push(externalId);
+  deepEqual(restored, names);
 });
 
 test("a restored task keeps its external id, its rank and a null payload", async (t) => {
