@@ -29,7 +29,7 @@ class ClientTest(Case):
     def test_the_options_are_those_of_the_http_api(self):
         document = httpx.get(f"{os.environ['QUORUMQ_URL']}/openapi.json", trust_env=False).json()
         fields = set(document["components"]["schemas"]["CreateTask"]["properties"])
-        set_by_server = {"schedule", "scheduledAt", "workflowId", "workflowTask"}
+        set_by_server = {"schedule", "scheduledAt", "workflowId", "workflowTask", "externalId"}
         options = dict.fromkeys(EnqueueOptions.__annotations__, 1)
         options |= {"run_at": datetime.now(timezone.utc), "tags": [], "attributes": {}}
         self.assertEqual({"queue", "payload", *encode_options(options)}, fields - set_by_server)
