@@ -12,7 +12,7 @@ import { RedisServer, redisVersion } from "./peers/redis-server.ts";
 
 const { values } = parseArgs({
   options: {
-    systems: { type: "string", default: "quorumq,redis,postgres" },
+    systems: { type: "string", default: "quorumq,sdk,redis,postgres" },
     jobs: { type: "string", default: "40000" },
     rounds: { type: "string", default: "3" },
     data: { type: "string", default: "/var/tmp" },
@@ -23,6 +23,8 @@ const { values } = parseArgs({
 const profileFlags = (process: string) =>
   values.profile ? ["--cpu-prof", `--cpu-prof-dir=${join(values.profile, process)}`] : [];
 
+const sdkName = "QuorumQ's SDK without BullMQ";
+
 const systems: Readonly<Record<string, () => Candidate>> = {
   quorumq: () => ({
     name: "QuorumQ",
@@ -32,6 +34,16 @@ const systems: Readonly<Record<string, () => Candidate>> = {
       const execArgv = profileFlags("node");
       const node = await NodeProcess.start({ folder: values.data, env: {}, execArgv });
       const target = { system: "bullmq on quorumq", node: node.target } as const;
+      return { target, pids: [node.pid], stop: () => node.stop() };
+    },
+  }),
+  /** The same tasks without BullMQ, which bounds what any backend can reach on this server. */
+  sdk: () => ({
+    name: sdkName,
+    durability: "fsync before every ack",
+    async start() {
+      const node = await NodeProcess.start({ folder: values.data, env: {}, execArgv: [] });
+      const target = { system: "quorumq", node: node.target, hasUniqueStream: true } as const;
       return { target, pids: [node.pid], stop: () => node.stop() };
     },
   }),
@@ -79,12 +91,14 @@ const shape: Shape = {
   resultBytes: 150,
 };
 
-type Round = Readonly<Record<"add" | "addBulk" | "work", Period>>;
+type Round = Readonly<Partial<Record<"add" | "addBulk" | "work", Period>>>;
 
 async function measureRound(candidate: Candidate): Promise<Round> {
   const [add, work] = await measure(candidate, { shape, seconds: 0 });
+  if (!add || !work) throw new Error(`${candidate.name}: a phase was not measured`);
+  if (candidate.name === sdkName) return { add, work };
   const [addBulk] = await measure(candidate, { shape: { ...shape, bulk: 100 }, seconds: 0 });
-  if (!add || !addBulk || !work) throw new Error(`${candidate.name}: a phase was not measured`);
+  if (!addBulk) throw new Error(`${candidate.name}: addBulk was not measured`);
   return { add, addBulk, work };
 }
 
@@ -101,10 +115,11 @@ console.log(`| Call | Backend | Jobs/s | ${candidates[0]?.name}'s ratio | Client
 console.log("| --- | --- | --- | --- | --- | --- |");
 for (const figure of ["add", "addBulk", "work"] as const) {
   for (const [i, { name, durability }] of candidates.entries()) {
-    const periods = results[i]?.map((round) => round[figure]) ?? [];
+    const periods = results[i]?.flatMap((round) => round[figure] ?? []) ?? [];
+    if (periods.length === 0) continue;
     const whole = (of: (period: Period) => number) =>
       Math.round(median(periods.map(of))).toLocaleString("en");
-    const ratio = median(periods.map(({ rate }, n) => (first[n]?.[figure].rate ?? 0) / rate));
+    const ratio = median(periods.map(({ rate }, n) => (first[n]?.[figure]?.rate ?? 0) / rate));
     const cells = [
       figure,
       `${name}, ${durability}`,
