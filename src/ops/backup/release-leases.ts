@@ -94,7 +94,7 @@ async function releaseAll(shard: Shard): Promise<RestoredShard> {
 async function releaseQueue(shard: Shard, tenant: string, queue: string): Promise<number> {
   const filter = { tenant, queue, states: maskOf(["leased"]), tag: null };
   let released = 0;
-  const leased = scanTasks(shard, filter, constants.stepTasks);
+  const leased = listInIdOrder(shard, filter, constants.stepTasks);
   for await (const page of readTaskPages(shard, filter.tenant, leased)) {
     const writer = new SettleGroupWriter();
     for (const { id, task } of page) if (task) writer.release(id, 0, task.leaseToken);
@@ -108,7 +108,7 @@ async function releaseQueue(shard: Shard, tenant: string, queue: string): Promis
 const pageBytes = 256 * 1024;
 
 /** Yields all tasks that match the filter in the order of their ids, in pages of at most `limit`. */
-export async function* scanTasks({ reads }: Shard, filter: ScanFilter, limit: number) {
+export async function* listInIdOrder({ reads }: Shard, filter: ScanFilter, limit: number) {
   for (let after: string | null = ""; after !== null; ) {
     const bounds = { after, limit, rows: constants.listRowsExamined };
     const scan: Scan = await reads.query(scanQuery, { filter, bounds });

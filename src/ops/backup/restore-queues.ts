@@ -20,7 +20,7 @@ import { rankMax } from "../../queue/state/ranks.ts";
 import { locateTask } from "../../router/task-reads.ts";
 import { maskOf, type TaskRead } from "../../shard/queries/task-reads.ts";
 import type { Shard } from "../../shard/shard-port.ts";
-import { readTaskPages, scanTasks } from "./release-leases.ts";
+import { listInIdOrder, readTaskPages } from "./release-leases.ts";
 
 export interface QueuesTarget {
   /** Base URL of a node. */
@@ -69,7 +69,7 @@ export class QueuesRestorer {
       const filter = { tenant, queue, states: maskOf(["ready", "delayed"]), tag: null };
       const waiting = shard.state.findQueue(tenant, queue)?.sections
         ? listInQueueOrder(shard, tenant, queue)
-        : scanTasks(shard, filter, pageTasks);
+        : listInIdOrder(shard, filter, pageTasks);
       for await (const page of readTaskPages(shard, tenant, waiting)) {
         const found: RestorableTask[] = [];
         for (const { id: bytes, task } of page) {
