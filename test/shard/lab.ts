@@ -102,7 +102,7 @@ export class LabNode {
     };
     const transport = lab.transport(this);
     const link = new PeerLink({ transport, timers: life });
-    const calls = new RpcClient({ transport, timers: life, random });
+    const calls = new RpcClient({ transport, timers: life, random, isConnected: () => false });
     this.link = link;
     link.setNode({
       frame: (from, type, body) => calls.frame(from, type, body),

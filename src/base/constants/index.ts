@@ -504,6 +504,9 @@ export const constants = {
   peerCalls: 65_536,
   /** Timeout of a forwarded request. It may fire up to 1.5 times later. */
   peerCallMs: 10_000,
+  /** Responses to other nodes that wait for space in a send buffer, and how often they are retried. */
+  peerHeldResponseBytes: 32 * MiB,
+  peerResponseRetryMs: 5,
   /** How long a node waits for a task to finish on behalf of another node. */
   peerWaitMs: 5_000,
   /** Maximum number of queues with waiting claims that one node reports to other nodes. */

@@ -61,7 +61,8 @@ export class ProcessPeers implements PeerFrames {
     this.process = deps.siblings?.process ?? 0;
     const send: Transport["send"] = (to, _channel, _group, type, parts) =>
       this.send(to, type, parts);
-    this.calls = new RpcClient({ ...deps, transport: { send } });
+    const isConnected = (to: StoreId) => this.processes.has(to);
+    this.calls = new RpcClient({ ...deps, transport: { send }, isConnected });
   }
 
   /** Returns the address of the process that runs a node's replica; null if it is not connected. */

@@ -29,8 +29,11 @@ export interface PeerRequest {
   readonly shard: number;
   readonly kind: number;
   readonly body: Buffer;
-  /** Sends the response. Returns false if it will certainly not arrive. */
-  reply(parts: readonly Uint8Array[]): boolean;
+  /**
+   * Sends the response, later if the send buffer is full. Returns false if it will certainly not arrive.
+   * @param substitute - is sent later instead, for a response that must not wait
+   */
+  reply(parts: readonly Uint8Array[], substitute?: () => readonly Uint8Array[]): boolean;
   reject(error: QueueError): void;
 }
 
@@ -41,7 +44,12 @@ interface Call {
 
 export interface RpcClientDeps extends Pick<Effects, "timers" | "random"> {
   readonly transport: Pick<Transport, "send">;
+  /** Distinguishes a full send buffer from a lost connection when `send` fails. */
+  isConnected(to: StoreId): boolean;
 }
+
+/** The memory of a held response beside its bytes. */
+const heldOverheadBytes = 256;
 
 const headBytes = 11;
 /** The upper bound of the first call id, low enough that ids stay safe integers. */
@@ -56,6 +64,10 @@ export class RpcClient {
   private young: number[] = [];
   private old: number[] = [];
   private timer: TimerHandle | null = null;
+  /** The responses that did not fit in a send buffer. Their callers would otherwise time out. */
+  private held: { readonly to: StoreId; readonly frame: Buffer }[] = [];
+  private heldBytes = 0;
+  private retryTimer: TimerHandle | null = null;
   /**
    * Starts at a random value, so that a late response to this node's previous process is not
    * mistaken for the response to a new call.
@@ -144,22 +156,63 @@ export class RpcClient {
     const input = new ByteReader(bytes);
     const [id, shard, kind] = [input.u64(), input.u16(), input.u8()];
     const body = input.bytes(input.left);
-    const reply = (status: number, parts: readonly Uint8Array[]) => {
+    const reply = (
+      status: number,
+      parts: readonly Uint8Array[],
+      substitute?: () => readonly Uint8Array[],
+    ) => {
       const head = new ByteWriter(9);
       head.u64(id);
       head.u8(status);
       const all = [head.finish(), ...parts];
-      return this.deps.transport.send(from, "bulk", nodeGroup, callFrames.response, all);
+      if (this.respond(from, all)) return true;
+      const isHeld = this.hold(from, substitute ? [head.finish(), ...substitute()] : all);
+      return isHeld && !substitute;
     };
     const reject = (error: QueueError) => {
       reply(1, [encodeError(error)]);
     };
     try {
-      this.handler({ from, shard, kind, body, reject, reply: (parts) => reply(0, parts) });
+      this.handler({
+        from,
+        shard,
+        kind,
+        body,
+        reject,
+        reply: (parts, other) => reply(0, parts, other),
+      });
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
       reject(error);
     }
+  }
+
+  private respond(to: StoreId, parts: readonly Uint8Array[]): boolean {
+    return this.deps.transport.send(to, "bulk", nodeGroup, callFrames.response, parts);
+  }
+
+  /** Keeps a response until it can be sent. Returns false if it is dropped. */
+  private hold(to: StoreId, parts: readonly Uint8Array[]): boolean {
+    const { deps } = this;
+    if (!deps.isConnected(to) || this.heldBytes >= constants.peerHeldResponseBytes) return false;
+    const frame = Buffer.concat(parts);
+    this.held.push({ to, frame });
+    this.heldBytes += frame.length + heldOverheadBytes;
+    this.retryTimer ??= deps.timers.after(constants.peerResponseRetryMs, () => this.sendHeld());
+    return true;
+  }
+
+  private sendHeld(): void {
+    const { deps } = this;
+    this.held = this.held.filter(({ to, frame }) => {
+      if (deps.isConnected(to) && !this.respond(to, [frame])) return true;
+      this.heldBytes -= frame.length + heldOverheadBytes;
+      return false;
+    });
+    this.retryTimer =
+      this.held.length === 0
+        ? null
+        : deps.timers.after(constants.peerResponseRetryMs, () => this.sendHeld());
   }
 
   private handleResponse(from: StoreId, bytes: Buffer): void {
@@ -183,6 +236,7 @@ export class RpcClient {
 
   stop(): void {
     this.timer?.cancel();
+    this.retryTimer?.cancel();
     for (const id of [...this.calls.keys()]) this.giveUp(id, "the node is stopping");
   }
 }

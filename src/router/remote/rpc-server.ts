@@ -136,9 +136,10 @@ function claimed(
   const suspectQueue = result.kind === "claimed" ? result.suspectQueue : undefined;
   const { workerId } = command;
   const respond = (grants: readonly Grant[]) => {
-    // If the connection is gone, the tasks are released at once instead of waiting for their leases
-    // to end.
-    if (!request.reply([encodeGrants(grants, index, suspectQueue)])) deps.release(grants);
+    // If the connection is gone or congested, the tasks are released at once instead of waiting for
+    // their leases to end.
+    const noTasks = () => [encodeGrants([], index)];
+    if (!request.reply([encodeGrants(grants, index, suspectQueue)], noTasks)) deps.release(grants);
     deps.claimed(request.from, command);
   };
   const grants = tasks.map((claimedTasks) => shard.grant(claimedTasks, workerId));

@@ -66,7 +66,12 @@ class TestCluster {
     };
     const sendFrame: Transport["send"] = (to, _channel, _group, type, parts) =>
       send(to, type, parts);
-    const calls = new RpcClient({ timers, random, transport: { send: sendFrame } as Transport });
+    const calls = new RpcClient({
+      timers,
+      random,
+      transport: { send: sendFrame } as Transport,
+      isConnected: () => false,
+    });
     const shards = this.shards.map((one) => (this.owners[one.id] === index ? one.asShard : null));
     const [receivers, listeners]: [PeerReceiver[], (() => void)[]] = [[], []];
     const router = new ShardRouter({

@@ -48,7 +48,12 @@ class Node {
       return true;
     };
     const transport = { send } as unknown as Transport;
-    this.calls = new RpcClient({ timers, random: createRandom(), transport });
+    this.calls = new RpcClient({
+      timers,
+      random: createRandom(),
+      transport,
+      isConnected: () => false,
+    });
     const leaderOf = (shard: number) => {
       const leader = leaders[shard] as number;
       const hint = { shard, term: 1, leaderId: `n${leader}`, leaderHttp: "", leaderGrpc: "" };

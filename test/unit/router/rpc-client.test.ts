@@ -27,7 +27,12 @@ function startProcess(seed: number): Process {
   };
   const { timers } = new ManualEffects();
   const transport = { send } as Transport;
-  const calls = new RpcClient({ transport, timers, random: createSeededRandom(seed) });
+  const calls = new RpcClient({
+    transport,
+    timers,
+    random: createSeededRandom(seed),
+    isConnected: () => true,
+  });
   const answer = {
     done: (body: Buffer) => outcomes.push(body.toString()),
     failed: (error: QueueError) => outcomes.push(error.code),
@@ -47,6 +52,43 @@ test("a response reaches its caller", () => {
   calls.frame(leader, callFrames.response, answerTo(sent[1] as Buffer, "second"));
   calls.frame(leader, callFrames.response, answerTo(sent[0] as Buffer, "first"));
   assert.deepEqual(outcomes, ["second", "first"]);
+});
+
+test("a response that meets a full send buffer is sent later, unless the caller is gone", () => {
+  const caller = startProcess(1);
+  const effects = new ManualEffects();
+  const link = { isFull: true, isConnected: true };
+  const send: Transport["send"] = (_to, _channel, _group, type, parts) => {
+    if (!link.isFull) caller.calls.frame(leader, type, Buffer.concat(parts));
+    return !link.isFull;
+  };
+  const server = new RpcClient({
+    transport: { send },
+    timers: effects.timers,
+    random: createSeededRandom(2),
+    isConnected: () => link.isConnected,
+  });
+  const respond = (text: string, substitute?: () => Buffer[]) => {
+    let mayArrive = false;
+    server.handle(({ reply }) => {
+      mayArrive = reply([Buffer.from(text)], substitute);
+    });
+    caller.ask();
+    server.frame(toStoreId(2), callFrames.request, caller.sent.at(-1) as Buffer);
+    return mayArrive;
+  };
+  assert.equal(respond("settled"), true);
+  assert.equal(
+    respond("tasks", () => [Buffer.from("no tasks")]),
+    false,
+  );
+  link.isConnected = false;
+  assert.equal(respond("lost"), false);
+  link.isConnected = true;
+  effects.advance(100);
+  link.isFull = false;
+  effects.advance(100);
+  assert.deepEqual(caller.outcomes, ["settled", "no tasks"]);
 });
 
 test("a response to an earlier process of this node is ignored", () => {
