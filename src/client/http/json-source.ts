@@ -112,20 +112,15 @@ class SourceScanner {
   }
 
   private skipNested(): void {
-    const mark = /["{}[\]]/gu;
-    for (let depth = 0; ; ) {
-      mark.lastIndex = this.at;
-      const found = mark.exec(this.text);
-      if (found === null) return;
-      this.at = found.index;
-      if (found[0] === '"') {
-        this.skipString();
-        continue;
-      }
-      this.at++;
-      depth += found[0] === "{" || found[0] === "[" ? 1 : -1;
-      if (depth === 0) return;
-    }
+    const { text } = this;
+    let depth = 0;
+    do {
+      const char = text[this.at];
+      if (char === '"') this.skipString();
+      else this.at++;
+      if (char === "{" || char === "[") depth++;
+      else if (char === "}" || char === "]") depth--;
+    } while (depth > 0 && this.at < text.length);
   }
 
   private skipString(): void {

@@ -201,6 +201,21 @@ test("isJson agrees with the built-in parser on corrupted input", () => {
   );
 });
 
+test("every ASCII byte is judged correctly at every offset of a string", () => {
+  for (let byte = 0; byte < 128; byte++) {
+    for (let offset = 0; offset < 12; offset++) {
+      const text = `"${"x".repeat(offset)}${String.fromCharCode(byte)}${"x".repeat(11 - offset)}"`;
+      const isValid = !(outcome(() => JSON.parse(text)) instanceof Error);
+      assert.equal(reader.isJson(Buffer.from(text), 0, text.length), isValid, JSON.stringify(text));
+    }
+  }
+});
+
+test("a string is not read past the end of its range", () => {
+  const bytes = Buffer.from(`"${"x".repeat(11)}"`);
+  for (let end = 1; end < bytes.length; end++) assert.equal(reader.isJson(bytes, 0, end), false);
+});
+
 test("isJson works on bytes: empty, binary and deeply nested ones", () => {
   const ask = (bytes: Buffer) => reader.isJson(bytes, 0, bytes.length);
   assert.equal(ask(Buffer.alloc(0)), false);
