@@ -11,6 +11,7 @@ import { taskFields } from "../../base/task/fields.ts";
 import { formatTaskId, parseTaskId, taskIdBytes } from "../../base/task/id.ts";
 import { decodeMetadata } from "../../base/task/metadata.ts";
 import { ConfigError } from "../../config/config.ts";
+import { positionedTasksQuery, unpositionedTasksQuery } from "../../features/ordering/listing.ts";
 import {
   type SectionCursor,
   type SectionPageView,
@@ -18,6 +19,7 @@ import {
 } from "../../features/transactions/section-queries.ts";
 import { rankMax } from "../../queue/state/ranks.ts";
 import { locateTask } from "../../router/task-reads.ts";
+import type { Scan } from "../../shard/queries/listing.ts";
 import { maskOf, type TaskRead } from "../../shard/queries/task-reads.ts";
 import type { Shard } from "../../shard/shard-port.ts";
 import { listInIdOrder, readTaskPages } from "./release-leases.ts";
@@ -66,11 +68,7 @@ export class QueuesRestorer {
   async restoreShard(shard: Shard): Promise<void> {
     const { tenant, queues } = this.target;
     for (const queue of queues) {
-      const filter = { tenant, queue, states: maskOf(["ready", "delayed"]), tag: null };
-      const waiting = shard.state.findQueue(tenant, queue)?.sections
-        ? listInQueueOrder(shard, tenant, queue)
-        : listInIdOrder(shard, filter, pageTasks);
-      for await (const page of readTaskPages(shard, tenant, waiting)) {
+      for await (const page of readTaskPages(shard, tenant, listWaiting(shard, tenant, queue))) {
         const found: RestorableTask[] = [];
         for (const { id: bytes, task } of page) {
           const restorable = task && restorableOf(task, formatTaskId(bytes));
@@ -90,18 +88,19 @@ export class QueuesRestorer {
       missing.push(...some.filter((_, i) => known[i] === false));
     }
     this.counts.known += found.length - missing.length;
-    await this.createInBatch(missing.filter(({ hasExternalId }) => !hasExternalId));
-    await this.createInTransactions(
-      queue,
-      missing.filter(({ hasExternalId }) => hasExternalId),
-    );
+    // The two kinds need different requests. Each run of one kind is sent in turn, to keep the order.
+    while (missing[0]) {
+      const { hasExternalId } = missing[0];
+      const end = missing.findIndex((task) => task.hasExternalId !== hasExternalId);
+      const run = missing.splice(0, end < 0 ? missing.length : end);
+      await (hasExternalId ? this.createInTransactions(queue, run) : this.createInBatch(run));
+    }
   }
 
   private async createInTransactions(
     queue: string,
     missing: readonly RestorableTask[],
   ): Promise<void> {
-    if (missing.length === 0) return;
     const body = `{"transactions":[${missing.map(({ task }) => `{"operations":[${task}]}`).join()}]}`;
     const path = `/v1/queues/${encodeURIComponent(queue)}/transactions`;
     const { results } = (await this.request(path, body)) as {
@@ -115,7 +114,6 @@ export class QueuesRestorer {
   }
 
   private async createInBatch(missing: readonly RestorableTask[]): Promise<void> {
-    if (missing.length === 0) return;
     const body = `{"tasks":[${missing.map(({ task }) => task).join()}]}`;
     const response = (await this.request("/v1/tasks/batch", body)) as {
       readonly results: readonly { task?: { duplicate?: boolean }; error?: string }[];
@@ -164,6 +162,25 @@ export class QueuesRestorer {
   private rejection(reason = "no reason given"): ConfigError {
     const progress = `${this.counts.restored} tasks were restored, and the command can be repeated`;
     return new ConfigError([`--to: the server rejected a task: ${reason}; ${progress}`]);
+  }
+}
+
+/** Yields a queue's ready and delayed tasks, in the order in which they must be created again. */
+async function* listWaiting(shard: Shard, tenant: string, name: string) {
+  const queue = shard.state.findQueue(tenant, name);
+  const filter = { tenant, queue: name, states: maskOf(["ready", "delayed"]), tag: null };
+  const all = queue?.sections
+    ? listInQueueOrder(shard, tenant, name)
+    : listInIdOrder(shard, filter, pageTasks);
+  if (queue?.settings?.ordered !== true) return yield* all;
+  // A task with a key but no position dates from before the queue was ordered, so it goes first.
+  for await (const refs of all) yield await shard.reads.query(unpositionedTasksQuery, { refs });
+  for (let after: string | null = ""; after !== null; ) {
+    const page: Scan = await shard.reads.query(positionedTasksQuery, { queueId: queue.id, after });
+    for (let at = 0; at < page.refs.length; at += pageTasks) {
+      yield page.refs.slice(at, at + pageTasks);
+    }
+    after = page.end;
   }
 }
 
