@@ -17,10 +17,27 @@ const idsAtOnce = 1_000;
 const callsAtOnce = 5;
 
 export type Draft = Partial<
-  Pick<TaskJson, "queue" | "payload" | "priority" | "maxAttempts" | "tags" | "fairnessKey">
+  Pick<
+    TaskJson,
+    | "queue"
+    | "payload"
+    | "priority"
+    | "maxAttempts"
+    | "tags"
+    | "fairnessKey"
+    | "attributes"
+    | "rank"
+  >
 >;
 
 const delayField: FormField = { name: "delaySeconds", label: "Delay", kind: "duration" };
+
+const attributesField: FormField = {
+  name: "attributes",
+  label: "Attributes, as JSON",
+  kind: "json",
+  isWhole: true,
+};
 
 /** Returns a random key, with which a retried request takes effect once. */
 export function newRequestKey(): string {
@@ -28,12 +45,14 @@ export function newRequestKey(): string {
 }
 
 /** Opens the dialog for a new task, optionally prefilled from an existing one. */
-export function createTask(draft: Draft = {}): void {
+export function createTask({ rank, ...draft }: Draft = {}): void {
   const { queue, priority, payload } = newTaskFormFields;
   const isCopy = draft.payload !== undefined;
   openDialog({
     title: isCopy ? "Run again as a copy" : "New task",
-    text: isCopy ? "The original task is not changed." : undefined,
+    text: isCopy
+      ? `The original task is not changed.${rank ? " The copy does not keep its rank." : ""}`
+      : undefined,
     action: "Create",
     fields: (
       <div class="fields">
@@ -41,15 +60,20 @@ export function createTask(draft: Draft = {}): void {
         <Field field={priority} text={draft.priority?.toString()} />
         <Field field={delayField} />
         <Field field={payload} text={isCopy ? writeExact(draft.payload) : "{}"} />
+        {draft.attributes && <Field field={attributesField} text={writeExact(draft.attributes)} />}
       </div>
     ),
     run: async (form) => {
-      const values = valuesOf([queue, priority, delayField, payload], formTexts(form));
+      const values = valuesOf(
+        [queue, priority, delayField, payload, attributesField],
+        formTexts(form),
+      );
       const body = {
         ...draft,
         ...values,
         idempotencyKey: newRequestKey(),
         payload: parseExact(`${values["payload"]}`),
+        attributes: values["attributes"] && parseExact(`${values["attributes"]}`),
       };
       const task = await send<TaskJson>("tasks", body);
       refreshSummary();

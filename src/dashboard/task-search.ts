@@ -34,6 +34,24 @@ export async function findById(text: string, signal?: AbortSignal): Promise<read
   return [];
 }
 
+/** Returns the task of a queue with an external id, if there is one. */
+export async function findByExternalId(
+  queue: string,
+  externalId: string,
+  signal: AbortSignal,
+): Promise<readonly TaskJson[]> {
+  const options = { method: "POST", body: { tasks: [{ externalId }] }, signal } as const;
+  try {
+    type Read = { readonly tasks: readonly ({ readonly id: string } | null)[] };
+    const [task] = (await call<Read>(`queues/${pathOf(queue)}/read`, options)).tasks;
+    return task ? await findById(task.id, signal) : [];
+  } catch (thrown) {
+    // The queue is not a single-shard queue, or the text is not a valid external id.
+    if (thrown instanceof ApiError && thrown.status >= 400 && thrown.status < 500) return [];
+    throw thrown;
+  }
+}
+
 /** Shows the task with an id, short id or idempotency key, or the list if several have the id. */
 export function openTask(text: string): Promise<void> {
   return run(async () => {

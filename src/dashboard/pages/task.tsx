@@ -177,8 +177,9 @@ function Actions({ task, steps, reload }: TaskProps & { readonly reload: () => v
   const signals = awaitedSignals(steps);
   const isFinished = isFinishedState(task.state);
   const canRedrive = hasRole("admin") && isFinished && task.state !== "completed";
-  const { queue, payload, priority, maxAttempts, tags, fairnessKey } = task;
-  const copy = () => createTask({ queue, payload, priority, maxAttempts, tags, fairnessKey });
+  const { queue, payload, priority, maxAttempts, tags, fairnessKey, attributes, rank } = task;
+  const copy = () =>
+    createTask({ queue, payload, priority, maxAttempts, tags, fairnessKey, attributes, rank });
   return (
     <>
       {hasRole("admin") && isFinished && (

@@ -37,7 +37,7 @@ import {
 } from "../pure/types.ts";
 import { summary } from "../summary.ts";
 import { actOnTasks, type Bulk, createTask } from "../task-actions.tsx";
-import { findById } from "../task-search.ts";
+import { findByExternalId, findById } from "../task-search.ts";
 
 const pageTasks = 200;
 /** The server may return short pages; keep reading until there are this many tasks. */
@@ -65,16 +65,24 @@ function filterNow({ made, ...filter }: Filter): Filter {
     : { ...filter, from: new Date(Date.now() - span[1]).toISOString() };
 }
 
-/** Lists the tasks with the id that was searched for, or else those that match the filter. */
+/**
+ * Lists the tasks with the id that was searched for, or else those that match the filter. A task whose
+ * external id is the text comes first, because a short one also occurs in many other tasks.
+ */
 async function search(
   filter: Filter,
   order: string,
   signal: AbortSignal,
 ): Promise<TaskPageJson & { isById?: true }> {
-  const tasks = await findById(filter["text"] ?? "", signal);
-  return tasks.length > 0
-    ? { tasks: [...tasks], isById: true }
-    : readPage(filter, order, undefined, signal);
+  const { queue, state, text = "" } = filter;
+  const tasks = await findById(text, signal);
+  if (tasks.length > 0) return { tasks: [...tasks], isById: true };
+  const [named, page] = await Promise.all([
+    queue && text ? findByExternalId(queue, text, signal) : [],
+    readPage(filter, order, undefined, signal),
+  ]);
+  const first = named.filter((task) => !state || task.state === state);
+  return { ...page, tasks: [...first, ...page.tasks] };
 }
 
 async function readPage(

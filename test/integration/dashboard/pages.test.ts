@@ -192,6 +192,30 @@ describe("dashboard", () => {
     assert.match(text, /"payload":\{"id":9007199254740995\}/u);
   });
 
+  test("finds a task by its external id, and copies its attributes", needsBrowser, async () => {
+    await api("POST", "queues/jobs/declare", "{}");
+    const transactions = Array.from({ length: 300 }, (_, n) => {
+      const attributes = { name: `job-${n}`, year: 2027 };
+      return {
+        operations: [{ op: "create", externalId: `${n}`, payload: {}, rank: 5, attributes }],
+      };
+    });
+    await api("POST", "queues/jobs/transactions", JSON.stringify({ transactions }));
+    const { page, errors } = await openPage(browser, `${server.url}/#/tasks?queue=jobs&text=7`);
+    const first = page.locator("tbody tr", { has: page.locator(".external-id") }).first();
+    assert.equal(await first.locator(".external-id").textContent(), "7");
+
+    await first.getByRole("link").first().click();
+    await press(page, "Edit and run a copy");
+    await see(page, "The copy does not keep its rank.");
+    const original = page.url();
+    await page.getByRole("dialog").getByRole("button", { name: "Create" }).click();
+    await page.waitForURL((url) => url.href !== original);
+    const copy = await api<{ attributes: unknown }>("GET", `tasks/${page.url().split("/").at(-1)}`);
+    assert.deepEqual(copy.attributes, { name: "job-7", year: 2027 });
+    assert.deepEqual(errors, []);
+  });
+
   test("acts on many tasks at once", needsBrowser, async () => {
     const ids = [];
     for (let i = 0; i < 5; i++) ids.push((await create("many")).id);
