@@ -135,7 +135,7 @@ async function restore(
   const parsed = parseConfig({ argv, env: process.env, files: createSystemFiles() });
   const { storage, log } = parsed.config;
   const files = createNodeFiles();
-  const restorer = target && new QueuesRestorer(target, createTimers());
+  const restorer = target && new QueuesRestorer(target, createTimers(), warn);
   const isKept = !isCheck && !target;
   const deps = {
     ...(restorer && { visit: (shard: Shard) => restorer.restoreShard(shard) }),
@@ -167,6 +167,7 @@ async function restore(
     const lines = counts ? describeCounts(counts) : describe(restored, to, isCheck);
     if (restored.end) reportClock(restored.end, deps.effects.clock.wallMs(), minToken);
     for (const line of lines) console.log(line);
+    if (counts) restorer?.finish();
     return restored.damages.length > 0 ? exitCodes.storage : exitCodes.ok;
   };
   if (isKept) {

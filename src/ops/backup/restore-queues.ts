@@ -5,18 +5,22 @@
  * be repeated without creating duplicates.
  */
 
+import { constants } from "../../base/constants/index.ts";
 import type { Timers } from "../../base/effects.ts";
 import { formatTime } from "../../base/rfc3339.ts";
+import { mergeAttributes, type TaskAttributes } from "../../base/task/attributes.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import { formatTaskId, parseTaskId, taskIdBytes } from "../../base/task/id.ts";
 import { decodeMetadata } from "../../base/task/metadata.ts";
 import { ConfigError } from "../../config/config.ts";
 import { positionedTasksQuery, unpositionedTasksQuery } from "../../features/ordering/listing.ts";
+import { type BlockedKeyView, blockedKeysQuery } from "../../features/ordering/queries.ts";
 import {
   type SectionCursor,
   type SectionPageView,
   sectionPageQuery,
 } from "../../features/transactions/section-queries.ts";
+import type { Queue } from "../../queue/state/queue.ts";
 import { rankMax } from "../../queue/state/ranks.ts";
 import { locateTask } from "../../router/task-reads.ts";
 import type { Scan } from "../../shard/queries/listing.ts";
@@ -37,46 +41,115 @@ export interface RestoreCounts {
   restored: number;
   /** Tasks that still exist on the server, waiting or finished. */
   known: number;
+  /** Tasks whose external id belongs to another task on the server. */
+  conflicting: number;
   /** Workflow and child tasks, tasks with steps, and tasks whose payload is not JSON. */
   skipped: number;
 }
 
 interface RestorableTask {
   readonly id: string;
-  readonly hasExternalId: boolean;
+  /** The external id and the `originOf` of a task that has one. */
+  readonly external: { readonly id: string; readonly origin: unknown } | null;
   /** The JSON body for `POST /v1/tasks`, or with an external id, of the operation `create`. */
   readonly task: string;
 }
 
+interface Created {
+  readonly createdAt: string;
+  readonly attributes?: TaskAttributes;
+}
+
+/** Returns when a task was first created, which distinguishes tasks that reuse an external id. */
+const originOf = (task: Created) => task.attributes?.["restoredFrom"] ?? task.createdAt;
+
+const queuePath = (queue: string) => `/v1/queues/${encodeURIComponent(queue)}`;
+
 const pageTasks = 200;
+const warningsMax = 20;
 /** Concurrent lookups on the server. */
 const concurrentLookups = 16;
 const attemptsMax = 30;
 const retryMs = 1000;
 
 export class QueuesRestorer {
-  readonly counts: RestoreCounts = { restored: 0, known: 0, skipped: 0 };
+  readonly counts: RestoreCounts = { restored: 0, known: 0, conflicting: 0, skipped: 0 };
   private readonly target: QueuesTarget;
   private readonly timers: Timers;
+  private readonly warn: (text: string) => void;
+  /** The queues that the backup has, among those to restore. */
+  private readonly seen = new Set<string>();
+  private warnings = 0;
 
-  constructor(target: QueuesTarget, timers: Timers) {
+  constructor(target: QueuesTarget, timers: Timers, warn: (text: string) => void) {
     this.target = target;
     this.timers = timers;
+    this.warn = (text) => {
+      if (++this.warnings <= warningsMax) warn(text);
+      else if (this.warnings === warningsMax + 1) warn("further warnings are not shown");
+    };
   }
 
   /** Restores the tasks of one shard, whose leases have been released. @throws ConfigError */
   async restoreShard(shard: Shard): Promise<void> {
     const { tenant, queues } = this.target;
-    for (const queue of queues) {
-      for await (const page of readTaskPages(shard, tenant, listWaiting(shard, tenant, queue))) {
+    for (const name of queues) {
+      const queue = shard.state.findQueue(tenant, name);
+      if (!queue) continue;
+      if (queue.settings?.ordered === true) await this.checkOrder(shard, name);
+      this.seen.add(name);
+      for await (const page of readTaskPages(shard, tenant, listWaiting(shard, queue))) {
         const found: RestorableTask[] = [];
         for (const { id: bytes, task } of page) {
           const restorable = task && restorableOf(task, formatTaskId(bytes));
           if (restorable === null) this.counts.skipped++;
           else found.push(restorable);
         }
-        await this.send(queue, found);
+        await this.send(name, found);
       }
+    }
+  }
+
+  /** @throws ConfigError if a queue is not in the backup, or tasks could not be restored */
+  finish(): void {
+    const { tenant, queues } = this.target;
+    const { conflicting } = this.counts;
+    const problems = [...queues]
+      .filter((name) => !this.seen.has(name))
+      .map((name) => `--queue: the backup has no queue ${name} of tenant "${tenant}"`);
+    if (problems.length > 0) {
+      problems.push("help: --check lists the backup's queues, and --tenant selects a tenant");
+    }
+    if (conflicting > 0) {
+      problems.push(
+        `--to: ${conflicting} tasks were not restored: other tasks have their external ids`,
+      );
+    }
+    if (problems.length > 0) throw new ConfigError(problems);
+  }
+
+  /** Checks that the server will run the tasks of an ordered queue in order. @throws ConfigError */
+  private async checkOrder({ reads }: Shard, queue: string): Promise<void> {
+    if (!this.seen.has(queue)) {
+      const settings = await this.request<{ ordered?: boolean }>(queuePath(queue), { nullOn: 403 });
+      if (settings === null) this.warn(`the token may not check that ${queue} is still ordered`);
+      else if (settings.ordered !== true) {
+        throw new ConfigError([
+          `--to: ${queue} is ordered in the backup, but not on the server`,
+          `help: run quorumq queue set ${queue} --ordered first`,
+        ]);
+      }
+    }
+    const page = { tenant: this.target.tenant, queue, limit: pageTasks };
+    for (let after: string | undefined = ""; after !== undefined; ) {
+      const keys: BlockedKeyView[] = await reads.query(blockedKeysQuery, { ...page, after });
+      for (const { key, taskId, state, waiting } of keys) {
+        if (waiting === 0 || (await this.hasTask(taskId))) continue;
+        this.warn(
+          `key ${key} of ${queue} was blocked by the ${state} task ${taskId}, which is not restored: the tasks behind it will run`,
+        );
+      }
+      after = keys.at(-1)?.key;
     }
   }
 
@@ -84,17 +157,35 @@ export class QueuesRestorer {
     const missing: RestorableTask[] = [];
     for (let at = 0; at < found.length; at += concurrentLookups) {
       const some = found.slice(at, at + concurrentLookups);
-      const known = await Promise.all(some.map(({ id }) => this.isKnown(id)));
-      missing.push(...some.filter((_, i) => known[i] === false));
+      const present = await Promise.all(some.map((task) => this.countIfPresent(queue, task)));
+      missing.push(...some.filter((_, i) => present[i] === false));
     }
-    this.counts.known += found.length - missing.length;
     // The two kinds need different requests. Each run of one kind is sent in turn, to keep the order.
     while (missing[0]) {
-      const { hasExternalId } = missing[0];
-      const end = missing.findIndex((task) => task.hasExternalId !== hasExternalId);
+      const isExternal = missing[0].external !== null;
+      const end = missing.findIndex(({ external }) => (external !== null) !== isExternal);
       const run = missing.splice(0, end < 0 ? missing.length : end);
-      await (hasExternalId ? this.createInTransactions(queue, run) : this.createInBatch(run));
+      await (isExternal ? this.createInTransactions(queue, run) : this.createInBatch(run));
     }
+  }
+
+  /** Returns whether the server has the task, or another one with its external id. */
+  private async countIfPresent(queue: string, { id, external }: RestorableTask): Promise<boolean> {
+    if (external === null) {
+      const isKnown = await this.hasTask(id);
+      if (isKnown) this.counts.known++;
+      return isKnown;
+    }
+    const body = JSON.stringify({ tasks: [{ externalId: external.id }] });
+    const read = await this.request<{ tasks: (Created | null)[] }>(`${queuePath(queue)}/read`, {
+      body,
+    });
+    const task = read?.tasks[0];
+    if (!task) return false;
+    const isSame = originOf(task) === external.origin;
+    this.counts[isSame ? "known" : "conflicting"]++;
+    if (!isSame) this.warn(`another task of ${queue} has the external id ${external.id}`);
+    return true;
   }
 
   private async createInTransactions(
@@ -102,38 +193,43 @@ export class QueuesRestorer {
     missing: readonly RestorableTask[],
   ): Promise<void> {
     const body = `{"transactions":[${missing.map(({ task }) => `{"operations":[${task}]}`).join()}]}`;
-    const path = `/v1/queues/${encodeURIComponent(queue)}/transactions`;
-    const { results } = (await this.request(path, body)) as {
-      readonly results: readonly { code?: string; error?: string }[];
-    };
-    const failed = results.filter(({ code }) => code !== undefined);
-    const rejected = failed.filter(({ code }) => code !== "idempotency_conflict");
-    this.counts.restored += results.length - failed.length;
-    this.counts.known += failed.length - rejected.length;
-    if (rejected[0]) throw this.rejection(rejected[0].error);
+    type Results = { results: readonly { code?: string; error?: string }[] };
+    const response = await this.request<Results>(`${queuePath(queue)}/transactions`, { body });
+    const results = response?.results ?? [];
+    for (const [i, { code }] of results.entries()) {
+      if (code === undefined) this.counts.restored++;
+      if (code !== "idempotency_conflict") continue;
+      // An earlier attempt of this request has created it, or a producer has just taken the id.
+      if (!(await this.countIfPresent(queue, missing[i] as RestorableTask))) this.counts.known++;
+    }
+    const rejected = results.find(({ code }) => code && code !== "idempotency_conflict");
+    if (rejected) throw this.rejection(rejected.error);
   }
 
   private async createInBatch(missing: readonly RestorableTask[]): Promise<void> {
     const body = `{"tasks":[${missing.map(({ task }) => task).join()}]}`;
-    const response = (await this.request("/v1/tasks/batch", body)) as {
-      readonly results: readonly { task?: { duplicate?: boolean }; error?: string }[];
-    };
-    for (const { task } of response.results) {
+    type Results = { results: readonly { task?: { duplicate?: boolean }; error?: string }[] };
+    const results = (await this.request<Results>("/v1/tasks/batch", { body }))?.results ?? [];
+    for (const { task } of results) {
       if (task) this.counts[task.duplicate === true ? "known" : "restored"]++;
     }
-    const rejected = response.results.find(({ error }) => error !== undefined);
+    const rejected = results.find(({ error }) => error !== undefined);
     if (rejected) throw this.rejection(rejected.error);
   }
 
-  private async isKnown(id: string): Promise<boolean> {
-    return (await this.request(`/v1/tasks/${id}`)) !== null;
+  private async hasTask(id: string): Promise<boolean> {
+    return (await this.request(`/v1/tasks/${id}`, { nullOn: 404 })) !== null;
   }
 
   /**
-   * Sends a request, retrying transient failures. Returns null if a GET yields 404. @throws
-   * ConfigError
+   * Sends a POST if there is a body, otherwise a GET, and retries transient failures.
+   * @returns null if the status is `nullOn`
+   * @throws ConfigError
    */
-  private async request(path: string, body?: string): Promise<unknown> {
+  private async request<Body>(
+    path: string,
+    { body, nullOn }: { readonly body?: string; readonly nullOn?: number },
+  ): Promise<Body | null> {
     const { url, token } = this.target;
     const headers = {
       ...(token !== "" && { authorization: `Bearer ${token}` }),
@@ -145,9 +241,9 @@ export class QueuesRestorer {
       const isTransient =
         response instanceof Error || response.status >= 500 || response.status === 429;
       if (!isTransient) {
-        if (response.status === 404 && body === undefined) return null;
+        if (response.status === nullOn) return null;
         const value: unknown = await response.json();
-        if (response.ok) return value;
+        if (response.ok) return value as Body;
         throw this.rejection((value as { readonly error?: string }).error);
       }
       if (attempt === attemptsMax) {
@@ -166,13 +262,13 @@ export class QueuesRestorer {
 }
 
 /** Yields a queue's ready and delayed tasks, in the order in which they must be created again. */
-async function* listWaiting(shard: Shard, tenant: string, name: string) {
-  const queue = shard.state.findQueue(tenant, name);
+async function* listWaiting(shard: Shard, queue: Queue) {
+  const [tenant, name] = [queue.tenant.name, queue.name];
   const filter = { tenant, queue: name, states: maskOf(["ready", "delayed"]), tag: null };
-  const all = queue?.sections
+  const all = queue.sections
     ? listInQueueOrder(shard, tenant, name)
     : listInIdOrder(shard, filter, pageTasks);
-  if (queue?.settings?.ordered !== true) return yield* all;
+  if (queue.settings?.ordered !== true) return yield* all;
   // A task with a key but no position dates from before the queue was ordered, so it goes first.
   for await (const refs of all) yield await shard.reads.query(unpositionedTasksQuery, { refs });
   for (let after: string | null = ""; after !== null; ) {
@@ -236,10 +332,19 @@ function restorableOf(task: TaskRead, id: string): RestorableTask | null {
       : { op: "create", externalId, rank: task.rank }),
     ...(task.runAtMs > 0 && { runAt: formatTime(task.runAtMs) }),
   });
-  // Insert the payload verbatim: parsing it would round long numbers.
-  const more = attributes === undefined ? "" : `,"attributes":${attributes}`;
+  const created = {
+    createdAt: formatTime(task.createdAtMs),
+    attributes: JSON.parse(attributes ?? "{}"),
+  };
+  const external = externalId === undefined ? null : { id: externalId, origin: originOf(created) };
+  const marked =
+    external && mergeAttributes(attributes, JSON.stringify({ restoredFrom: external.origin }));
+  const kept =
+    marked && Buffer.byteLength(marked) <= constants.attributesBytes ? marked : attributes;
+  // Insert the texts verbatim: parsing them would round long numbers.
+  const more = kept === undefined ? "" : `,"attributes":${kept}`;
   const body = `${members.slice(0, -1)}${more},"payload":${payload}}`;
-  return { id, hasExternalId: externalId !== undefined, task: body };
+  return { id, external, task: body };
 }
 
 function decodeFields({ metadata }: TaskRead) {

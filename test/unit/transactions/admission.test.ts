@@ -1,5 +1,5 @@
 /** What the leader of a shard admits of transactions and claims, and what a restore sends it. */
-import { deepEqual, equal, ok, rejects, throws } from "node:assert/strict";
+import { deepEqual, equal, fail, ok, rejects, throws } from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { ByteWriter } from "../../../src/base/bytes.ts";
 import { constants } from "../../../src/base/constants/index.ts";
@@ -149,7 +149,7 @@ test("restored tasks keep their order", async (t) => {
   t.after(close);
   await client.queues.declare(queue, {});
   const target = { url, token: "", tenant, queues: new Set([queue]) };
-  await new QueuesRestorer(target, createTimers()).restoreShard(home);
+  await new QueuesRestorer(target, createTimers(), fail).restoreShard(home);
   const restored: unknown[] = [];
   for await (const { externalId } of client.queues.listTasks(queue, { section: "ready" }))
     restored.push(externalId);
@@ -163,10 +163,10 @@ test("a restored task keeps its external id, its rank and a null payload", async
   t.after(close);
   await client.queues.declare(queue, {});
   const target = { url, token: "", tenant, queues: new Set([queue]) };
-  const restorer = new QueuesRestorer(target, createTimers());
+  const restorer = new QueuesRestorer(target, createTimers(), fail);
   await restorer.restoreShard(home);
   await restorer.restoreShard(home);
-  deepEqual(restorer.counts, { restored: 1, known: 1, skipped: 0 });
+  deepEqual(restorer.counts, { restored: 1, known: 1, conflicting: 0, skipped: 0 });
   const [restored] = (await client.queues.read(queue, { tasks: [{ externalId: "a" }] })).tasks;
   deepEqual([restored?.rank, restored?.payload], [7, null]);
 });
