@@ -42,7 +42,7 @@ export interface OpenReplicaDeps {
   readonly calendar: Calendar | undefined;
   readonly latestQueueMs?: ShardDeps["latestQueueMs"];
   readonly joinerClocks?: ShardDeps["joinerClocks"];
-  readonly ignoresWallClock?: ShardDeps["ignoresWallClock"];
+  readonly isOffline?: ShardDeps["isOffline"];
   readonly onFatal: (error: unknown) => void;
   readonly isPlaced?: ShardDeps["isPlaced"];
   readonly pacer?: SnapshotPacer;

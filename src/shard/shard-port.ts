@@ -206,8 +206,11 @@ export interface ShardDeps extends Pick<Effects, "clock" | "timers" | "random" |
   readonly latestQueueMs?: (() => number) | undefined;
   /** If absent, a sole voter follows its own clock. */
   readonly joinerClocks?: JoinerClocks | undefined;
-  /** Set by offline tools: time continues from the last entry, whatever the wall clock says. */
-  readonly ignoresWallClock?: boolean | undefined;
+  /**
+   * Set by offline tools. Time continues from the last entry, whatever the wall clock says, and no
+   * leader jobs run, so the state changes only by the tool's own commands.
+   */
+  readonly isOffline?: boolean | undefined;
   /** Called once, with the first error of the store or the state. The node must then exit. */
   readonly onFatal: (error: unknown) => void;
 }

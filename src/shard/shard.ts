@@ -205,7 +205,7 @@ export class LiveShard implements Shard, ShardData {
   }
 
   private createJobScheduler(): LeaderJobScheduler {
-    const { registry, timers, calendar } = this.deps;
+    const { registry, timers, calendar, isOffline } = this.deps;
     return new LeaderJobScheduler({
       registry,
       state: this.state,
@@ -214,14 +214,14 @@ export class LiveShard implements Shard, ShardData {
       wall: this.timekeeper,
       calendar,
       poolBytes: this.budget.poolBytes,
-      isServing: () => this.serving && !this.closed,
+      isServing: () => this.serving && !this.closed && !isOffline,
       openTicket: () => this.listener?.openTicket?.(this),
       submit: (command, callback) => this.submit(command, 0, callback),
     });
   }
 
   private createTimekeeper(clocks: WallClocks): Timekeeper {
-    const { clock, logger, latestQueueMs, ignoresWallClock = false } = this.deps;
+    const { clock, logger, latestQueueMs, isOffline = false } = this.deps;
     return new Timekeeper({
       state: this.state,
       clock,
@@ -230,7 +230,7 @@ export class LiveShard implements Shard, ShardData {
       logger: logger.child({ shard: this.id }),
       voters: () => this.consensus.raft.membership.voters,
       latestQueueMs,
-      ignoresWallClock,
+      isOffline,
       waitMs: this.options.tickMs * this.options.electionTicks,
       propose: (command, callback) => this.proposeInternal(command, callback),
     });

@@ -23,8 +23,8 @@ export interface TimekeeperDeps {
   readonly voters: () => readonly StoreId[];
   /** See `ShardDeps.latestQueueMs`. */
   readonly latestQueueMs: (() => number) | undefined;
-  /** See `ShardDeps.ignoresWallClock`. */
-  readonly ignoresWallClock: boolean;
+  /** See `ShardDeps.isOffline`. */
+  readonly isOffline: boolean;
   /** The longest that a leader without a time waits for the clocks of all voters, ms. */
   readonly waitMs: number;
   readonly propose: (command: Command, callback: CommandCallback) => void;
@@ -71,7 +71,7 @@ export class Timekeeper {
    */
   begin(): boolean {
     const { state, clock, leaderClock, clocks, voters, waitMs } = this.deps;
-    if (this.deps.ignoresWallClock) {
+    if (this.deps.isOffline) {
       if (!leaderClock.isSet) leaderClock.set(state.counters.timeMs);
       return true;
     }
@@ -128,7 +128,7 @@ export class Timekeeper {
   tick(): void {
     const { clock, clocks, leaderClock, voters } = this.deps;
     const agreed = clocks.agreed(voters());
-    if (agreed === null || this.isLogging || this.deps.ignoresWallClock) return;
+    if (agreed === null || this.isLogging || this.deps.isOffline) return;
     const [errorMs, nowMs] = [this.errorOf(agreed), clock.monotonicMs()];
     if (isTolerable(errorMs)) {
       this.pending = null;

@@ -2,8 +2,7 @@
  * Releases the leases in a restored store, since their holders are connected to the original
  * server. The tasks are not charged an attempt.
  *
- * The shard is started in isolation, and its time continues from that of the backup. With the
- * real time, all leases would expire and each would cost an attempt.
+ * The shard is started offline, so no lease expires, and no task changes its state while it is read.
  */
 
 import { constants } from "../../base/constants/index.ts";
@@ -47,7 +46,7 @@ export async function releaseLeases(
   const replica = await openReplica(
     {
       ...deps,
-      ignoresWallClock: true,
+      isOffline: true,
       calendar: undefined,
       peers: null,
       onFatal: (error) => fatal?.(error),

@@ -65,7 +65,7 @@ export interface ReplicaDeps extends Pick<Effects, "clock" | "timers" | "random"
   readonly hooks?: readonly ShardHooks[] | undefined;
   readonly latestQueueMs?: ShardDeps["latestQueueMs"];
   readonly joinerClocks?: ShardDeps["joinerClocks"];
-  readonly ignoresWallClock?: ShardDeps["ignoresWallClock"];
+  readonly isOffline?: ShardDeps["isOffline"];
   /** Null on a standalone node. */
   readonly peers: PeerLink | null;
   readonly onFatal: (error: unknown) => void;
@@ -140,7 +140,7 @@ export class Replica implements GroupReceiver {
         membersChanged: () => deps.changed?.(),
         latestQueueMs: deps.latestQueueMs,
         joinerClocks: deps.joinerClocks,
-        ignoresWallClock: deps.ignoresWallClock,
+        isOffline: deps.isOffline,
         sendSnapshot: (to) => this.snapshots?.sender.send(to) ?? false,
       },
       options,
