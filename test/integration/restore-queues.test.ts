@@ -103,6 +103,23 @@ test("a key of a single-shard queue keeps its order, with and without external i
   assert.deepEqual(await drain(queue, 20), { a: range(20) });
 });
 
+test("a task that is delayed, and older than the order, does not hold back its key", async () => {
+  const queue = "late";
+  await call("/tasks", { queue, fairnessKey: "a", payload: -1, delaySeconds: 3600 });
+  await quorumq("queue", "set", queue, "--ordered", "--url", server.url);
+  for (const payload of range(2)) await call("/tasks", { queue, fairnessKey: "a", payload });
+  await purgeAndRestore(queue, 3);
+  assert.deepEqual(await drain(queue, 2), { a: [0, 1] });
+});
+
+test("tasks that fall due during the restore are not missed", async () => {
+  const queue = "due";
+  await call(`/queues/${queue}/declare`, {});
+  const tasks = range(1000).map((payload) => ({ queue, payload, delaySeconds: payload / 100 }));
+  await call("/tasks/batch", { tasks });
+  await purgeAndRestore(queue, 1000);
+});
+
 test("a queue that is no longer ordered is refused, and an unblocked key is reported", async () => {
   const queue = "blocked";
   await quorumq("queue", "set", queue, "--ordered", "--url", server.url);

@@ -74,11 +74,13 @@ async function search(
   order: string,
   signal: AbortSignal,
 ): Promise<TaskPageJson & { isById?: true }> {
-  const { queue, state, text = "" } = filter;
+  const { queue, state, text = "", ...others } = filter;
   const tasks = await findById(text, signal);
   if (tasks.length > 0) return { tasks: [...tasks], isById: true };
   const [named, page] = await Promise.all([
-    queue && text ? findByExternalId(queue, text, signal) : [],
+    queue && text && !Object.values(others).some(Boolean)
+      ? findByExternalId(queue, text, signal)
+      : [],
     readPage(filter, order, undefined, signal),
   ]);
   const first = named.filter((task) => !state || task.state === state);

@@ -66,7 +66,6 @@ const originOf = (task: Created) => task.attributes?.["restoredFrom"] ?? task.cr
 const queuePath = (queue: string) => `/v1/queues/${encodeURIComponent(queue)}`;
 
 const pageTasks = 200;
-const warningsMax = 20;
 /** Concurrent lookups on the server. */
 const concurrentLookups = 16;
 const attemptsMax = 30;
@@ -79,15 +78,11 @@ export class QueuesRestorer {
   private readonly warn: (text: string) => void;
   /** The queues that the backup has, among those to restore. */
   private readonly seen = new Set<string>();
-  private warnings = 0;
 
   constructor(target: QueuesTarget, timers: Timers, warn: (text: string) => void) {
     this.target = target;
     this.timers = timers;
-    this.warn = (text) => {
-      if (++this.warnings <= warningsMax) warn(text);
-      else if (this.warnings === warningsMax + 1) warn("further warnings are not shown");
-    };
+    this.warn = warn;
   }
 
   /** Restores the tasks of one shard, whose leases have been released. @throws ConfigError */
@@ -132,7 +127,8 @@ export class QueuesRestorer {
   private async checkOrder({ reads }: Shard, queue: string): Promise<void> {
     if (!this.seen.has(queue)) {
       const settings = await this.request<{ ordered?: boolean }>(queuePath(queue), { nullOn: 403 });
-      if (settings === null) this.warn(`the token may not check that ${queue} is still ordered`);
+      if (settings === null)
+        this.warn(`cannot verify that ${queue} is ordered: the token lacks the role admin`);
       else if (settings.ordered !== true) {
         throw new ConfigError([
           `--to: ${queue} is ordered in the backup, but not on the server`,
@@ -157,35 +153,34 @@ export class QueuesRestorer {
     const missing: RestorableTask[] = [];
     for (let at = 0; at < found.length; at += concurrentLookups) {
       const some = found.slice(at, at + concurrentLookups);
-      const present = await Promise.all(some.map((task) => this.countIfPresent(queue, task)));
-      missing.push(...some.filter((_, i) => present[i] === false));
+      const outcomes = await Promise.all(some.map((task) => this.lookUp(queue, task)));
+      for (const [i, outcome] of outcomes.entries()) {
+        if (outcome === "missing") missing.push(some[i] as RestorableTask);
+        else this.counts[outcome]++;
+      }
     }
-    // The two kinds need different requests. Each run of one kind is sent in turn, to keep the order.
+    // Tasks with and without external ids need different requests, which must keep their order.
     while (missing[0]) {
       const isExternal = missing[0].external !== null;
       const end = missing.findIndex(({ external }) => (external !== null) !== isExternal);
-      const run = missing.splice(0, end < 0 ? missing.length : end);
-      await (isExternal ? this.createInTransactions(queue, run) : this.createInBatch(run));
+      const batch = missing.splice(0, end < 0 ? missing.length : end);
+      await (isExternal ? this.createInTransactions(queue, batch) : this.createInBatch(batch));
     }
   }
 
-  /** Returns whether the server has the task, or another one with its external id. */
-  private async countIfPresent(queue: string, { id, external }: RestorableTask): Promise<boolean> {
-    if (external === null) {
-      const isKnown = await this.hasTask(id);
-      if (isKnown) this.counts.known++;
-      return isKnown;
-    }
+  /** Looks for a task on the server, and warns if another one has its external id. */
+  private async lookUp(
+    queue: string,
+    { id, external }: RestorableTask,
+  ): Promise<"known" | "conflicting" | "missing"> {
+    if (external === null) return (await this.hasTask(id)) ? "known" : "missing";
+    const path = `${queuePath(queue)}/read`;
     const body = JSON.stringify({ tasks: [{ externalId: external.id }] });
-    const read = await this.request<{ tasks: (Created | null)[] }>(`${queuePath(queue)}/read`, {
-      body,
-    });
-    const task = read?.tasks[0];
-    if (!task) return false;
-    const isSame = originOf(task) === external.origin;
-    this.counts[isSame ? "known" : "conflicting"]++;
-    if (!isSame) this.warn(`another task of ${queue} has the external id ${external.id}`);
-    return true;
+    const task = (await this.request<{ tasks: (Created | null)[] }>(path, { body }))?.tasks[0];
+    if (!task) return "missing";
+    if (originOf(task) === external.origin) return "known";
+    this.warn(`another task of ${queue} has the external id ${external.id}`);
+    return "conflicting";
   }
 
   private async createInTransactions(
@@ -200,7 +195,8 @@ export class QueuesRestorer {
       if (code === undefined) this.counts.restored++;
       if (code !== "idempotency_conflict") continue;
       // An earlier attempt of this request has created it, or a producer has just taken the id.
-      if (!(await this.countIfPresent(queue, missing[i] as RestorableTask))) this.counts.known++;
+      const outcome = await this.lookUp(queue, missing[i] as RestorableTask);
+      this.counts[outcome === "missing" ? "known" : outcome]++;
     }
     const rejected = results.find(({ code }) => code && code !== "idempotency_conflict");
     if (rejected) throw this.rejection(rejected.error);
@@ -264,13 +260,24 @@ export class QueuesRestorer {
 /** Yields a queue's ready and delayed tasks, in the order in which they must be created again. */
 async function* listWaiting(shard: Shard, queue: Queue) {
   const [tenant, name] = [queue.tenant.name, queue.name];
-  const filter = { tenant, queue: name, states: maskOf(["ready", "delayed"]), tag: null };
-  const all = queue.sections
-    ? listInQueueOrder(shard, tenant, name)
-    : listInIdOrder(shard, filter, pageTasks);
-  if (queue.settings?.ordered !== true) return yield* all;
-  // A task with a key but no position dates from before the queue was ordered, so it goes first.
-  for await (const refs of all) yield await shard.reads.query(unpositionedTasksQuery, { refs });
+  const isOrdered = queue.settings?.ordered === true;
+  async function* unpositioned(state: "ready" | "delayed") {
+    const filter = { tenant, queue: name, states: maskOf([state]), tag: null };
+    const pages = queue.sections
+      ? listInQueueOrder(shard, tenant, name, state)
+      : listInIdOrder(shard, filter, pageTasks);
+    for await (const refs of pages) {
+      yield isOrdered ? await shard.reads.query(unpositionedTasksQuery, { refs }) : refs;
+    }
+  }
+  // A task that dates from before the queue was ordered has no position, but takes one when it is
+  // restored. It goes first, unless its delay would then hold back its key.
+  yield* unpositioned("ready");
+  if (isOrdered) yield* listPositioned(shard, queue);
+  yield* unpositioned("delayed");
+}
+
+async function* listPositioned(shard: Shard, queue: Queue) {
   for (let after: string | null = ""; after !== null; ) {
     const page: Scan = await shard.reads.query(positionedTasksQuery, { queueId: queue.id, after });
     for (let at = 0; at < page.refs.length; at += pageTasks) {
@@ -280,24 +287,23 @@ async function* listWaiting(shard: Shard, queue: Queue) {
   }
 }
 
-/** Yields the waiting tasks of a single-shard queue, whose ids say nothing about their order. */
-async function* listInQueueOrder({ reads, state }: Shard, tenant: string, queue: string) {
-  const selection = { tenant, queue, minRank: 0, maxRank: rankMax, beforeMs: null };
+/** Yields a section of a single-shard queue, whose ids say nothing about the order of its tasks. */
+async function* listInQueueOrder(
+  { reads, state }: Shard,
+  tenant: string,
+  queue: string,
+  section: "ready" | "delayed",
+) {
+  const selection = { tenant, queue, section, minRank: 0, maxRank: rankMax, beforeMs: null };
   const list = { ...selection, isDescending: false, limit: pageTasks, view: "ids" } as const;
   const id = Buffer.alloc(taskIdBytes);
-  for (const section of ["ready", "delayed"] as const) {
-    for (let next: SectionCursor | null = { after: "", offset: 0 }; next !== null; ) {
-      const page: SectionPageView = await reads.query(sectionPageQuery, {
-        ...list,
-        section,
-        ...next,
-      });
-      yield page.tasks.map((json) => {
-        parseTaskId((JSON.parse(json) as { readonly id: string }).id, id);
-        return { id: id.toString("latin1"), ...locateTask(id, state.home.shards) };
-      });
-      next = page.next;
-    }
+  for (let next: SectionCursor | null = { after: "", offset: 0 }; next !== null; ) {
+    const page: SectionPageView = await reads.query(sectionPageQuery, { ...list, ...next });
+    yield page.tasks.map((json) => {
+      parseTaskId((JSON.parse(json) as { readonly id: string }).id, id);
+      return { id: id.toString("latin1"), ...locateTask(id, state.home.shards) };
+    });
+    next = page.next;
   }
 }
 
