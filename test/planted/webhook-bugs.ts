@@ -25,9 +25,9 @@ export const webhookBugs: readonly Planted[] = [
     test,
     id: "H3",
     what: "webhook deliveries of one command overwrite each other",
-    file: "src/features/webhooks/commands.ts",
-    find: "  at.blockCount++;\n",
-    put: "",
+    file: "src/queue/commands/create.ts",
+    find: "counters.derivedBlocks++",
+    put: "counters.derivedBlocks",
   },
   {
     test: deadLetterTest,

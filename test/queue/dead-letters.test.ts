@@ -119,7 +119,10 @@ class Scenario extends RandomScenario {
   private async takeCopies(): Promise<string[]> {
     const { wait, command } = deadLetterModule.leaderJob;
     const time = { queueMs: this.now, wallMs: this.now };
-    while (wait(this.engine.state, time) <= 0) await this.run(command(this.engine.state, time));
+    for (let commands = 0; wait(this.engine.state, time) <= 0; commands++) {
+      ok(commands < 1_000, "the job never finishes");
+      await this.run(command(this.engine.state, time));
+    }
     const [claimed] = await this.claim("letters", 1_000);
     ok(claimed?.kind === "claimed");
     const rows = this.engine.exported();

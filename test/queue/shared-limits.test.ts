@@ -5,11 +5,14 @@
 
 import { equal, ok } from "node:assert/strict";
 import { test } from "node:test";
+import { finishSteps } from "../../src/base/fair-scheduler.ts";
 import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import type { LimitSettings } from "../../src/base/limit-rules.ts";
-import { Ledger } from "../../src/features/limits/allocation/state.ts";
+import { Ledger, type Permits } from "../../src/features/limits/allocation/state.ts";
 import { homeOfLimit } from "../../src/features/limits/limiter.ts";
+import { viewAllocations } from "../../src/features/limits/queries.ts";
 import { iterations } from "../prerequisites.ts";
+import type { Engine } from "./engine.ts";
 import { MultiShardEnv, name, tenant } from "./multi-shard.ts";
 
 const rules: readonly LimitSettings[] = [
@@ -87,7 +90,17 @@ test("the ledger refuses a proposal for permits that another shard still uses", 
   equal(ledger.allocate({ shard: 1, target: tasks(1) }, 2, tasks(4), 2), true);
 });
 
-test("permits that running tasks hold do not move to another shard", async () => {
+test("the ledger allocates nothing until every shard has reported its usage", () => {
+  const [none, one] = [0, 1].map((tasks) => ({ tasks, permits: 0 })) as [Permits, Permits];
+  const ledger = new Ledger();
+  ledger.record({ shard: 0, version: 1, target: none, used: none });
+  equal(ledger.allocate({ shard: 0, target: one }, 2, one, 2), false);
+  ledger.record({ shard: 1, version: 1, target: none, used: none });
+  equal(ledger.allocate({ shard: 0, target: one }, 2, one, 2), true);
+});
+
+/** Returns two shards on a reliable network that share a concurrency of 4. */
+async function twoShards(): Promise<MultiShardEnv> {
   const env = new MultiShardEnv(1, 2);
   env.isGood = true;
   for (const shard of [0, 1]) {
@@ -102,6 +115,29 @@ test("permits that running tasks hold do not move to another shard", async () =>
     settings,
     shards: 2,
   });
+  return env;
+}
+
+test("a late allocation does not restore permits that the shard has returned", async () => {
+  const env = await twoShards();
+  for (let i = 0; i < 10; i++) await env.allocate();
+  const [view] = finishSteps(viewAllocations((env.engines[0] as Engine).state));
+  ok(view && view.share.tasks > 0);
+  const { id, version, tasks, permits } = view.share;
+  await env.create(1, 4);
+  for (let i = 0; env.running() < 4; i++) {
+    ok(i < 100, "the permits do not move");
+    env.now += 100;
+    await env.allocate();
+    await env.claim(1, 10);
+  }
+  await env.run(0, { kind: "setShare", tenant, name, id, version, tasks, permits });
+  await env.create(0, 4);
+  equal((await env.claim(0, 10)).length, 0);
+});
+
+test("permits that running tasks hold do not move to another shard", async () => {
+  const env = await twoShards();
   const startIn = async (shard: number) => {
     for (let i = 0; i < 10; i++) await env.allocate();
     return (await env.claim(shard, 10)).length;
