@@ -667,8 +667,10 @@ export class ClusterMembership implements NodeReceiver {
   private onTableWelcome(from: StoreId, table: PlacementTable): void {
     const { clusterId, version, shards } = table;
     if (!this.mayJoin(clusterId, shards.length) || !isListed(table, this.self.storeId)) return;
-    this.deps.logger.info("joined the cluster", { from, tableVersion: version });
     this.map.adopt(table, clusterId);
+    // The table could not be saved, and the node is stopping.
+    if (this.map.version < version) return;
+    this.deps.logger.info("joined the cluster", { from, tableVersion: version });
     this.join(version === 0 ? fileOf(table) : { clusterId, founders: [] });
   }
 

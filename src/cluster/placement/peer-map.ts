@@ -26,6 +26,8 @@ export interface PeerMapDeps {
   readonly stored: PlacementTable | null;
   /** Persists a table. */
   readonly save: (table: PlacementTable) => void;
+  /** Stops the node, because a table could not be saved. */
+  readonly fatal: (error: unknown) => void;
   /** Returns the cluster whose tables count; "" if it is not known yet. */
   readonly clusterId: () => string;
   /** Returns version 0; null until this node has joined. */
@@ -65,7 +67,12 @@ export class PeerMap implements ClusterMap {
   /** @param clusterId - the cluster that this node is about to join */
   adopt(table: PlacementTable, clusterId = this.deps.clusterId()): void {
     if (table.clusterId !== clusterId || table.version <= this.version) return;
-    this.deps.save(table);
+    try {
+      this.deps.save(table);
+    } catch (error) {
+      this.deps.fatal(error);
+      return;
+    }
     this.table = table;
     this.update(true);
   }

@@ -28,6 +28,7 @@ function mesh(identities: readonly NodeIdentity[], stored: PlacementTable | null
   const nodes = identities.map((self) => {
     const led: LedShard[] = [];
     const saved: number[] = [];
+    const errors: unknown[] = [];
     const others = identities.filter((other) => other !== self);
     const map = new PeerMap({
       selfId: self.storeId,
@@ -39,6 +40,7 @@ function mesh(identities: readonly NodeIdentity[], stored: PlacementTable | null
       timers: {} as never,
       stored,
       save: ({ version }) => void saved.push(version),
+      fatal: (error) => void errors.push(error),
       clusterId: () => clusterId,
       derive: () => first,
       status: () => ({ zone: "", isDiskFull: false, led }),
@@ -47,7 +49,7 @@ function mesh(identities: readonly NodeIdentity[], stored: PlacementTable | null
     const leaders = new ShardLeaders({ shards: [null, null, null], map, connected });
     map.onChange(() => leaders.update());
     for (const other of others) map.connected(other);
-    return { self, map, led, saved, leaders };
+    return { self, map, led, saved, errors, leaders };
   });
   let delivered = 0;
   function deliver(): void {
@@ -72,6 +74,14 @@ test("a new table reaches each node once, and then the nodes are silent", () => 
   const count = sent.length;
   for (const { map } of nodes) map.tick();
   assert.equal(sent.length, count);
+});
+
+test("a table that cannot be saved is not adopted, and stops the node", () => {
+  const [{ map, saved, errors }] = mesh([identity(1)]).nodes;
+  const error = new Error("no space left on device");
+  saved.push = () => assert.fail(error);
+  map.adopt({ ...first, version: 2 });
+  assert.deepEqual([map.version, errors], [0, [error]]);
 });
 
 test("the table of another cluster is ignored, on disk and when it is offered", () => {
