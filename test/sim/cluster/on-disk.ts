@@ -18,6 +18,8 @@ import { root, type SimNode } from "./sim-node.ts";
  * @param term - the entry's term; any term if omitted
  */
 export function isStored(node: SimNode, shard: ShardId, index: number, term?: number): boolean {
+  // A founder may not have created its replica yet when the others commit their first entry.
+  if (!createMemoryFiles(node.disk).existsSync(`${root}/shard-${shard}/current`)) return false;
   const path = node.storePath(shard);
   const { rows } = node.disk.store(path);
   const stored = (key: Buffer) => {

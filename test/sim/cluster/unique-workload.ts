@@ -63,7 +63,12 @@ async function postpone(client: ScriptClient, key: string): Promise<void> {
   );
   const { runAtMs, createdAtMs } = await client.read(first);
   const delayMs = runAtMs - createdAtMs;
-  must(delayMs === longMs, "a unique task is not postponed past its deadline", key, delayMs);
+  // A step of the wall clock moves the displayed end of a delay, but not the time of creation.
+  const shard = shardOfTask(first, 0, client.sim.shardIds.length);
+  const steps = client.sim.nodes.flatMap(({ shards }) => shards[shard]?.state.wall.steps ?? []);
+  const offsets = [0, ...steps.map(({ offsetMs }) => offsetMs)];
+  const isKept = offsets.some((from) => offsets.includes(from + delayMs - longMs));
+  must(isKept, "a unique task is not postponed past its deadline", key, delayMs);
 }
 
 async function replace(client: ScriptClient, key: string): Promise<void> {
