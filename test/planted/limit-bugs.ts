@@ -132,6 +132,7 @@ export const limitBugs: readonly Planted[] = [
     file: "src/features/limits/allocation/key-commands.ts",
     find: "limit.keyAllocations.ledgers.set(key, new Ledger(row.loans));",
     put: "new Ledger(row.loans);",
+    test: "test/queue/shared-keys.test.ts",
   },
   {
     id: "L18",
@@ -154,5 +155,6 @@ export const limitBugs: readonly Planted[] = [
     file: "src/features/limits/allocation/key-state.ts",
     find: "    if (!ledger) return null;\n",
     put: "    if (!ledger || ledger.entries.size > 0) return null;\n",
+    test: "test/queue/shared-keys.test.ts",
   },
 ];
