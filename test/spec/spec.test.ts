@@ -6,8 +6,8 @@ import { type Feature, mustWait } from "./model/model.ts";
 import { describeFailure, replay, runSeed, shrink } from "./search.ts";
 import { claimRoute, type Step } from "./steps.ts";
 
-/** The first twelve, three more with steps, and three with single-shard queues. */
-const seeds = [...Array.from({ length: 12 }, (_, i) => i + 1), 17, 44, 113, 19, 40, 50];
+/** The first twelve, three more with steps, three with single-shard queues, and two with superseded tasks. */
+const seeds = [...Array.from({ length: 12 }, (_, i) => i + 1), 17, 44, 113, 19, 40, 50, 365, 441];
 
 test("the product does what the reference says, with one shard and with four", async () => {
   for (const seed of seeds) {

@@ -2,7 +2,7 @@
 import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
 import { specTenant } from "../product/http-api.ts";
 import { type Call, Difference, type Feature } from "./model.ts";
-import type { Task } from "./task.ts";
+import { isQueued, type Task } from "./task.ts";
 
 interface Event {
   readonly operation: string;
@@ -36,6 +36,8 @@ function byTask(events: readonly Event[]): string {
 export const eventLog: Feature = (model) => {
   /** A sequence has fewer events than any log keeps. */
   const logs = new Map<string, Event[]>();
+  /** A superseded task is canceled by the move that ends its lease. The model needs a second one. */
+  const canceledByMove = new Set<Task>();
 
   function append({ queue, id, shard }: Task, operation: string): void {
     // A schedule that predates the setting may create tasks in another shard.
@@ -57,7 +59,11 @@ export const eventLog: Feature = (model) => {
       },
     },
 
-    moved: (task, _from, cause) => append(task, cause),
+    moved(task, from, cause) {
+      if (cause === "cancel" && canceledByMove.delete(task)) return;
+      if (from === "leased" && isQueued(task) && task.isSuperseded) canceledByMove.add(task);
+      append(task, cause);
+    },
     updated: (task) => append(task, "update"),
 
     settingsChanged(queue) {

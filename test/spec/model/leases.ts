@@ -103,7 +103,8 @@ export const leases: Feature = (model) => {
       "POST /tasks/:id/nack": forHolder<Nack>(model, (task, { delaySeconds, postpone }) => {
         if (postpone) return handBack(task, toMs(delaySeconds));
         retry(model, task, "nack", delaySeconds);
-        return { state: task.state };
+        // unique-tasks.md: the response names the retry that a superseded task does not get.
+        return task.isSuperseded && task.state !== "dead" ? {} : { state: task.state };
       }),
       "POST /tasks/:id/abandon": forHolder(model, (task) => {
         const count = (abandons.get(task) ?? 0) + 1;
