@@ -111,6 +111,42 @@ test("the running tasks of a queue that joins a limit count in all shards", asyn
   }
 });
 
+test("a shard does not reuse its permit while tasks of other shards fill the limit", async () => {
+  for (const keys of ["uv", "vu", "wx", "xw", "uw", "wu"]) {
+    const [first = "", second = ""] = keys;
+    const create = (payload: string, fairnessKey: string) =>
+      request("POST /tasks", {}, { queue: "a", payload, fairnessKey });
+    await check(4, [
+      request("PUT /limits/:name", { name: "m" }, { concurrency: 1 }),
+      create("long", first),
+      request(claimRoute, {}, {}),
+      create("short", second),
+      request(claimRoute, {}, { leaseSeconds: 2 }),
+      create("next", second),
+      { kind: "wait", ms: 400 },
+      request("PUT /queues/:queue", { queue: "a" }, { limits: ["m"] }),
+      request(claimRoute, {}, { waitSeconds: 20 }),
+      { kind: "wait", ms: 2600 },
+    ]);
+  }
+});
+
+test("costly tasks in two shards get the permits of two rate limits", async () => {
+  const tasks = [{ fairnessKey: "x" }, {}].map((key, i) => {
+    return { queue: "a", payload: `t${i}`, cost: 9, ...key };
+  });
+  await check(4, [
+    request("PUT /limits/:name", { name: "n" }, { rate: 4 }),
+    request("POST /tasks/batch", {}, { tasks }),
+    request("POST /queues/:queue/pause", { queue: "a" }, {}),
+    request(claimRoute, {}, { waitSeconds: 20 }),
+    request("PUT /limits/:name", { name: "m" }, { rate: 4 }),
+    request("PUT /queues/:queue", { queue: "a" }, { limits: ["m", "n"] }),
+    request("POST /queues/:queue/resume", { queue: "a" }, {}),
+    { kind: "wait", ms: 3000 },
+  ]);
+});
+
 test("the keys of an ordered single-shard queue start at once and within their limit, among 12 shards", async () => {
   const settings = { singleShard: true, ordered: true, limits: ["m"] };
   const tasks = [..."xyzxyz"].map((fairnessKey, i) => ({
