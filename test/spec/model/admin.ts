@@ -96,7 +96,10 @@ export const admin: Feature = (model) => {
     if (action !== "cancel")
       return count((task) => reschedule(model, task, due, action === "run-now"));
     for (const task of tasks) cancelForClient(task);
-    return count(({ state }) => state === "canceled");
+    // A child that was canceled with its parent, and removed at once, is not counted.
+    const mayBeGone = ({ origin, queue }: Task) =>
+      origin === "child" && model.settings(queue).maxFailed === 0;
+    return tasks.some(mayBeGone) ? {} : count(({ state }) => state === "canceled");
   }
 
   return {

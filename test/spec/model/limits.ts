@@ -1,4 +1,6 @@
 /** limits.md: named limits on concurrency and rate, overall and for each key. */
+import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
+import { specTenant } from "../product/http-api.ts";
 import { type Call, type Feature, type Hold, type Model, mayWait, mustWait } from "./model.ts";
 import { Overrides } from "./overrides.ts";
 import { type LimitRule, RateWindow } from "./rates.ts";
@@ -66,11 +68,23 @@ class Limit {
     for (const key of this.windows.keys()) this.windowOf(key);
   }
 
+  /** queues.md: a task outside the home shard of a single-shard queue is counted separately. */
+  private hasMisplacedTask(key: string): boolean {
+    const { model } = this;
+    return [...model.named.values()].some((task) => {
+      const { queue, shard, fields } = task;
+      const isOutside = shard !== homeShardOfQueue(specTenant, queue, model.shards);
+      const isMisplaced = isOutside && model.settings(queue).singleShard === true;
+      return isMisplaced && fields.fairnessKey === key && this.covers(task);
+    });
+  }
+
   holds(task: Task): Hold[] {
     const { model } = this;
     const isCounted = model.shards === 1 || model.now >= this.changedAt + countingMs;
     return [...new Set([undefined, task.fields.fairnessKey])].flatMap((key) => {
       const what = key === undefined ? `limit ${this.name}` : `key ${key} of limit ${this.name}`;
+      if (key !== undefined && this.hasMisplacedTask(key)) return mayWait(`${what} is split`);
       const shares = (other: Task) =>
         this.covers(other) && (key ?? other.fields.fairnessKey) === other.fields.fairnessKey;
       const { concurrency = Number.POSITIVE_INFINITY } = this.ruleOf(key);

@@ -25,8 +25,9 @@ export const retentionByCount: Feature = (model) => {
   /** Of the tasks that finished at once, the product chooses the oldest. */
   function displaceOldest(): void {
     const counted = model.tasks.filter((task) => isFinished(task) && !displaced.has(task));
-    const rank = (task: Task) =>
-      model.shown(task) ? 2 - Number(isKept(task) || retriedUntil(task) !== null) : 0;
+    const isExempt = (task: Task) =>
+      isKept(task) || task.origin === "unique" || retriedUntil(task) !== null;
+    const rank = (task: Task) => (model.shown(task) ? 2 - Number(isExempt(task)) : 0);
     counted.sort((a, b) => a.step - b.step || rank(a) - rank(b));
     for (const [i, task] of counted.entries()) {
       if (!model.settings(task.queue).singleShard) continue;
@@ -50,6 +51,9 @@ export const retentionByCount: Feature = (model) => {
       // A unique task holds its key only while it exists, so only time removes it.
       for (const task of displaced) {
         if (isKept(task) || task.origin === "unique") continue;
+        // The request that ends a task's exemption may also remove the setting.
+        if (maxFor(task) === undefined && model.shown(task) && retriedUntil(task) === null)
+          continue;
         const end = retriedUntil(task);
         if (end === null) model.move(task, "retentionEnd", "deleted");
         else deleteAfter(model, task, end);
