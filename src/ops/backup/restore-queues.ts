@@ -13,8 +13,12 @@ import { taskFields } from "../../base/task/fields.ts";
 import { formatTaskId, parseTaskId, taskIdBytes } from "../../base/task/id.ts";
 import { decodeMetadata } from "../../base/task/metadata.ts";
 import { ConfigError } from "../../config/config.ts";
-import { positionedTasksQuery, unpositionedTasksQuery } from "../../features/ordering/listing.ts";
-import { type BlockedKeyView, blockedKeysQuery } from "../../features/ordering/queries.ts";
+import {
+  type BlockedKeyView,
+  blockedKeysQuery,
+  positionedTasksQuery,
+  unpositionedTasksQuery,
+} from "../../features/ordering/queries.ts";
 import {
   type SectionCursor,
   type SectionPageView,
@@ -128,7 +132,7 @@ export class QueuesRestorer {
     if (!this.seen.has(queue)) {
       const settings = await this.request<{ ordered?: boolean }>(queuePath(queue), { nullOn: 403 });
       if (settings === null)
-        this.warn(`cannot verify that ${queue} is ordered: the token lacks the role admin`);
+        this.warn(`cannot verify that ${queue} is ordered: the token may not read its settings`);
       else if (settings.ordered !== true) {
         throw new ConfigError([
           `--to: ${queue} is ordered in the backup, but not on the server`,

@@ -51,13 +51,13 @@ type Entry = QueueBacklog & QueueDemand & { readonly shard: number };
 
 /** Returns the permits that each shard should have. */
 export function planAllocations(total: Permits, reported: readonly ShardLoad[]): Permits[] {
-  const loads = reported.map((load) => ({ ...load, need: lastingNeedOf(load, total) }));
+  const loads = reported.map((load) => ({ ...load, need: permitsNeeded(load, total) }));
   const queues = inTurnOrder(loads);
   const partsOf = (kind: Kind) =>
     Number.isFinite(total[kind]) ? new Division(kind, total[kind], loads, queues).plan() : [];
   const [tasks, permits] = [partsOf("tasks"), partsOf("permits")];
-  // More tasks than the total run if their queue has joined the limit, or the limit was lowered. A
-  // shard must then not reuse the permit of a task that ends.
+  // Usage exceeds the limit if it was lowered, or attached to a queue with running tasks. A shard must
+  // then not reuse the permit of a task that ends.
   const excess = sum(loads.map(({ used }) => used.tasks)) - total.tasks;
   return loads.map(({ used }, i) => ({
     tasks: Math.min(tasks[i] ?? 0, excess > 0 ? Math.max(0, used.tasks - excess) : total.tasks),
@@ -69,7 +69,7 @@ export function planAllocations(total: Permits, reported: readonly ShardLoad[]):
  * Returns the rate permits that a shard needs for its next task. A shard reports a need only while it
  * lacks the permits, but must keep them while the task waits for those of another limit.
  */
-function lastingNeedOf({ need, queues }: ShardLoad, total: Permits): number {
+function permitsNeeded({ need, queues }: ShardLoad, total: Permits): number {
   const shared = queues.filter(({ ready, limits }) => ready > 0 && limits.length > 0);
   return shared.reduce((max, { cost }) => Math.max(max, Math.min(cost, total.permits)), need);
 }
