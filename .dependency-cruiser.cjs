@@ -64,6 +64,7 @@ const layers = {
     src: [
       belowFeatures,
       "node/(features|node-tls|open-replica)\\.ts",
+      "features/ordering/queries\\.ts",
       "features/transactions/section-queries\\.ts",
     ],
   },
