@@ -44,21 +44,9 @@ const plans: Readonly<Record<string, PlanOf>> = {
   single: singlePlan,
   http: async (target, shape) => ({
     ...httpPlan(target, shape, [target.http]),
-    usesOldNames: await needsOldNames(target),
   }),
   protobuf: "protobuf",
 };
-
-/** Whether the node rejects a task that has `queue` instead of `command`. */
-async function needsOldNames({ http, token }: Target): Promise<boolean> {
-  const response = await fetch(`${http}/v1/tasks`, {
-    method: "POST",
-    headers: { authorization: `Bearer ${token}`, "content-type": "application/json" },
-    body: JSON.stringify({ queue: "probe", payload: {} }),
-  });
-  await response.arrayBuffer();
-  return response.status === 400;
-}
 
 interface Slice {
   /** Cycles per second, node CPU time in µs per cycle, and synced writes per 1,000 cycles. */

@@ -6,7 +6,7 @@ import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { createProducer, createWorker } from "quorumq/client";
 
-const cluster = { endpoints: process.env.QUORUMQ_GRPC, token: process.env.QUORUMQ_TOKEN };
+const cluster = { endpoints: process.env.GRPC_ADDRESS, token: process.env.QUORUMQ_TOKEN };
 const print = (line) => process.stdout.write(`${line}\n`);
 const missing = new Set();
 const producer = createProducer(cluster);

@@ -79,7 +79,7 @@ start_load() {
   rolled_out
   lines=0
   client run load --image "$image" --restart Never --env "QUORUMQ_TOKEN=$token" \
-    --env "QUORUMQ_GRPC=quorumq.$servers:9092" --env "QUORUMQ_HTTP=http://quorumq.$servers:8080" \
+    --env "GRPC_ADDRESS=quorumq.$servers:9092" --env "QUORUMQ_URL=http://quorumq.$servers:8080" \
     --command -- node --input-type=module -e "$(cat test-kubernetes-load.mjs)"
   client wait pod/load --for condition=Ready --timeout 3m
 }

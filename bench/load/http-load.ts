@@ -9,8 +9,6 @@ import type { HttpPlan, LoadEvent, LoadResult, Target } from "./protocol.ts";
 
 const samplesMax = 100;
 const hopsMax = 3;
-const currentNames = { queue: "queue", queues: "queues", completed: '"state":"completed"' };
-const oldNames = { queue: "command", queues: "commands", completed: '"status":"COMPLETED"' };
 
 export async function runHttp(
   plan: HttpPlan,
@@ -39,19 +37,17 @@ class HttpClient {
   private readonly run: Run;
   private readonly connection: RedirectingConnection;
   private readonly payload: Buffer;
-  private readonly names: typeof currentNames;
   private readonly claimBody: string;
   private created = 0;
   private claimed = 0;
   private sentUs = 0;
 
   constructor(run: Run, index: number) {
-    const { target, urls, queue, payloadBytes, usesOldNames } = run.plan;
+    const { target, urls, queue, payloadBytes } = run.plan;
     this.run = run;
     this.connection = new RedirectingConnection(urls[index % urls.length] as string, target);
     this.payload = createPayload(payloadBytes);
-    this.names = usesOldNames ? oldNames : currentNames;
-    this.claimBody = JSON.stringify({ [this.names.queues]: [queue] });
+    this.claimBody = JSON.stringify({ queues: [queue] });
   }
 
   create(): void {
@@ -63,7 +59,7 @@ class HttpClient {
     this.sentUs = meter.nowUs();
     this.created = meter.ledger.send(1, this.sentUs);
     setNumber(this.payload, this.created);
-    const body = `{"${this.names.queue}":"${plan.queue}","payload":${this.payload.toString("latin1")}}`;
+    const body = `{"queue":"${plan.queue}","payload":${this.payload.toString("latin1")}}`;
     this.connection.post("/v1/tasks", body, (status, response) => {
       expect(status === 202, status, response);
       meter.createAck.record((meter.nowUs() - this.sentUs) >>> 0);
@@ -97,7 +93,7 @@ class HttpClient {
 
   private complete(id: string, leaseToken: string): void {
     const { meter } = this.run;
-    const body = `{${this.names.completed},"leaseToken":"${leaseToken}"}`;
+    const body = `{"state":"completed","leaseToken":"${leaseToken}"}`;
     this.connection.post(`/v1/tasks/${id}/result`, body, (status, response) => {
       expect(status === 200, status, response);
       meter.ledger.resultAcked(this.claimed, meter.nowUs());

@@ -60,8 +60,6 @@ export interface HttpPlan extends Period {
   readonly queue: string;
   readonly payloadBytes: number;
   readonly clients: number;
-  /** Sends the field names of release 0.1, for a build that knows no others. Defaults to false. */
-  readonly usesOldNames?: boolean;
 }
 
 /** Creates tasks without completing them. */

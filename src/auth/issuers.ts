@@ -6,7 +6,7 @@
 
 import { constants } from "../base/constants/index.ts";
 import { QueueError } from "../base/errors.ts";
-import { queuesUnderBothNames } from "./deprecated.ts";
+import { queuesOfClaims } from "./queue-claims.ts";
 import {
   allRoles,
   type EntryFields,
@@ -159,7 +159,7 @@ function parseFileEntry(value: unknown, where: string, rules: IssuerRules): Issu
 
 /** @param path - null for the default claims */
 function queuesAt(claims: Claims, path: string | null): Permissions["queues"] {
-  if (path === null) return queuesUnderBothNames((name) => queuesOf(claims[name], name));
+  if (path === null) return queuesOfClaims((name) => queuesOf(claims[name], name));
   return queuesOf(claimAt(claims, path), path);
 }
 

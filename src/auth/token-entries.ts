@@ -9,7 +9,7 @@ import type { RateRule } from "../base/client-rate-limiter.ts";
 import { constants } from "../base/constants/index.ts";
 import { QueueError } from "../base/errors.ts";
 import { tokenOfName } from "./client-certificate.ts";
-import { queuesFieldOf, queuesUnderBothNames } from "./deprecated.ts";
+import { queuesOfClaims } from "./queue-claims.ts";
 
 /**
  * - producer, worker, admin: access to the tasks and queues of the token's tenant.
@@ -42,7 +42,7 @@ export const defaultTenant = "default";
 
 export const allRoles = ["producer", "worker", "admin", "operator", "monitor"] as const;
 const rolesRule = `one of ${allRoles.join(", ")}`;
-const fileFields = [
+const fileFields = new Set([
   "token",
   "tokenSha256",
   "certificate",
@@ -50,9 +50,10 @@ const fileFields = [
   "tenantId",
   "roles",
   "scopes",
+  "queues",
   "requestsPerSecond",
   "bytesPerSecond",
-];
+]);
 export const tenantPattern = /^[a-z0-9][a-z0-9-]{0,62}$/u;
 export const queuePattern = /^[A-Za-z0-9._:-]{1,128}$/u;
 const namePattern = /^[^\p{Cc}]{1,128}$/u;
@@ -76,8 +77,7 @@ export function parseTokensFile(value: unknown, rules: TokenRules): TokenEntry[]
 }
 
 function parseFileEntry(value: unknown, where: string, rules: TokenRules): TokenEntry {
-  const queuesField = queuesFieldOf(value, where);
-  const fields = toFields(value, where, new Set([...fileFields, queuesField]));
+  const fields = toFields(value, where, fileFields);
   const entryRoles = parseStrings(fields["roles"], `${where}.roles`);
   if (entryRoles === null || entryRoles.length === 0) {
     throw invalidField(`${where}.roles`, `is required: a list with at least ${rolesRule}`);
@@ -92,7 +92,7 @@ function parseFileEntry(value: unknown, where: string, rules: TokenRules): Token
     tenant: parseTenant(fields["tenantId"], `${where}.tenantId`),
     roles: entryRoles.map((role, i) => parseRole(role, `${where}.roles[${i}]`)),
     scopes: parseStrings(fields["scopes"], `${where}.scopes`),
-    queues: parseQueues(fields[queuesField], `${where}.${queuesField}`),
+    queues: parseQueues(fields["queues"], `${where}.queues`),
     ...rateOf(fields, where),
   };
 }
@@ -148,7 +148,7 @@ export function parseCodeqToken(
     tenant: parseTenant(raw["tenantId"], `${where}.raw.tenantId`),
     roles: isAdmin ? [role, "admin"] : [role],
     scopes: parseStrings(fields["scopes"], `${where}.scopes`),
-    queues: queuesUnderBothNames((name) => parseQueues(fields[name], `${where}.${name}`)),
+    queues: queuesOfClaims((name) => parseQueues(fields[name], `${where}.${name}`)),
   };
 }
 

@@ -16,9 +16,6 @@ import { printable, type Terminal } from "./terminal.ts";
 
 export interface ConnectionFlags {
   readonly url?: string;
-  /** Deprecated, like `grpc`. deprecated.ts also sets both from their variables. */
-  readonly http?: string;
-  readonly grpc?: string;
   readonly tokenFile?: string;
   readonly tokenCommand?: string;
   readonly profile?: string;
@@ -32,12 +29,8 @@ export interface ConnectionFlags {
 export interface CliConnection {
   /** Comma-separated base URLs. */
   readonly url: string;
-  /** Comma-separated gRPC addresses; undefined if they are discovered. */
-  readonly grpc: string | undefined;
-  /**
-   * Returns the token for a service; "" if none. A profile's token is sent only to its addresses.
-   */
-  tokenFor(service: "http" | "grpc"): TokenSource;
+  /** "" if there is none. A profile's token is sent only to its addresses. */
+  readonly token: TokenSource;
   /** Undefined for plaintext connections. */
   readonly tls: ClientTls | undefined;
   readonly timeoutMs: number;
@@ -65,28 +58,18 @@ export async function resolveConnection(
   const profile = name === undefined ? {} : profiles.read(name);
   const files = await tlsFiles(env, flags, profile);
   const scheme = files === undefined ? "http:" : "https:";
-  const given =
-    flags.http === undefined ? (flags.url ?? (env["QUORUMQ_URL"] || undefined)) : undefined;
-  const url = given ?? flags.http ?? profile.url ?? profile.http ?? `${scheme}${defaultHttp}`;
-  // A URL selects the server for both protocols.
-  const grpc = flags.grpc ?? (given === undefined ? profile.grpc : undefined);
+  const url = flags.url ?? (env["QUORUMQ_URL"] || profile.url) ?? `${scheme}${defaultHttp}`;
   const { token, isFromProfile } = await tokenOf(terminal, flags, profile);
+  const foreign = token !== "" && isFromProfile ? foreignAddress(profile, url) : undefined;
+  if (foreign !== undefined) {
+    terminal.note(
+      `quorumq: the token of profile ${name} is not sent to ${printable(foreign)}, which is not one of its addresses; use --token-file`,
+    );
+  }
   return {
     url,
-    grpc,
     tls: files ?? (/^\s*https:/u.test(url) ? {} : undefined),
-    tokenFor(service) {
-      if (token === "" || !isFromProfile) return token;
-      const foreign =
-        service === "grpc" && grpc !== undefined
-          ? foreignAddress(profile, profile.grpc, grpc)
-          : foreignAddress(profile, profile.url ?? profile.http, url);
-      if (foreign === undefined) return token;
-      terminal.note(
-        `quorumq: the token of profile ${name} is not sent to ${printable(foreign)}, which is not one of its addresses; use --token-file`,
-      );
-      return "";
-    },
+    token: foreign === undefined ? token : "",
     timeoutMs: timeoutOf(flags),
   };
 }
@@ -103,8 +86,8 @@ export function profileNames({ env }: Terminal, { profile }: ConnectionFlags): r
 }
 
 /** @throws CliError usage if an address is given, because it would apply to every profile */
-export function rejectAddresses({ env }: Terminal, { url, http, grpc }: ConnectionFlags): void {
-  if (url || http || grpc || env["QUORUMQ_URL"]) {
+export function rejectAddresses({ env }: Terminal, { url }: ConnectionFlags): void {
+  if (url || env["QUORUMQ_URL"]) {
     throw usageError("--url, QUORUMQ_URL: an address cannot be used with several profiles");
   }
 }
@@ -151,23 +134,11 @@ async function tlsFiles(
   }
 }
 
-/**
- * Returns the first given address that does not belong to the profile, if any. If the profile has
- * no address for the service, any port on its hosts is accepted. A profile without addresses
- * accepts all.
- */
-function foreignAddress(
-  profile: Profile,
-  ofService: string | undefined,
-  given: string,
-): string | undefined {
-  const own = addressesOf(ofService);
-  if (own.length > 0) return addressesOf(given).find((address) => !own.includes(address));
-  const hosts = [profile.url, profile.http, profile.grpc]
-    .flatMap((list) => addressesOf(list))
-    .map(hostOf);
-  if (hosts.length === 0) return undefined;
-  return addressesOf(given).find((address) => !hosts.includes(hostOf(address)));
+/** Returns the first given address that the profile lacks. A profile without any accepts all. */
+function foreignAddress(profile: Profile, given: string): string | undefined {
+  const own = addressesOf(profile.url);
+  if (own.length === 0) return undefined;
+  return addressesOf(given).find((address) => !own.includes(address));
 }
 
 /** Splits an address list, and reduces URLs to their origins. */
@@ -176,13 +147,6 @@ function addressesOf(list = ""): readonly string[] {
   return texts
     .filter((text) => text !== "")
     .map((text) => (text.includes("://") && URL.canParse(text) ? new URL(text).origin : text));
-}
-
-/** Returns the host of an address. All loopback names count as "localhost". */
-function hostOf(address: string): string {
-  const url = address.includes("://") ? address : `http://${address}`;
-  const host = URL.canParse(url) ? new URL(url).hostname : address;
-  return /^(?:localhost|127\..*|\[::1\])$/u.test(host) ? "localhost" : host;
 }
 
 async function tokenOf(

@@ -26,9 +26,6 @@ import { CliError, cliExitCodes, usageError } from "./exit-codes.ts";
 export interface Profile {
   /** Comma-separated URLs. */
   readonly url?: string;
-  /** From the deprecated flags `--http` and `--grpc`. */
-  readonly http?: string;
-  readonly grpc?: string;
   readonly tokenFile?: string;
   readonly token?: string;
   /** Paths of PEM files. */
@@ -46,7 +43,7 @@ function defaultConfigFolder(home: () => string): string {
   }
 }
 
-const fields = ["url", "http", "grpc", "tokenFile", "token", "tlsCa", "tlsCert", "tlsKey"] as const;
+const fields = ["url", "tokenFile", "token", "tlsCa", "tlsCert", "tlsKey"] as const;
 const namePattern = /^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$/u;
 
 export class Profiles {

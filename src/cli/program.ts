@@ -1,7 +1,6 @@
 /** The root command: global options, subcommands and error handling. */
 import tab from "@bomb.sh/tab/commander";
 import { Command, CommanderError, Option, type OptionValues } from "commander";
-import { acceptDeprecated } from "./deprecated.ts";
 import { CliError, cliExitCodes, usageError } from "./exit-codes.ts";
 import { Output } from "./output.ts";
 import { registerBatches } from "./register/batches.ts";
@@ -67,11 +66,10 @@ export async function runProgram(
   registerGroups(registry);
   registerCluster(registry);
   registerImport(registry);
-  const args = acceptDeprecated(registry, terminal, argv);
   tab(program, { completionCommandName: "completion" });
   try {
     if (argv.length === 0) program.help({ error: true });
-    await program.parseAsync([...args], { from: "user" });
+    await program.parseAsync([...argv], { from: "user" });
     return exitCode;
   } catch (error) {
     if (error instanceof CommanderError) return exitOfParser(error, terminal, argv);

@@ -79,17 +79,23 @@ export class CliSession {
    */
   async grpcOptions(): Promise<ConnectOptions> {
     const { effects, timeoutMs } = this;
-    const { url, grpc, token, tls } = await this.streamAddress();
+    const { url, token, tls } = await this.streamAddress();
     const urls = url.split(",").map((one) => one.trim());
     const options = { token, tls, timeoutMs, effects };
     const http = new HttpRequester({ ...options, endpoints: urls, discover: true });
-    const settings = { ...options, name: undefined, urls, grpc, transport: "grpc" } as const;
+    const settings = {
+      ...options,
+      name: undefined,
+      urls,
+      grpc: undefined,
+      transport: "grpc",
+    } as const;
     return (await createGrpcFinder(settings, http)()) as ConnectOptions;
   }
 
   private async streamAddress() {
-    const { url, grpc, tokenFor, tls } = await this.connection();
-    return { url, grpc, token: tokenFor("grpc"), tls };
+    const { url, token, tls } = await this.connection();
+    return { url, token, tls };
   }
 
   /** Returns the current TLS settings for a request that bypasses the SDK's clients. */
@@ -107,9 +113,9 @@ export class CliSession {
    * @throws CliError; QuorumQError invalid_argument for a malformed address
    */
   async client(own: ClientOverrides = {}): Promise<Client> {
-    const { url, timeoutMs, tokenFor, tls } = await this.connection();
+    const { url, timeoutMs, token, tls } = await this.connection();
     return createClient(own.url ?? url, {
-      token: tokenFor("http"),
+      token,
       tls,
       timeoutMs: own.timeoutMs ?? timeoutMs,
       transport: "http",

@@ -64,7 +64,6 @@ export function parseConfig(sources: ConfigSources): ParsedConfig {
   // Later layers win. Within a layer, all values of a key must agree.
   for (const layer of [fromFile, fromEnv, flags.values]) {
     applyLayer(layer, values, origins, problems);
-    notices.push(...layer.flatMap(({ deprecation }) => deprecation ?? []));
   }
   if (problems.length > 0) throw new ConfigError(problems);
 

@@ -28,7 +28,6 @@ import {
   processCount,
   replicaCount,
   seconds,
-  strings,
   type ValueType,
   wholeSeconds,
 } from "./value-types.ts";
@@ -80,11 +79,6 @@ export const configKeys = {
     origins(constants.corsOrigins),
     [],
     "origins allowed to call the HTTP API (CORS): https://host:port,…, or *; none by default",
-  ),
-  "http.legacyUserAgents": key(
-    strings(16),
-    [],
-    "User-Agent prefixes, such as node or curl/, whose responses also get the deprecated names",
   ),
   "http.dashboard": key(boolean(), true, "serve the dashboard at / of the HTTP listener"),
   "http.slowMs": key(

@@ -4,7 +4,6 @@
  */
 import { parseArgs } from "node:util";
 import { parseDocument } from "yaml";
-import { deprecatedKeys } from "./deprecated-keys.ts";
 import { type ConfigKey, configKeyNames, definitionOf, envName } from "./keys.ts";
 import { parseJsonSetting, ValueError } from "./value-types.ts";
 import { classifyVariable, codeqWarnings, isServiceVariable } from "./variables.ts";
@@ -17,8 +16,6 @@ export interface RawValue {
   readonly syntax: "text" | "yaml";
   /** For messages: `env PORT`, `flag --http.port` or `file quorumq.yaml`. */
   readonly origin: string;
-  /** The warning to log if the value was given under a deprecated name. */
-  readonly deprecation?: string | undefined;
 }
 
 export type Environment = Readonly<Record<string, string | undefined>>;
@@ -28,8 +25,6 @@ const prefix = "QUORUMQ_";
 export const nonKeyVariables: ReadonlySet<string> = new Set([
   "QUORUMQ_CONFIG",
   "QUORUMQ_URL",
-  "QUORUMQ_HTTP",
-  "QUORUMQ_GRPC",
   "QUORUMQ_TOKEN",
   "QUORUMQ_TOKEN_FILE",
   "QUORUMQ_TOKEN_COMMAND",
@@ -58,16 +53,7 @@ export interface Flags {
   readonly configFile: string | undefined;
 }
 
-/** Every accepted name of a key, with the key. */
-const keysByName: ReadonlyMap<string, ConfigKey> = new Map([
-  ...configKeyNames.map((key) => [key, key] as const),
-  ...deprecatedKeys,
-]);
-
-/** Returns the warning for a name that differs from the current one. */
-function deprecationOf(given: string, current: string): string | undefined {
-  return given === current ? undefined : `${given}: deprecated; use ${current}`;
-}
+const keysByName = new Map<string, ConfigKey>(configKeyNames.map((key) => [key, key]));
 
 /** Reads `--<key> value`, `--<key>=value` and, for switches, `--<key>`. */
 export function readFlags(argv: readonly string[], problems: string[]): Flags {
@@ -100,10 +86,7 @@ export function readFlags(argv: readonly string[], problems: string[]): Flags {
     else if (key === undefined) configFile = value;
     else if (definitionOf(key).isSecret) {
       problems.push(`${rawName}: secrets come from the environment or a file, not from a flag`);
-    } else {
-      const deprecation = deprecationOf(`--${name}`, `--${key}`);
-      values.push({ key, raw: value, syntax: "text", origin: `flag --${name}`, deprecation });
-    }
+    } else values.push({ key, raw: value, syntax: "text", origin: `flag --${name}` });
     seen.add(name);
   }
   return { values, configFile };
@@ -121,19 +104,11 @@ export function readEnvironment(
   notices: string[],
 ): readonly RawValue[] {
   const values: RawValue[] = [];
-  /** Every accepted variable, with the spelling to suggest for it. */
-  const known = new Map([["QUORUMQ_CONFIG", "QUORUMQ_CONFIG"]]);
+  const known = new Set(["QUORUMQ_CONFIG"]);
   for (const key of configKeyNames) {
     const aliases = definitionOf(key).aliases.filter((name) => name.startsWith(prefix));
-    for (const name of [envName(key), ...aliases]) known.set(name, name);
+    for (const name of [envName(key), ...aliases]) known.add(name);
     values.push(...readNames(key, env, notices));
-  }
-  for (const [former, key] of deprecatedKeys) {
-    const [name, current] = [envName(former), envName(key)];
-    known.set(name, current);
-    const raw = env[name] ?? "";
-    const deprecation = deprecationOf(name, current);
-    if (raw !== "") values.push({ key, raw, syntax: "text", origin: `env ${name}`, deprecation });
   }
   values.push(...readPersistence(env["PERSISTENCE_CONFIG"] ?? "", problems));
   values.push(
@@ -203,7 +178,7 @@ function readPersistence(value: string, problems: string[]): readonly RawValue[]
   return values;
 }
 
-/** Reads codeQ's legacy variables for a JWT issuer, such as IDENTITY_JWKS_URL and WORKER_ISSUER. */
+/** Reads codeQ's variables for a JWT issuer, such as IDENTITY_JWKS_URL and WORKER_ISSUER. */
 function readIdentity(
   env: Environment,
   role: "producer" | "worker",
@@ -245,9 +220,7 @@ export function readYaml(source: string, name: string, problems: string[]): read
       problems.push(`${quoteInput(given)}: unknown configuration key (${origin})`);
       return;
     }
-    const deprecation = deprecationOf(given, key);
-    const place = deprecation === undefined ? origin : `${origin} (${given})`;
-    values.push({ key, raw, syntax: "yaml", origin: place, deprecation });
+    values.push({ key, raw, syntax: "yaml", origin });
   };
   for (const [group, inner] of Object.entries(parsed)) {
     if (keysByName.has(group)) {

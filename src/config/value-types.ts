@@ -221,16 +221,6 @@ export function listeners(): ValueType<readonly Address[]> {
   return list(rule, (item) => parseAddress(item, rule, 0), formatAddress, { min: 1, max: 2 });
 }
 
-/** `a,b,…` */
-export function strings(max: number): ValueType<readonly string[]> {
-  const rule = `at most ${max} strings that are not empty`;
-  const parse = (item: string) => {
-    if (item === "") throw new ValueError(rule);
-    return item;
-  };
-  return list(rule, parse, String, { min: 0, max });
-}
-
 /** `id=host:port,…` */
 export function peers(max: number): ValueType<readonly PeerAddress[]> {
   const rule = `at most ${max} of id=host:port, with unique ids and addresses`;

@@ -74,11 +74,11 @@ export function isServiceVariable(name: string, value: string): boolean {
   return serviceNames.some((pattern) => pattern.test(name));
 }
 
-/** @param known - all variable names that a node recognizes, each with the name to suggest */
+/** @param known - all variable names that a node recognizes */
 export function classifyVariable(
   name: string,
   value: string,
-  known: ReadonlyMap<string, string>,
+  known: ReadonlySet<string>,
 ): VariableKind {
   if (isServiceVariable(name, value)) return { kind: "service" };
   const rest = name.slice(prefix.length);
@@ -86,8 +86,8 @@ export function classifyVariable(
     if (rest !== short && isTypo(rest, short)) return { kind: "typo", meant };
   }
   let similar: string | undefined;
-  for (const [candidate, meant] of known) {
-    const expected = candidate.slice(prefix.length);
+  for (const meant of known) {
+    const expected = meant.slice(prefix.length);
     if (isTypo(rest, expected)) return { kind: "typo", meant };
     if (expected.endsWith(`_${rest}`)) similar ??= meant;
   }

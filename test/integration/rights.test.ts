@@ -4,8 +4,8 @@
  * The lists come from those documents, so a new route or message is either covered or fails here.
  * Then every field that declares a named object is given one that the token does not allow.
  *
- * Each caller has two tokens, a static one and a signed one (JWT). Each route has two paths, and
- * the signed token is used for those below /v1/codeq.
+ * Each caller has two tokens, a static one and a signed one (JWT). Each route is called with both,
+ * and codeQ's operations are also called under /v1/codeq.
  */
 
 import assert from "node:assert/strict";
@@ -19,13 +19,13 @@ import * as grpc from "@grpc/grpc-js";
 import { type AnyDefinition, loadSync } from "@grpc/proto-loader";
 import type { JWK } from "jose";
 import type { Reference } from "../../src/base/task/references.ts";
-import { oldCommonNames, oldRoutes } from "../../src/edge/http/deprecated/names.ts";
+import { codeqOperations } from "../../src/edge/http/codeq/operations.ts";
 import { eachItem, type NamedField } from "../../src/edge/http/named-fields.ts";
 import type { HttpRoute } from "../../src/edge/http/route.ts";
 import { allRoutes } from "../../src/edge/http/routes/index.ts";
 import { features } from "../../src/node/features.ts";
 import { makeKey, sign, type TestKey } from "../unit/auth/issuer.ts";
-import { bodyForPath, withCodeqNames } from "../unit/http/fakes/codeq-client.ts";
+import { requestUnder, withCodeqNames } from "../unit/http/fakes/codeq-client.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
 const roles = ["producer", "worker", "admin", "operator", "monitor"];
@@ -37,6 +37,8 @@ const all = ["producer", "worker", "admin"];
 const secret = "marked-5c1e";
 
 interface Operation {
+  /** The body to send. */
+  readonly example: unknown;
   readonly method: string;
   readonly path: string;
   readonly security?: readonly unknown[];
@@ -64,6 +66,9 @@ let server: Server;
 
 const tokenOf = (name: string): string => `${name}-${"t".repeat(40)}`;
 const signed = new Map<string, string>();
+/** Marks a path that is called with the signed token. It is not sent. */
+const signedMark = "signed:";
+const apiPrefixes = ["/v1", `${signedMark}/v1`, "/v1/codeq"];
 const keys: JWK[] = [];
 const issuer = createServer((_, response) => response.end(JSON.stringify({ keys })));
 
@@ -132,10 +137,18 @@ before(async () => {
   for (const [path, item] of Object.entries(document.paths)) {
     const { servers, ...methods } = item as Readonly<Record<string, Operation>>;
     const prefixes =
-      servers === undefined ? ["/v1", "/v1/codeq"] : [path.includes("/topics/") ? "/v1/codeq" : ""];
+      servers === undefined ? apiPrefixes : [path.includes("/topics/") ? "/v1/codeq" : ""];
     for (const [method, operation] of Object.entries(methods)) {
       for (const prefix of prefixes) {
-        operations.push({ ...operation, method: method.toUpperCase(), path: prefix + path });
+        const example = operation.requestBody?.content["application/json"].example;
+        const sent = requestUnder(prefix, method.toUpperCase(), path, example);
+        if (sent === null) continue;
+        operations.push({
+          ...operation,
+          method: method.toUpperCase(),
+          path: sent.url,
+          example: sent.body,
+        });
       }
     }
   }
@@ -155,9 +168,9 @@ async function send(
   body?: unknown,
   headers: Readonly<Record<string, string>> = {},
 ): Promise<Reply> {
-  const isSigned = path.startsWith("/v1/codeq/");
+  const isSigned = path.startsWith(signedMark);
   const secretOf = (name: string) => (isSigned ? signed.get(name) : tokenOf(name));
-  const response = await fetch(`${server.url}${path}`, {
+  const response = await fetch(server.url + path.replace(signedMark, ""), {
     method,
     headers: {
       ...headers,
@@ -174,8 +187,8 @@ function aim(value: unknown, { id, queue = "open", leaseToken }: RequestTarget):
   if (Array.isArray(value)) return value.map((one) => aim(one, { id, queue, leaseToken }));
   if (typeof value !== "object" || value === null) return value;
   const aimed = Object.entries(value).map(([name, field]) => {
-    if (["queue", "election", "group"].includes(name)) return [name, queue];
-    if (name === "queues") return [name, [queue]];
+    if (["queue", "command", "election", "group"].includes(name)) return [name, queue];
+    if (["queues", "commands", "eventTypes"].includes(name)) return [name, [queue]];
     if (name === "taskId" && id !== undefined) return [name, id];
     if (name === "leaseToken" && leaseToken !== undefined) return [name, leaseToken];
     if (name === "waitSeconds") return [name, 0];
@@ -191,7 +204,7 @@ function callRoute(
   token: string | null,
   target: RequestTarget = {},
 ): Promise<Reply> {
-  const { method, path, requestBody } = operation;
+  const { method, path, example } = operation;
   const { id = nobody, queue = "open" } = target;
   const place = path.includes("/members/") ? "n9" : id;
   const schedule = path.replace(
@@ -203,8 +216,7 @@ function callRoute(
   const query = path.endsWith("by-idempotency-key") ? "?idempotencyKey=the-key" : ending;
   const url =
     schedule.replace("{id}", place).replace(/\{(?:queue|election|group)\}/u, queue) + query;
-  const example = requestBody?.content["application/json"].example;
-  return send(method, url, token, bodyForPath(method, url, aim(example, target)));
+  return send(method, url, token, aim(example, target));
 }
 
 const isRejected = ({ status }: Reply): boolean => status === 401 || status === 403;
@@ -219,7 +231,7 @@ describe("each route of the document", () => {
     assert.deepEqual(silent.map(named), []);
     assert.deepEqual(
       operations.filter((one) => !one["x-roles"]).map(({ path }) => path.replace(/^\/v1/u, "")),
-      ["/cluster/nodes", "/codeq/cluster/nodes"].concat([
+      ["/cluster/nodes", `${signedMark}/v1/cluster/nodes`].concat([
         "/livez",
         "/readyz",
         "/healthz",
@@ -424,8 +436,8 @@ function sendProbe(
   { value, who = "guest" }: Omit<Probe, "expected">,
 ): Promise<Reply> {
   const [method = "", current = ""] = route.endpoint.split(" ");
-  const old = prefix === "/v1/codeq" ? { ...oldRoutes[route.endpoint] } : null;
-  const pattern = old?.path ?? current;
+  const codeq = prefix === "/v1/codeq" ? codeqOperations[route.endpoint] : undefined;
+  const pattern = codeq?.path ?? current;
   const given = (wanted: Location) => (location === wanted ? { [path.join()]: value } : {});
   const parameters = {
     id: pattern.startsWith("/workflows") ? "mixed" : nobody,
@@ -433,11 +445,7 @@ function sendProbe(
   } as Record<string, string>;
   const url = pattern.replace(/:(\w+)/gu, (_, name) => parameters[name] ?? "open");
   const ending = isEventStream(url) ? { seconds: "0" } : {};
-  const values = withCodeqNames(
-    { ...ending, ...given("query") },
-    old ? { ...oldCommonNames, ...old.query } : {},
-  );
-  const query = new URLSearchParams(values as Record<string, string>);
+  const query = new URLSearchParams({ ...ending, ...given("query") });
   let body = route.body && aim(route.example ?? {}, {});
   if (location === "body") body = withValue(body, path, value);
   if (location === "item") {
@@ -452,7 +460,7 @@ function sendProbe(
     method,
     `${prefix}${url}?${query}`,
     who,
-    withCodeqNames(body, old?.body),
+    withCodeqNames(body, codeq?.body),
     given("header"),
   );
 }
@@ -463,6 +471,16 @@ const namedFields = routes.flatMap((route) =>
     route.named[location].map((field) => ({ route, location, field })),
   ),
 );
+
+/** Returns whether a route reads a field under `prefix`. */
+function isRead(prefix: string, route: HttpRoute, location: Location, path: NamedField["path"]) {
+  if (prefix !== "/v1/codeq") return true;
+  const operation = codeqOperations[route.endpoint];
+  if (operation === undefined) return false;
+  if (location !== "body" && location !== "item") return true;
+  const name = String(path.findLast((part) => part !== eachItem));
+  return name.startsWith("queue") || operation.accepts?.includes(name) === true;
+}
 
 async function jsonOf<T>(reply: Promise<Reply>): Promise<T> {
   const { status, text } = await reply;
@@ -501,10 +519,10 @@ describe("each field that names something", () => {
     };
     probeOf = ({ reference, path }) => {
       const name = path.findLast((part) => part !== eachItem);
-      const oldName = name
+      const codeqName = name
         ?.replace(/^queue$/u, "command")
         .replace("queues", "(commands|eventTypes)");
-      const denied = new RegExp(`"permission_denied".*"field":"[^"]*(${name}|${oldName})`, "u");
+      const denied = new RegExp(`"permission_denied".*"field":"[^"]*(${name}|${codeqName})`, "u");
       const [forbidden, absent] = [/"permission_denied"/u, /"not_found"/u];
       const step = name === "taskId" ? (flow.tasks[0]?.taskId ?? "") : "hidden";
       const probes: Readonly<Record<Exclude<Reference, "nothing">, Probe>> = {
@@ -531,7 +549,7 @@ describe("each field that names something", () => {
     };
   });
 
-  for (const prefix of ["/v1", "/v1/codeq"]) {
+  for (const prefix of apiPrefixes) {
     test(`rejects what the token does not allow, under ${prefix}`, async () => {
       const before = await snapshot();
       const wrong: string[] = [];
@@ -541,8 +559,7 @@ describe("each field that names something", () => {
         // These need a single-shard queue; see unit/transactions/rights.test.ts.
         const isOfTransactions = route.id === "runTransactions" || route.id === "readQueue";
         if (isOfTransactions && location !== "path") continue;
-        // codeQ's routes ignore the field.
-        if (prefix === "/v1/codeq" && field.reference === "batchMember") continue;
+        if (!isRead(prefix, route, location, field.path)) continue;
         const probe = probeOf(field);
         const { status, text } = await sendProbe(prefix, route, [location, field], probe);
         if (probe.expected.test(text) && !text.includes(secret)) continue;
@@ -560,6 +577,7 @@ describe("each field that names something", () => {
         .map((route) => ({ route, location: "query", field: { path: ["queue"] } }) as const);
       const wrong: string[] = [];
       for (const { route, location, field } of [...queues, ...undeclared]) {
+        if (!isRead(prefix, route, location, field.path)) continue;
         const isDeclared = "reference" in field && field.reference === "managedQueue";
         // The JWT of a token with two entries has only the last.
         for (const who of isDeclared ? ["guest", "tenant-reader"] : ["owner"]) {
@@ -572,8 +590,7 @@ describe("each field that names something", () => {
         }
       }
       assert.deepEqual(wrong, []);
-      const name = prefix === "/v1" ? "queue" : "command";
-      const deliveries = await send("GET", `${prefix}/tasks?${name}=$webhook`, "owner");
+      const deliveries = await send("GET", "/v1/tasks?queue=$webhook", "owner");
       assert.deepEqual(deliveries, { status: 200, text: '{"tasks":[]}' });
     });
   }

@@ -474,7 +474,7 @@ export function pickTaskFields(from: AnyFields): TaskFields | null {
 
 /**
  * Like `pickTaskFields`, for a task that a workflow, schedule or other feature creates. Such a task
- * cannot join a batch, and codeQ's dialect passes the fields that a schema lacks.
+ * cannot join a batch.
  */
 export function pickTaskOptions(from: AnyFields): TaskFields | null {
   const fields = pickTaskFields(from);

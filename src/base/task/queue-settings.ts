@@ -171,12 +171,6 @@ const jsonSettingNames = [
   "secretTurn",
 ] as const;
 
-/** `webhookStates` has this name in rows, in the log and in ETags. */
-const storedStatesName = "webhookEnds";
-const storedJsonNames = jsonSettingNames.map((name) =>
-  name === "webhookStates" ? storedStatesName : name,
-);
-
 /** The settings that are also task fields. */
 export const queueSettingFields: readonly TaskField[] = taskFieldList.filter(
   ({ rule }) => rule === "queue",
@@ -227,10 +221,7 @@ const flagJson = 0x2000;
  */
 export function encodeQueueSettings(settings: QueueSettings): Buffer {
   const { maxAttempts = 0, limits: names = [], keyWeights = [], ...rest } = settings;
-  const json = JSON.stringify(
-    { ...settings, [storedStatesName]: settings.webhookStates },
-    storedJsonNames,
-  );
+  const json = JSON.stringify(settings, [...jsonSettingNames]);
   const isField = ([name]: readonly [string, unknown]) =>
     !jsonSettingNames.some((other) => other === name);
   const fields: TaskFields = Object.fromEntries(Object.entries(rest).filter(isField));
@@ -268,8 +259,7 @@ export function decodeQueueSettings(bytes: Buffer): QueueSettings {
 /** @throws DecodeError */
 function parseJsonSettings(text: string): QueueSettings {
   try {
-    const { [storedStatesName]: webhookStates, ...others } = JSON.parse(text);
-    return webhookStates === undefined ? others : { ...others, webhookStates };
+    return JSON.parse(text);
   } catch {
     throw new DecodeError("malformed queue settings");
   }

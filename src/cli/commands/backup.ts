@@ -113,9 +113,9 @@ async function backUp(
 
 /** Opens the archive stream of the first address that provides one. */
 async function open(session: CliSession, query: string): Promise<Readable> {
-  const { url: urls, tokenFor } = await session.connection();
+  const { url: urls, token: source } = await session.connection();
   const tls = await session.loadTls();
-  const token = await tokenText(tokenFor("http"));
+  const token = await tokenText(source);
   const headers = token === "" ? {} : { authorization: `Bearer ${token}` };
   let failure: unknown = null;
   for (const base of urls.split(",").map((text) => text.trim().replace(/\/+$/u, ""))) {

@@ -1,7 +1,6 @@
 /** `quorumq profile`: manages the profiles that ../profiles.ts stores. */
 import { resolve } from "node:path";
 import { cliExitCodes, usageError } from "../exit-codes.ts";
-import { definedOf } from "../flags.ts";
 import { readToken } from "../inputs.ts";
 import { type Profile, Profiles } from "../profiles.ts";
 import type { CliSession, GlobalFlags } from "../session.ts";
@@ -50,17 +49,17 @@ export async function runProfile(
 }
 
 async function profileOf(session: CliSession, flags: ProfileFlags): Promise<Profile> {
-  const { url, http, grpc, tokenFile, tokenStdin, tlsCa, tlsCert, tlsKey } = flags;
+  const { url, tokenFile, tokenStdin, tlsCa, tlsCert, tlsKey } = flags;
   if (tokenFile !== undefined && tokenStdin === true) {
     throw usageError("--token-stdin: cannot be used with --token-file");
   }
   if (tokenFile === "-")
     throw usageError("--token-file: must be a path; use --token-stdin to store the token itself");
-  if ((url ?? http ?? grpc ?? tokenFile) === undefined && tokenStdin !== true) {
+  if ((url ?? tokenFile) === undefined && tokenStdin !== true) {
     throw usageError("profile: needs one of --url, --token-file, --token-stdin");
   }
   return {
-    ...definedOf({ url, http, grpc }),
+    ...(url !== undefined && { url }),
     ...(tokenFile !== undefined && { tokenFile: resolve(tokenFile) }),
     ...(tlsCa !== undefined && { tlsCa: resolve(tlsCa) }),
     ...(tlsCert !== undefined && { tlsCert: resolve(tlsCert) }),

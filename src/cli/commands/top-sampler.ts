@@ -122,8 +122,8 @@ export class TopSampler {
   }
 
   private async loads(nodes: readonly ClusterNode[]): Promise<readonly NodeLoad[]> {
-    const { url: urls, tokenFor } = await this.session.connection();
-    this.token ??= await tokenText(tokenFor("http"));
+    const { url: urls, token } = await this.session.connection();
+    this.token ??= await tokenText(token);
     this.tls = await this.session.loadTls();
     const before = this.scrapes;
     this.scrapes = new Map();

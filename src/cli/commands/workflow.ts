@@ -34,14 +34,13 @@ export async function runWorkflowCreate(
   session: CliSession,
   [file = "-"]: readonly string[],
   { id, deadline, retention }: CreateFlags,
-  convert = (task: FileTask) => task,
 ): Promise<number> {
   const bytes = jsonBytes(await readInput(session.terminal, file), file, false);
   const items: unknown = JSON.parse(bytes.toString());
   if (!Array.isArray(items)) throw dataError(`${file}: must be a JSON array of tasks`);
   const tasks = new Map<string, unknown>();
   for (const [i, item] of items.entries()) {
-    const { name, ...task } = convert(item ?? {});
+    const { name, ...task } = (item ?? {}) as FileTask;
     if (typeof name !== "string" || tasks.has(name)) {
       throw dataError(`${file}: tasks[${i}].name: must be a string that no other task has`);
     }

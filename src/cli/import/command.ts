@@ -77,9 +77,9 @@ async function selectQueues(redis: RedisConnection, selection: QueueSelection) {
 }
 
 async function requesterOf(cli: CliSession): Promise<HttpRequester> {
-  const { url, tokenFor, tls, timeoutMs } = await cli.connection();
+  const { url, token, tls, timeoutMs } = await cli.connection();
   const endpoints = url.split(",").map((one) => one.trim());
-  const options = { token: tokenFor("http"), tls, timeoutMs, effects: cli.effects };
+  const options = { token, tls, timeoutMs, effects: cli.effects };
   return new HttpRequester({ ...options, endpoints, discover: true });
 }
 

@@ -113,8 +113,6 @@ export interface HttpOptions {
   readonly leaseSecondsDefault: number;
   /** The origins that CORS allows, or `*`. Empty by default. */
   readonly corsOrigins: readonly string[];
-  /** Clients whose User-Agent starts with one of these get the old names too (deprecated/). */
-  readonly legacyUserAgents: readonly string[];
   /** Requests that take longer than this are logged as slow. */
   readonly slowMs: number;
   /** Overrides of the defaults in base/constants. */
@@ -207,8 +205,6 @@ declare module "fastify" {
     heldBytes: number;
     /** Lets the tenant's next large batch start. Null unless the request is one. */
     endBatch: (() => void) | null;
-    /** Set if the response must use old names (deprecated/). */
-    oldCaller: { translateEvent(json: string): string } | null;
   }
 }
 
@@ -219,7 +215,6 @@ export const requestFields = {
   linkUntilMs: 0,
   heldBytes: 0,
   endBatch: null,
-  oldCaller: null,
 } satisfies Partial<FastifyRequest>;
 
 export function sendJson(reply: FastifyReply, status: number, text: string | Buffer): void {

@@ -97,8 +97,7 @@ export function bearerToken(request: FastifyRequest): string | null {
 
 const allowedHeaders =
   "authorization, content-type, idempotency-key, if-match, if-none-match, last-event-id, quorumq-forward";
-const exposedHeaders =
-  "deprecation, etag, location, retry-after, warning, www-authenticate, x-request-id";
+const exposedHeaders = "etag, location, retry-after, warning, www-authenticate, x-request-id";
 /** How long a browser may cache a preflight response. */
 const preflightSeconds = "600";
 

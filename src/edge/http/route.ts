@@ -18,6 +18,7 @@ import type { TokenRole } from "../../auth/token-entries.ts";
 import { assert, present } from "../../base/assert.ts";
 import type { QueueError } from "../../base/errors.ts";
 import type { WriteTracker } from "../../router/write-tracker.ts";
+import { codeqOperations } from "./codeq/operations.ts";
 import type { HttpContext, HttpDeps } from "./context.ts";
 import { eachItem, type NamedField, namedFieldsOf } from "./named-fields.ts";
 import type { TaskSerializer } from "./task-json.ts";
@@ -39,13 +40,16 @@ export const routeTags = {
   },
 } as const;
 
-/** The prefixes under which a route is served, by its `mount`. */
-export const mountPrefixes = {
-  api: ["/v1", "/v1/codeq"],
-  root: [""],
-  codeq: ["/v1/codeq"],
-  everywhere: ["", "/v1", "/v1/codeq"],
-} as const;
+/** The prefixes under which a route has its native names, by its `mount`. */
+const mountPrefixes = { api: ["/v1"], root: [""], codeq: [], everywhere: ["", "/v1"] } as const;
+
+/** Returns the paths at which a route is served, each with its dialect. */
+export function pathsOf({ endpoint, mount = "api" }: RouteSpec): [url: string, Dialect][] {
+  const path = endpoint.slice(endpoint.indexOf(" ") + 1);
+  const paths = mountPrefixes[mount].map((prefix): [string, Dialect] => [prefix + path, "v1"]);
+  const operation = codeqOperations[endpoint];
+  return operation ? [...paths, [`/v1/codeq${operation.path ?? path}`, "codeq"]] : paths;
+}
 
 /** The rights that an admin needs to change something. */
 export const adminWrite = { role: "admin", scope: "codeq:admin" } as const;
@@ -138,7 +142,7 @@ export interface RouteSpec<
   readonly endpoint: `${"GET" | "POST" | "PUT" | "DELETE"} /${string}`;
   readonly summary: string;
 
-  /** Where the path is mounted, if not under both /v1 and /v1/codeq. */
+  /** Where the path is mounted, if not under /v1. codeq/operations.ts adds /v1/codeq. */
   readonly mount?: keyof typeof mountPrefixes;
 
   /** The role that the token needs; with "none", no token is required. */

@@ -1,8 +1,7 @@
 /**
  * Registers declared routes (route.ts) with Fastify. A request is authenticated first; then its
- * body is read and validated, its fields are authorized, and the handler runs. Each route is mounted
- * under /v1 and under /v1/codeq, with the matching dialect. Routes know only the current names;
- * deprecated/ translates the others.
+ * body is read and validated, its fields are authorized, and the handler runs. Routes know only
+ * the native names; codeq/ translates those of /v1/codeq.
  */
 
 import type {
@@ -22,6 +21,8 @@ import { QueueError } from "../../base/errors.ts";
 import type { WorkStep } from "../../base/fair-scheduler.ts";
 import { WriteTracker } from "../../router/write-tracker.ts";
 import { authorize, lookUpObjects, tokenOf } from "./authorize.ts";
+import { withCodeqNames } from "./codeq/hooks.ts";
+import { codeqOperations } from "./codeq/operations.ts";
 import {
   forwardingContext,
   type HttpContext,
@@ -32,7 +33,6 @@ import {
   tooManyBodies,
   tryHoldBody,
 } from "./context.ts";
-import { oldFieldsOf, withOldNames } from "./deprecated/index.ts";
 import { inSteps, serializeBody } from "./handler-tools.ts";
 import { authenticateLink } from "./links.ts";
 import {
@@ -40,7 +40,7 @@ import {
   type HttpRoute,
   type HttpRouteGroup,
   JsonText,
-  mountPrefixes,
+  pathsOf,
   type RouteHooks,
   type RouteSpec,
 } from "./route.ts";
@@ -70,22 +70,22 @@ export function addRoutes(
   groups: readonly HttpRouteGroup[],
 ): void {
   const forwarding = forwardingContext(context);
-  for (const [prefix, dialect] of [
-    ["", "v1"],
-    ["/v1", "v1"],
-    ["/v1/codeq", "codeq"],
-  ] as const) {
-    const json = new TaskSerializer(context.reader, dialect);
-    for (const { name, routes = [] } of groups) {
-      for (const route of routes) {
-        addRoute(app, route, { prefix, dialect, json, name, context, forwarding });
+  const serializers = {
+    v1: new TaskSerializer(context.reader, "v1"),
+    codeq: new TaskSerializer(context.reader, "codeq"),
+  };
+  for (const { name, routes = [] } of groups) {
+    for (const route of routes) {
+      for (const [url, dialect] of pathsOf(route)) {
+        const json = serializers[dialect];
+        addRoute(app, route, { url, dialect, json, name, context, forwarding });
       }
     }
   }
 }
 
 interface Mount {
-  readonly prefix: string;
+  readonly url: string;
   readonly dialect: Dialect;
   readonly json: TaskSerializer;
 
@@ -98,7 +98,7 @@ interface Mount {
 function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void {
   const { dialect, json, context: local, forwarding } = mount;
   const { role, scope = null, link, body, item } = declared;
-  const [method, path] = declared.endpoint.split(" ") as [string, string];
+  const [method = ""] = declared.endpoint.split(" ");
   const route = item ? { ...declared, item: forDialect(item, dialect) } : declared;
   const respond =
     declared.respond ?? ((call: HttpCall) => void handleCall(call, declared, mount.name));
@@ -143,11 +143,11 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
       else respondIfAuthorized(sent, respond);
     },
   };
-  const { prefix } = mount;
-  const isMounted = mountPrefixes[declared.mount ?? "api"].some((one) => one === prefix);
-  const routes = isMounted ? [{ ...options, url: prefix + path }] : [];
-  for (const one of withOldNames(routes, { options, declared, prefix, context: local }))
-    app.route(one);
+  const operation = dialect === "codeq" && codeqOperations[declared.endpoint];
+  app.route({
+    ...(operation ? withCodeqNames(options, operation, local) : options),
+    url: mount.url,
+  });
 }
 
 /** @throws QueueError if the request is rejected without a read */
@@ -238,7 +238,9 @@ function fieldsOf({ properties = {} }: SchemaNode = {}): [string, SchemaNode][] 
 /** Returns how the JSON reader treats the fields of a route's body. */
 export function bodyShapeOf(route: RouteSpec, schema: SchemaNode, dialect: Dialect): BodyShape {
   const declared = [...fieldsOf(schema), ...fieldsOf(route.item)];
-  const fields = new Set([...declared.map(([name]) => name), ...oldFieldsOf(route)]);
+  const fields = new Set(
+    dialect === "v1" ? declared.map(([name]) => name) : codeqOperations[route.endpoint]?.accepts,
+  );
   const objectFields = new Set(
     declared.filter(([, node]) => node.properties).map(([name]) => name),
   );

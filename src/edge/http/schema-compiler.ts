@@ -6,7 +6,7 @@
 import AjvCompiler, { type BuildCompilerFromPool } from "@fastify/ajv-compiler";
 import { forDialect } from "../../api/schemas/common.ts";
 import { builtValidators } from "./built-validators.ts";
-import type { RouteSpec } from "./route.ts";
+import { pathsOf, type RouteSpec } from "./route.ts";
 
 type Compile = ReturnType<BuildCompilerFromPool>;
 type Validator = ReturnType<Compile>;
@@ -53,9 +53,9 @@ function onFirstUse(load: () => Validator): Validator {
 
 /** Returns the distinct schemas that validate the requests of `routes`, as JSON. */
 export function requestSchemasOf(routes: readonly RouteSpec[]): readonly string[] {
-  const schemas = routes
-    .flatMap(({ body, item }) => [body, item])
-    .filter((one) => one !== undefined);
-  const derived = schemas.flatMap((one) => [forDialect(one, "v1"), forDialect(one, "codeq")]);
+  const derived = routes.flatMap((route) => {
+    const schemas = [route.body, route.item].filter((one) => one !== undefined);
+    return pathsOf(route).flatMap(([, dialect]) => schemas.map((one) => forDialect(one, dialect)));
+  });
   return [...new Set(derived.map((schema) => JSON.stringify(schema)))];
 }

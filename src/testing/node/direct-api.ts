@@ -9,7 +9,7 @@ import type { FastifyInstance, FastifyReply, FastifyRequest, RouteOptions } from
 import { QueueError } from "../../base/errors.ts";
 import { type HttpContext, requestFields } from "../../edge/http/context.ts";
 import { sendThrown } from "../../edge/http/error-handler.ts";
-import { type HttpRouteGroup, mountPrefixes } from "../../edge/http/route.ts";
+import { type HttpRouteGroup, pathsOf } from "../../edge/http/route.ts";
 import { addRoutes } from "../../edge/http/routing.ts";
 import { createValidators } from "../../edge/http/schema-compiler.ts";
 import { type SchemaViolation, toValidationError } from "../../edge/http/validation.ts";
@@ -56,9 +56,9 @@ export class DirectApi {
     this.context = context;
     this.routes = groups.flatMap(({ name, routes = [] }) =>
       routes.flatMap((route) => {
-        const [method = "", path = ""] = route.endpoint.split(" ");
-        return mountPrefixes[route.mount ?? "api"].map((prefix) => {
-          return { method, segments: (prefix + path).split("/"), group: { name, routes: [route] } };
+        const [method = ""] = route.endpoint.split(" ");
+        return pathsOf(route).map(([url]) => {
+          return { method, segments: url.split("/"), group: { name, routes: [route] } };
         });
       }),
     );

@@ -53,8 +53,8 @@ export class Consumers {
   }
 
   /** Claims a task over HTTP and settles it, sometimes only after its lease has expired. */
-  private async work(commands: readonly string[], workMs: number): Promise<void> {
-    const { body: delivery, outcome } = await this.recorder.claim(commands, 2);
+  private async work(queues: readonly string[], workMs: number): Promise<void> {
+    const { body: delivery, outcome } = await this.recorder.claim(queues, 2);
     if (outcome !== "ok") await this.loops.sleep(500);
     if (delivery === null) return;
     await sleep(this.misbehaves(0.015) ? leaseMs + 500 : this.dice.between(0, workMs));

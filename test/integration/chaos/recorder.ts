@@ -37,7 +37,7 @@ const pollMs = 200;
 
 export interface TaskJson {
   readonly id: string;
-  readonly command: string;
+  readonly queue: string;
   readonly payload: unknown;
   readonly state: string;
   readonly createdAt: string;
@@ -54,7 +54,7 @@ export interface Reply<Body> extends Attempt {
 }
 
 export function storedTask(task: TaskJson): StoredTask {
-  const { id, command: queue, state, schedule, scheduledAt = "" } = task;
+  const { id, queue, state, schedule, scheduledAt = "" } = task;
   const name = schedule ? runName(schedule, Date.parse(scheduledAt)) : String(task.payload);
   return { id, queue, name, state };
 }
@@ -139,8 +139,8 @@ export class Recorder {
     return reply;
   }
 
-  async claim(commands: readonly string[], waitSeconds: number): Promise<Reply<Delivery>> {
-    const request = { commands, waitSeconds, leaseSeconds: leaseMs / 1000 };
+  async claim(queues: readonly string[], waitSeconds: number): Promise<Reply<Delivery>> {
+    const request = { queues, waitSeconds, leaseSeconds: leaseMs / 1000 };
     const reply = await this.send<TaskJson>("POST /tasks/claim", request);
     if (reply.body === null) return { ...reply, body: null };
     const { startMs, endMs, body } = reply;
@@ -156,12 +156,12 @@ export class Recorder {
     const leaseToken = String(token);
     const { startMs, endMs, outcome, code } = await (action === "nack"
       ? this.send(`POST /tasks/${id}/nack`, { leaseToken })
-      : this.send(`POST /tasks/${id}/result`, { leaseToken, status: "COMPLETED", result: {} }));
+      : this.send(`POST /tasks/${id}/result`, { leaseToken, state: "completed", result: {} }));
     settles.push({ action, startMs, endMs, outcome, code });
   }
 }
 
 /** The fields of a create request. */
 export function requestOf({ queue, name, key, delayMs }: NewTask): object {
-  return { command: queue, payload: name, key, delaySeconds: delayMs && delayMs / 1000 };
+  return { queue, payload: name, fairnessKey: key, delaySeconds: delayMs && delayMs / 1000 };
 }

@@ -171,7 +171,7 @@ class Run {
     // `maxRuns` bounds the damage if a cluster believes a clock that is a day ahead.
     const rule = { everySeconds: 1, missed: "all", maxRuns: 2_000, maxAttempts: 1_000 };
     for (const name of schedules) {
-      const task = { command: queues.scheduled, payload: name };
+      const task = { queue: queues.scheduled, payload: name };
       await this.request(`PUT /schedules/${name}`, { ...task, ...rule });
     }
   }
@@ -198,7 +198,7 @@ class Run {
     for (const queue of Object.values(queues)) {
       if (!(await this.recorder.eventually(`${queue} drains`, () => isEmpty(queue)))) return;
     }
-    const route = `GET /tasks?command=${queues.originals}&limit=1000`;
+    const route = `GET /tasks?queue=${queues.originals}&limit=1000`;
     const { tasks } = await this.request<{ tasks: TaskJson[] }>(route);
     await this.recorder.eventually("the webhooks are called", () => {
       const facts = new Facts(this.recorder.history);
@@ -231,7 +231,7 @@ class Run {
       await Promise.all([take(), take()]);
     }
     await this.recorder.eventually(`${queue} drains`, async () => {
-      const { tasks } = await this.request<{ tasks: TaskJson[] }>(`GET /tasks?command=${queue}`);
+      const { tasks } = await this.request<{ tasks: TaskJson[] }>(`GET /tasks?queue=${queue}`);
       const unfinished = tasks.filter(({ state }) => state !== "completed");
       await Promise.all(unfinished.map(() => take(1)));
       return unfinished.length === 0;
@@ -250,7 +250,7 @@ class Run {
       const page = await this.request<{ tasks: TaskJson[]; cursor?: string }>(
         `GET /tasks?limit=25${query}`,
       );
-      await Promise.all(page.tasks.filter(({ command }) => command !== "$webhook").map(read));
+      await Promise.all(page.tasks.filter(({ queue }) => queue !== "$webhook").map(read));
       if (!page.cursor) return listed;
       query = `&cursor=${encodeURIComponent(page.cursor)}`;
     }

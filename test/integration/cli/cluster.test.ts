@@ -65,7 +65,7 @@ test("every node shows the address and the client of the worker that holds a tas
     }
   };
   assert.equal(await http.getTaskWorker(id), null);
-  await post("/claim", { commands: ["held"], workerId: "w", waitSeconds: 5 }, "x".repeat(500));
+  await post("/claim", { queues: ["held"], workerId: "w", waitSeconds: 5 }, "x".repeat(500));
   await expect(/^x{128}$/u);
   await post(`/${id}/abandon`, { workerId: "w" }, "");
   // The same name, so that only the lease tells the two workers apart.

@@ -11,7 +11,7 @@ test("a tenant's admin sees the problems of its own queues, and no others", asyn
   const entries = [
     { subject: "own", tenantId: "acme", roles: ["admin"] },
     { subject: "other", tenantId: "beta", roles: ["admin"] },
-    { subject: "restricted", tenantId: "acme", roles: ["admin"], eventTypes: ["x"] },
+    { subject: "restricted", tenantId: "acme", roles: ["admin"], queues: ["x"] },
     { subject: "worker", tenantId: "acme", roles: ["worker"] },
   ].map((entry) => ({ ...entry, token: entry.subject.padEnd(40, "t") }));
   const file = join(directory.path, "tokens.json");

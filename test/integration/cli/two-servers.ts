@@ -19,7 +19,7 @@ before(async () => {
     tokens,
     JSON.stringify([
       { token, subject: "ops", tenantId: "acme", roles: ["producer", "worker", "admin"] },
-      { token: workerToken, subject: "w", tenantId: "acme", roles: ["worker"], eventTypes: ["a"] },
+      { token: workerToken, subject: "w", tenantId: "acme", roles: ["worker"], queues: ["a"] },
     ]),
     { mode: 0o600 },
   );

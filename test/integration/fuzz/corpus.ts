@@ -2,9 +2,11 @@
 
 import type { MethodDefinition } from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
+import { codeqOperations } from "../../../src/edge/http/codeq/operations.ts";
+import { pathsOf } from "../../../src/edge/http/route.ts";
 import { allRoutes } from "../../../src/edge/http/routes/index.ts";
 import { features } from "../../../src/node/features.ts";
-import { bodyForPath } from "../../unit/http/fakes/codeq-client.ts";
+import { withCodeqNames } from "../../unit/http/fakes/codeq-client.ts";
 
 const id = "01890a5d-ac96-774b-bcce-b30209900000";
 
@@ -15,18 +17,19 @@ export function changesMembership(path: string): boolean {
   return path.includes("/admin/members") || path.includes("/admin/leader");
 }
 
-/** One request for every route, with its example body, under both prefixes. */
+/** One request for every route, with its example body, at each of its paths. */
 export function httpCorpus(): Buffer[] {
   const routes = allRoutes(features).filter(({ endpoint }) => !changesMembership(endpoint));
-  return routes.flatMap(({ endpoint, mount, example }) => {
-    const [method, path = ""] = endpoint.split(" ");
-    const prefixes = mount === "root" ? [""] : ["/v1", "/v1/codeq"];
-    return prefixes.map((prefix) => {
-      const url = prefix + path.replace(":id", id).replace(/:\w+/gu, "mail");
+  return routes.flatMap((route) => {
+    const { endpoint, example = {} } = route;
+    const [method] = endpoint.split(" ");
+    return pathsOf(route).map(([path, dialect]) => {
+      const names = dialect === "codeq" ? codeqOperations[endpoint]?.body : {};
+      const url = path.replace(":id", id).replace(/:\w+/gu, "mail");
       const head = `${method} ${url} HTTP/1.1\r\nHost: a\r\n`;
       if (method === "GET") return Buffer.from(`${head}Connection: close\r\n\r\n`);
       // without the wait, so that no request waits
-      const text = JSON.stringify(bodyForPath(method ?? "", url, example ?? {})).replace(
+      const text = JSON.stringify(withCodeqNames(example, names)).replace(
         /"waitSeconds":\d+,?/u,
         "",
       );

@@ -41,8 +41,8 @@ test("an entry may hold a hash instead of the token", () => {
   assert.deepEqual(entry?.queues, ["a", "b"]);
 });
 
-test("eventTypes with a star means all queues, an empty list means none", () => {
-  const read = (eventTypes: unknown) => parseTokensFile([{ ...worker, eventTypes }], loopback)[0];
+test("a star in queues means all queues, an empty list means none", () => {
+  const read = (queues: unknown) => parseTokensFile([{ ...worker, queues }], loopback)[0];
   assert.equal(read(["a", "*"])?.queues, null);
   assert.deepEqual(read([])?.queues, []);
 });

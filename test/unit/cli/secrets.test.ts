@@ -41,8 +41,7 @@ test("a child process inherits the environment without QuorumQ's secrets, unless
   const env = {
     PATH: "/bin",
     DATABASE_URL: "postgres://u:needed@db/x",
-    QUORUMQ_HTTP: "http://u:hidden@queue:8080,http://other:8080",
-    QUORUMQ_GRPC: "queue:9092",
+    QUORUMQ_URL: "http://u:hidden@queue:8080,http://other:8080",
     QUORUMQ_FENCING_TOKEN: "7",
     QUORUMQ_TOKEN: "hidden",
     QUORUMQ_TOKEN_FILE: "/hidden",
@@ -54,8 +53,7 @@ test("a child process inherits the environment without QuorumQ's secrets, unless
   assert.deepEqual(inheritedEnvironment(env, { keepsSecrets: false }), {
     PATH: "/bin",
     DATABASE_URL: "postgres://u:needed@db/x",
-    QUORUMQ_HTTP: "http://queue:8080,http://other:8080",
-    QUORUMQ_GRPC: "queue:9092",
+    QUORUMQ_URL: "http://queue:8080,http://other:8080",
     QUORUMQ_FENCING_TOKEN: "7",
   });
   assert.deepEqual(inheritedEnvironment(env, { keepsSecrets: true }), env);
@@ -63,26 +61,23 @@ test("a child process inherits the environment without QuorumQ's secrets, unless
 
 const profile = { url: "https://queue.example.com", token: "the-token" };
 
-const cases: readonly [flags: ConnectionFlags, http: boolean, grpc: boolean][] = [
-  [{}, true, true],
-  [{ url: "https://queue.example.com/" }, true, true],
-  [{ http: "https://evil.example.com" }, false, false],
-  [{ url: "http://queue.example.com" }, false, false],
-  [{ url: "https://queue.example.com,https://evil.example.com" }, false, false],
-  [{ grpc: "queue.example.com:9092" }, true, true],
-  [{ grpc: "evil.example.com:9092" }, true, false],
+const cases: readonly [flags: ConnectionFlags, isSent: boolean][] = [
+  [{}, true],
+  [{ url: "https://queue.example.com/" }, true],
+  [{ url: "https://evil.example.com" }, false],
+  [{ url: "http://queue.example.com" }, false],
+  [{ url: "https://queue.example.com,https://evil.example.com" }, false],
 ];
 
-for (const [flags, http, grpc] of cases) {
+for (const [flags, isSent] of cases) {
   test(`a profile's token is sent only to the profile's addresses: ${JSON.stringify(flags)}`, async () => {
     writeFileSync(join(directory, "profiles", "prod.json"), JSON.stringify(profile), {
       mode: 0o600,
     });
     const { terminal, notes } = terminalOf();
     const connection = await resolveConnection(terminal, { ...flags, profile: "prod" });
-    assert.equal(connection.tokenFor("http"), http ? "the-token" : "");
-    assert.equal(connection.tokenFor("grpc"), grpc ? "the-token" : "");
-    assert.equal(notes.length, Number(!http) + Number(!grpc));
+    assert.equal(connection.token, isSent ? "the-token" : "");
+    assert.equal(notes.length, Number(!isSent));
     for (const note of notes) assert.match(note, /the token of profile prod is not sent to/u);
   });
 }
@@ -90,7 +85,7 @@ for (const [flags, http, grpc] of cases) {
 test("an explicit token is sent to an explicit address", async () => {
   const { terminal, notes } = terminalOf({ QUORUMQ_TOKEN: "given" });
   const flags = { profile: "prod", url: "https://other.example.com" };
-  assert.equal((await resolveConnection(terminal, flags)).tokenFor("http"), "given");
+  assert.equal((await resolveConnection(terminal, flags)).token, "given");
   assert.deepEqual(notes, []);
 });
 
@@ -105,8 +100,8 @@ test("warns about a token file that other users can read", async () => {
   ] as const) {
     chmodSync(tokenFile, mode);
     const { terminal, notes } = terminalOf();
-    const { tokenFor } = await resolveConnection(terminal, { tokenFile });
-    assert.equal(await tokenText(tokenFor("http")), "secret");
+    const { token } = await resolveConnection(terminal, { tokenFile });
+    assert.equal(await tokenText(token), "secret");
     assert.equal(notes.length, count, `${mode.toString(8)}: ${notes.join()}`);
   }
 });

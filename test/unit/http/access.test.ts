@@ -3,7 +3,7 @@ import { after, before, test } from "node:test";
 import { sha256OfToken, type TokenEntry, type TokenRole } from "../../../src/auth/token-entries.ts";
 import { ClientRateLimiter } from "../../../src/base/client-rate-limiter.ts";
 import { createClock } from "../../../src/platform/system.ts";
-import { bodyForPath } from "./fakes/codeq-client.ts";
+import { requestUnder } from "./fakes/codeq-client.ts";
 import { granted, idText, taskView } from "./fakes/router.ts";
 import { assertRejected, closeAll, type Harness, startHttp, type TestResponse } from "./harness.ts";
 
@@ -264,13 +264,15 @@ const table: readonly {
 
 for (const prefix of ["/v1", "/v1/codeq"]) {
   for (const row of table) {
-    const { method, path, body } = row;
+    const { method, path } = row;
+    const sent = requestUnder(prefix, method, path, row.body);
+    if (sent === null) continue;
     test(`5.1-20 5.1-21 ${method} ${prefix}${path}: no token, wrong token, each role`, async () => {
       const send = (token?: string) =>
         http.send(
           method,
-          prefix + path,
-          bodyForPath(method, prefix + path, body),
+          sent.url,
+          sent.body,
           token === undefined ? {} : { authorization: `Bearer ${token}` },
         );
       assertRejected(await send(), 401, "unauthenticated");

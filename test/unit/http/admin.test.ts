@@ -60,14 +60,11 @@ describe("GET /tasks", () => {
     assertRejected(await http.get(changed), 400, "invalid_argument", "cursor");
   });
 
-  test("has defaults, and returns payloads as strings to codeQ's clients", async () => {
+  test("has a default limit", async () => {
     http.admin.stubList = async () => ({ tasks: [taskView()], next: null });
-    const response = await http.get("/v1/codeq/tasks?limit=5000&colour=red");
-    const [task] = response.body["tasks"] as { payload: unknown }[];
-    assert.equal(task?.payload, '{"to":"a"}');
     await http.get("/v1/tasks");
     const limits = http.admin.calls.map((call) => (call[2] as { limit: number }).limit);
-    assert.deepEqual(limits, [1000, 100]);
+    assert.deepEqual(limits, [100]);
   });
 
   test("omits payloads that are larger than requested, and reports their size", async () => {
@@ -144,7 +141,7 @@ describe("GET /queues", () => {
   });
 
   test("a single queue also has codeQ's field names", async () => {
-    const { body } = await http.get("/v1/admin/queues/mail");
+    const { body } = await http.get("/v1/codeq/admin/queues/mail");
     assert.deepEqual([body["command"], body["inProgress"], body["dlq"]], ["mail", 3, 4]);
   });
 
@@ -356,7 +353,7 @@ describe("the cluster", () => {
     assert.deepEqual(body, { enabled: false, numGroups: 1, groups: [shown] });
   });
 
-  test("GET /cluster/nodes works at the root and under both prefixes", async () => {
+  test("GET /cluster/nodes works at the root and under /v1", async () => {
     const node = { id: "n1", address: "", http: "http://a:1", grpc: "a:2", version: "1.2.3" };
     const seen = {
       isLeader: true,
@@ -367,7 +364,7 @@ describe("the cluster", () => {
       timeZones: "2026f",
     };
     http.admin.stubNodes = { nodes: [{ ...node, ...seen }], leader: "n1" };
-    for (const prefix of ["", "/v1", "/v1/codeq"]) {
+    for (const prefix of ["", "/v1"]) {
       const { body } = await http.get(`${prefix}/cluster/nodes`);
       const shown = {
         is_leader: true,

@@ -75,7 +75,7 @@ test("a task is read by its idempotency key", async () => {
   assert.equal(response.status, 200);
   const hex = keyedTaskId("default", key).toString("hex");
   assert.equal(http.router.reads.at(-1)?.id.replaceAll("-", ""), hex);
-  await http.get("/v1/codeq/tasks/by-key?key=a&consistency=stale");
+  await http.get("/v1/tasks/by-idempotency-key?idempotencyKey=a&consistency=stale");
   assert.equal(http.router.reads.at(-1)?.consistency, "stale");
   for (const query of [
     "",
@@ -108,7 +108,7 @@ test("codeQ's dialect ignores a repeated read consistency", async () => {
 });
 
 test("codeQ's dialect rejects a repeated consistency on lists", async () => {
-  for (const path of ["/tasks", "/admin/queues", "/admin/queues/mail"]) {
+  for (const path of ["/admin/queues", "/admin/queues/mail"]) {
     const response = await http.get(`/v1/codeq${path}?consistency=stale&consistency=stale`);
     assert.equal(response.status, 400, path);
   }

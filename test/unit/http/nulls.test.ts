@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { createHttpClient } from "../../../src/client/index.ts";
-import { bodyForPath } from "./fakes/codeq-client.ts";
+import { requestUnder } from "./fakes/codeq-client.ts";
 import { granted, taskView } from "./fakes/router.ts";
 import { assertRejected, closeAll, type Harness, startHttp } from "./harness.ts";
 
@@ -22,6 +22,8 @@ interface Operation {
     readonly content: { readonly "application/json": { schema: Schema; example: Body } };
   };
 }
+
+const prefixOf = (path: string) => (path.includes("/topics/") ? "/v1/codeq" : "/v1");
 
 let http: Harness;
 let components: Readonly<Record<string, Schema>>;
@@ -74,8 +76,9 @@ function* withRequiredNull(schema: Schema, value: Body): Generator<[string, Body
 for (const prefix of ["/v1", "/v1/codeq"]) {
   test(`every route under ${prefix} accepts null for its optional fields`, async () => {
     for (const { method, path, schema, example } of requests) {
-      const body = bodyForPath(method, prefix + path, withNulls(schema, example));
-      const { status, text } = await http.send(method, prefix + path, body);
+      const sent = requestUnder(prefix, method, path, withNulls(schema, example));
+      if (sent === null || (prefix === "/v1" && prefixOf(path) !== prefix)) continue;
+      const { status, text } = await http.send(method, sent.url, sent.body);
       assert.ok(status < 300 && !text.includes("invalid_argument"), `${method} ${path}: ${text}`);
     }
   });
@@ -86,7 +89,7 @@ test("null for a required field is an error that names it", async () => {
     for (const [field, body] of withRequiredNull(schema, example)) {
       // A notification may have any payload.
       if (field === "payload" && path.endsWith("/notifications")) continue;
-      const { text } = await http.send(method, `/v1${path}`, body);
+      const { text } = await http.send(method, `${prefixOf(path)}${path}`, body);
       assert.ok(text.includes(`"error":"${field} is required`), `${path} ${field}: ${text}`);
     }
   }

@@ -57,7 +57,10 @@ test("a worker subscribes as with codeQ, and its numbers are clamped", async () 
   assert.deepEqual(http.subscriptions.at(-1), ["default", subscriptionId, terms, 86_400_000]);
   assert.equal((await http.post(`${path}/${subscriptionId}/heartbeat`)).status, 200);
   assert.deepEqual(http.subscriptions.at(-1), ["default", subscriptionId, null, 300_000]);
-  assert.equal((await http.send("DELETE", `${path}/${subscriptionId}`)).status, 200);
+  assert.equal(
+    (await http.send("DELETE", `/v1/workers/subscriptions/${subscriptionId}`)).status,
+    200,
+  );
   assert.deepEqual(http.subscriptions.at(-1), ["default", subscriptionId, null, 0]);
   assertRejected(await http.post(`${path}/x/heartbeat`), 404, "not_found");
 });

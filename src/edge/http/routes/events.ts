@@ -188,8 +188,7 @@ class EventStream {
       this.write(`id: ${id}\n\n`);
       return;
     }
-    const json = JSON.stringify(dataOf(this.call, event));
-    const data = this.call.request.oldCaller?.translateEvent(json) ?? json;
+    const data = JSON.stringify(dataOf(this.call, event));
     this.write(`event: ${event.kind}\nid: ${id}\ndata: ${data}\n\n`);
   }
 

@@ -1,23 +1,36 @@
 /** Spells requests as a codeQ client does. */
-import { type OldNames, oldRoutes } from "../../../../src/edge/http/deprecated/names.ts";
+import { codeqOperations, type Spellings } from "../../../../src/edge/http/codeq/operations.ts";
 
-/** Returns a query or a body with codeQ's names and values. */
-export function withCodeqNames(value: unknown, names: OldNames = {}): unknown {
+/** Returns a body with codeQ's names and values. */
+export function withCodeqNames(value: unknown, names: Spellings = {}): unknown {
   if (Array.isArray(value)) return value.map((item) => withCodeqNames(item, names));
   if (typeof value !== "object" || value === null) return value;
-  const entries = Object.entries(value).map(([name, field]) => {
-    const { oldName = name, values, fields } = names[name] ?? {};
-    return [oldName, values?.[field] ?? withCodeqNames(field, fields)];
+  const entries = Object.entries(value).map(([native, field]) => {
+    const { name = native, values, fields } = names[native] ?? {};
+    return [name, values?.[field] ?? withCodeqNames(field, fields)];
   });
   return Object.fromEntries(entries);
 }
 
-/** Returns the body with codeQ's names if the path is under /v1/codeq. */
-export function bodyForPath<Body>(method: string, path: string, body: Body): Body {
-  const request = `${method} ${path.split("?")[0]}`;
-  const found = Object.entries(oldRoutes).find(([endpoint]) => {
-    const pattern = endpoint.replace(" ", " /v1/codeq").replace(/:\w+/gu, "[^/]+");
-    return new RegExp(`^${pattern}$`, "u").test(request);
-  });
-  return found ? (withCodeqNames(body, found[1].body) as Body) : body;
+/**
+ * Returns the URL and the body with which a client sends a native request under `prefix`.
+ * @param path - without the prefix
+ * @returns null if codeQ has no such operation
+ */
+export function requestUnder<Body>(
+  prefix: string,
+  method: string,
+  path: string,
+  body: Body,
+): { readonly url: string; readonly body: Body } | null {
+  if (prefix !== "/v1/codeq") return { url: prefix + path, body };
+  for (const [endpoint, operation] of Object.entries(codeqOperations)) {
+    const pattern = new RegExp(`^${endpoint.replace(/:\w+/gu, "([^/?]+)")}(\\?.*)?$`, "u");
+    const match = pattern.exec(`${method} ${path}`);
+    if (match === null || path.startsWith("/tasks/by-idempotency-key")) continue;
+    const query = match.pop() ?? "";
+    const own = operation.path?.replace(/:\w+/u, match[1] ?? "").concat(query);
+    return { url: prefix + (own ?? path), body: withCodeqNames(body, operation.body) as Body };
+  }
+  return null;
 }

@@ -1,9 +1,7 @@
-/** Former names of settings, and durations in time settings. */
+/** Durations in time settings. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { deprecatedKeys } from "../../../src/config/deprecated-keys.ts";
 import { configKeyNames, definitionOf, envName } from "../../../src/config/keys.ts";
-import { describeKeys } from "../../../src/config/print.ts";
 import { parse, problemsOf, type TestSources } from "./sources.ts";
 
 type Settings = Readonly<Record<string, string | number | boolean>>;
@@ -25,36 +23,8 @@ const sources: Readonly<Record<string, (settings: Settings) => TestSources>> = {
   }),
 };
 
-const former: Settings = {
-  threads: "auto",
-  "cluster.enabled": true,
-  "cluster.selfId": "a",
-  "cluster.nodes": "a=127.0.0.1:7001",
-  "defaults.backoffBaseSeconds": 7,
-  "tenants.lists": 3,
-  "webhooks.intervalSeconds": 9,
-};
-const current: Settings = Object.fromEntries(
-  Object.entries(former).map(([name, value]) => [deprecatedKeys.get(name), value]),
-);
-
 for (const [name, source] of Object.entries(sources)) {
   describe(`settings in the ${name}`, () => {
-    test("every former name sets the current key, with one warning", () => {
-      const [before, after] = [parse(source(former)), parse(source(current))];
-      assert.deepEqual(before.config, after.config);
-      assert.equal(before.config.hashRouting.selfId, "a");
-      assert.deepEqual(after.notices, []);
-      assert.equal(before.notices.length, deprecatedKeys.size);
-      assert.match(before.notices[0] ?? "", /threads: deprecated; use \S*processes$/iu);
-    });
-
-    test("both names of a key must agree", () => {
-      assert.equal(parse(source({ threads: "auto", processes: "auto" })).config.processes, "auto");
-      const [problem = ""] = problemsOf(source({ threads: "auto", processes: "one" }));
-      assert.match(problem, /^processes: .*threads.* differ; set one of them$/iu);
-    });
-
     test("durations are converted to the unit of the key", () => {
       const { config } = parse(
         source({
@@ -87,7 +57,7 @@ test("every time setting accepts its default as a duration", () => {
   }
 });
 
-test("codeQ's variables are not deprecated", () => {
+test("codeQ's variables set their keys without a warning", () => {
   const { config, notices } = parse({
     env: {
       CLUSTER_ENABLED: "true",
@@ -98,10 +68,4 @@ test("codeQ's variables are not deprecated", () => {
   });
   assert.deepEqual([config.hashRouting.enabled, config.defaults.backoffSeconds], [true, 7]);
   assert.deepEqual(notices, []);
-});
-
-test("help and suggestions show only current names", () => {
-  for (const name of deprecatedKeys.keys()) assert.ok(!describeKeys().includes(name), name);
-  const [problem = ""] = problemsOf({ env: { QUORUMQ_THREDS: "auto" } });
-  assert.match(problem, /did you mean QUORUMQ_PROCESSES\?/u);
 });

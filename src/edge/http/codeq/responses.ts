@@ -1,11 +1,11 @@
 /**
- * Gives a serialized response its old names. It edits the text instead of parsing it, so payloads
+ * Gives a serialized response codeQ's names. It edits the text instead of parsing it, so payloads
  * and results are copied byte for byte. The text is the server's own: valid JSON, with whitespace
  * only inside and around such values.
  */
 import { KiB } from "../../../base/constants/index.ts";
 import type { Steps } from "../../../base/fair-scheduler.ts";
-import type { OldName, OldNames } from "./names.ts";
+import type { Spelling, Spellings } from "./operations.ts";
 
 const quote = 34;
 const comma = 44;
@@ -18,34 +18,28 @@ const closeBrace = 125;
 /** The length of text that one step translates, in under a millisecond. */
 export const translationStepChars = 64 * KiB;
 
-export interface ResponseRules {
-  /** Whether a renamed field also keeps its current name. */
-  readonly keepsCurrent: boolean;
-  /** Translates a failed item of a batch. */
-  translateFailure(json: string): string;
-}
-
 /** Translates one JSON object. */
 export class ResponseTranslator {
   private readonly text: string;
-  private readonly rules: ResponseRules;
+  /** Translates a failed item of a list. */
+  private readonly translateFailure: (json: string) => string;
   /** The translation of `text` up to `copied`. */
   private out = "";
   private copied = 0;
   private at = 0;
 
-  constructor(text: string, rules: ResponseRules) {
+  constructor(text: string, translateFailure: (json: string) => string) {
     this.text = text;
-    this.rules = rules;
+    this.translateFailure = translateFailure;
   }
 
-  translate(names: OldNames): string {
+  translate(names: Spellings): string {
     this.object(names);
     return this.take();
   }
 
   /** Like `translate`, but passes the result to `emit` in parts, and yields after each. */
-  *translateInSteps(names: OldNames, emit: (part: string) => void): Steps<void> {
+  *translateInSteps(names: Spellings, emit: (part: string) => void): Steps<void> {
     let pauseAt = translationStepChars;
     for (this.at++; this.hasNext(); ) {
       const row = this.name(names);
@@ -84,7 +78,7 @@ export class ResponseTranslator {
     return !isEnd && this.at < this.text.length;
   }
 
-  private object(names: OldNames): void {
+  private object(names: Spellings): void {
     const from = this.at;
     if (this.text.charCodeAt(from) !== openBrace) {
       this.at = this.endOfValue();
@@ -97,35 +91,31 @@ export class ResponseTranslator {
       // Nothing in a failed item is renamed, so none of it has been copied yet.
       this.at = from;
       this.at = this.endOfValue();
-      this.replace(from, this.at, this.rules.translateFailure(this.text.slice(from, this.at)));
+      this.replace(from, this.at, this.translateFailure(this.text.slice(from, this.at)));
       return;
     }
   }
 
   /** Translates the name of a member, and moves to its value. */
-  private name(names: OldNames): OldName | undefined {
+  private name(names: Spellings): Spelling | undefined {
     const { text, at: from } = this;
     this.at = this.endOfString(from) + 1;
     const name = text.slice(from + 1, this.at - 2);
     const row = Object.hasOwn(names, name) ? names[name] : undefined;
-    if (row?.oldName === undefined) return row;
-    const isKept = row.keepsBoth || this.rules.keepsCurrent;
-    const current = isKept ? `${text.slice(from, this.endOfValue())},` : "";
-    this.replace(from, this.at, `${current}"${row.oldName}":`);
+    if (row?.name === undefined) return row;
+    const native = row.keepsBoth ? `${text.slice(from, this.endOfValue())},` : "";
+    this.replace(from, this.at, `${native}"${row.name}":`);
     return row;
   }
 
-  private value(row: OldName | undefined): void {
+  private value(row: Spelling | undefined): void {
     const { text, at: from } = this;
     if (row?.fields === undefined) {
       this.at = this.endOfValue();
-      const old = row?.values?.[text.slice(from + 1, this.at - 1)];
-      if (old !== undefined) this.replace(from, this.at, `"${old}"`);
-    } else if (row.isMap || text.charCodeAt(from) === openBracket) {
-      for (this.at++; this.hasNext(); ) {
-        if (row.isMap) this.at = this.endOfString(this.at) + 1;
-        this.object(row.fields);
-      }
+      const value = row?.values?.[text.slice(from + 1, this.at - 1)];
+      if (value !== undefined) this.replace(from, this.at, `"${value}"`);
+    } else if (text.charCodeAt(from) === openBracket) {
+      for (this.at++; this.hasNext(); ) this.object(row.fields);
     } else {
       this.object(row.fields);
     }
