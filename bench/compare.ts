@@ -42,9 +42,7 @@ type PlanOf = ((target: Target, shape: LoadShape) => Plan | Promise<Plan>) | "pr
 const plans: Readonly<Record<string, PlanOf>> = {
   cycle: batchPlan,
   single: singlePlan,
-  http: async (target, shape) => ({
-    ...httpPlan(target, shape, [target.http]),
-  }),
+  http: (target, shape) => httpPlan(target, shape, [target.http]),
   protobuf: "protobuf",
 };
 

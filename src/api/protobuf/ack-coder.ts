@@ -12,7 +12,6 @@ import { putNotLeader } from "./control-messages.ts";
 import type { CreateFrame } from "./create-coder.ts";
 import type { SettleFrame } from "./settle-coder.ts";
 import { writeTaskIdAscii } from "./task-id.ts";
-import { toUniqueProto } from "./unique-names.ts";
 import {
   closeItem,
   finishFrame,
@@ -182,7 +181,7 @@ function putCreateAck(
   writeTaskIdAscii(columns.ids, at * 16, out, to);
   writer.length = to + 36;
   if (columns.duplicates[at] === 1) putNumberField(writer, 22, 1);
-  if (columns.outcomes) putTextField(writer, 23, toUniqueProto(columns.outcomes[at] ?? ""));
+  if (columns.outcomes) putTextField(writer, 23, columns.outcomes[at] ?? "");
 }
 
 /** Copies the raw varint. An absent seq is 0, which does not need to be echoed. */

@@ -9,7 +9,6 @@ import type { TaskFields } from "../../base/task/fields.ts";
 import type { UniqueFields } from "../../base/task/unique.ts";
 import { createArms, startsRunTag } from "./create-coder.ts";
 import { putTaskFields } from "./task-fields.ts";
-import { toUniqueProto } from "./unique-names.ts";
 import {
   putDoubleField,
   putNumberField,
@@ -72,9 +71,9 @@ export function withUniqueFields(
   writer.bytes(fields);
   putNumberField(writer, 23, delayMs);
   putTextField(writer, 70, uniqueKey);
-  putTextField(writer, 71, toUniqueProto(unique.uniqueFor ?? ""));
+  putTextField(writer, 71, unique.uniqueFor ?? "");
   putDoubleField(writer, 72, unique.uniqueSeconds ?? 0);
-  putTextField(writer, 73, toUniqueProto(unique.onDuplicate ?? ""));
+  putTextField(writer, 73, unique.onDuplicate ?? "");
   putDoubleField(writer, 74, unique.maxDelaySeconds ?? 0);
   return writer.finish();
 }

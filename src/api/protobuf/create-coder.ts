@@ -8,9 +8,8 @@
  */
 
 import type { TaskFields } from "../../base/task/fields.ts";
-import { duplicateRules, type UniqueFields, uniqueScopes } from "../../base/task/unique.ts";
+import type { UniqueFields } from "../../base/task/unique.ts";
 import { createFieldsByTag, readTaskField } from "./task-fields.ts";
-import { fromUniqueProto } from "./unique-names.ts";
 import {
   type Arm,
   countItems,
@@ -44,7 +43,6 @@ const uniqueTags = new Map<number, keyof UniqueFields>([
   [sizedTag(73), "onDuplicate"],
   [doubleTag(74), "maxDelaySeconds"],
 ]);
-const uniqueChoices = [...uniqueScopes, ...duplicateRules];
 export const startsRunTag = sizedTag(24);
 /** Tag of CreateTaskBatch.tasks. */
 const tasksTag = sizedTag(1);
@@ -223,10 +221,7 @@ export class CreateFrame {
     const value = name.endsWith("Seconds") ? reader.double() : reader.text();
     if (value === "" || value === 0) return;
     this.unique ??= {};
-    const isChoice = name === "uniqueFor" || name === "onDuplicate";
-    (this.unique as Record<string, unknown>)[name] = isChoice
-      ? fromUniqueProto(uniqueChoices, value as string)
-      : value;
+    (this.unique as Record<string, unknown>)[name] = value;
   }
 
   private readQueue(reader: WireReader): string {

@@ -1,11 +1,10 @@
 /** Decodes acks on the client into columns. An object is allocated only for each failure. */
 
 import type { LeaderHint } from "../../base/errors.ts";
-import { type UniqueOutcome, uniqueOutcomes } from "../../base/task/unique.ts";
+import type { UniqueOutcome } from "../../base/task/unique.ts";
 import { ackArms } from "./ack-coder.ts";
 import { readNotLeader } from "./control-messages.ts";
 import type * as Events from "./events.ts";
-import { fromUniqueProto } from "./unique-names.ts";
 import { type Arm, countItems, sizedTag, varintTag, WireReader } from "./wire.ts";
 
 /** Tags of the fields that all acks have. */
@@ -87,8 +86,7 @@ export function decodeCreateAcks(buffer: Buffer, arm: Arm): CreateAcks {
     readAck(item, (tag) => {
       if (tag === seqTag) seqs[i] = item.reader.varint();
       else if (tag === duplicateTag) duplicates[i] = item.reader.bool() ? 1 : 0;
-      else if (tag === outcomeTag)
-        outcomes[i] = fromUniqueProto(uniqueOutcomes, item.reader.text()) as UniqueOutcome;
+      else if (tag === outcomeTag) outcomes[i] = item.reader.text() as UniqueOutcome;
       else item.reader.skip(tag);
     });
     taskIds.push(item.id);

@@ -150,8 +150,6 @@ interface FieldSpec {
   readonly create: number;
   /** Field number in Task (proto/workerpb.proto). */
   readonly task: number;
-  /** The name in the .proto files, unless it is the field's name in snake case. */
-  readonly protoName?: string;
   /** Whether a create with the same idempotency key and a different value is a conflict. */
   readonly isCompared: boolean;
   /**
@@ -249,7 +247,6 @@ export const taskFields: {
     doc: "Time for which the task was scheduled",
   },
   workflowId: {
-    protoName: "workflow",
     form: "text",
     names: "nothing",
     kind: "a workflow's ID",
@@ -261,7 +258,6 @@ export const taskFields: {
     doc: "ID of the workflow that the task belongs to",
   },
   workflowTask: {
-    protoName: "step",
     form: "text",
     names: "nothing",
     kind: "a task's name in its workflow",
@@ -344,7 +340,6 @@ export const taskFields: {
     doc: "Consecutive lease expirations after which the task is dead",
   },
   fairnessKey: {
-    protoName: "key",
     form: "text",
     names: "nothing",
     kind: "visible ASCII",
@@ -540,5 +535,5 @@ function isValidString(
 
 /** Returns the field's name in the .proto files and in gRPC errors, such as `trace_parent`. */
 export function protoNameOf(field: TaskField): string {
-  return field.protoName ?? field.name.replace(/[A-Z]/gu, (letter) => `_${letter.toLowerCase()}`);
+  return field.name.replace(/[A-Z]/gu, (letter) => `_${letter.toLowerCase()}`);
 }

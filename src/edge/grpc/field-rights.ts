@@ -31,7 +31,7 @@ const createTask: Declarations<CreateFrame> = {
   run_id: "newId",
   unique_key: "nothing",
   unique_for: "nothing",
-  on_repeat: "nothing",
+  on_duplicate: "nothing",
   starts_run: "newId",
   ...Object.fromEntries(
     taskFieldList.flatMap((field) => {

@@ -1,7 +1,6 @@
 /** Validates the fields that clients send. Over gRPC, out-of-range numbers are clamped. */
 
 import type { CreateFrame } from "../../api/protobuf/create-coder.ts";
-import { toUniqueProto } from "../../api/protobuf/unique-names.ts";
 import { exceedsBytes } from "../../base/bytes.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
@@ -185,8 +184,7 @@ const taskFieldErrors: ReadonlyMap<TaskField, QueueError> = new Map(
 
 const uniqueErrors: ReadonlyMap<UniqueFault, QueueError> = new Map(
   Object.values(uniqueFaults).map((fault) => {
-    const onWire = (text: string) =>
-      text.replace(/\w+/gu, toUniqueProto).replace(/[A-Z]/gu, (one) => `_${one.toLowerCase()}`);
+    const onWire = (text: string) => text.replace(/[A-Z]/gu, (one) => `_${one.toLowerCase()}`);
     return [fault, fieldError(onWire(fault[0]), onWire(fault[1]))];
   }),
 );

@@ -92,8 +92,8 @@ export class Producers {
     const key = `unique-${this.dice.between(1, 3)}`;
     const request = { ...requestOf(task), uniqueKey: key };
     const reply = await recorder.send<TaskJson>("POST /tasks/unique", request);
-    if (reply.body?.outcome === "first") {
-      recorder.created({ ...task, key }, { ...reply, outcome: "rejected", code: "first" });
+    if (reply.body?.outcome === "kept") {
+      recorder.created({ ...task, key }, { ...reply, outcome: "rejected", code: "kept" });
     } else recorder.created({ ...task, key }, reply, reply.body);
   }
 

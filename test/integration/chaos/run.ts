@@ -75,7 +75,7 @@ export async function runChaos(options: RunOptions): Promise<RunResult> {
 }
 
 function summary({ faults, listed, deliveries, creates, terms }: History): string {
-  const failed = creates.filter(({ outcome, code }) => outcome !== "ok" && code !== "first");
+  const failed = creates.filter(({ outcome, code }) => outcome !== "ok" && code !== "kept");
   return [
     `${faults.length} steps`,
     `${listed?.length ?? 0} tasks`,

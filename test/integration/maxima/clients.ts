@@ -86,12 +86,7 @@ export function checkAck({ ok, code, errorMessage }: Message): void {
 /** Creates the tasks in one call. Throws `code: message` for the first that is rejected. */
 export type Create = (target: Target, tasks: readonly EnqueueItem[]) => Promise<void>;
 
-const protoNames: Readonly<Record<string, string>> = {
-  queue: "command",
-  fairnessKey: "key",
-  workflowId: "workflow",
-  workflowTask: "step",
-};
+const protoNames: Readonly<Record<string, string>> = { queue: "command" };
 
 /** Returns a task field's name in a generated gRPC client. */
 export const toProtoName = (name: string): string => protoNames[name] ?? name;
@@ -223,8 +218,8 @@ export const workers = {
 } satisfies Record<string, Work>;
 
 function receivedOf(task: Message): Received {
-  const results = task.results.map(({ name, resultJson, leftOut = false }: Message) => {
-    return [name, { result: resultJson && JSON.parse(resultJson), omitted: leftOut }];
+  const results = task.results.map(({ name, resultJson, omitted = false }: Message) => {
+    return [name, { result: resultJson && JSON.parse(resultJson), omitted }];
   });
   const payload = JSON.parse(task.payload);
   const renamed = Object.entries(protoNames).map(([name, onWire]) => [name, task[onWire]]);

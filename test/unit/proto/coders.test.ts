@@ -162,8 +162,8 @@ test("writes creates that protobufjs reads", () => {
         unique_key: "",
         unique_for: "",
         unique_seconds: 0,
-        on_repeat: "",
-        latest_seconds: 0,
+        on_duplicate: "",
+        max_delay_seconds: 0,
       }));
       assert.deepEqual(plain(batch["tasks"]), plain(expected));
       const first = inputs[0] as (typeof inputs)[0];
