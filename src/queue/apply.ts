@@ -19,8 +19,7 @@ import type { State } from "./state/state.ts";
 export function beginEntry(state: State, leaderTimeMs: number): void {
   if (leaderTimeMs > state.counters.timeMs) state.counters.timeMs = leaderTimeMs;
   state.revoked.advanceTime();
-  state.limiters.advanceTime();
-  state.order.trimCache();
+  for (const part of state.active) part.beginEntry();
 }
 
 /** Applies commands in order. Call `prefetch` until it returns null, then `apply`. */
@@ -116,7 +115,7 @@ export class Applier {
 
   private release(): void {
     const { state } = this;
-    state.limiters.refresh();
+    state.endCommand();
     state.overlay.release();
     if (state.absent.size > 0) state.absent.clear();
     if (state.loadedRows.size > 0) state.loadedRows.clear();

@@ -62,7 +62,7 @@ export function exportRows(
   stored: Iterable<readonly [string, Uint8Array]>,
   registry: ModuleRegistry,
 ): Map<string, Uint8Array> {
-  state.limiters.save();
+  state.saveActive();
   const rows = new Map<string, Uint8Array>();
   const kept = new Set([...ownPrefixes, ...registry.rows.map(({ prefix }) => prefix)]);
   for (const [key, value] of stored) {

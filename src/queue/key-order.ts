@@ -11,8 +11,6 @@ export interface KeyOrder {
   readonly keyCount: number;
   /** The number of those that are always in memory. */
   readonly residentCount: number;
-  /** Bounds the cache of the other keys. Called at the start of each log entry. */
-  trimCache(): void;
   /**
    * Assigns or clears the POSITION of a task that is about to move to the state `to`.
    * @returns whether an earlier task of its key holds it back
@@ -43,7 +41,6 @@ export interface BlockedQueue {
 export const noKeyOrder: KeyOrder = {
   keyCount: 0,
   residentCount: 0,
-  trimCache: () => undefined,
   beforeMove: () => false,
   settingsChanged: () => undefined,
   blockedKeys: () => [],

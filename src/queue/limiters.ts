@@ -6,6 +6,7 @@
  * without limits, keys or breakers therefore pays one comparison with null.
  */
 import type { QueueSettings } from "../base/task/queue-settings.ts";
+import type { ActiveState } from "./active-state.ts";
 import type { KeyOrder } from "./key-order.ts";
 import type { PoolLedger } from "./pools.ts";
 import type { TaskBlock } from "./state/block.ts";
@@ -35,6 +36,8 @@ export interface LimiterHost extends BlockSource {
   readonly home: { readonly shard: number; readonly shards: number };
   readonly events: { readyAdded(queue: Queue): void };
   readonly order: Pick<KeyOrder, "countKey">;
+  wake(watched: object): void;
+  activate(part: ActiveState): void;
   nextSeq(): number;
   readRow(key: string): Uint8Array | undefined;
   list(queue: Queue, priority: number): ReadyList;
@@ -49,8 +52,6 @@ export interface MissingLimit {
 export interface Limiters {
   /** The number of key queues in memory. A key queue is a (queue, priority, key) triple with tasks. */
   readonly keyQueueCount: number;
-  /** The number of rows that `save` would write. */
-  readonly unsavedRows: number;
 
   /** Creates the key queue for the block's tasks, if they have a key and it does not exist. */
   openKeyQueue(block: TaskBlock, priority: number): void;
@@ -84,12 +85,6 @@ export interface Limiters {
   /** Gives up the permits allocated by other shards, because log entries may have been lost. */
   invalidateAllocations(): void;
 
-  /** Frees the permits that are due. Called at the start of each log entry. */
-  advanceTime(): void;
-  /** Recomputes which tasks can be claimed. Called after each command. */
-  refresh(): void;
-  /** Writes changed rows to the overlay. Called before each checkpoint. */
-  save(): void;
   /** Called once at startup, after all rows are loaded. */
   loaded(): void;
   createRebuilder(): KeyQueueRebuilder;

@@ -149,8 +149,15 @@ export interface LeaderJob<C extends Kinded = Kinded> {
   /** Whether it also runs on a full disk (`LeaderTime.isDiskFull`), because it removes tasks. */
   readonly freesSpace?: boolean;
   /**
-   * Returns the ms until something is due: 0 or less for now, Infinity for never. Called after
-   * every batch of applied entries, so it must be cheap.
+   * Returns the part of the state from which `wait` derives its result; null if only the job's own
+   * commands change that. Whatever may make the job due earlier must pass this object to
+   * `State.wake`. `State.moduleState` does so for the object that it returns.
+   */
+  watches(state: State): object | null;
+  /**
+   * Returns the ms until something is due: 0 or less for now, Infinity for never. It is called when
+   * a replica starts to lead, and again when that time has passed, the job was woken, or its command
+   * has ended.
    */
   wait(state: State, now: LeaderTime): number;
   /** Returns the command to log. Applying it must increase the result of `wait`. */

@@ -58,7 +58,7 @@ export function putCheckpoint(
   // An earlier checkpoint's blocks still count while its rows are frozen (queue/state/overlay.ts).
   const frozen = state.overlay.isFrozen ? state.savingBlocks : [];
   state.savingBlocks = frozen.length > 0 ? [...frozen, ...state.dirtyBlocks] : state.dirtyBlocks;
-  state.limiters.save();
+  state.saveActive();
   const put = (key: string, value: Uint8Array) => batch.put(scratchKey(key), value);
   state.overlay.freeze((key, value) => {
     if (value === null) batch.del(scratchKey(key));

@@ -74,8 +74,9 @@ export class Checkpointer {
 
   /** The number of rows to write. Twenty tasks of a dirty block cost about as much as one row. */
   private get unsavedOps(): number {
-    const { overlay, dirtyBlocks, dirtyTasks, dirtyQueues, limiters } = this.deps.state;
-    const rows = overlay.ops + dirtyBlocks.length + dirtyQueues.size + limiters.unsavedRows;
+    const { overlay, dirtyBlocks, dirtyTasks, dirtyQueues, active } = this.deps.state;
+    let rows = overlay.ops + dirtyBlocks.length + dirtyQueues.size;
+    for (const { unsavedRows = 0 } of active) rows += unsavedRows;
     return rows + dirtyTasks / 20;
   }
 

@@ -241,6 +241,11 @@ export interface ShardOptions {
    * The bytes of log kept below the checkpoint for followers. Defaults to the budget's.
    */
   readonly logKeepBytes?: number;
+  /**
+   * For tests: whether the leader asks all jobs after every slice, and fails if one is due earlier
+   * than it is scheduled.
+   */
+  readonly checksJobs?: boolean;
 }
 
 /**

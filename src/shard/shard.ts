@@ -214,6 +214,7 @@ export class LiveShard implements Shard, ShardData {
       wall: this.timekeeper,
       calendar,
       poolBytes: this.budget.poolBytes,
+      checksJobs: this.options.checksJobs,
       isServing: () => this.serving && !this.closed && !isOffline,
       openTicket: () => this.listener?.openTicket?.(this),
       submit: (command, callback) => this.submit(command, 0, callback),

@@ -50,6 +50,26 @@ export function chargesOf({ memory }: Pick<State, "memory">): Record<string, num
   return charges;
 }
 
+const leaderJobs = moduleRegistry.modules.flatMap(({ leaderJob }) => leaderJob ?? []);
+
+/** Returns a function that asserts that every job that is due earlier than now has been woken. */
+function watchJobs(state: State, timeMs: number): () => void {
+  const now = { queueMs: timeMs, wallMs: timeMs };
+  const jobs = leaderJobs.map((job) => {
+    return { job, watched: job.watches(state), waitMs: job.wait(state, now) };
+  });
+  const { featureLevel } = state.counters;
+  state.woken.clear();
+  return () => {
+    // The scheduler asks every job after a change of the level.
+    if (state.counters.featureLevel !== featureLevel) return;
+    const asleep = jobs.filter(({ watched }) => watched !== null && !state.woken.has(watched));
+    for (const { job, waitMs } of asleep) {
+      if (waitMs > 0 && job.wait(state, now) < waitMs) assert.fail(`not woken: ${job.wait}`);
+    }
+  };
+}
+
 export class Engine {
   readonly kv = new TestKv();
   state = moduleRegistry.createState(true);
@@ -91,16 +111,19 @@ export class Engine {
 
   private async applyEntry(data: Buffer, index: number): Promise<Outcome[]> {
     const entry = new EntryReader(moduleRegistry, data);
+    const checkJobs = watchJobs(this.state, entry.timeMs);
     beginEntry(this.state, entry.timeMs);
     const outcomes: Outcome[] = [];
     for (;;) {
       await this.load(() => this.applier.runFollowUps(), "a workflow");
       const { position: offset } = entry;
       const command = entry.next();
-      if (!command) return outcomes;
+      if (!command) break;
       await this.load(() => this.applier.prefetch(command), command.kind);
       outcomes.push(toOutcome(this.applier.apply(command, toLogIndex(index), offset)));
     }
+    checkJobs();
+    return outcomes;
   }
 
   private async load(findNeeds: () => Prefetch[] | null, what: string): Promise<void> {

@@ -103,6 +103,7 @@ export const remindersModule = {
   ],
   leaderJob: {
     admission: "create",
+    watches: remindersOf,
     wait: (state, { wallMs }) =>
       Math.min(...[...remindersOf(state).values()].map(({ atMs }) => atMs - wallMs)),
     command: (_, { wallMs }) => ({ kind: "fireReminders", wallMs }),

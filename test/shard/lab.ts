@@ -148,6 +148,7 @@ export class LabNode {
           bootstrap: founding,
           tickMs: 50,
           electionTicks: 6,
+          checksJobs: true,
           durability: lab.durability,
         },
       );

@@ -289,6 +289,7 @@ function shardOptions(scenario: Scenario): Omit<ShardOptions, "storeId"> {
     durability,
     tickMs: 50,
     electionTicks: 6,
+    checksJobs: true,
     readAhead,
   };
 }

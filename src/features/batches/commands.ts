@@ -5,8 +5,8 @@ import { type ErrorCode, errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { rulesIn } from "../../base/task/metadata.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
-import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { createBlock } from "../../queue/commands/create.ts";
+import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
 import { prefetchBlock } from "../../queue/commands/task-refs.ts";
 import {
   encodeRow,
@@ -447,6 +447,7 @@ function isUnfinishedTask(state: State, blockKey: string): boolean {
 const expiryJob: LeaderJob<ExpireBatchCommand> = {
   admission: "settle",
   freesSpace: true,
+  watches: batchesOf,
   wait: (state, { queueMs }) =>
     (batchesOf(state).expiring.first?.dueMs ?? Number.POSITIVE_INFINITY) - queueMs,
   command: (state) => ({ kind: "expireBatch", key: batchesOf(state).expiring.first?.key ?? "" }),

@@ -414,7 +414,10 @@ export class ShardBatches implements BatchMembers {
     const { overlay, events } = this.state;
     const { key, row, counts } = part;
     if (row.sweep !== "none" && part.countOf(sweptStates[row.sweep]) === 0) row.sweep = "none";
-    if (row.sweep !== "none") this.sweeping.add(part);
+    if (row.sweep !== "none") {
+      this.sweeping.add(part);
+      this.state.wake(this);
+    }
     const hasSwept = row.sweep === "none" && this.sweeping.delete(part);
     const isDropped = row.phase === "deleted" && counts.blocks === 0;
     const { isIdle } = part;
@@ -494,6 +497,7 @@ export class ShardBatches implements BatchMembers {
   private schedule(record: StoredBatch): void {
     if (record.row.expiresMs > 0) this.expiring.set(record, record.row.expiresMs);
     else this.expiring.remove(record);
+    this.state.wake(this);
   }
 
   private charge(key: string, sign: 1 | -1): void {

@@ -232,6 +232,7 @@ function nextSweep(state: State, { admission, isDiskFull }: LeaderTime): BatchPa
 export const sweepJob: LeaderJob<SweepBatchCommand> = {
   admission: "create",
   freesSpace: true,
+  watches: batchesOf,
   wait(state, now) {
     if (batchesOf(state).sweeping.size === 0) return Number.POSITIVE_INFINITY;
     return nextSweep(state, now) ? 0 : constants.admissionRetryMs;

@@ -289,6 +289,7 @@ function nextExpiry(state: State, election: Election): number {
 
 export const endTermsJob: LeaderJob<EndTermsCommand> = {
   admission: "settle",
+  watches: electionsOf,
   wait(state, { queueMs }) {
     const all = electionsOf(state);
     if (all.byKey.size === 0) return Number.POSITIVE_INFINITY;

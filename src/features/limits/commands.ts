@@ -256,6 +256,7 @@ const stopSaving: CommandType<StopSavingCommand, DoneResult> = {
 
 const leaderJob: LeaderJob<OpenLimitsCommand> = {
   admission: "settle",
+  watches: limitersOf,
   wait: (state, { queueMs }) => limitersOf(state).nextMs - queueMs,
   command: () => ({ kind: "openLimits" }),
 };

@@ -10,6 +10,7 @@
 import { hasLevel } from "../../base/feature-level.ts";
 import type { LimitSettings } from "../../base/limit-rules.ts";
 import { type QueueSettings, weightsOf } from "../../base/task/queue-settings.ts";
+import type { ActiveState } from "../../queue/active-state.ts";
 import type {
   KeyQueueRebuilder,
   LeaseOutcome,
@@ -57,7 +58,7 @@ import { RoundRobin } from "./round-robin.ts";
 import { type KeyQueueRow, putRow } from "./rows.ts";
 import { shareOf } from "./sharing.ts";
 
-export class ShardLimiters implements Limiters {
+export class ShardLimiters implements Limiters, ActiveState {
   /** By `limitKey`. */
   readonly limits = new Map<string, Limit>();
   /** The limits that have settings. */
@@ -117,6 +118,7 @@ export class ShardLimiters implements Limiters {
   private getOrCreate(queue: Queue): Limiter {
     let limiter = this.byQueue.get(queue);
     if (!limiter) {
+      this.host.activate(this);
       limiter = new Limiter(queue, shareOf);
       this.byQueue.set(queue, limiter);
       queue.limiter = limiter;
@@ -343,6 +345,7 @@ export class ShardLimiters implements Limiters {
     const key = limitKey(tenant, name);
     const known = this.limits.get(key);
     if (known) return known;
+    this.host.activate(this);
     const limit = new Limit(tenant, name, this.host.home, this.host.memory);
     this.limits.set(key, limit);
     this.host.memory.charge(limitPool, tenant, limitBytes);
@@ -588,16 +591,23 @@ export class ShardLimiters implements Limiters {
 
   // Derived state
 
-  advanceTime(): void {
+  /** Frees the permits that are due. */
+  beginEntry(): void {
     const { timeMs } = this.host.counters;
     for (let pool = this.due.first; pool && pool.dueMs <= timeMs; pool = this.due.first) {
       this.due.remove(pool);
       this.pools.add(pool);
     }
     this.breakers.advanceTime(({ queue }) => this.byQueue.get(queue));
+    this.endCommand();
+  }
+
+  endCommand(): void {
+    this.host.wake(this);
     this.refresh();
   }
 
+  /** Recomputes which tasks can be claimed. */
   refresh(): void {
     const changed = this.pools.size + this.keyQueues.size + this.limiters.size;
     if (changed > 0 || this.breakers.hasChanged) this.refreshAll();
@@ -751,7 +761,7 @@ export class ShardLimiters implements Limiters {
 
   // Persistence
 
-  save(): void {
+  beforeCheckpoint(): void {
     for (const item of this.unsaved) putRow(this.host.overlay, item);
     this.unsaved.clear();
     this.breakers.save();

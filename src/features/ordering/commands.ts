@@ -163,6 +163,7 @@ function keysToAdvance(state: State): ReadonlySet<OrderedKey> {
 
 const leaderJob: LeaderJob<AdvanceKeysCommand | LoadKeysCommand> = {
   admission: "settle",
+  watches: keyOrderOf,
   wait: (state) =>
     keysToAdvance(state).size + keyOrderOf(state).toLoad.size > 0 ? 0 : Number.POSITIVE_INFINITY,
   command(state) {

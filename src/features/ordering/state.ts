@@ -20,6 +20,7 @@ import { asBuffer, ByteReader, latin1Bytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { hasLevel } from "../../base/feature-level.ts";
 import { homeShardOfKey } from "../../base/task/home-shard.ts";
+import type { ActiveState } from "../../queue/active-state.ts";
 import { encodeRow, field, recordOf } from "../../queue/field-codec.ts";
 import type { BlockedQueue, KeyOrder } from "../../queue/key-order.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
@@ -151,7 +152,7 @@ interface QueueKeys {
   readonly stored: StoredCounts;
 }
 
-export class ShardKeyOrder implements KeyOrder {
+export class ShardKeyOrder implements KeyOrder, ActiveState {
   keyCount = 0;
   residentCount = 0;
   /** The queues for which the leader job must make stored keys resident. Derived like `pending`. */
@@ -194,7 +195,8 @@ export class ShardKeyOrder implements KeyOrder {
     return ordered;
   }
 
-  trimCache(): void {
+  /** Bounds the cache of stored keys. */
+  beginEntry(): void {
     if (this.cache.size > 2 * constants.residentKeys) this.cache.clear();
   }
 
@@ -296,6 +298,7 @@ export class ShardKeyOrder implements KeyOrder {
     const wanted = queue?.settings?.ordered === true ? wantsBlocked && stored.blocked : stored.all;
     if (wanted) this.toLoad.add(queueId);
     else this.toLoad.delete(queueId);
+    if (this.toLoad.size + this.pending.size > 0) this.state.wake(this);
   }
 
   /** Returns whether the key's head, or the lack of one, disagrees with the queue's settings. */
@@ -347,6 +350,7 @@ export class ShardKeyOrder implements KeyOrder {
   private keysOf(queueId: number): QueueKeys {
     let keys = this.queues.get(queueId);
     if (!keys) {
+      this.state.activate(this);
       keys = { all: new Map(), blocked: new Set(), stored: noStoredCounts() };
       this.queues.set(queueId, keys);
     }

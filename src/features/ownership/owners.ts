@@ -457,6 +457,7 @@ function nextExpiry(state: State, { members, resources, rebalanceMs }: Group): n
 
 export const endOwnersJob: LeaderJob<EndOwnersCommand> = {
   admission: "settle",
+  watches: groupsOf,
   wait(state, { queueMs }) {
     const all = groupsOf(state);
     if (all.byKey.size === 0) return Number.POSITIVE_INFINITY;

@@ -11,7 +11,7 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { confinedToQueues, type WithAllowedQueues } from "../../queue/allowed-queues.ts";
-import { checkQueuePriority } from "../../queue/commands/closed-queues.ts";
+import { checkQueuePriority } from "../../queue/commands/queue-checks.ts";
 import { enumOf, field, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { noFootprint } from "../../queue/footprint.ts";
 import {
@@ -458,6 +458,7 @@ function hasOlderWaitingRun({ backlog }: Schedule, atMs: number): boolean {
 
 const movesJob: LeaderJob<MoveSchedulesCommand> = {
   admission: "create",
+  watches: schedulesOf,
   wait(state, now) {
     const { wallMs, calendar, admission } = now;
     const schedules = schedulesOf(state);
@@ -498,6 +499,7 @@ const movesJob: LeaderJob<MoveSchedulesCommand> = {
 
 const leaderJob: LeaderJob<MoveSchedulesCommand | StartWaitingRunsCommand> = {
   admission: "create",
+  watches: schedulesOf,
   wait: (state, now) => Math.min(movesJob.wait(state, now), waitingRunsJob.wait(state, now)),
   command(state, now) {
     const isMoveFirst = movesJob.wait(state, now) <= waitingRunsJob.wait(state, now);

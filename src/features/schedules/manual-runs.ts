@@ -7,8 +7,8 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import type { WithAllowedQueues } from "../../queue/allowed-queues.ts";
-import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { prefetchCreate } from "../../queue/commands/create.ts";
+import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
 import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { type Footprint, noFootprint } from "../../queue/footprint.ts";
 import {
@@ -326,6 +326,7 @@ function namedSchedules(state: State, { schedules }: StartWaitingRunsCommand): S
 /** Polls the schedules that have waiting manual runs. */
 export const waitingRunsJob: LeaderJob<StartWaitingRunsCommand> = {
   admission: "create",
+  watches: schedulesOf,
   wait(state, { queueMs, admission }) {
     const { backlogs } = schedulesOf(state);
     let polls = 0;

@@ -431,6 +431,7 @@ export const stepsModule = {
   ],
   leaderJob: {
     admission: "settle",
+    watches: stepBacklogOf,
     wait: (state) => (stepBacklogOf(state).next > 0 ? 0 : Number.POSITIVE_INFINITY),
     command: () => ({ kind: "continueSteps" }),
   },

@@ -116,6 +116,7 @@ const sweepValues: CommandType<SweepValuesCommand, DoneResult> = {
 const leaderJob: LeaderJob<ExpireValuesCommand | SweepValuesCommand> = {
   admission: "settle",
   freesSpace: true,
+  watches: (state) => state.moduleState(valuesState),
   wait(state, { queueMs }) {
     const { summaries, sweeping, timers } = state.moduleState(valuesState);
     if (summaries.size === 0) return Number.POSITIVE_INFINITY;

@@ -18,8 +18,8 @@ import {
   uniqueOutcomes,
   uniqueScopes,
 } from "../../base/task/unique.ts";
-import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
 import { create, createBlock } from "../../queue/commands/create.ts";
+import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
 import { encodeRow, enumOf, field, recordOf } from "../../queue/field-codec.ts";
 import { type Footprint, noFootprint } from "../../queue/footprint.ts";
 import type { RedriveGuard } from "../../queue/guard.ts";

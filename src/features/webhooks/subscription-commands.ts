@@ -203,6 +203,7 @@ const endSubscriptions: CommandType<EndSubscriptionsCommand, DoneResult> = {
 
 const leaderJob: LeaderJob<EndSubscriptionsCommand> = {
   admission: "settle",
+  watches: subscriptionsOf,
   wait: (state, { queueMs }) => subscriptionsOf(state).nextExpiryMs - queueMs,
   command: () => ({ kind: "endSubscriptions" }),
 };

@@ -9,7 +9,7 @@ import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
-import { checkQueueAccepts } from "../../queue/commands/closed-queues.ts";
+import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
 import { enumOf, field, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { noFootprint } from "../../queue/footprint.ts";
 import {
@@ -358,6 +358,7 @@ function isPastDeadline(state: State, { deadlineMs }: Workflow): boolean {
 
 const leaderJob: LeaderJob<ChangeWorkflowCommand> = {
   admission: "settle",
+  watches: workflowsOf,
   wait(state, { queueMs }) {
     const { first } = workflowsOf(state).due;
     return first ? first.dueMs - queueMs : Number.POSITIVE_INFINITY;

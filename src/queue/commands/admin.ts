@@ -157,6 +157,7 @@ const pauseCommand: CommandType<PauseCommand, PauseResult> = {
 /** Ends the grace periods of revoked leases. Any entry does so, because it advances queue time. */
 const leaderJob: LeaderJob<ExpireCommand> = {
   admission: "settle",
+  watches: ({ revoked }) => revoked,
   wait: ({ revoked }, { queueMs }) => revoked.nextMs - queueMs,
   command: () => ({ kind: "expire", limit: constants.stepTasks }),
 };

@@ -35,7 +35,7 @@ import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
 import { readRules } from "../state/task-rules.ts";
 import { isIndexedByCreation } from "../state/time-indexes.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
-import { checkQueueAccepts } from "./closed-queues.ts";
+import { checkQueueAccepts } from "./queue-checks.ts";
 
 /** A single task's record up to this size is stored in the block's row, which saves a row. */
 const inlineBytesMax = 1024;

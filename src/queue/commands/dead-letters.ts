@@ -194,6 +194,7 @@ function idOf({ home }: State, { key }: TaskBlock, offset: number): string {
 
 const leaderJob: LeaderJob<CopyDeadLettersCommand> = {
   admission: "create",
+  watches: pendingDeadLetters,
   wait(state, { admission }) {
     if (pendingDeadLetters(state).count === 0) return Number.POSITIVE_INFINITY;
     return admission?.check("", footprintOfBytes(1)) ? constants.admissionRetryMs : 0;

@@ -51,6 +51,7 @@ const dropQueues: CommandType<DropQueuesCommand, DoneResult> = {
 
 const leaderJob: LeaderJob<DropQueuesCommand> = {
   admission: "settle",
+  watches: ({ emptySince }) => emptySince,
   wait(state, { queueMs }) {
     if (state.counters.featureLevel < dropQueues.level) return Number.POSITIVE_INFINITY;
     for (const since of state.emptySince.values()) return since + constants.emptyQueueMs - queueMs;

@@ -44,6 +44,7 @@ const sweepEvents: CommandType<SweepEventsCommand, DoneResult> = {
 const leaderJob: LeaderJob<SweepEventsCommand> = {
   admission: "settle",
   freesSpace: true,
+  watches: ({ eventLogs }) => eventLogs,
   wait: ({ eventLogs }) => (eventLogs.excessive.size > 0 ? 0 : Number.POSITIVE_INFINITY),
   command({ eventLogs }) {
     const [log] = eventLogs.excessive;

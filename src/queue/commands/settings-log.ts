@@ -216,7 +216,7 @@ function adopt(state: State, { type, command }: DecodedChange, ageMs: number, at
   const { forMs = 0 } = command;
   const aged = forMs > 0 ? { ...command, forMs: Math.max(1, forMs - ageMs) } : command;
   type.apply(state, aged, at);
-  state.limiters.refresh();
+  state.endCommand();
 }
 
 const trimChanges: CommandType<TrimChangesCommand, SettingsLogResult> = {

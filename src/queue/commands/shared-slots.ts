@@ -46,6 +46,7 @@ function slotsFor(poolBytes = Number.POSITIVE_INFINITY): number {
 
 const leaderJob: LeaderJob<SetSlotsCommand> = {
   admission: "settle",
+  watches: () => null,
   wait: (state, { poolBytes }) =>
     state.slotsMax !== slotsFor(poolBytes) && hasLevel(state, "admission")
       ? 0

@@ -108,6 +108,7 @@ const endPauses: CommandType<EndPausesCommand, DoneResult> = {
 
 const leaderJob: LeaderJob<EndPausesCommand> = {
   admission: "settle",
+  watches: pauseEndsOf,
   wait(state, { queueMs }) {
     const { first } = pauseEndsOf(state).due;
     return first ? first.dueMs - queueMs : Number.POSITIVE_INFINITY;

@@ -94,7 +94,10 @@ function trim(state: State, queue: Queue, budget: number): number {
   state.touchQueue(queue);
   // Reinserted at the end, so that queues take turns.
   state.untrimmed.delete(queue);
-  if (sections.hasExcess) state.untrimmed.add(queue);
+  if (sections.hasExcess) {
+    state.untrimmed.add(queue);
+    state.wake(state.untrimmed);
+  }
   return left;
 }
 
@@ -135,6 +138,7 @@ const trimFinished: CommandType<TrimFinishedCommand, DoneResult> = {
 const leaderJob: LeaderJob<TrimFinishedCommand> = {
   admission: "settle",
   freesSpace: true,
+  watches: ({ untrimmed }) => untrimmed,
   wait: ({ untrimmed }) => (untrimmed.size > 0 ? 0 : Number.POSITIVE_INFINITY),
   command: ({ untrimmed: [queue] }) => ({ kind: "trimFinished", queueId: queue?.id ?? 0 }),
 };

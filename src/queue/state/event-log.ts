@@ -35,6 +35,7 @@ interface EventLogHost {
   readonly events: { changed(topic: string): void };
   readRow(key: string): Uint8Array | undefined;
   nextRevision(): number;
+  wake(watched: object): void;
 }
 
 interface LoggingState {
@@ -260,6 +261,7 @@ export class EventLogs implements DeferredRows {
     log.deleteExcess(max);
     if (log.hasExcess) {
       this.excessive.add(log);
+      this.state.wake(this);
       return;
     }
     this.excessive.delete(log);

@@ -29,7 +29,7 @@ export const revokedLeasePool: Pool = {
 };
 
 /** The part of a shard's state that revoked leases use. */
-interface Host extends Pick<LimiterHost, "overlay" | "memory" | "slotsMax"> {
+interface Host extends Pick<LimiterHost, "overlay" | "memory" | "slotsMax" | "wake"> {
   readonly counters: { readonly timeMs: number; readonly featureLevel: number };
   readonly queues: ReadonlyMap<number, Queue>;
   readonly limiters: Limiters;
@@ -106,6 +106,7 @@ export class RevokedLeases {
     this.add(lease);
     overlay.put(rowKeyOf(lease), encodeRow(lease));
     limiters.revokedChanged(lease, 1);
+    this.state.wake(this);
   }
 
   /**

@@ -17,6 +17,7 @@ import { asBuffer, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
+import type { ActiveState } from "../active-state.ts";
 import { type BatchMembers, noBatchMembers } from "../batch-members.ts";
 import type { Settings } from "../command.ts";
 import type { RedriveGuard } from "../guard.ts";
@@ -209,6 +210,10 @@ export class State {
   events: ApplyEvents = silentEvents;
   /** Reads a row of the last durable checkpoint. The shard sets it; see `readRow`. */
   readStored: (key: string) => Uint8Array | undefined = () => undefined;
+  /** What `wake` has received since the leader last scheduled its jobs. Not replicated. */
+  readonly woken = new Set<object>();
+  /** See `activate`. */
+  readonly active: ActiveState[] = [];
   private readonly parts = new Map<ModuleState<unknown>, unknown>();
 
   /** @param empty - true for a new shard, whose store has no rows */
@@ -234,10 +239,36 @@ export class State {
     return this.wall.queueTimeOfDue(dueMs) > this.counters.timeMs;
   }
 
-  /** Returns a module's in-memory state, which is built on first use. */
-  moduleState<T>(part: ModuleState<T>): T {
+  /** Returns a module's in-memory state, which is built on first use. Wakes the jobs that watch it. */
+  moduleState<T extends object>(part: ModuleState<T>): T {
     if (!this.parts.has(part)) this.parts.set(part, part.create(this.memory));
-    return this.parts.get(part) as T;
+    const value = this.parts.get(part) as T;
+    this.wake(value);
+    return value;
+  }
+
+  /** Reports that the leader jobs that watch an object may be due earlier (`LeaderJob.watches`). */
+  wake(watched: object): void {
+    this.woken.add(watched);
+  }
+
+  /**
+   * Includes a module's state in every later entry and checkpoint. Call it on first use. Replicas
+   * may do so at different times, so its methods must have no effect while it is unused, and must
+   * not depend on the order in which modules were activated.
+   */
+  activate(part: ActiveState): void {
+    if (!this.active.includes(part)) this.active.push(part);
+  }
+
+  /** Lets the active modules react to the changes of a command. */
+  endCommand(): void {
+    for (const part of this.active) part.endCommand?.();
+  }
+
+  /** Makes the active modules write their changed rows to the overlay. */
+  saveActive(): void {
+    for (const part of this.active) part.beforeCheckpoint?.();
   }
 
   tally(what: string): void {
@@ -408,7 +439,9 @@ export class State {
   trackEmpty(queue: Queue): void {
     // Reinsert at the end, so that the first queue is the one that has been empty longest.
     this.emptySince.delete(queue);
-    if (queue.isEmpty) this.emptySince.set(queue, this.counters.timeMs);
+    if (!queue.isEmpty) return;
+    this.emptySince.set(queue, this.counters.timeMs);
+    this.wake(this.emptySince);
   }
 
   /** Adds a queue that was read from the store at startup. */

@@ -119,7 +119,7 @@ export function resumeShards(
     for (const module of registry.modules) {
       module.historyLost?.(state, { index: applied.index, position: 0 });
     }
-    state.limiters.refresh();
+    state.endCommand();
   }
   if (shards.length > 1) alignSettings(registry, shards);
   return end;
@@ -139,7 +139,7 @@ function alignSettings(registry: ModuleRegistry, shards: readonly ResumedShard[]
       const { index } = present(shards[states.indexOf(state)], "a shard").applied;
       const type = present(registry.commandType(command.kind), "a module's command");
       type.apply(state, command, { index, position: 0 });
-      state.limiters.refresh();
+      state.endCommand();
     }
   }
   // The entries that are still in the log must not be applied again.

@@ -329,6 +329,7 @@ export class SimNode {
         durability: { kind: "always" },
         tickMs: 50,
         electionTicks: 6,
+        checksJobs: true,
       },
     );
   }

@@ -111,7 +111,7 @@ export class Product {
       };
       const options = { shard, shardCount, storeId: identity.storeId, settings: defaultSettings };
       const timing = { durability: { kind: "always" }, tickMs, electionTicks: 6 } as const;
-      shards.push(await LiveShard.open(deps, { ...options, ...timing }));
+      shards.push(await LiveShard.open(deps, { ...options, ...timing, checksJobs: true }));
     }
     return shards;
   }

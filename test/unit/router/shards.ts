@@ -120,6 +120,7 @@ export class Shards {
         durability: { kind: "always" } as const,
         tickMs: 50,
         electionTicks: 6,
+        checksJobs: true,
       };
       shards.push(await LiveShard.open(deps, options));
     }

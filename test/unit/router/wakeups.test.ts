@@ -209,7 +209,8 @@ test("a leader job whose command is rejected runs again", () => {
   const { clock, timers } = h.effects;
   const submitted: CommandCallback[] = [];
   const due = { nextDue: () => 0 };
-  const state = { due, wallDue: due, retention: due, wall: { queueTimeOfDue: () => 0 } };
+  const wall = { queueTimeOfDue: () => 0 };
+  const state = { due, wallDue: due, retention: due, wall, woken: new Set(), counters: {} };
   const jobs = new LeaderJobScheduler({
     state,
     timers,

@@ -163,7 +163,12 @@ test("only expiry continues while the disk is completely full", () => {
   const { timers, clock } = effects;
   state.due.add(state.overlay, clock.wallMs(), "block");
   const submitted: string[] = [];
-  const leaderJob = { admission: "settle", wait: () => 0, command: () => ({ kind: "other" }) };
+  const leaderJob = {
+    admission: "settle",
+    watches: () => null,
+    wait: () => 0,
+    command: () => ({ kind: "other" }),
+  };
   const jobs = new LeaderJobScheduler({
     state,
     timers,

@@ -141,6 +141,7 @@ function planEviction(state: State): EvictPoolsCommand | null {
 
 const leaderJob: LeaderJob<WakeKeysCommand | EvictPoolsCommand | ParkKeysCommand> = {
   admission: "settle",
+  watches: limitersOf,
   wait(state, { queueMs }) {
     if (!hasLevel(state, "admission")) return Number.POSITIVE_INFINITY;
     const { evictedPools, parking, timers } = limitersOf(state);
