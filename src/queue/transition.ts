@@ -296,7 +296,8 @@ export class Transition {
     const needsHooks = block.queue.limiter !== null || operation.revokesLease;
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
-    if (usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
+    const hasOptions = block.rules !== null || block.hasOptionalColumns;
+    if (hasOptions && usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
     if (isFailedOrDead(from)) unindexFailure(state, block, offset);
     const { sections, settings } = block.queue;
     const isIndexed = sections !== null && settings?.singleShard === true;
@@ -315,14 +316,14 @@ export class Transition {
     if (operation.attempts !== "keep") this.changeAttempts(operation, offset);
     if (isIndexed) this.addToIndex(sections, operation, offset, to);
     // A held task has no start deadline, whichever operation moved it.
-    if (block.hasOptionalColumns || block.rules !== null || block.queue.settings !== null) {
+    if (block.hasOptionalColumns || block.rules !== null || settings !== null) {
       if (operation.startDeadline !== "keep" || untilMs === untilItsTurn) {
         this.changeStartDeadline(operation, offset);
       }
       this.indexStartDeadline(offset, 1);
     }
     if (isFailedOrDead(to)) indexFailure(state, block, offset);
-    if (!isFinished(to)) return;
+    if (!isFinished(to) || (block.rules === null && settings === null)) return;
     if (!operation.isImport) onTaskFinished(state, block, offset);
     if (settings !== null) retainByCount(state, block, offset);
   }

@@ -1,7 +1,6 @@
 /**
  * Schedules what follows when a task finishes: its webhook call, and its copy in a dead-letter
- * queue. For a task without rules in a queue without settings, this costs two comparisons with
- * null.
+ * queue. A task without rules in a queue without settings has neither.
  */
 import { constants } from "../../base/constants/index.ts";
 import { hasLevel } from "../../base/feature-level.ts";
@@ -16,7 +15,6 @@ export function webhookOf({ rules, queue }: TaskBlock): string | undefined {
 
 /** Call it once for each task that finishes, after its columns are updated. */
 export function onTaskFinished(state: State, block: TaskBlock, offset: number): void {
-  if (block.rules === null && block.queue.settings === null) return;
   if (block.get(col.STATE, offset) === taskState.dead) recordDeadLetter(state, block, offset);
   if (webhookOf(block) === undefined || !hasLevel(state, "second")) return;
   state.finishedTasks.push({ block, offset });
