@@ -82,7 +82,7 @@ const settings = {
     "Store all tasks in one shard, for a total order, transactions and an event log",
   ),
   eventLogSize: apiField.integer(
-    "Approximate number of events that the queue's log keeps; requires singleShard",
+    "Experimental. Approximate number of events that the queue's log keeps; requires singleShard",
     { minimum: 1, maximum: constants.eventLogSizeMax },
   ),
   maxCompleted: apiField.integer(

@@ -229,7 +229,9 @@ export const taskSchema = namedObject(
       ),
     ),
     hasSteps: Optional(apiField.boolean("True if the task has stored steps or signals")),
-    rank: Optional(apiField.count("Within a priority, smaller ranks are claimed first; default 0")),
+    rank: Optional(
+      apiField.count("Experimental. Within a priority, smaller ranks are claimed first; default 0"),
+    ),
     startedAt: Optional(apiField.time("In a single-shard queue: when the task was last claimed")),
     expiredLeases: Optional(
       apiField.count("In a single-shard queue: the leases that expired since the last redrive"),

@@ -101,7 +101,7 @@ function registerOrdering(queue: Command, act: Registry["act"]): void {
 function registerEvents(queue: Command, act: Registry["act"]): void {
   queue
     .command("events <name>")
-    .description("print the event log of a queue with eventLogSize, oldest first")
+    .description("print the event log of a queue with eventLogSize, oldest first (experimental)")
     .option("--after <cursor>", "only events after this one")
     .option("--operation <name>", "only events of this operation, such as complete")
     .option("-f, --follow", "keep printing new events")

@@ -27,6 +27,7 @@ type Waiting<Query> = Omit<Query, "waitSeconds"> &
 /**
  * These calls require the role `producer`, `worker` or `admin`, and fail with `precondition_failed`
  * unless the queue has the setting `singleShard`.
+ * @experimental
  */
 export interface EventLogCalls {
   /** Reads a page of the event log of a queue with `eventLogSize`. */

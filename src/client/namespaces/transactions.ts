@@ -13,7 +13,10 @@ import type {
 } from "../http/types/transactions.ts";
 import { QueueSession } from "../transactions/session.ts";
 
-/** These calls require the role `producer`, `worker` or `admin`. */
+/**
+ * These calls require the role `producer`, `worker` or `admin`.
+ * @experimental
+ */
 export interface TransactionCalls {
   /**
    * Makes a queue a single-shard queue with these settings, unless it is one already. Settings that the

@@ -15,7 +15,8 @@ export type QueueCall<Body = unknown, Parameter extends string = never> = HttpCa
 export const queueRoute = routeFactory<TransactionService>(
   {
     name: "transactions",
-    description: "Transactions, ordered lists, values and the event log of single-shard queues",
+    description:
+      "Ordered lists of single-shard queues. Their transactions, values, ranks and event log are experimental",
   },
   { queue: apiField.queue("Name of the queue") },
 );
