@@ -1,7 +1,7 @@
 /**
  * Confines a command to the queues of the token that sent it. The edge checks the queues of a stored
  * object before it submits a change, but the object may be replaced or extended before the command
- * is applied. From `featureLevels.admission` on, the command therefore carries the token's queues
+ * is applied. The command therefore carries the token's queues
  * (router/shard-client.ts), and checks the object that it actually finds.
  */
 import { field, listOf } from "./field-codec.ts";

@@ -31,8 +31,6 @@ export class Applier {
   private readonly settleBlocks: (TaskBlock | undefined)[] = [];
   private claimPlanner: ClaimPlanner | null = null;
   private expirePlan: ExpirePlan | null = null;
-  /** The position of the last applied command. */
-  private readonly at = { index: 0, position: 0, blockCount: 0 };
 
   constructor(state: State, registry: ModuleRegistry) {
     this.state = state;
@@ -82,9 +80,6 @@ export class Applier {
   apply(command: Command, index: LogIndex, position: number): CommandResult {
     assert(this.planned === command, "apply follows prefetch", command.kind);
     this.planned = null;
-    this.at.index = index;
-    this.at.position = position;
-    this.at.blockCount = 0;
     const result = this.execute(command, index, position);
     if (this.settleBlocks.length > 0) this.settleBlocks.length = 0;
     this.release();
@@ -107,7 +102,7 @@ export class Applier {
         return prefetch;
       }
       state.pendingFollowUps.delete(row);
-      followUp?.apply(state, row.slice(1), this.at);
+      followUp?.apply(state, row.slice(1));
       this.release();
     }
     return null;
@@ -126,7 +121,7 @@ export class Applier {
     const { state } = this;
     switch (command.kind) {
       case "create":
-        return createForClient(state, command, command.key.toString("latin1"), this.at);
+        return createForClient(state, command, command.key.toString("latin1"));
       case "claim":
         return claim(
           state,

@@ -46,10 +46,10 @@ export interface ClaimCommand {
   readonly usesDefaultLease?: boolean;
   /**
    * The number of tasks that a prefetching worker can start at once, and thus the most that it gets
-   * from limited queues. Absent = `count`. Ignored below `featureLevels.rules`.
+   * from limited queues. Absent = `count`.
    */
   readonly freeSlots?: number | undefined;
-  /** Whether the claim ends at a suspect without taking it. Ignored below `featureLevels.rules`. */
+  /** Whether the claim ends at a suspect without taking it. */
   readonly leavesSuspects?: boolean | undefined;
 }
 

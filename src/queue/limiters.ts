@@ -32,7 +32,7 @@ export interface LimiterHost extends BlockSource {
   readonly slotsMax: number;
   readonly overlay: Overlay;
   readonly windows: ReadyWindows;
-  readonly counters: { readonly timeMs: number; readonly featureLevel: number };
+  readonly counters: { readonly timeMs: number };
   readonly home: { readonly shard: number; readonly shards: number };
   readonly events: { readyAdded(queue: Queue): void };
   readonly order: Pick<KeyOrder, "countKey">;

@@ -54,10 +54,8 @@ export interface CommandType<C extends Kinded = Kinded, R extends Kinded = Kinde
   readonly kind: C["kind"];
   /** The command's number in the log. It must never change or be reused. */
   readonly number: number;
-  /** The lowest cluster feature level at which it may be logged (base/feature-level.ts). */
-  readonly level: number;
-  /** Returns the level of a command that may have fields which need more than `level`. */
-  levelOf?(command: C): number;
+  /** The lowest feature level at which it may be logged (base/feature-level.ts). Default: the first. */
+  readonly level?: number;
   /**
    * Who may submit the command, and what it needs to be admitted (router/admission.ts):
    * - A function: clients. It returns what the command may add to the leader's state, and the
@@ -173,13 +171,7 @@ export interface FollowUp {
   readonly prefix: string;
   /** See `CommandType.prefetch`. @param id - the row key without its prefix */
   prefetch(state: State, id: string): Prefetch[] | null;
-  apply(state: State, id: string, at: FollowUpOrigin): void;
-}
-
-/** The command that triggered a follow-up. */
-export interface FollowUpOrigin extends LogPosition {
-  /** The number of blocks that its follow-ups have created. Increment it for each new one. */
-  blockCount: number;
+  apply(state: State, id: string): void;
 }
 
 export interface LeaderTime {

@@ -6,7 +6,6 @@
 import { DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import { finishSteps, firstByName, type Steps } from "../base/fair-scheduler.ts";
-import { hasLevel } from "../base/feature-level.ts";
 import { TenantCounts } from "./pools.ts";
 import { u48String } from "./state/keys.ts";
 import type { State } from "./state/state.ts";
@@ -49,10 +48,9 @@ export interface RowBudget {
   left: number;
 }
 
-/** Returns the budget of one command. Earlier feature levels do all work at once. */
-export function createRowBudget(state: State): RowBudget {
-  const isBounded = hasLevel(state, "admission");
-  return { left: isBounded ? constants.namedObjectRows : Number.POSITIVE_INFINITY };
+/** Returns the budget of one command. */
+export function createRowBudget(): RowBudget {
+  return { left: constants.namedObjectRows };
 }
 
 /** All objects of one kind in a shard. */
@@ -90,7 +88,7 @@ export class NamedSet<T extends NamedObject> {
     dueMsOf: (one: T) => number,
     handle: (one: T, budget: RowBudget) => void,
   ): void {
-    const budget = createRowBudget(state);
+    const budget = createRowBudget();
     const rankOf = (one: T) => {
       const dueMs = dueMsOf(one);
       return dueMs <= state.counters.timeMs ? u48String(dueMs) + one.key : "";

@@ -4,7 +4,7 @@
  */
 
 import { assert } from "../base/assert.ts";
-import { featureLevels, newestFeatureLevel } from "../base/feature-level.ts";
+import { featureLevels } from "../base/feature-level.ts";
 import {
   type ClaimCommand,
   type ClaimResult,
@@ -41,7 +41,6 @@ import { isPool, type Pool, queuePool } from "./pools.ts";
 import { progressPool } from "./state/activity.ts";
 import { prefixes } from "./state/keys.ts";
 import { State } from "./state/state.ts";
-import { levelOfRules } from "./state/task-rules.ts";
 
 const coreModules = [
   adminModule,
@@ -145,7 +144,6 @@ export class ModuleRegistry {
     const direct: readonly number[] = Object.values(directKinds);
     for (const type of modules.flatMap(({ commands }) => commands)) {
       assert(!this.byKind.has(type.kind), "command kinds are unique", type.kind);
-      assert(type.level <= newestFeatureLevel, "the feature level is known", type.kind, type.level);
       const isDeclared = typeof type.admission === "function" || fixedRules.has(type.admission);
       assert(isDeclared, "a command declares its admission", type.kind);
       const isFree = !this.byNumber[type.number] && !direct.includes(type.number);
@@ -202,10 +200,7 @@ export class ModuleRegistry {
 
   /** Returns the lowest cluster feature level at which the command may be logged. */
   levelOf(command: Command): number {
-    if (command.kind === "create" && command.rules) return levelOfRules(command.rules);
-    if (command.kind === "pause" && command.forMs) return featureLevels.second;
-    const type = this.byKind.get(command.kind);
-    return type?.levelOf?.(command) ?? type?.level ?? featureLevels.first;
+    return this.byKind.get(command.kind)?.level ?? featureLevels.first;
   }
 
   /** Returns the command as the leader logs it; see `CommandType.stamp`. */

@@ -6,7 +6,6 @@
  * operations against features.
  */
 import { assert } from "../base/assert.ts";
-import { hasLevel } from "../base/feature-level.ts";
 import type { TaskGroup } from "./guard.ts";
 import type { LeaseOutcome } from "./limiters.ts";
 import type { Prefetch } from "./prefetch.ts";
@@ -424,7 +423,7 @@ export class Transition {
       block.set(col.ATTEMPTS, offset, block.get(col.ATTEMPTS, offset) + change);
       // Without this mark, a task that a worker hands back would look new.
       const looksNew = change < 0 && startDeadline === "clear" && !block.hasStarted(offset);
-      if (looksNew && hasLevel(state, "rules")) state.setOptional(block, col.STARTED, offset, 1);
+      if (looksNew) state.setOptional(block, col.STARTED, offset, 1);
       return;
     }
     state.setOptional(block, col.STARTED, offset, 0);
@@ -548,7 +547,7 @@ export class Transition {
       state.recentFinishes.add(block, state.counters.timeMs);
     if (isFinished(to) || operation.countsAsFinish) this.hasFinished = true;
     // A task that returns to its queue may have to wait for its predecessors again.
-    const hasRun = isFinished(from) || (from === leased && hasLevel(state, "rules"));
+    const hasRun = isFinished(from) || from === leased;
     if (hasRun && isQueued(to)) state.followUpWorkflow(block);
     this.recordMetrics(count);
   }
@@ -624,7 +623,6 @@ export function enqueueTasks(
 
 /** Returns what `redriveTasks` needs in memory for these tasks; null = nothing. */
 export function prefetchGuards(state: State, groups: readonly TaskGroup[]): Prefetch[] | null {
-  if (!hasLevel(state, "rules")) return null;
   const blocks = groups.map(({ block }) => block);
   const missing = state.guards.flatMap((guard) => guard.prefetch(state, blocks) ?? []);
   return missing.length > 0 ? missing : null;
@@ -640,7 +638,7 @@ export function redriveTasks(
   groups: readonly TaskGroup[],
   options: MoveOptions | null = null,
 ): number[] {
-  const guards = hasLevel(state, "rules") ? state.guards : [];
+  const { guards } = state;
   let allowed = groups;
   for (const guard of guards) {
     const veto = guard.veto(state, allowed);

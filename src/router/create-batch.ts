@@ -21,13 +21,7 @@ import {
   taskIdVersion,
   writeTaskId,
 } from "../base/task/id.ts";
-import {
-  batchIdIn,
-  equalsIgnoringWebhook,
-  hasOnlyWebhook,
-  rulesIn,
-  taskKeyIn,
-} from "../base/task/metadata.ts";
+import { batchIdIn, equalsIgnoringWebhook, rulesIn, taskKeyIn } from "../base/task/metadata.ts";
 import { keepsKeyOrder, type QueueSettings } from "../base/task/queue-settings.ts";
 import type { CreateCommand, CreateResult } from "../queue/command.ts";
 import { fanOutOf } from "../queue/footprint.ts";
@@ -39,14 +33,13 @@ import { BatchAccess, batchNotFoundMessage } from "./batch-access.ts";
 import type { DeferredSends } from "./deferred-sends.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
-import { placeholderCreate, type ShardTarget } from "./remote/remote-shard.ts";
+import type { ShardTarget } from "./remote/remote-shard.ts";
 import {
   type Hashing,
   hashRequest,
   hashStepBytes,
   keyedTaskId,
   requestHash,
-  withQueueAttempts,
 } from "./request-hash.ts";
 import type { CreateBatch, CreateResults, TaskToCreate } from "./router.ts";
 import type { RouterMetrics } from "./router-metrics.ts";
@@ -465,7 +458,7 @@ export class CreateBatchBuilder implements CreateBatch {
       if (id === null) {
         const shard = this.targetOf(group, records.length);
         callback.shard = shard;
-        const rules = rulesFor(shard, group);
+        const rules = group.rules;
         const [done, failed] = [callback.drafted.bind(callback), callback.failed.bind(callback)];
         const draft = { tenant, queue, priority, count, records, rules, done, failed };
         callback.reservation = deps.admission.admitDraft(shard, draft);
@@ -481,7 +474,7 @@ export class CreateBatchBuilder implements CreateBatch {
       );
       callback.shard = shard;
       callback.key = key;
-      const rules = rulesFor(shard, group);
+      const rules = group.rules;
       const hash = group.hash ?? requestHash(queue, priority, records, isKeyed);
       const command = {
         kind: "create",
@@ -513,14 +506,6 @@ export function queueHomeOf(deps: CreateDeps, tenant: string, queue: string): nu
   const { shardCount } = deps;
   if (shardCount === 1 || !deps.queueSettings(tenant, queue)?.singleShard) return null;
   return homeShardOfQueue(tenant, queue, shardCount);
-}
-
-/**
- * Drops webhook-only rules during an upgrade: older members accept such tasks but call no webhook.
- */
-function rulesFor(shard: ShardTarget, { rules }: Group): Buffer | null {
-  if (rules === null || !hasOnlyWebhook(rules)) return rules;
-  return shard.upgradeError({ ...placeholderCreate, rules }) === null ? rules : null;
 }
 
 /** Returns why no frame can have this run id, or null. */
@@ -627,31 +612,7 @@ class GroupCallback implements CommandCallback {
 
   done(result: CommandResult): void {
     assert(result.kind === "created" && this.key !== null, "result of a create", result.kind);
-    const isConflict = result.code === errorCodes.idempotency_conflict.number;
-    if (!isConflict || !this.resendWithEarlierHash()) this.drafted(result, this.key, 0);
-  }
-
-  /**
-   * The first request may predate `featureLevels.rules`, when its hash covered the queue's
-   * `maxAttempts`. Returns false if that hash is no different, or has already been tried.
-   */
-  private resendWithEarlierHash(): boolean {
-    const { command, shard, deps } = this;
-    this.command = null;
-    if (!command || !shard) return false;
-    const { tenant, queue, priority } = command;
-    const maxAttempts = deps.queueSettings(tenant, queue)?.maxAttempts;
-    const records = maxAttempts && withQueueAttempts(this.group.writer.finish(), maxAttempts);
-    if (!records) return false;
-    const asJson = this.group.idempotent !== null;
-    const hashing = hashRequest(queue, priority, records, asJson);
-    const step = (): void => {
-      const { done, value } = hashing.next();
-      if (done) shard.submit({ ...command, requestHash: value }, records.length, this);
-      else deps.soon(step);
-    };
-    step();
-    return true;
+    this.drafted(result, this.key, 0);
   }
 }
 

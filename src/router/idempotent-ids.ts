@@ -7,7 +7,6 @@
 import { constants } from "../base/constants/index.ts";
 import type { Timers } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
-import { featureLevels } from "../base/feature-level.ts";
 import { homeShardOfKey } from "../base/task/home-shard.ts";
 import { keyedIdIn, shardOfTaskId } from "../base/task/id.ts";
 import { existingBlocksQuery } from "../shard/queries/core-queries.ts";
@@ -42,8 +41,8 @@ export class IdempotentIds {
 
   /** Returns the id that a task gets unless its idempotency key is in use. */
   newId(baseId: Buffer, key: string): Buffer {
-    const { shardCount, featureLevel } = this.routes;
-    if (key === "" || shardCount === 1 || featureLevel < featureLevels.rules) return baseId;
+    const { shardCount } = this.routes;
+    if (key === "" || shardCount === 1) return baseId;
     return keyedIdIn(baseId, homeShardOfKey(key, shardCount), shardCount);
   }
 
@@ -113,7 +112,7 @@ export class IdempotentIds {
     for (const [i, create] of creates.entries()) {
       if (exists?.[i]) useExisting(create, keyedIdIn(create.baseId, shard, shardCount));
       const isMoved = !create.isFound && !create.id.equals(create.baseId);
-      // An earlier release may have stored this very request under the base id.
+      // Before its queue became single-shard, this very request may have got the base id.
       if (!exists && isMoved && shardOfTaskId(create.baseId, 0, shardCount) === shard) {
         const text = `shard ${shard} must be asked for the idempotency key, and does not respond`;
         create.error = new QueueError("no_leader", text, { retryAfterSeconds: 1 });

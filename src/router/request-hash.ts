@@ -144,23 +144,6 @@ export function* hashRequest(
   return digest.digest("binary").slice(0, hashBytes);
 }
 
-/**
- * Returns the records as a node encodes them below `featureLevels.rules`, with the queue's
- * `maxAttempts` in place of an inherited value. Returns null if that would not change their hash.
- */
-export function withQueueAttempts(records: Buffer, maxAttempts: number): Buffer | null {
-  const cursor = new RecordCursor(records);
-  let resolved: Buffer | null = null;
-  while (cursor.at < records.length) {
-    cursor.next();
-    const serverDefault = cursor.maxAttempts - inheritsAttempts;
-    if (serverDefault < 0 || serverDefault === maxAttempts) continue;
-    resolved ??= Buffer.from(records);
-    cursor.writeMaxAttempts(resolved, maxAttempts);
-  }
-  return resolved;
-}
-
 function putHead(out: ByteWriter, queue: string, priority: number): void {
   out.text(queue);
   out.u8(0);

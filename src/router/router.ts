@@ -240,20 +240,11 @@ export interface Router {
   readonly nodeBudget: NodeBudget;
   /** Returns whether new work is rejected because of memory pressure. */
   readonly isLowOnMemory: () => boolean;
-  /** A feature level that all members support (base/feature-level.ts). */
-  readonly featureLevel: number;
-  /** Returns `upgrading`, `not_leader` or `no_leader` unless the cluster is known to have a level. */
-  levelError(level: number, feature: string): QueueError | null;
   /**
    * Returns a queue's settings from the local replica, or null if it uses the server's defaults.
    * They may be briefly stale after a change.
    */
   queueSettings(tenant: string, queue: string): QueueSettings | null;
-  /**
-   * Returns the `maxAttempts` to record for a task that sets none. The state machine resolves it
-   * when it creates the task (`resolveMaxAttempts`).
-   */
-  inheritedAttempts(tenant: string, queue: string, serverDefault: number): number;
   /** @param queues - those of a restricted token, which limit the batches that tasks may join */
   createBatch(
     tenant: string,

@@ -4,7 +4,6 @@
  */
 import { present } from "../base/assert.ts";
 import { QueueError } from "../base/errors.ts";
-import { featureLevels } from "../base/feature-level.ts";
 import { type Precondition, staleETagMessage } from "../base/settings-etag.ts";
 import { encodeChange } from "../queue/command-codec.ts";
 import { hasLoggedSettings } from "../queue/commands/settings-log.ts";
@@ -26,7 +25,7 @@ export interface SettingsChangeOptions extends SubmitOptions {
 /**
  * Applies a command in every shard, in the same order relative to all other changes. Resolves once
  * every shard has applied it.
- * @throws QueueError precondition_failed; upgrading for a precondition below the feature level;
+ * @throws QueueError precondition_failed;
  *   unknown_outcome if some shard has not applied it yet, which then does so on its own
  */
 export async function changeAllShards(
@@ -34,10 +33,7 @@ export async function changeAllShards(
   command: SettingsCommand,
   options: SettingsChangeOptions,
 ): Promise<void> {
-  if (shards.ids.length === 1 || shards.routes.featureLevel < featureLevels.rules) {
-    for (const shard of shards.ids) await changeOneShard(shards, shard, command, options);
-    return;
-  }
+  if (shards.ids.length === 1) return changeOneShard(shards, logShard, command, options);
   const { version } = await publish(shards, logShard, command, { ...options, isShared: true });
   const isDelivered = await deliver(shards, version).catch(ignoreQueueError);
   if (isDelivered) return;
@@ -45,7 +41,7 @@ export async function changeAllShards(
   throw new QueueError("unknown_outcome", message);
 }
 
-/** Applies a command in one shard. @throws QueueError precondition_failed, upgrading */
+/** Applies a command in one shard. @throws QueueError precondition_failed */
 export async function changeOneShard(
   shards: ShardClient,
   shard: number,

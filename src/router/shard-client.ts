@@ -2,7 +2,6 @@
 
 import { QueueError } from "../base/errors.ts";
 import type { Steps } from "../base/fair-scheduler.ts";
-import { featureLevels } from "../base/feature-level.ts";
 import { homeShardOfQueue } from "../base/task/home-shard.ts";
 import type { Command, CommandResult, ResultOf } from "../queue/registry.ts";
 import {
@@ -119,7 +118,7 @@ export class ShardClient {
   /** Adds the queues of a restricted token, for the commands of queue/allowed-queues.ts. */
   private confined(command: Command): Command {
     const allowed = this.router.writes?.allowed;
-    if (!allowed || this.routes.featureLevel < featureLevels.admission) return command;
+    if (!allowed) return command;
     return { ...command, allowed: [...allowed] } as Command;
   }
 

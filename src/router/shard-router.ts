@@ -10,15 +10,10 @@ import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenanc
 import type { Effects, TimerHandle } from "../base/effects.ts";
 import type { QueueError } from "../base/errors.ts";
 import { FairScheduler, type Steps, type TimeShares } from "../base/fair-scheduler.ts";
-import { featureLevels } from "../base/feature-level.ts";
 import { RequestBudget } from "../base/request-budget.ts";
 import type { Grant } from "../base/task/grant.ts";
 import { formatTaskId, writeTaskId } from "../base/task/id.ts";
-import {
-  inheritsAttempts,
-  type QueueSettings,
-  resolveMaxAttempts,
-} from "../base/task/queue-settings.ts";
+import type { QueueSettings } from "../base/task/queue-settings.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
 import type { Query } from "../shard/queries/query.ts";
 import type { QueueState } from "../shard/queries/queue-counts.ts";
@@ -252,25 +247,11 @@ export class ShardRouter implements Router, ShardListener {
     return new SettleBatchBuilder(this, { tenant, workerId, forwardPolicy, queues });
   }
 
-  get featureLevel(): number {
-    return this.routes.featureLevel;
-  }
-
-  levelError(level: number, feature: string): QueueError | null {
-    return this.routes.levelError(level, feature);
-  }
-
   queueSettings(tenant: string, queue: string): QueueSettings | null {
     // Every shard stores the settings.
     const queues = this.routes.any()?.tenant(tenant);
     if (!queues?.hasSettings) return null;
     return queues.queues.get(queue)?.settings ?? null;
-  }
-
-  inheritedAttempts(tenant: string, queue: string, serverDefault: number): number {
-    const recorded = inheritsAttempts + serverDefault;
-    if (this.featureLevel >= featureLevels.rules) return recorded;
-    return resolveMaxAttempts(recorded, this.queueSettings(tenant, queue));
   }
 
   nowMs(): number {

@@ -6,7 +6,7 @@
 
 import { type StoreId, toShardId } from "../base/brand.ts";
 import { type LeaderHint, QueueError } from "../base/errors.ts";
-import { featureLevels, type NodeLevels, upgradingError } from "../base/feature-level.ts";
+import type { NodeLevels } from "../base/feature-level.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
 import type { ShardReads } from "../shard/queries/query.ts";
 import type { Shard } from "../shard/shard-port.ts";
@@ -162,24 +162,6 @@ export class ShardRoutes {
 
   get registry(): ModuleRegistry {
     return this.deps.registry;
-  }
-
-  /**
-   * A feature level that all members support. Any local replica's will do. Only placement leaves a
-   * member of a cluster without a replica.
-   */
-  get featureLevel(): number {
-    return this.any()?.featureLevel ?? featureLevels[this.leaderOf(0) ? "placement" : "first"];
-  }
-
-  /**
-   * Returns the error for a request that needs a feature level, or null if the cluster has it. A node
-   * without a replica cannot tell, and refers the client to the leader of `shard`.
-   * @param feature - names what needs the level, such as a field
-   */
-  levelError(level: number, feature: string, shard = 0): QueueError | null {
-    if (this.featureLevel >= level) return null;
-    return this.any() ? upgradingError(feature) : this.notLeader(shard);
   }
 
   leads(shard: number): boolean {

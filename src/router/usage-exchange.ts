@@ -11,7 +11,6 @@ import { DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import type { TenantQuotas } from "../base/constants/tenancy.ts";
 import type { Effects, TimerHandle } from "../base/effects.ts";
-import { featureLevels } from "../base/feature-level.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import { type Job, startPeriodicJob } from "./periodic-job.ts";
 import type { PeerRequest } from "./remote/rpc-client.ts";
@@ -20,10 +19,7 @@ import { noLeader, type ShardRoutes } from "./shard-routes.ts";
 import { namesIn, type TenantUsage, tasksIn, tenantsIn } from "./tenant-usage.ts";
 
 export interface UsageExchangeDeps extends Pick<Effects, "clock" | "timers"> {
-  readonly routes: Pick<
-    ShardRoutes,
-    "replicas" | "remote" | "observers" | "peerHolds" | "featureLevel"
-  >;
+  readonly routes: Pick<ShardRoutes, "replicas" | "remote" | "observers" | "peerHolds">;
   readonly usage: TenantUsage;
   readonly quotas: TenantQuotas;
 }
@@ -59,7 +55,6 @@ export class UsageExchange {
   private applied = -1;
   /** Version tags of what the last scan found, by tenant. */
   private scanned = new Map<string, { readonly tasks: string; readonly queues: string }>();
-  private repeatAtMs = 0;
   private sentAtMs = Number.NEGATIVE_INFINITY;
   private timer: TimerHandle | null = null;
   private job: Job | null = null;
@@ -122,10 +117,6 @@ export class UsageExchange {
     }
     this.led = led;
     this.findChanges();
-    // Older nodes drop a report that is not repeated.
-    const repeats = routes.featureLevel < featureLevels.placement && nowMs >= this.repeatAtMs;
-    if (repeats) this.repeatAtMs = nowMs + constants.usageRepeatMs;
-    for (const tenant of repeats ? this.scanned.keys() : []) this.markChanged(tenant, true);
     for (const id of this.recipients.keys()) if (!observers.has(id)) this.recipients.delete(id);
     for (const [id, shard] of observers) {
       const known = this.recipients.get(id);

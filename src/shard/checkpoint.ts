@@ -4,7 +4,7 @@
  */
 import { assert } from "../base/assert.ts";
 import { ByteReader, ByteWriter, putLatin1 } from "../base/bytes.ts";
-import { featureLevels, hasLevel, newestFeatureLevel } from "../base/feature-level.ts";
+import { featureLevels, newestFeatureLevel } from "../base/feature-level.ts";
 import { ScratchBuffer } from "../base/scratch-buffer.ts";
 import { decodeQueueSettings, encodeQueueSettings } from "../base/task/queue-settings.ts";
 import { UnsupportedFormatError } from "../base/unsupported-format.ts";
@@ -82,10 +82,7 @@ export function putCheckpoint(
   for (const queue of state.dirtyQueues) {
     queue.dirty = false;
     state.trackEmpty(queue);
-    batch.put(
-      keyBytes(prefixes.queue + u32String(queue.id)),
-      encodeQueue(queue, hasLevel(state, "diagnostics")),
-    );
+    batch.put(keyBytes(prefixes.queue + u32String(queue.id)), encodeQueue(queue, true));
   }
   state.dirtyQueues.clear();
   for (const tenant of state.dirtyTenants) {
@@ -120,16 +117,9 @@ function encodeStateRow(state: State, applied: AppliedPoint): Buffer {
   out.u64(state.counters.nextSeq);
   out.u32(state.counters.nextQueueId);
   out.u64(state.counters.tokenOffset);
+  out.varint(state.counters.featureLevel);
+  out.varint(state.counters.derivedBlocks);
   encodeSettings(out, state.settings);
-  const { featureLevel } = state.counters;
-  // At the first level the row has the format of the first release.
-  if (featureLevel === featureLevels.first) return out.finish();
-  out.varint(featureLevel);
-  // The settings are repeated with a length prefix, so that they can grow.
-  const settings = new ByteWriter(64);
-  encodeSettings(settings, state.settings);
-  out.sized(settings.finish());
-  if (featureLevel >= featureLevels.rules) out.varint(state.counters.derivedBlocks);
   return out.finish();
 }
 
@@ -227,7 +217,7 @@ async function countFromBlocks(kv: Kv, state: State, queues: ReadonlySet<Queue>)
     if (!queue || !queues.has(queue)) return;
     addDiagnosticCounts(decodeBlock(key.toString("latin1", 1), row, () => queue));
   });
-  if (hasLevel(state, "diagnostics")) for (const queue of queues) state.touchQueue(queue);
+  for (const queue of queues) state.touchQueue(queue);
 }
 
 /**
@@ -270,14 +260,12 @@ export function decodeStateRow(state: State, row: Buffer): AppliedPoint {
   state.counters.nextSeq = input.u64();
   state.counters.nextQueueId = input.u32();
   state.counters.tokenOffset = input.u64();
-  state.settings = decodeSettings(input);
-  // Later releases append fields, which have defaults when they are missing.
-  const level = input.left > 0 ? input.varint() : featureLevels.first;
+  const level = input.varint();
   if (level > newestFeatureLevel)
     throw new UnsupportedFormatError(`rows of feature level ${level}`);
   state.counters.featureLevel = level;
-  if (input.left > 0) state.settings = decodeSettings(new ByteReader(input.sized()));
-  state.counters.derivedBlocks = input.left > 0 ? input.varint() : 0;
+  state.counters.derivedBlocks = input.varint();
+  state.settings = decodeSettings(input);
   return applied;
 }
 

@@ -6,7 +6,7 @@
 import type { StoreId } from "../base/brand.ts";
 import type { Logger } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
-import { featureLevels, type NodeLevels } from "../base/feature-level.ts";
+import type { NodeLevels } from "../base/feature-level.ts";
 import type { RaiseLevelCommand } from "../queue/commands/settings.ts";
 import type { Command, ModuleRegistry } from "../queue/registry.ts";
 import type { State } from "../queue/state/state.ts";
@@ -100,11 +100,7 @@ export class FeatureLevelManager {
 
   /** Returns the error for a command that the current level does not allow, or null. */
   rejection(command: Command): QueueError | null {
-    return this.rejectionAt(this.deps.registry.levelOf(command));
-  }
-
-  /** Returns the error for a format that requires `level`, or null if it is allowed. */
-  rejectionAt(level: number): QueueError | null {
+    const level = this.deps.registry.levelOf(command);
     const { source, state } = this.deps;
     const { featureLevel } = state.counters;
     if (source === undefined || level <= featureLevel) return null;
@@ -115,15 +111,6 @@ export class FeatureLevelManager {
       `the cluster is being upgraded: this needs feature level ${level}, not ${featureLevel}; ${reason}`,
       { retryAfterSeconds: blockers.length === 0 ? 1 : 30 },
     );
-  }
-
-  /**
-   * Downgrades a claim for older members. Before the second release only the worker sets the lease.
-   */
-  downgrade(command: Command): Command {
-    const { featureLevel } = this.deps.state.counters;
-    if (featureLevel >= featureLevels.second || command.kind !== "claim") return command;
-    return command.usesDefaultLease ? { ...command, usesDefaultLease: false } : command;
   }
 
   /** The reasons, one per node, why the shard is not at this build's newest level. */

@@ -52,7 +52,6 @@ export async function recoverShard(
   if (first.compactedIndex > 0 && !(await readLogStart(kv)))
     await writeInitialState(kv, state, first);
   const log = await LogStore.open(kv, vote.load(), applied.index, first);
-  log.storedLevel = state.counters.featureLevel;
   const last = log.lastIndex();
   const synced = fence.load();
   if (!reachesFence(synced, log.term(last), last)) {

@@ -13,7 +13,6 @@ import { constants } from "../base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../base/constants/tenancy.ts";
 import { QueueError } from "../base/errors.ts";
 import { finishSteps, type Steps } from "../base/fair-scheduler.ts";
-import { hasLevel } from "../base/feature-level.ts";
 import { createBlockKeySource } from "../base/task/id.ts";
 import { EntryWriter } from "../queue/command-codec.ts";
 import { hasBacklog } from "../queue/commands/claim.ts";
@@ -25,7 +24,6 @@ import type { MissingLimit } from "../queue/limiters.ts";
 import type { Command } from "../queue/registry.ts";
 import { col, taskState } from "../queue/state/block.ts";
 import type { State } from "../queue/state/state.ts";
-import { levelOfRules } from "../queue/state/task-rules.ts";
 import { NO_ONE, type SoftState, type StorageApplyMessage } from "../raft/types.ts";
 import type { Kv } from "../storage/kv.ts";
 import { EntryApplier } from "./applier.ts";
@@ -313,7 +311,6 @@ export class LiveShard implements Shard, ShardData {
       boundary: () => (this.applier.isBetweenEntries ? this.applier.applied : null),
       compactLog: (batch, applied) => {
         const { logKeepBytes: keep = this.budget.logKeepBytes } = options;
-        this.log.storedLevel = state.counters.featureLevel;
         this.log.compact(
           batch,
           applied,
@@ -418,8 +415,7 @@ export class LiveShard implements Shard, ShardData {
    */
   submit(command: Command, bulkBytes: number, callback: CommandCallback, isLast = false): void {
     if (this.failIfRejected(this.upgradeError(command), callback)) return;
-    const stamped = this.deps.registry.stamp(command, this.timekeeper);
-    const logged = this.levels.downgrade(stamped);
+    const logged = this.deps.registry.stamp(command, this.timekeeper);
     if (logged.kind === "claim" && !isLast && hasBacklog(this.state, logged)) {
       this.proposer.addBeforeSettles(logged, bulkBytes, callback);
     } else this.proposer.add(logged, bulkBytes, callback, isLast);
@@ -428,8 +424,6 @@ export class LiveShard implements Shard, ShardData {
   }
 
   create(draft: CreateDraft): void {
-    const rejection = draft.rules ? this.levels.rejectionAt(levelOfRules(draft.rules)) : null;
-    if (this.failIfRejected(rejection, draft)) return;
     this.proposer.addCreate(draft);
     this.scheduleFlush();
   }
@@ -629,7 +623,6 @@ export class LiveShard implements Shard, ShardData {
    */
   private anchorTime(): boolean {
     const { leaderClock, state } = this;
-    if (!hasLevel(state, "second")) return true;
     const { term } = this.consensus.raft;
     const isBreak = leaderClock.sinceTerm === 0 || leaderClock.sinceTerm !== anchorTerm(state);
     let isLogged = true;

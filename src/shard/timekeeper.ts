@@ -7,7 +7,6 @@
 import type { StoreId } from "../base/brand.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Clock, Logger } from "../base/effects.ts";
-import { hasLevel } from "../base/feature-level.ts";
 import type { Command } from "../queue/registry.ts";
 import type { State } from "../queue/state/state.ts";
 import type { LeaderClock } from "./leader-clock.ts";
@@ -39,7 +38,7 @@ const confirmationMs = 5_000;
 
 export class Timekeeper {
   private readonly deps: TimekeeperDeps;
-  /** The offset in use if the log does not have it: not yet, or below the feature level `rules`. */
+  /** The offset in use while the log does not have it yet. */
   private unloggedOffsetMs: number | null = null;
   private isLogging = false;
   /** An error beyond the tolerance, and the monotonic time since which it has been the same. */
@@ -77,12 +76,10 @@ export class Timekeeper {
     }
     leaderClock.observe(state.counters.timeMs);
     if (this.unloggedOffsetMs !== null) {
-      // The level may have been raised since the previous call.
       this.log();
       return true;
     }
-    // Below this level, a predecessor's offset is not in the log.
-    if (leaderClock.isSet && hasLevel(state, "rules")) return true;
+    if (leaderClock.isSet) return true;
     const agreed = clocks.agreed(voters());
     if (agreed === null) return false;
     this.waitingSinceMs ??= clock.monotonicMs();
@@ -139,10 +136,10 @@ export class Timekeeper {
     } else if (nowMs - this.pending.sinceMs >= constants.clockStepHoldMs) this.step(errorMs);
   }
 
-  /** Finds what an earlier release, or a command that overtook a step, has left in the future. */
+  /** Finds what a command that overtook a step has left in the future. */
   private hasPositionsAhead(nowMs: number): boolean {
     const { state } = this.deps;
-    if (nowMs < this.checkAtMs || !hasLevel(state, "rules")) return false;
+    if (nowMs < this.checkAtMs) return false;
     this.checkAtMs = Number.POSITIVE_INFINITY;
     const wallMs = this.wallMs() + constants.clockToleranceMs;
     return state.wallPositions.some((positions) => positions.areAfter(state, wallMs));
@@ -163,9 +160,9 @@ export class Timekeeper {
     this.log();
   }
 
-  /** Logs the offset in use, if the feature level allows it and no such command is in flight. */
+  /** Logs the offset in use, unless such a command is in flight. */
   private log(): void {
-    if (this.isLogging || !hasLevel(this.deps.state, "rules")) return;
+    if (this.isLogging) return;
     this.isLogging = true;
     const failed = () => {
       this.isLogging = false;

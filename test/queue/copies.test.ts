@@ -3,7 +3,6 @@
 import { deepEqual, equal } from "node:assert/strict";
 import { test } from "node:test";
 import { ByteWriter } from "../../src/base/bytes.ts";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { encodeMetadata, internalItems, withItem } from "../../src/base/task/metadata.ts";
 import { moduleRegistry } from "../../src/node/features.ts";
 import { Applier, beginEntry } from "../../src/queue/apply.ts";
@@ -20,7 +19,6 @@ let index: number;
 
 function reset(): void {
   state = moduleRegistry.createState(true);
-  state.counters.featureLevel = newestFeatureLevel;
   applier = new Applier(state, moduleRegistry);
   index = 1;
   beginEntry(state, 1_000_000);

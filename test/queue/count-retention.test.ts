@@ -2,7 +2,6 @@
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import type { TaskFields } from "../../src/base/task/fields.ts";
 import { encodeMetadata } from "../../src/base/task/metadata.ts";
 import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
@@ -36,7 +35,6 @@ class Shard extends Driver {
 
   static async open(settings: QueueSettings): Promise<Shard> {
     const shard = new Shard();
-    await shard.run({ kind: "raiseLevel", level: newestFeatureLevel });
     await shard.setQueue(queue, settings);
     return shard;
   }
@@ -55,7 +53,7 @@ class Shard extends Driver {
     const tasks = Array.from({ length: count }, () => task);
     const op = { kind: "create", tenant, queue, priority: 0, key, hash: null, tasks } as const;
     const command = toCommand({ ...op, ...(rules && { rules }) }) as CreateCommand;
-    create(this.engine.state, command, key, { index: 1, position: 0, blockCount: 0 }, options);
+    create(this.engine.state, command, key, options);
     await this.advance(0);
     return key;
   }

@@ -7,7 +7,6 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
 import { errorCodes } from "../../src/base/errors.ts";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { formatTaskId } from "../../src/base/task/id.ts";
 import { decodeMetadata } from "../../src/base/task/metadata.ts";
 import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
@@ -33,7 +32,7 @@ class Scenario extends RandomScenario {
   async runScenario(): Promise<void> {
     const settings = { deadLetterQueue: "letters", webhook: "http://hooks.example/" };
     const set = { kind: "setQueue", tenant, queue: "mail", settings } as const;
-    await this.run({ kind: "raiseLevel", level: newestFeatureLevel }, set);
+    await this.run(set);
     for (let i = 0; i < 40; i++) {
       const before = this.tasks.map((task) => this.stateOf(task));
       await this.step(i);
@@ -170,7 +169,6 @@ describe("queue settings", () => {
 
   async function started(): Promise<Engine> {
     const engine = new Engine({ readAhead: { dueRows: 4, readyRows: 4 }, evictBytes: 0 });
-    await engine.run(now, [{ kind: "raiseLevel", level: newestFeatureLevel }]);
     return engine;
   }
 

@@ -3,10 +3,8 @@
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { errorCodes } from "../../src/base/errors.ts";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import { encodeMetadata } from "../../src/base/task/metadata.ts";
 import type { UniqueRule } from "../../src/base/task/unique.ts";
-import { moduleRegistry } from "../../src/node/features.ts";
 import { Driver, tenant } from "./driver.ts";
 import { recordsOf } from "./ops.ts";
 
@@ -60,7 +58,7 @@ for (const [name, own, others] of [
 ] as const) {
   for (const restarts of [false, true]) {
     test(`an overdue replacement keeps its place ${name}${restarts ? ", across restarts" : ""}`, async () => {
-      const shard = await Driver.start();
+      const shard = new Driver();
       const before = await create(shard, { ...others[0], unique: "before" });
       await create(shard, { ...own, delayMs: 1_000 });
       await shard.advance(2_000);
@@ -75,7 +73,7 @@ for (const [name, own, others] of [
 }
 
 test("a replacement with another priority goes before the later tasks of that priority", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   const before = await create(shard, { unique: "before", priority: 5 });
   await create(shard);
   const after = await create(shard, { unique: "after", priority: 5 });
@@ -83,17 +81,9 @@ test("a replacement with another priority goes before the later tasks of that pr
   deepEqual(await claimAll(shard), [before, newest, after]);
 });
 
-test("below the feature level, a replacement goes to the end as on older replicas", async () => {
-  const shard = await Driver.start(featureLevels.journal);
-  await create(shard);
-  const other = await create(shard, { unique: "other" });
-  const newest = await create(shard);
-  deepEqual(await claimAll(shard), [other, newest]);
-});
-
 for (const end of ["nack", "abandon", "postpone", "release", "expiry"] as const) {
   test(`a superseded task is canceled instead of running again after ${end}`, async () => {
-    const shard = await Driver.start();
+    const shard = new Driver();
     const old = await create(shard);
     const [grant] = await shard.claim(queue);
     const newest = await create(shard);
@@ -108,7 +98,7 @@ for (const end of ["nack", "abandon", "postpone", "release", "expiry"] as const)
 
 for (const end of ["nack", "expiry", "nack before the request"] as const) {
   test(`a superseded task that is dead after ${end} gets no dead-letter copy`, async () => {
-    const shard = await Driver.start();
+    const shard = new Driver();
     await shard.run({ kind: "setQueue", tenant, queue, settings: { deadLetterQueue: "letters" } });
     const old = await create(shard, { max: 1 });
     const [grant] = await shard.claim(queue);
@@ -134,7 +124,7 @@ test("a replacement that its queue does not accept leaves the waiting task", asy
       errorCodes.invalid_argument,
     ],
   ] as const) {
-    const shard = await Driver.start();
+    const shard = new Driver();
     const old = await create(shard);
     await shard.run(change);
     await create(shard, { priority: 5, code: number });
@@ -143,7 +133,7 @@ test("a replacement that its queue does not accept leaves the waiting task", asy
 });
 
 test("a new request cancels the task that awaits its retry", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   await create(shard);
   await shard.settle((await shard.claim(queue))[0], "nack");
   const newest = await create(shard, { rule: { ...debounce, onDuplicate: "postpone" } });
@@ -151,7 +141,7 @@ test("a new request cancels the task that awaits its retry", async () => {
 });
 
 test("redrive and replay rerun the newest task of a key, but no superseded one", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   const ids = [];
   for (const end of ["complete", "nack", "nack"] as const) {
     ids.push({ key: await create(shard, { max: 1 }), offset: 0 });
@@ -167,7 +157,7 @@ test("redrive and replay rerun the newest task of a key, but no superseded one",
 
 test("only a task that is unfinished or completed holds its key for the window", async () => {
   for (const end of ["complete", "fail", "nack", "cancel"] as const) {
-    const shard = await Driver.start();
+    const shard = new Driver();
     const first = await create(shard, { rule: hourly, max: 1 });
     if (end === "cancel") await shard.run({ kind: "cancel", tenant, key: first, offset: 0 });
     else await shard.settle((await shard.claim(queue))[0], end);
@@ -176,7 +166,7 @@ test("only a task that is unfinished or completed holds its key for the window",
 });
 
 test("a retry finds its task after a restart, although the task's retention is short", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   const command = {
     kind: "createUnique",
     tenant,
@@ -188,8 +178,6 @@ test("a retry finds its task after a restart, although the task's retention is s
     rule: { ...debounce, key: "doc" },
     key: Buffer.from("01890a5dac96774bbcceb3020998", "hex").toString("latin1"),
   } as const;
-  equal(moduleRegistry.levelOf(command), featureLevels.layout);
-  equal(moduleRegistry.levelOf({ ...command, key: null }), featureLevels.second);
   await shard.run(command);
   const newest = await create(shard);
   await shard.advance(30_000);

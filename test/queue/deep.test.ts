@@ -154,7 +154,7 @@ it("the checks find a missing row, an additional row and a wrong count", async (
     engine.check();
     return engine;
   };
-  for (const prefix of [prefixes.ready, prefixes.due, prefixes.legacyPayload]) {
+  for (const prefix of [prefixes.ready, prefixes.due, prefixes.payload]) {
     const engine = await make();
     for (let i = engine.kv.rows.size - 1; i >= 0; i--) {
       const key = engine.kv.rows.keyAt(i);

@@ -1,6 +1,5 @@
 /** Drives one shard's state machine through a scripted scenario. */
 import { ok } from "node:assert/strict";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
 import { col } from "../../src/queue/state/block.ts";
 import { Engine, stateNames } from "./engine.ts";
@@ -11,12 +10,6 @@ export const tenant = "acme";
 export class Driver {
   readonly engine = new Engine({ readAhead: { dueRows: 4, readyRows: 4 }, evictBytes: 0 });
   now = 1_000_000;
-
-  static async start(level: number = newestFeatureLevel): Promise<Driver> {
-    const driver = new Driver();
-    await driver.run({ kind: "raiseLevel", level });
-    return driver;
-  }
 
   /** Applies a command, and checks the invariants. */
   async run(op: Op): Promise<Outcome> {

@@ -1,7 +1,6 @@
 /** What a restore or a recovery does to tokens, elections, ownership and settings. */
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { findElection } from "../../src/features/elections/state.ts";
 import { layersOf } from "../../src/features/limits/key-override.ts";
 import { homeOfLimit, limitKey } from "../../src/features/limits/limiter.ts";
@@ -71,7 +70,6 @@ async function createShards(count: number): Promise<Engine[]> {
   for (let shard = 0; shard < count; shard++) {
     const engine = new Engine({ readAhead: { dueRows: 64, readyRows: 64 }, evictBytes: 1e9 });
     engine.state.home = { shard, shards: count };
-    await engine.run(t0, [{ kind: "raiseLevel", level: newestFeatureLevel }]);
     engines.push(engine);
   }
   return engines;

@@ -1,7 +1,6 @@
 /** Permits go to the shards in which workers claim. */
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import type { LimitSettings } from "../../src/base/limit-rules.ts";
 import { homeShardOfKey } from "../../src/base/task/home-shard.ts";
 import { planStopSaving } from "../../src/features/limits/demand-job.ts";
@@ -24,7 +23,6 @@ async function begin(settings: LimitSettings, slots: Record<string, number>) {
   };
   const setLimit = (name: string, settings: LimitSettings) =>
     env.run(homeOfLimit(tenant, name, 4), { kind: "setLimit", tenant, name, settings, shards: 4 });
-  await everywhere({ kind: "raiseLevel", level: newestFeatureLevel });
   for (const queue of ["a", "b"])
     await everywhere({ kind: "setQueue", tenant, queue, settings: { limits: [name] } });
   await setLimit(name, settings);

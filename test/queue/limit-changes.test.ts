@@ -3,7 +3,6 @@ import { equal } from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
 import { errorCodes } from "../../src/base/errors.ts";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import type { LimitRule, LimitSettings } from "../../src/base/limit-rules.ts";
 import type { TaskFields } from "../../src/base/task/fields.ts";
 import { Engine } from "./engine.ts";
@@ -13,7 +12,7 @@ const [tenant, name] = ["acme", "api"];
 const hourly = { rate: 100, periodSeconds: 3600 };
 
 /** Two queues under one limit. The shard restarts before every claim. */
-async function begin(settings: LimitSettings, level: number = featureLevels.rules) {
+async function begin(settings: LimitSettings) {
   const engine = new Engine({ readAhead: { dueRows: 64, readyRows: 64 }, evictBytes: 1e9 });
   let [nowMs, blocks] = [1_000_000, 0];
   const run = async (op: Op) => (await engine.run(nowMs, [op]))[0];
@@ -43,7 +42,6 @@ async function begin(settings: LimitSettings, level: number = featureLevels.rule
       return result?.kind === "claimed" ? result.grants.length : -1;
     },
   };
-  await run({ kind: "raiseLevel", level });
   await env.set(settings);
   for (const queue of ["a", "b"])
     await run({ kind: "setQueue", tenant, queue, settings: { limits: [name] } });
@@ -165,13 +163,6 @@ test("a key has a bounded number of temporary overrides", async () => {
   }
 });
 
-test("at an earlier feature level, an override replaces the whole rule", async () => {
-  const env = await begin({ perKey: { rate: 3 } }, featureLevels.journal);
-  await env.create("a", 20, { fairnessKey: "ann" });
-  await env.override({ concurrency: 5 });
-  equal(await env.claim(), 5);
-});
-
 /** Claims from all queues, and returns the queue of each task. */
 async function claimAny(env: Env, count: number, queues: string[] | null = null): Promise<string> {
   const how = { count, bytesMax: 1e6, leaseMs: 1e8, worker: "w" };
@@ -198,17 +189,11 @@ test("a lower priority does not pass a queue behind one whose task is too costly
 });
 
 test("a lower priority does not pass a queue behind those that share the last permit", async () => {
-  const levels = [
-    [featureLevels.rules, "a,same"],
-    [featureLevels.journal, "a,lower"],
-  ] as const;
-  for (const [level, expected] of levels) {
-    for (const queues of [null, ["a", "b", "same", "lower"]]) {
-      const env = await begin({ concurrency: 1 }, level);
-      for (const queue of ["a", "b"]) await env.create(queue, 1, {}, 5);
-      await addUnlimited(env);
-      equal(await claimAny(env, 2, queues), expected);
-    }
+  for (const queues of [null, ["a", "b", "same", "lower"]]) {
+    const env = await begin({ concurrency: 1 });
+    for (const queue of ["a", "b"]) await env.create(queue, 1, {}, 5);
+    await addUnlimited(env);
+    equal(await claimAny(env, 2, queues), "a,same");
   }
 });
 

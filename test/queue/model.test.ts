@@ -7,7 +7,6 @@ import assert from "node:assert/strict";
 import { it } from "node:test";
 import fc from "fast-check";
 import { constants } from "../../src/base/constants/index.ts";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { storedRecords } from "../../src/queue/commands/update.ts";
 import { col, taskState } from "../../src/queue/state/block.ts";
 import { RecordCursor } from "../../src/queue/state/task-record.ts";
@@ -52,7 +51,6 @@ class Pair {
   }
 
   async runScenario(all: readonly Step[]): Promise<void> {
-    await this.run([{ kind: "raiseLevel", level: newestFeatureLevel }]);
     for (let i = 0; i < all.length; ) {
       // The operations of one entry are planned together: they see the model as it was before the
       // entry.

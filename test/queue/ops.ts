@@ -21,7 +21,6 @@ import type {
 import type {
   ChangeScheduleCommand,
   MoveSchedulesCommand,
-  RunScheduleCommand,
   ScheduleResult,
   SetScheduleCommand,
 } from "../../src/features/schedules/commands.ts";
@@ -66,7 +65,7 @@ import { encodeTaskRecord } from "../../src/queue/state/task-record.ts";
 export type ScheduleOp =
   | SetScheduleCommand
   | ChangeScheduleCommand
-  | RunScheduleCommand
+  | RequestRunsCommand
   | MoveSchedulesCommand;
 export type ScheduleOutcome = ScheduleResult;
 
@@ -302,7 +301,6 @@ export type Op =
   | { readonly kind: "raiseTokens" }
   | { readonly kind: "raiseLevel"; readonly level: number }
   | { readonly kind: "dropQueues"; readonly ids: readonly number[] }
-  | RequestRunsCommand
   | StartWaitingRunsCommand
   | ScheduleOp;
 

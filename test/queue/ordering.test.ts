@@ -3,7 +3,6 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
 import { errorCodes } from "../../src/base/errors.ts";
-import { featureLevels, newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { homeShardOfKey } from "../../src/base/task/home-shard.ts";
 import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
 import { orderingModule } from "../../src/features/ordering/commands.ts";
@@ -55,7 +54,6 @@ class Ledger extends RandomScenario {
   }
 
   async set(settings: QueueSettings | null): Promise<void> {
-    await this.run({ kind: "raiseLevel", level: newestFeatureLevel });
     await this.apply({ kind: "setQueue", ...at, settings });
   }
 
@@ -284,11 +282,6 @@ describe("an ordered queue", () => {
     ledger.state.home = { shard: (homeShardOfKey("a", 4) + 1) % 4, shards: 4 };
     const outcome = await ledger.create("a1");
     equal(outcome?.kind === "created" && outcome.code, errorCodes.no_leader.number);
-  });
-
-  test("needs the feature level of its rows", () => {
-    const command = { kind: "setQueue", ...at, settings: { ordered: true } } as const;
-    equal(moduleRegistry.levelOf(command), featureLevels.rules);
   });
 });
 

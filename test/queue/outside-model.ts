@@ -7,7 +7,6 @@ const kinds = [
   "leaveGroup",
   "editResources",
   "endOwners",
-  "requestRuns",
   "startWaitingRuns",
   "createUnique",
   "createBatch",

@@ -3,7 +3,6 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
 import { finishSteps, type Steps } from "../../src/base/fair-scheduler.ts";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import type { LimitRule } from "../../src/base/limit-rules.ts";
 import { homeShardOfKey } from "../../src/base/task/home-shard.ts";
 import { parkingModule } from "../../src/features/limits/parking/commands.ts";
@@ -28,12 +27,6 @@ const keysOf = (count: number) => Array.from({ length: count }, (_, i) => `k${10
 
 class Mailing extends Driver {
   private readonly keys = new Map<string, string>();
-
-  static async open(level: number = featureLevels.admission): Promise<Mailing> {
-    const mailing = new Mailing();
-    await mailing.run({ kind: "raiseLevel", level });
-    return mailing;
-  }
 
   get limiters() {
     return limitersOf(this.engine.state);
@@ -140,7 +133,7 @@ describe("with more keys than stay in memory", () => {
   const keys = keysOf(20);
 
   test("every key has its turn before a key with a backlog has its second", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.create(["big", "big", "big", ...keys, "", "", "late", "late"]);
     await mailing.assertBounded();
     const served: string[] = [];
@@ -150,14 +143,14 @@ describe("with more keys than stay in memory", () => {
   });
 
   test("a parked key of a higher priority goes before keys in memory", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.create(["a", "b"]);
     await mailing.create(keys, { priority: 5 });
     deepEqual(await mailing.work(21), [...keys, "a"]);
   });
 
   test("delayed and retried tasks return to disk, and canceled ones leave it", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     const blocks = await mailing.create(keys, { delayMs: 500 });
     await mailing.wait(500);
     await mailing.assertBounded();
@@ -169,7 +162,7 @@ describe("with more keys than stay in memory", () => {
   });
 
   test("keys that have used their rate wait on disk, and a new key passes them", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.limit({ rate: 1, periodSeconds: 60 });
     await mailing.create([...keys, ...keys]);
     deepEqual(await mailing.work(), keys);
@@ -187,7 +180,7 @@ describe("with more keys than stay in memory", () => {
   });
 
   test("a key without tasks keeps its used rate permits, under a longer period too", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.limit({ rate: 1, periodSeconds: 60 });
     await mailing.create(keys);
     await mailing.work();
@@ -201,7 +194,7 @@ describe("with more keys than stay in memory", () => {
   });
 
   test("a limit, an override and an edit reach the keys on disk", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.create(keys);
     await mailing.limit({ concurrency: 0 });
     deepEqual(await mailing.work(), []);
@@ -214,7 +207,7 @@ describe("with more keys than stay in memory", () => {
   });
 
   test("keys with an open breaker wait on disk until it is half-open", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.setQueue(queue, { keyBreakerFailures: 1, breakerSeconds: 30 });
     await mailing.create([...keys, ...keys]);
     await mailing.work(keys.length, "fail");
@@ -226,7 +219,7 @@ describe("with more keys than stay in memory", () => {
   });
 
   test("an ordered queue runs one task per key, until it is no longer ordered", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.setQueue(queue, { ordered: true });
     await mailing.create([...keys, ...keys, ...keys]);
     await mailing.assertBounded();
@@ -239,7 +232,7 @@ describe("with more keys than stay in memory", () => {
 
   test("blocked keys of an ordered queue are listed, skipped and released from disk", async () => {
     const many = keysOf(120);
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.setQueue(queue, { ordered: true });
     await mailing.create([...many, ...many]);
     await mailing.work(1000, "fail");
@@ -268,7 +261,7 @@ describe("with more keys than stay in memory", () => {
 
   test("thousands of blocked keys are redriven or purged", async (t) => {
     const many = keysOf(iterations(5_000));
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     const { engine } = mailing;
     // Checking the invariants after every command would take seconds.
     const check = t.mock.method(engine, "check", () => undefined);
@@ -299,7 +292,7 @@ describe("with more keys than stay in memory", () => {
   });
 
   test("misplaced ordered keys wait on disk, and are still reported", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     const { engine } = mailing;
     engine.state.home = { shard: 0, shards: 4 };
     const misplaced = keys.filter((key) => homeShardOfKey(key, 4) !== 0);
@@ -314,7 +307,7 @@ describe("with more keys than stay in memory", () => {
   });
 
   test("`recover` keeps the keys on disk, in their order", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.create(["big", "big", ...keys, "", "late"]);
     await mailing.recover();
     await mailing.assertBounded();
@@ -323,7 +316,7 @@ describe("with more keys than stay in memory", () => {
   });
 
   test("`recover` keeps the used rate permits of blocked and idle keys", async () => {
-    const mailing = await Mailing.open();
+    const mailing = new Mailing();
     await mailing.limit({ rate: 1, periodSeconds: 60 });
     await mailing.create([...keys, ...keys.slice(10)]);
     await mailing.work();
@@ -340,7 +333,7 @@ describe("with more keys than stay in memory", () => {
   for (const share of [0, 0.1, 0.5, 1]) {
     test(`\`recover\` restores ordered keys that have lost a share of ${share} of their rows`, async () => {
       const stream = new Stream(1, "rows");
-      const mailing = await Mailing.open();
+      const mailing = new Mailing();
       await mailing.setQueue(queue, { ordered: true });
       await mailing.create([...keys, ...keys]);
       const blocked = await mailing.work(5, "fail");
@@ -357,16 +350,4 @@ describe("with more keys than stay in memory", () => {
       mailing.assertNoRowsLeft();
     });
   }
-
-  test("keys from an earlier feature level move to disk and keep their order", async () => {
-    const mailing = await Mailing.open(featureLevels.rules);
-    await mailing.setQueue(queue, { ordered: true });
-    await mailing.create(keys);
-    await mailing.wait(0);
-    equal(mailing.limiters.keyQueueCount, keys.length);
-    await mailing.run({ kind: "raiseLevel", level: featureLevels.admission });
-    await mailing.wait(0);
-    await mailing.assertBounded();
-    deepEqual(await mailing.work(), keys);
-  });
 });

@@ -27,8 +27,7 @@ export function setSchedule(tenant: string, name: string, payloadBytes: number):
   const policies = { overlap: "allow", missed: "skip", missedMs: 0, maxRuns: 0 } as const;
   const task = { queue: "report", priority: 0, record: recordOf(payloadBytes) };
   const definition = { tenant, name, when, shiftMs: 0, spreadMs: 0, ...policies, ...task };
-  const capacity = { count: 100_000, perTenant: 50_000, bytes: 64 * 1024 * 1024 };
-  return { kind: "setSchedule", tenant, definition, fromMs: 0, capacity };
+  return { kind: "setSchedule", tenant, definition, fromMs: 0, schedulesMax: 50_000 };
 }
 
 export function bidOf(election: string, candidate: string) {

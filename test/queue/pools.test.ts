@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
 import { errorCodes } from "../../src/base/errors.ts";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import { moduleRegistry } from "../../src/node/features.ts";
 import { EntryWriter } from "../../src/queue/command-codec.ts";
 import { sharedSlotsModule } from "../../src/queue/commands/shared-slots.ts";
@@ -22,7 +21,7 @@ async function apply({ engine, now }: Driver, ...commands: readonly Command[]) {
 
 for (const [name, kind] of Object.entries<PoolObject>(poolObjects)) {
   test(`${name} are charged as declared, also after a restart, and released`, async () => {
-    const driver = await Driver.start();
+    const driver = new Driver();
     const { engine } = driver;
     if (kind.prepare) await apply(driver, kind.prepare("acme"));
     const before = chargesOf(engine.state);
@@ -46,23 +45,21 @@ for (const [name, kind] of Object.entries<PoolObject>(poolObjects)) {
   });
 }
 
-test("closed queues and limits have totals per shard only below the level `admission`", async () => {
-  const driver = await Driver.start(featureLevels.rules);
+test("the number of limits is bounded for each tenant, and not for the shard", async () => {
+  const driver = new Driver();
   const kinds = [poolObjects["closed queues"], poolObjects.limits];
   for (const { add } of kinds) {
     for (let from = 0; from < constants.namedLimits; from += 2_000) {
       await apply(driver, ...Array.from({ length: 2_000 }, (_, i) => add("acme", from + i)));
     }
-    assert.equal((await apply(driver, add("other", 0))).code, errorCodes.overloaded.number);
   }
-  await apply(driver, { kind: "raiseLevel", level: featureLevels.admission });
   for (const { add } of kinds) assert.equal((await apply(driver, add("other", 0))).code, 0);
   const beyond = await apply(driver, poolObjects.limits.add("acme", constants.namedLimits));
   assert.equal(beyond.code, errorCodes.overloaded.number);
 });
 
 test("a member of a large group can renew with the resources that the group has", async () => {
-  const driver = await Driver.start();
+  const driver = new Driver();
   const resources = Array.from({ length: constants.groupResources / 2 + 1 }, (_, i) => `r${i}`);
   const heartbeats = [heartbeatOf("g", "m", resources)];
   await apply(driver, { kind: "renewOwners", tenant: "acme", heartbeats });
@@ -91,7 +88,7 @@ describe("shared slots", () => {
   }
 
   test("leave another tenant its breakers, also after a restart with a lower bound", async () => {
-    const driver = await Driver.start();
+    const driver = new Driver();
     await apply(driver, { kind: "setSlots", max: 8 });
     for (const tenant of ["acme", "other"]) {
       const grants = await claimKeys(driver, tenant, 10);
@@ -115,7 +112,7 @@ describe("shared slots", () => {
   });
 
   test("leave another tenant its revoked leases", async () => {
-    const driver = await Driver.start();
+    const driver = new Driver();
     await apply(driver, { kind: "setSlots", max: 8 });
     for (const tenant of ["acme", "other"]) {
       for (const { key, offset } of await claimKeys(driver, tenant, 10)) {
@@ -127,7 +124,7 @@ describe("shared slots", () => {
   });
 
   test("are fewer under a leader with little memory", async () => {
-    const driver = await Driver.start();
+    const driver = new Driver();
     const { leaderJob } = sharedSlotsModule;
     const now = { queueMs: 0, wallMs: 0, poolBytes: 24_000_000 };
     assert.equal(leaderJob.wait(driver.engine.state, now), 0);

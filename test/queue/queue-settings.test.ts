@@ -27,7 +27,7 @@ async function next(shard: Driver, queue: string) {
 }
 
 test("a task's attempts are its own, else its queue's, else the server's", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   await create(shard, "mail", unset);
   await shard.setQueue("mail", { maxAttempts: 1 });
   await create(shard, "mail", unset);
@@ -36,7 +36,7 @@ test("a task's attempts are its own, else its queue's, else the server's", async
 });
 
 test("a copy gets the settings of its own queue, never those of the original's", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   await shard.setQueue("orders", { maxAttempts: 9, copyTo: ["charges", "audit"] });
   await shard.setQueue("charges", { maxAttempts: 1 });
   await create(shard, "orders", unset);
@@ -45,7 +45,7 @@ test("a copy gets the settings of its own queue, never those of the original's",
 });
 
 test("a copy drops the producer's webhook, and the values that its queue has itself", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   await shard.setQueue("orders", { copyTo: ["charges"] });
   await shard.setQueue("charges", { maxAttempts: 1, leaseSeconds: 60 });
   const own = {
@@ -60,7 +60,7 @@ test("a copy drops the producer's webhook, and the values that its queue has its
 });
 
 test("a dead-letter copy gets the settings of its own queue", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   await shard.setQueue("mail", { maxAttempts: 1, deadLetterQueue: "failed" });
   await shard.setQueue("failed", { doneRetentionSeconds: 600 });
   const key = await create(shard, "mail", unset, { doneRetentionSeconds: 1 });
@@ -70,7 +70,7 @@ test("a dead-letter copy gets the settings of its own queue", async () => {
 });
 
 test("the copy of a dead-letter copy does not get the attempts of the queue in between", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   await shard.setQueue("mail", { maxAttempts: 1, deadLetterQueue: "failed" });
   await shard.setQueue("failed", { maxAttempts: 1, deadLetterQueue: "lost" });
   await create(shard, "mail", unset);
@@ -97,7 +97,7 @@ for (const [name, pausesMs, endMs] of [
   ["a longer pause extends a short one", [1_000, 5_000], 5_000],
 ] as const) {
   test(name, async () => {
-    const shard = await Driver.start();
+    const shard = new Driver();
     const pause = { kind: "pause", tenant, queue: "mail" } as const;
     await create(shard, "mail", 1);
     for (const forMs of pausesMs) await shard.run({ ...pause, paused: true, forMs });

@@ -4,7 +4,6 @@
  */
 
 import { ByteReader, ByteWriter } from "../../src/base/bytes.ts";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import { createBlock } from "../../src/queue/commands/create.ts";
 import { footprintOfBytes } from "../../src/queue/footprint.ts";
 import { type CommandType, doneCodec, type QueueModule } from "../../src/queue/module.ts";
@@ -46,7 +45,7 @@ function decode(input: ByteReader): Reminder {
 const remind: CommandType<Remind, Done> = {
   kind: "remind",
   number: 200,
-  level: featureLevels.versioned,
+  level: 2,
   admission: (_, { name }) => footprintOfBytes(name.length),
   result: doneCodec,
   encode(out, command) {
@@ -67,19 +66,18 @@ const remind: CommandType<Remind, Done> = {
 const fireReminders: CommandType<FireReminders, Done> = {
   kind: "fireReminders",
   number: 201,
-  level: featureLevels.versioned,
+  level: 2,
   admission: "leader",
   result: doneCodec,
   encode: (out, { wallMs }) => out.u48(wallMs),
   decode: (input) => ({ kind: "fireReminders", wallMs: input.u48() }),
   prefetch: () => null,
-  apply(state, { wallMs }, at) {
-    let created = 0;
+  apply(state, { wallMs }) {
     const reminders = remindersOf(state);
     for (const [name, { atMs, queue }] of [...reminders].sort(([a], [b]) => (a < b ? -1 : 1))) {
       if (atMs > wallMs) continue;
       const records = recordsOf([{ payload: name, max: 3, delayMs: 0, runAtMs: 0 }]);
-      createBlock(state, at, created++, { tenant: "t", queue, priority: 0, count: 1, records });
+      createBlock(state, { tenant: "t", queue, priority: 0, count: 1, records });
       state.overlay.remove(prefix + name);
       reminders.delete(name);
     }

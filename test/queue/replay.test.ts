@@ -1,7 +1,6 @@
 /** Replay selects tasks by the time at which they finished. */
 import { deepEqual } from "node:assert/strict";
 import { test } from "node:test";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { col, taskState } from "../../src/queue/state/block.ts";
 import { createSeededRandom } from "../sim/seeded-random.ts";
 import { Engine } from "./engine.ts";
@@ -17,7 +16,6 @@ async function runScenario(seed: number): Promise<void> {
   const engine = new Engine({ readAhead: { dueRows: 4, readyRows: 4 }, evictBytes: 0 });
   let now = 1_000_000;
   const run = async (op: Op) => (await engine.run(now, [op]))[0];
-  await run({ kind: "raiseLevel", level: newestFeatureLevel });
   const key = blockKeyOf(1, false);
   const task = { payload: "{}", max: 3, delayMs: 0, runAtMs: 0 };
   const tasks = Array.from({ length: count }, () => task);

@@ -2,7 +2,6 @@
 import { deepEqual, equal, ifError, ok } from "node:assert/strict";
 import { it } from "node:test";
 import { setImmediate as nextIteration } from "node:timers/promises";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import { taskState } from "../../src/queue/state/block.ts";
 import { prefixes } from "../../src/queue/state/keys.ts";
 import { defaultSettings } from "../../src/queue/state/state.ts";
@@ -19,7 +18,7 @@ const taskOf = (n: number) => ({ key: blockKeyOf(n, true), offset: 0 });
 const expire: Op = { kind: "expire", limit: 1000 };
 
 /** Returns an engine whose store has dead tasks with random ids, and whose memory has none. */
-async function withDead(level: number): Promise<Engine> {
+async function withDead(): Promise<Engine> {
   const engine = new Engine({ readAhead: { readyRows: 64, dueRows: 64 }, evictBytes: 1e9 });
   const tasks = [{ payload: "{}", max: 1, delayMs: 0, runAtMs: 0 }];
   const create = (n: number): Op => {
@@ -27,7 +26,6 @@ async function withDead(level: number): Promise<Engine> {
   };
   const claim = { queues: ["mail"], count, bytesMax: 1e8, leaseMs: 1000, worker: "w" };
   await engine.run(start, [
-    { kind: "raiseLevel", level },
     ...Array.from({ length: count }, (_, n) => create(n)),
     { kind: "claim", tenant: "acme", ...claim },
   ]);
@@ -43,7 +41,7 @@ function copiesIn({ kv: { rows } }: Engine): number {
 }
 
 it("expiry reads no block row of a task with a random id", async () => {
-  const engine = await withDead(featureLevels.sequential);
+  const engine = await withDead();
   const before = engine.kv.reads;
   deepEqual(await engine.run(afterRetention, [expire]), [{ kind: "expired", count, more: false }]);
   ok(engine.kv.reads - before < 10, `${engine.kv.reads - before} reads`);
@@ -52,22 +50,9 @@ it("expiry reads no block row of a task with a random id", async () => {
   equal(copiesIn(engine), 0);
 });
 
-it("tasks from before the level get no copy, whenever they are saved", async () => {
-  const engine = await withDead(featureLevels.layout);
-  await engine.run(start + 2000, [
-    { kind: "raiseLevel", level: featureLevels.sequential },
-    { kind: "redrive", ...mail, ids: [taskOf(0)], limit: 1 },
-    { kind: "cancel", tenant: "acme", ...taskOf(0) },
-  ]);
-  engine.checkpoint();
-  equal(copiesIn(engine), 0);
-  deepEqual(await engine.run(afterRetention, [expire]), [{ kind: "expired", count, more: false }]);
-  engine.check();
-});
-
 for (const checkpoint of ["none", "in flight", "completing during the read"] as const) {
   it(`a copy does not undo a purge or a redrive (checkpoint: ${checkpoint})`, async () => {
-    const engine = await withDead(featureLevels.sequential);
+    const engine = await withDead();
     await engine.run(start + 2000, [
       { kind: "purge", ...mail, ids: [taskOf(0)], states: 1 << taskState.dead },
       { kind: "redrive", ...mail, ids: [taskOf(1)], limit: 1 },
@@ -84,7 +69,7 @@ for (const checkpoint of ["none", "in flight", "completing during the read"] as 
 
 for (const isPurged of [false, true]) {
   it(`a background read loads copies unless they are stale (purged: ${isPurged})`, async () => {
-    const engine = await withDead(featureLevels.sequential);
+    const engine = await withDead();
     await engine.run(afterRetention, [{ kind: "expire", limit: 1 }]);
     const { state, kv } = engine;
     const host = { state, kv, records: new RecordReader(state, kv, 0), leads: false };

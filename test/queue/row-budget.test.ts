@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
 import { errorCodes } from "../../src/base/errors.ts";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import { electionsOf } from "../../src/features/elections/state.ts";
 import { endTermsJob } from "../../src/features/elections/terms.ts";
 import { endOwnersJob } from "../../src/features/ownership/owners.ts";
@@ -26,12 +25,6 @@ class Shard {
   nowMs = 1_000_000;
   /** The most rows that one command has changed. */
   mostRows = 0;
-
-  static async at(level: number = featureLevels.admission): Promise<Shard> {
-    const shard = new Shard();
-    await shard.run({ kind: "raiseLevel", level });
-    return shard;
-  }
 
   async run(op: Op) {
     this.engine.checkpoint();
@@ -85,7 +78,7 @@ class Shard {
 test("a large group is rebalanced in several commands, with the same result after a restart", async () => {
   const results = [];
   for (const restarts of [false, true]) {
-    const shard = await Shard.at();
+    const shard = new Shard();
     await shard.fill("g", 3_000);
     await shard.renew(heartbeat("g", "a"), heartbeat("g", "b", { weight: 2 }));
     await shard.leave("g", "first");
@@ -101,16 +94,8 @@ test("a large group is rebalanced in several commands, with the same result afte
   assert.deepEqual(results[0], results[1]);
 });
 
-test("below the feature level, a rebalance is complete after one command", async () => {
-  const shard = await Shard.at(featureLevels.rules);
-  await shard.fill("g", 2_000);
-  await shard.renew(heartbeat("g", "a"));
-  await shard.leave("g", "first");
-  assert.deepEqual(shard.shares("g"), { a: 2_000 });
-});
-
 test("a member that renews while its resources are taken learns which ones are left", async () => {
-  const shard = await Shard.at();
+  const shard = new Shard();
   await shard.fill("g", 1_500);
   const [{ version } = { version: 0 }] = await shard.renew(heartbeat("g", "first"));
   await shard.leave("g", "first");
@@ -121,7 +106,7 @@ test("a member that renews while its resources are taken learns which ones are l
 });
 
 test("groups whose members expire together are handled a few at a time", async () => {
-  const shard = await Shard.at();
+  const shard = new Shard();
   for (const group of names(8, "g")) await shard.fill(group, 400);
   assert.ok((await shard.wait(10_000)) > 2);
   assert.ok(names(8, "g").every((group) => Object.keys(shard.shares(group)).length === 0));
@@ -129,7 +114,7 @@ test("groups whose members expire together are handled a few at a time", async (
 });
 
 test("a renewal that lists too many resources defers them, but not plain renewals", async () => {
-  const shard = await Shard.at();
+  const shard = new Shard();
   await shard.fill("g", 1_000);
   const [{ version } = { version: 0 }] = await shard.renew(heartbeat("g", "first"));
   const lists = Array.from({ length: 20 }, () => heartbeat("g", "first"));
@@ -141,7 +126,7 @@ test("a renewal that lists too many resources defers them, but not plain renewal
 });
 
 test("candidates that expire together are removed a few elections at a time", async () => {
-  const shard = await Shard.at();
+  const shard = new Shard();
   for (const election of names(8, "e")) {
     const bid = { election, leaseMs: 1_000, value: null };
     const bids = names(400, "c").map((candidate) => ({ ...bid, candidate }));

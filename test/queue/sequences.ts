@@ -218,14 +218,16 @@ function scheduleOp(step: Step, tenant: string, queue: string, model: Model): Op
     const how = { overlap: pick(overlaps, c), missed: pick(missedRules, d), missedMs: 1000 };
     const what = { tenant, name, when, shiftMs: 0, spreadMs: 0, maxRuns, ...how };
     const definition = { ...what, queue, priority: 0, record };
-    const capacity = { count: 100, perTenant: 100, bytes: 1_000_000 };
-    return { kind: "setSchedule", tenant, definition, fromMs: 1000 + a, capacity };
+    return { kind: "setSchedule", tenant, definition, fromMs: 1000 + a, schedulesMax: 100 };
   }
   if (action === 37 && d % 2 === 0) {
     const change = pick(["pause", "resume", "resume", "delete"] as const, c);
     return { kind: "changeSchedule", tenant, name, action: change, fromMs: 5000 };
   }
-  if (action === 37) return { kind: "runSchedule", tenant, name, atMs: 7000 + d };
+  if (action === 37) {
+    const request = { overlap: "allow", nowMs: 7000 + d, toMs: null, backfill: [] } as const;
+    return { kind: "requestRuns", tenant, name, ...request };
+  }
   const moves = [...model.schedules.all.values()].map((schedule, i) => {
     const { next, revision, definition } = schedule;
     const runs = Array.from({ length: (c + i) % 4 }, (_, n) => 10_000 + n);

@@ -4,7 +4,6 @@ import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { test } from "node:test";
 import { QueueError } from "../../src/base/errors.ts";
 import { finishSteps } from "../../src/base/fair-scheduler.ts";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { absentETag, limitETag, queueSettingsETag } from "../../src/base/settings-etag.ts";
 import { LimitService } from "../../src/features/limits/service.ts";
 import { limitersOf } from "../../src/features/limits/state.ts";
@@ -44,7 +43,6 @@ class Cluster {
     const routes = {
       shardCount: 4,
       registry: moduleRegistry,
-      featureLevel: newestFeatureLevel,
       leads: () => true,
       reads: (shard: number) => ({
         barrier: async () => undefined,
@@ -73,7 +71,7 @@ class Cluster {
   static async start(): Promise<Cluster> {
     const cluster = new Cluster();
     for (let shard = 0; shard < 4; shard++) {
-      const driver = await Driver.start();
+      const driver = new Driver();
       driver.engine.state.home = { shard, shards: 4 };
       cluster.shards.push(driver);
     }
@@ -209,7 +207,7 @@ test("a limit is created, changed and deleted only under the right precondition"
 });
 
 test("a queue is reported while a limit that it names is mistyped, not yet created or deleted", async () => {
-  const shard = await Driver.start();
+  const shard = new Driver();
   const reported = () =>
     findMissingLimits(shard.engine.state.limiters).map(({ about, text }) => {
       return `${about} ${/named (.*), so/u.exec(text)?.[1]}`;

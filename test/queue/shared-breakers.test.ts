@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
 import { QueueError } from "../../src/base/errors.ts";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import { BreakerCoordinator } from "../../src/features/breakers/jobs.ts";
 import { type BreakersArgs, viewBreakers } from "../../src/features/breakers/queries.ts";
 import { ShardClient } from "../../src/router/shard-client.ts";
@@ -193,12 +192,11 @@ test("one probe runs at a time, despite lost commands and restarts", async () =>
   }
 });
 
-for (const [change, level, afterMs, breakerSeconds, waitMs] of [
-  ["a shorter open time", featureLevels.rules, 1000, 3, 2000],
-  ["an open time that has already passed", featureLevels.rules, 5000, 3, 0],
-  ["a longer open time", featureLevels.rules, 1000, 20, 19_000],
-  ["a longer open time once it is half-open", featureLevels.rules, windowMs, 20, 0],
-  ["a shorter open time at an older feature level", featureLevels.rules - 1, 1000, 3, 9000],
+for (const [change, afterMs, breakerSeconds, waitMs] of [
+  ["a shorter open time", 1000, 3, 2000],
+  ["an open time that has already passed", 5000, 3, 0],
+  ["a longer open time", 1000, 20, 19_000],
+  ["a longer open time once it is half-open", windowMs, 20, 0],
 ] as const) {
   for (const kind of ["breakerFailures", "keyBreakerFailures"]) {
     test(`a breaker opened by ${kind} admits its probe ${waitMs} ms after ${change}`, async () => {
@@ -206,7 +204,6 @@ for (const [change, level, afterMs, breakerSeconds, waitMs] of [
       const set = async (seconds: number) => {
         const changed = { [kind]: 1, breakerSeconds: seconds };
         for (const shard of shards) {
-          await env.run(shard, { kind: "raiseLevel", level });
           await env.run(shard, { kind: "setQueue", tenant, queue: "q", settings: changed });
         }
         await env.coordinate();

@@ -6,7 +6,6 @@
 
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import type { LimitRule } from "../../src/base/limit-rules.ts";
 import { homeShardOfKey, homeShardOfQueue } from "../../src/base/task/home-shard.ts";
 import { KeyAllocations, noPermits } from "../../src/features/limits/allocation/key-state.ts";
@@ -46,7 +45,6 @@ async function beginRemote(perKey: LimitRule): Promise<{ env: MultiShardEnv; key
   const key = keys.find((one) => homeShardOfKey(one, 2) === 0) ?? "";
   const env = new MultiShardEnv(1, 2);
   const settings = { limits: [name] };
-  await env.run(1, { kind: "raiseLevel", level: newestFeatureLevel });
   await env.run(1, { kind: "setQueue", tenant, queue: "q", settings });
   await env.run(1, { kind: "setLimit", tenant, name, settings: { perKey }, shards: 2 });
   const part = { key, version: 9, tasks: 1, permits: 1 };
@@ -90,7 +88,6 @@ async function beginSingleShard(env: MultiShardEnv, perKey: LimitRule): Promise<
   const shards = env.engines.length;
   const settings = { limits: [name], singleShard: true };
   for (let shard = 0; shard < shards; shard++) {
-    await env.run(shard, { kind: "raiseLevel", level: newestFeatureLevel });
     await env.run(shard, { kind: "setQueue", tenant, queue: "q", settings });
     await env.run(shard, { kind: "setLimit", tenant, name, settings: { perKey }, shards });
   }
@@ -170,7 +167,6 @@ async function runScenario(seed: number): Promise<void> {
   const perKey = rules[seed % rules.length] as LimitRule;
   for (const shard of all) {
     const settings = { limits: [name] };
-    await env.run(shard, { kind: "raiseLevel", level: newestFeatureLevel });
     await env.run(shard, { kind: "setQueue", tenant, queue: "q", settings });
   }
   const set = { kind: "setLimit", tenant, name, settings: { perKey }, shards } as const;

@@ -6,7 +6,6 @@
 import { equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { finishSteps } from "../../src/base/fair-scheduler.ts";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import type { LimitSettings } from "../../src/base/limit-rules.ts";
 import { Ledger, type Permits } from "../../src/features/limits/allocation/state.ts";
 import { homeOfLimit } from "../../src/features/limits/limiter.ts";
@@ -47,7 +46,6 @@ async function runScenario(seed: number): Promise<void> {
   const home = env.engines.findIndex((_, i) => homeOfLimit(tenant, name, shards) === i);
   const all = env.engines.map((_, i) => i);
   for (const shard of all) {
-    await env.run(shard, { kind: "raiseLevel", level: newestFeatureLevel });
     await env.run(shard, { kind: "setQueue", tenant, queue: "q", settings: { limits: [name] } });
   }
   let rule = ruleOf(seed);
@@ -104,7 +102,6 @@ async function twoShards(): Promise<MultiShardEnv> {
   const env = new MultiShardEnv(1, 2);
   env.isGood = true;
   for (const shard of [0, 1]) {
-    await env.run(shard, { kind: "raiseLevel", level: newestFeatureLevel });
     await env.run(shard, { kind: "setQueue", tenant, queue: "q", settings: { limits: [name] } });
   }
   const settings = { concurrency: 4 };

@@ -4,7 +4,6 @@
  */
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { formatTaskId } from "../../src/base/task/id.ts";
 import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
 import type { SectionSelection } from "../../src/features/transactions/section-scan.ts";
@@ -56,7 +55,6 @@ class Scenario extends RandomScenario {
   private clock = 0;
 
   async runScenario(): Promise<void> {
-    await this.both({ kind: "raiseLevel", level: newestFeatureLevel });
     await this.configure();
     for (let i = 0; i < 80; i++) {
       this.engine.state.windows.rowsMax = 0;
@@ -171,9 +169,8 @@ class Scenario extends RandomScenario {
       tasks,
       ...rules,
     } as const;
-    const at = { index: i, position: 0, blockCount: 0 };
     await this.change(key, (state) => {
-      equal(create(state, toCommand(op) as CreateCommand, key, at, { rank, front }).code, 0);
+      equal(create(state, toCommand(op) as CreateCommand, key, { rank, front }).code, 0);
     });
   }
 

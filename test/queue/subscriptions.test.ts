@@ -5,7 +5,6 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
 import { errorCodes } from "../../src/base/errors.ts";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import {
   type SubscribeCommand,
   type SubscriptionTerms,
@@ -35,7 +34,6 @@ async function runScenario(seed: number): Promise<void> {
   const below = (max: number) => Math.floor(random.unit() * max);
   const engine = new Engine({ readAhead: { dueRows: 4, readyRows: 4 }, evictBytes: 0 });
   let now = 1_000_000;
-  await engine.run(now, [{ kind: "raiseLevel", level: newestFeatureLevel }]);
   const ends = new Map<string, number>();
   for (let i = 0; i < 60; i++) {
     now += below(400);
@@ -74,7 +72,6 @@ test("subscriptions last for their TTL", async () => {
 
 test("the number of subscriptions per tenant is bounded", async () => {
   const engine = new Engine({ readAhead: { dueRows: 4, readyRows: 4 }, evictBytes: 0 });
-  await engine.run(1, [{ kind: "raiseLevel", level: newestFeatureLevel }]);
   const all = Array.from({ length: constants.subscriptionsPerTenant + 1 }, (_, i) =>
     set(`${i}`, 1000),
   );
@@ -88,7 +85,7 @@ for (const [setting, resting] of [
   ["breakerFailures", 3],
 ] as const) {
   test(`with ${setting}, tasks count as resting only until a probe can start`, async () => {
-    const driver = await Driver.start();
+    const driver = new Driver();
     const queue = { tenant: "acme", queue: "mail" };
     await driver.setQueue("mail", { [setting]: 1, breakerSeconds: 60 });
     const tasks = [{ payload: "", max: 1, delayMs: 0, runAtMs: 0 }];

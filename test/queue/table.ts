@@ -195,8 +195,6 @@ export class TableRunner {
         return { kind: verb, tenant, name: names[0] as string, settings: limitOf(options) };
       case "raiseTokens":
         return { kind: "raiseTokens" };
-      case "raiseLevel":
-        return { kind: "raiseLevel", level: number("level", 1) };
       case "configure":
         return { kind: "configure", settings: settingsOf(options) };
       default: {

@@ -6,7 +6,6 @@
 import { deepEqual, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { ByteWriter } from "../../src/base/bytes.ts";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import type { UniqueRule } from "../../src/base/task/unique.ts";
 import { col, taskState } from "../../src/queue/state/block.ts";
 import { encodeTaskRecord } from "../../src/queue/state/task-record.ts";
@@ -64,7 +63,6 @@ class Scenario {
   }
 
   async runScenario(): Promise<void> {
-    await this.run({ kind: "raiseLevel", level: newestFeatureLevel });
     const { settings } = this.engine.state;
     const kept = { ...settings, doneRetentionMs: 3_000, deadRetentionMs: 3_000 };
     await this.run({ kind: "configure", settings: kept });

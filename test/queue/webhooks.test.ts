@@ -6,7 +6,6 @@
 
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { formatTaskId } from "../../src/base/task/id.ts";
 import { decodeMetadata } from "../../src/base/task/metadata.ts";
 import { taskStates } from "../../src/base/task/state.ts";
@@ -35,15 +34,12 @@ class Scenario extends RandomScenario {
   calls = 0;
 
   async runScenario(): Promise<void> {
-    await this.run(
-      { kind: "raiseLevel", level: newestFeatureLevel },
-      {
-        kind: "setQueue",
-        tenant,
-        queue: "shared",
-        settings: { webhook: queueUrl, webhookStates: reportedStates },
-      },
-    );
+    await this.run({
+      kind: "setQueue",
+      tenant,
+      queue: "shared",
+      settings: { webhook: queueUrl, webhookStates: reportedStates },
+    });
     for (let i = 0; i < 40; i++) {
       const before = this.tasks.map((task) => this.stateOf(task));
       await this.step(i);

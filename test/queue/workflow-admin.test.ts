@@ -3,7 +3,6 @@ import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, test } from "node:test";
 import { ByteWriter } from "../../src/base/bytes.ts";
 import { errorCodes } from "../../src/base/errors.ts";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import { encodeMetadata } from "../../src/base/task/metadata.ts";
 import type { WorkflowAccess } from "../../src/features/workflows/access.ts";
 import type { NewWorkflowTask } from "../../src/features/workflows/new-tasks.ts";
@@ -135,9 +134,8 @@ class Driver {
   }
 }
 
-async function start(tasks: NewWorkflowTask[], level: number = featureLevels.rules) {
+async function start(tasks: NewWorkflowTask[]) {
   const driver = new Driver();
-  await driver.run({ kind: "raiseLevel", level });
   const options = { withinMs: 86_400_000, keepMs: 0 };
   await driver.run({ kind: "createWorkflow", tenant, key, options, tasks });
   return driver;
@@ -154,13 +152,6 @@ describe("redrive and replay", () => {
     equal(flow.states, "failed: dead canceled");
     await flow.replay("charge");
     equal(flow.states, "active: ready waiting");
-  });
-
-  test("below the feature level, a log keeps its earlier effect", async () => {
-    const flow = await start(order(), featureLevels.journal);
-    await flow.work("charge", "nack");
-    await flow.replay("ship");
-    equal(flow.states, "active: dead ready");
   });
 
   test("a ready successor waits again, and a running one when it is handed back", async () => {
@@ -201,21 +192,16 @@ describe("redrive and replay", () => {
     });
   }
 
-  for (const [level, states] of [
-    [featureLevels.rules, "canceled: dead canceled"],
-    [featureLevels.journal, "active: ready waiting"],
-  ] as const) {
-    test(`a replay after the cancel of a failed workflow, at level ${level}`, async () => {
-      const flow = await start(order(), level);
-      await flow.work("charge", "nack");
-      const { endedMs } = flow.flow;
-      flow.now += 1000;
-      await flow.change("cancel");
-      equal(flow.flow.endedMs, endedMs);
-      await flow.replay("charge");
-      equal(flow.states, states);
-    });
-  }
+  test("a replay after the cancel of a failed workflow changes nothing", async () => {
+    const flow = await start(order());
+    await flow.work("charge", "nack");
+    const { endedMs } = flow.flow;
+    flow.now += 1000;
+    await flow.change("cancel");
+    equal(flow.flow.endedMs, endedMs);
+    await flow.replay("charge");
+    equal(flow.states, "canceled: dead canceled");
+  });
 
   test("nothing runs again while a failure that fails the workflow remains", async () => {
     const flow = await start([step("charge"), step("ship", ["charge=fail"]), step("mail")]);

@@ -1,8 +1,7 @@
 /** Workflows whose tasks each need their own block, and the size of claims with many results. */
-import { deepEqual, equal, match, ok } from "node:assert/strict";
+import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { ByteWriter } from "../../src/base/bytes.ts";
-import { featureLevels } from "../../src/base/feature-level.ts";
 import { encodeMetadata } from "../../src/base/task/metadata.ts";
 import type { NewWorkflowTask } from "../../src/features/workflows/new-tasks.ts";
 import { workflowId, workflowsOf } from "../../src/features/workflows/state.ts";
@@ -37,14 +36,10 @@ function create(key: string, tasks: readonly NewWorkflowTask[]) {
   } as const;
 }
 
-async function engineAt(level: number): Promise<Engine> {
-  const engine = new Engine({ readAhead: { dueRows: 512, readyRows: 512 }, evictBytes: 0 });
-  await engine.run(nowMs, [{ kind: "raiseLevel", level }]);
-  return engine;
-}
+const newEngine = () => new Engine({ readAhead: { dueRows: 512, readyRows: 512 }, evictBytes: 0 });
 
 test("the blocks of adjacent commands and milliseconds get distinct keys, also on replay", async () => {
-  const engine = await engineAt(featureLevels.rules);
+  const engine = newEngine();
   const tasks = keyedTasks(300);
   await engine.run(nowMs, [create("a", tasks), create("b", tasks)]);
   await engine.run(nowMs + 1, [create("c", tasks)]);
@@ -55,17 +50,8 @@ test("the blocks of adjacent commands and milliseconds get distinct keys, also o
   engine.check();
 });
 
-test("below the feature level, a replica rejects what earlier builds reject", async () => {
-  const engine = await engineAt(featureLevels.journal);
-  const commands = [create("a", keyedTasks(256)), create("b", keyedTasks(257))];
-  const [accepted, rejected] = await engine.run(nowMs, commands);
-  ok(accepted?.kind === "workflow" && rejected?.kind === "workflow");
-  equal(accepted.code, 0);
-  match(rejected.message, /^tasks: until the cluster is at feature level 5/u);
-});
-
 test("a task's size in a claim includes the names of its predecessors", async () => {
-  const engine = await engineAt(featureLevels.rules);
+  const engine = newEngine();
   const name = "n".repeat(128);
   const join = keyedTask("join", [{ name, onFailure: "run" }]);
   await engine.run(nowMs, [create("a", [keyedTask(name), join])]);

@@ -7,7 +7,6 @@
 import { equal, ok } from "node:assert/strict";
 import { test } from "node:test";
 import { ByteWriter } from "../../src/base/bytes.ts";
-import { newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { encodeMetadata } from "../../src/base/task/metadata.ts";
 import type { NewWorkflowTask } from "../../src/features/workflows/new-tasks.ts";
 import {
@@ -78,7 +77,6 @@ class Scenario {
   }
 
   async runScenario(): Promise<void> {
-    await this.run({ kind: "raiseLevel", level: newestFeatureLevel });
     const tasks = this.tasks(1 + this.below(10));
     this.add(tasks);
     this.withinMs = this.below(3) === 0 ? 4_000 : 0;

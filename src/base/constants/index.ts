@@ -92,7 +92,7 @@ export const constants = {
   blockTasks: 256,
   /** Bytes of a block's records. It holds any gRPC message, as a create with a run id needs. */
   blockBytes: 10 * MiB,
-  /** The highest `tenants.queues`. Below the feature level `admission`, it also bounds each shard. */
+  /** The highest `tenants.queues`. */
   queuesPerShard: 1_000_000,
   /** Undelivered changes of settings beyond which every further one needs capacity in a pool. */
   settingsBacklogBytes: 1 * MiB,

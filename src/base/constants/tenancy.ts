@@ -86,17 +86,6 @@ export const tenancyConstants = {
    * with little memory lowers it. Replicas must agree on it.
    */
   sharedSlots: 100_000,
-  /**
-   * Totals per shard that apply only below the feature level `admission`, where all replicas must
-   * agree on them. The memory pools replace them.
-   */
-  closedQueuesLegacy: 10_000,
-  settingsLogBytesLegacy: 16 * MiB,
-  notificationBytesLegacy: 64 * MiB,
-  subscriptionsLegacy: 10_000,
-  workflowDeadlinesLegacy: 200_000,
-  schedulesLegacy: 100_000,
-  scheduleBytesLegacy: 64 * MiB,
   /** The pause before a leader job retries work that was not admitted. */
   admissionRetryMs: 1000,
   /** Admitted bytes after which free space is sampled at once, and not only every second. */
@@ -108,9 +97,8 @@ export const tenancyConstants = {
   pressureLeases: 10_000,
   /** The minimum interval between reports of usage, per four recipients. */
   usageReportMs: 5,
-  /** How often a leader finds changed usage, and how often it repeats all of it for older nodes. */
+  /** How often a leader finds changed usage. */
   usageScanMs: 200,
-  usageRepeatMs: 2000,
   /** The time without a leader after which a shard's report is dropped. */
   usageExpiryMs: 30_000,
   /**

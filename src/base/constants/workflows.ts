@@ -10,8 +10,6 @@ export const workflowConstants = {
   workflowTasks: 2_000,
   /** Dependencies per workflow: an average of 10 per task. */
   workflowEdges: 20_000,
-  /** Blocks that one call may create below the feature level `rules`; earlier builds allow no more. */
-  workflowBlocksLegacy: 256,
   /**
    * Total payload bytes in one call, unless `limits.payloadBytes` is higher. The call becomes a single
    * log command, which must fit in a peer frame together with the fields and dependencies of its tasks.
@@ -21,8 +19,6 @@ export const workflowConstants = {
   workflowResultBytes: 256 * KiB,
   /** Encoded size of a dependency result without its name, result and error. */
   workflowResultOverheadBytes: 96,
-  /** The same including the name, as builds below the feature level `rules` estimate it. */
-  workflowResultOverheadBytesLegacy: 160,
   /** Workflow tasks that a shard caches in memory, at about 200 bytes each. */
   workflowCachedTasks: 50_000,
 } as const;

@@ -273,33 +273,7 @@ export function createBlockKeySource(random: Pick<Random, "fill">): BlockKeySour
  */
 export function derivedBlockKey(timeMs: number, number: number, shard: number): Buffer {
   const low = number % 2 ** 27;
-  // The highest bit of the counter sorts these keys after the legacy keys of their millisecond.
   return reservedKey(timeMs, 0x800 | (low >> 16), low & 0xffff, shard);
-}
-
-/** Identifies a block that the state machine creates while applying a command. */
-export interface BlockOrigin {
-  /** Log index of the entry, and the command's position in it. */
-  readonly index: number;
-  readonly position: number;
-  /** Number of blocks that this command has already created. */
-  readonly blockCount: number;
-  /** 1..8 for the copies of a block, 9 for a follow-up's block. Default: 0. */
-  readonly variant?: number;
-}
-
-/** Log index distance between the variants of a key: more entries than are written in 1 ms. */
-const variantStep = 7000;
-
-/**
- * Derives a block's key below `featureLevels.rules`. Two shards give the same key to their blocks
- * if time and log position agree.
- */
-export function legacyBlockKey(timeMs: number, origin: BlockOrigin): Buffer {
-  const { index, position, blockCount, variant = 0 } = origin;
-  assert(position < 4096, "commands per entry", position);
-  const low = (index + variantStep * variant) % 0x1_0000;
-  return reservedKey(timeMs + Math.floor(blockCount / 256), position, low, blockCount % 256);
 }
 
 /** Returns a key whose 46 bits are 22 ones, `middle` (16 bits) and `last` (8 bits). */

@@ -262,11 +262,6 @@ export function rulesIn(metadata: Buffer): Buffer | null {
   return selectFields(metadata, ruleNumbers);
 }
 
-/** Returns whether encoded rules contain nothing but a webhook. */
-export function hasOnlyWebhook(rules: Buffer): boolean {
-  return rules.length === emptyMetadata.length + rules.readUInt16BE(0);
-}
-
 /** Returns whether encoded rules are equal, apart from their webhooks. */
 export function equalsIgnoringWebhook(a: Buffer | null, b: Buffer | null): boolean {
   const restOf = (rules: Buffer | null) => (rules ? splitMetadata(rules).rest : noBytes);

@@ -77,19 +77,6 @@ export interface QueueSettings
   readonly requeueExpiredLeases?: boolean;
 }
 
-const transactionSettings = [
-  "singleShard",
-  "eventLogSize",
-  "maxCompleted",
-  "maxFailed",
-  "requeueExpiredLeases",
-] as const;
-
-/** Returns the name of a setting that is set and needs the feature level `transactions`. */
-export function transactionSettingOf(settings: QueueSettings | null): string | undefined {
-  return transactionSettings.find((name) => settings?.[name] !== undefined);
-}
-
 export const onDeadRules = ["block", "skip"] as const;
 
 /**
@@ -164,7 +151,11 @@ const jsonSettingNames = [
   "deadLetterQueue",
   "ordered",
   "onDead",
-  ...transactionSettings,
+  "singleShard",
+  "eventLogSize",
+  "maxCompleted",
+  "maxFailed",
+  "requeueExpiredLeases",
   // See topics.ts.
   "topic",
   // See webhook-secrets.ts.
@@ -183,6 +174,14 @@ export const maxAttemptsRule = { minimum: 1, maximum: constants.maxAttemptsMax }
  * server's default. It is sent from feature level `rules` on.
  */
 export const inheritsAttempts = 0x8000;
+
+/**
+ * Returns the `maxAttempts` to record for a task that sets none. The state machine resolves it when
+ * it creates the task (`resolveMaxAttempts`).
+ */
+export function inheritedAttempts(serverDefault: number): number {
+  return inheritsAttempts + serverDefault;
+}
 
 /** Resolves a record's `maxAttempts`: the task's own value, else its queue's, else the server's. */
 export function resolveMaxAttempts(recorded: number, settings: QueueSettings | null): number {

@@ -17,7 +17,7 @@ import { present } from "../../base/assert.ts";
 import { constants, KiB } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
 import type { WorkStep } from "../../base/fair-scheduler.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { inheritedAttempts } from "../../base/task/queue-settings.ts";
 import type { CreateBatch, CreateResults } from "../../router/router.ts";
 import { findCreateDenial } from "./field-rights.ts";
 import { createDraft, fillDraft, isSmall } from "./fields.ts";
@@ -121,11 +121,6 @@ export class ProducerHandler {
         this.core.fail(event.error);
         return;
     }
-  }
-
-  private checkLevel({ fields }: CreateFrame): QueueError | null {
-    if (fields?.attributes === undefined) return null;
-    return this.deps.router.levelError(featureLevels.transactions, "attributes");
   }
 
   private receiveSingle(frame: CreateFrame): void {
@@ -315,18 +310,10 @@ export class ProducerHandler {
   private addTask(batch: CreateBatch, frame: CreateFrame, nowMs: number): void {
     const identity = present(this.core.identity, "the stream is authenticated");
     const error =
-      fillDraft(this.draft, frame, this.deps.rules, nowMs) ??
-      findCreateDenial(identity, frame) ??
-      this.checkLevel(frame);
+      fillDraft(this.draft, frame, this.deps.rules, nowMs) ?? findCreateDenial(identity, frame);
     const { buffer, payloadFrom, payloadTo } = frame;
-    if (frame.maxAttempts <= 0) {
-      const { draft, tenant, deps } = this;
-      draft.maxAttempts = deps.router.inheritedAttempts(
-        tenant,
-        draft.queue,
-        deps.rules.maxAttempts,
-      );
-    }
+    if (frame.maxAttempts <= 0)
+      this.draft.maxAttempts = inheritedAttempts(this.deps.rules.maxAttempts);
     if (error !== null) batch.addRejected(error);
     else if (payloadFrom < payloadTo) batch.add(this.draft, buffer, payloadFrom, payloadTo);
     else batch.add(this.draft, nullPayload, 0, nullPayload.length);

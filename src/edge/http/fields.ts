@@ -5,10 +5,13 @@ import { apiField } from "../../api/schemas/common.ts";
 import { exceedsBytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes, QueueError } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { parseTime } from "../../base/rfc3339.ts";
 import { parseTaskId } from "../../base/task/id.ts";
-import { keepsKeyOrder, resolveMaxAttempts } from "../../base/task/queue-settings.ts";
+import {
+  inheritedAttempts,
+  keepsKeyOrder,
+  resolveMaxAttempts,
+} from "../../base/task/queue-settings.ts";
 import { systemTenant, webhookQueue } from "../../base/webhooks.ts";
 import type { CreateResults, ReadConsistency, SettleResults } from "../../router/router.ts";
 import type { HttpCall } from "./route.ts";
@@ -173,23 +176,16 @@ interface NewTaskBody {
   readonly attributes?: string;
 }
 
-/** @throws QueueError upgrading unless the cluster supports what the field asks for */
-export function requireTransactionsLevel({ deps }: HttpCall, field: string): void {
-  const error = deps.router.levelError(featureLevels.transactions, field);
-  if (error) throw error;
-}
-
 /**
  * Checks the text of a field `attributes`, which the JSON reader has validated.
- * @throws QueueError invalid_argument, payload_too_large, upgrading
+ * @throws QueueError invalid_argument, payload_too_large
  */
-export function checkAttributes(call: HttpCall, text: string, path: string): void {
+export function checkAttributes(text: string, path: string): void {
   const field = fieldPath(path, "attributes");
   if (!text.startsWith("{")) throw fieldError(field, "must be a JSON object");
   if (exceedsBytes(text, constants.attributesBytes)) {
     throw fieldTooLarge(field, constants.attributesBytes, "attributes");
   }
-  requireTransactionsLevel(call, field);
 }
 
 /**
@@ -202,7 +198,7 @@ export function validateNewTask(
   path: string,
 ): void {
   checkPayload(payload, call.context.options.payloadBytes, path);
-  if (attributes !== undefined) checkAttributes(call, attributes, path);
+  if (attributes !== undefined) checkAttributes(attributes, path);
   if (webhook !== undefined) requireCallableUrl(call, webhook, fieldPath(path, "webhook"));
 }
 
@@ -248,9 +244,9 @@ export function priorityOf({ priority = 0 }: NewTaskBody): number {
 }
 
 /** Returns the `maxAttempts` of the task's record; see `resolveMaxAttempts`. */
-export function maxAttemptsOf({ context, deps, tenant }: HttpCall, body: NewTaskBody): number {
+export function maxAttemptsOf({ context }: HttpCall, body: NewTaskBody): number {
   const { maxAttemptsDefault } = context.options;
-  const inherited = deps.router.inheritedAttempts(tenant, body.queue, maxAttemptsDefault);
+  const inherited = inheritedAttempts(maxAttemptsDefault);
   return clampOrDefault(body.maxAttempts, constants.maxAttemptsMax, inherited);
 }
 

@@ -1,6 +1,5 @@
 /** `ETag`, `If-Match` and `If-None-Match` on the routes of settings (RFC 9110, section 13). */
 import { apiField, plain } from "../../api/schemas/common.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { absentETag, anyETag, type Precondition } from "../../base/settings-etag.ts";
 import type { HttpCall } from "./route.ts";
 import { fieldError } from "./validation.ts";
@@ -34,12 +33,7 @@ export function preconditionOf({ request: { headers } }: HttpCall): Precondition
   throw fieldError("If-Match", `must be * or a list of 1 to ${tagsMax} ETags`);
 }
 
-/** Returns whether all members can check a precondition. */
-export function supportsPreconditions({ deps }: HttpCall): boolean {
-  return deps.router.featureLevel >= featureLevels.rules;
-}
-
-/** Sets the response's `ETag`, unless the cluster could not check it yet. */
+/** Sets the response's `ETag`. */
 export function sendETag(call: HttpCall, tag: string): void {
-  if (supportsPreconditions(call)) call.reply.header("etag", `"${tag}"`);
+  call.reply.header("etag", `"${tag}"`);
 }

@@ -4,7 +4,6 @@ import { QueueError } from "../../base/errors.ts";
 import { type Precondition, queueSettingsETag } from "../../base/settings-etag.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
 import { checkChangedFields, namedFieldsOf } from "./named-fields.ts";
-import { supportsPreconditions } from "./preconditions.ts";
 import type { HttpCall } from "./route.ts";
 
 /** Each conflict means that another request succeeded, so this many can run at once. */
@@ -21,7 +20,7 @@ export async function editQueueSettings<T>(
   for (let attempt = 1; ; attempt++) {
     const current = await call.deps.admin.queueSettings(call.tenant, queue);
     try {
-      return await edit(current, supportsPreconditions(call) ? [queueSettingsETag(current)] : []);
+      return await edit(current, [queueSettingsETag(current)]);
     } catch (error) {
       const isConflict = error instanceof QueueError && error.code === "precondition_failed";
       if (!isConflict || attempt === editAttemptsMax) throw error;

@@ -2,7 +2,6 @@
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { type ErrorCode, errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { rulesIn } from "../../base/task/metadata.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { createBlock } from "../../queue/commands/create.ts";
@@ -23,7 +22,6 @@ import {
   doneCodec,
   doneResult,
   type LeaderJob,
-  type LogPosition,
   type QueueModule,
   recoverIfValid,
 } from "../../queue/module.ts";
@@ -137,7 +135,6 @@ const result = {
   ...structCodec<BatchChangeResult>("batchChanged", { code: field.u8, isChanged: field.bool }),
   number: 230,
 };
-const level = featureLevels.steps;
 
 function recordIn(state: State, { tenant, id }: BatchName): StoredBatch | undefined {
   return batchesOf(state).records.find(tenant, id);
@@ -155,7 +152,6 @@ const createBatch: CommandType<CreateBatchCommand, BatchChangeResult> = {
     ...followUpFields,
   }),
   number: 230,
-  level,
   result,
   // The follow-up tasks are admitted now, so that a full quota cannot keep a batch from finishing.
   admission(state, command) {
@@ -241,7 +237,6 @@ const changeBatch = confinedToQueues<ChangeBatchCommand, BatchChangeResult>(
       action: enumOf(batchActions),
     }),
     number: 231,
-    level,
     result,
     // The sweep of a redrive is admitted in chunks.
     admission: (_, { action }) => (action === "redrive" ? footprintOfBytes(1) : noFootprint),
@@ -262,7 +257,6 @@ const syncBatch: CommandType<SyncBatchCommand, BatchChangeResult> = {
     revision: field.varint,
   }),
   number: 232,
-  level,
   result,
   // The create has been admitted with all parts.
   admission: "settle",
@@ -291,7 +285,6 @@ const observeBatch: CommandType<ObserveBatchCommand, BatchChangeResult> = {
     reruns: field.varint,
   }),
   number: 233,
-  level,
   result,
   admission: (state, command) =>
     createsFollowUps(state, command) ? footprintOfBytes(1) : noFootprint,
@@ -301,7 +294,7 @@ const observeBatch: CommandType<ObserveBatchCommand, BatchChangeResult> = {
       ? [{ kind: "row", key }]
       : null;
   },
-  apply(state, command, at) {
+  apply(state, command) {
     const batches = batchesOf(state);
     const record = observedRecord(state, command);
     if (!record) return unchanged;
@@ -309,7 +302,7 @@ const observeBatch: CommandType<ObserveBatchCommand, BatchChangeResult> = {
       batches.dropRecord(record);
       return changed;
     }
-    if (command.observed !== "running") return finish(state, record, command, at);
+    if (command.observed !== "running") return finish(state, record, command);
     setUnfinished(state, record, record.row.state === "canceled" ? "canceled" : "closed");
     batches.saveRecord(record);
     return changed;
@@ -320,13 +313,12 @@ function finish(
   state: State,
   record: StoredBatch,
   { observed, reruns }: ObserveBatchCommand,
-  at: LogPosition,
 ): BatchChangeResult {
   const batches = batchesOf(state);
   const { key, row } = record;
   if (!batches.parts.get(key)?.isIdle) return unchanged;
   const outcome = row.state === "canceled" ? "canceled" : observed;
-  const code = createFollowUps(state, record, outcome === "completed", at);
+  const code = createFollowUps(state, record, outcome === "completed");
   if (code !== 0) return { ...unchanged, code };
   const { doneRetentionMs, deadRetentionMs } = state.settings;
   // The dead tasks of a batch must not disappear sooner than others would.
@@ -340,12 +332,7 @@ function finish(
 }
 
 /** Creates the follow-up tasks that are due. Returns the code with which one is rejected, or 0. */
-function createFollowUps(
-  state: State,
-  record: StoredBatch,
-  isSuccess: boolean,
-  at: LogPosition,
-): number {
+function createFollowUps(state: State, record: StoredBatch, isSuccess: boolean): number {
   const { key, tenant, row } = record;
   if (row.followUpQueues.length === 0) return 0;
   const stored = state.loadedRow(batchPrefixes.followUps + key);
@@ -356,7 +343,7 @@ function createFollowUps(
     ["onSuccessKey", isSuccess ? onSuccess : null],
     ["onFinishKey", onFinish],
   ] as const;
-  let blockCount = 0;
+  let hasCreated = false;
   for (const [name, task] of due) {
     if (task === null || row[name] !== "") continue;
     const { queue, priority, record: records } = task;
@@ -365,13 +352,13 @@ function createFollowUps(
     const metadata = cursor.metadata();
     const rules = metadata && rulesIn(metadata);
     const block = { tenant, queue, priority, count: 1, records, rules };
-    const { code, blockKey } = createBlock(state, at, blockCount, block);
+    const { code, blockKey } = createBlock(state, block);
     if (code !== 0) {
-      if (blockCount > 0) batchesOf(state).saveRecord(record);
+      if (hasCreated) batchesOf(state).saveRecord(record);
       return code;
     }
     row[name] = blockKey;
-    blockCount++;
+    hasCreated = true;
   }
   const remaining = onSuccess !== null && row.onSuccessKey === "" ? [onSuccess.queue] : [];
   batchesOf(state).setFollowUpQueues(record, remaining);
@@ -384,7 +371,6 @@ const raiseBatchRevision: CommandType<RaiseBatchRevisionCommand, BatchChangeResu
     to: field.varint,
   }),
   number: 234,
-  level,
   result,
   admission: "settle",
   apply(state, { to }) {
@@ -396,7 +382,6 @@ const raiseBatchRevision: CommandType<RaiseBatchRevisionCommand, BatchChangeResu
 const acceptBatchLoss: CommandType<AcceptBatchLossCommand, BatchChangeResult> = {
   ...structCodec<AcceptBatchLossCommand>("acceptBatchLoss", nameFields),
   number: 237,
-  level,
   result,
   admission: "settle",
   apply(state, { tenant, id }) {
@@ -411,7 +396,6 @@ const acceptBatchLoss: CommandType<AcceptBatchLossCommand, BatchChangeResult> = 
 const expireBatch: CommandType<ExpireBatchCommand, DoneResult> = {
   ...structCodec<ExpireBatchCommand>("expireBatch", { key: field.latin1 }),
   number: 235,
-  level,
   result: doneCodec,
   admission: "leader",
   prefetch: (state, { key }) =>

@@ -3,7 +3,6 @@
  * another, and the part's cursor records how far they have come, so a new leader continues there.
  */
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { cancelTask } from "../../queue/commands/admin.ts";
 import { prefetchBlock } from "../../queue/commands/task-refs.ts";
 import { field, structCodec } from "../../queue/field-codec.ts";
@@ -152,7 +151,6 @@ export const sweepBatch: CommandType<SweepBatchCommand, DoneResult> = {
     limit: field.varint,
   }),
   number: 236,
-  level: featureLevels.steps,
   admission: "leader",
   result: doneCodec,
   prefetch(state, command) {

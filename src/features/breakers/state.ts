@@ -1,8 +1,6 @@
 /** The circuit breakers of one shard (breaker.ts), with their timers and rows. */
 
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
-import { constants } from "../../base/constants/index.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import type { LeaseOutcome, LimiterHost } from "../../queue/limiters.ts";
 import { type Pool, TenantSlots } from "../../queue/pools.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
@@ -61,7 +59,7 @@ export class Breakers {
     else if (!lastSuccessMs.has(limiter)) lastSuccessMs.set(limiter, this.host.counters.timeMs);
     for (const breaker of [...limiter.breakers.values()]) {
       if (thresholdOf(rule, breaker.key) === 0) this.drop(limiter, breaker);
-      else if (isRetimed && hasLevel(this.host, "rules")) {
+      else if (isRetimed) {
         breaker.retime(rule.openMs, this.host.counters.timeMs);
       }
       this.changed.set(breaker, limiter);
@@ -102,10 +100,9 @@ export class Breakers {
   /** Returns false if the breaker has no failures, or if there are too many breakers. */
   private add(limiter: Limiter, breaker: Breaker): boolean {
     const { host, slots } = this;
-    const hasSlot = hasLevel(host, "admission")
-      ? // There is at most one breaker of a whole queue per queue.
-        breaker.key === "" || slots.hasCapacity(limiter.queue.tenant.name, host.slotsMax)
-      : slots.total < constants.sharedSlots;
+    // There is at most one breaker of a whole queue per queue.
+    const hasSlot =
+      breaker.key === "" || slots.hasCapacity(limiter.queue.tenant.name, host.slotsMax);
     if (breaker.failures === 0 || !hasSlot) return false;
     this.keep(limiter, breaker);
     return true;

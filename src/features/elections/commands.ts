@@ -22,7 +22,6 @@ import {
   newElection,
   notificationKey,
   notificationPool,
-  notificationWeight,
   readCandidate,
   readElection,
   readNotification,
@@ -100,15 +99,13 @@ export const electionModule = {
   check(state, rows) {
     const prefixes: readonly string[] = Object.values(electionPrefixes);
     const stored = new Set([...rows.keys()].filter((key) => prefixes.includes(key.charAt(0))));
-    const { byKey, legacyBytes } = electionsOf(state);
+    const { byKey } = electionsOf(state);
     const expected: string[] = [];
-    let bytes = 0;
     for (const election of byKey.values()) {
       expected.push(electionPrefixes.election + election.key);
       for (const id of election.candidates.keys()) expected.push(candidateKey(election, id));
       for (const notification of election.notifications.values()) {
         expected.push(notificationKey(election, notification.number));
-        bytes += notificationWeight(notification);
       }
     }
     for (const key of expected) assert(stored.has(key), "the rows of an election are stored", key);
@@ -118,7 +115,6 @@ export const electionModule = {
       expected.length,
       stored.size,
     );
-    assert(bytes === legacyBytes, "notification bytes add up", bytes, legacyBytes);
   },
 } as const satisfies QueueModule;
 

@@ -8,7 +8,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { field, listOf, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { footprintOfBytes } from "../../queue/footprint.ts";
 import type { CommandType, ResultCodec } from "../../queue/module.ts";
@@ -23,7 +22,6 @@ import {
   notificationBytes,
   notificationKey,
   notificationPool,
-  notificationWeight,
   prepaidErrorChars,
   putElection,
   putNotification,
@@ -82,7 +80,6 @@ export function dropNotifications(
 
 function remove(state: State, election: Election, item: StoredNotification): void {
   election.notifications.delete(item.number);
-  electionsOf(state).legacyBytes -= notificationWeight(item);
   state.memory.charge(notificationPool, election.tenant, -notificationBytes(item));
   state.overlay.remove(notificationKey(election, item.number));
 }
@@ -98,7 +95,6 @@ function append(state: State, election: Election, item: Omit<StoredNotification,
 
 export function addNotification(state: State, election: Election, item: StoredNotification): void {
   election.notifications.set(item.number, item);
-  electionsOf(state).legacyBytes += notificationWeight(item);
   state.memory.charge(notificationPool, election.tenant, notificationBytes(item));
 }
 
@@ -120,11 +116,7 @@ function notify(state: State, command: NotifyCommand): NotificationsResult {
     error: "",
     onlyToken: isEphemeral ? election.token : 0,
   };
-  const bytes = electionsOf(state).legacyBytes + notificationWeight(item);
-  if (
-    election.notifications.size >= constants.electionNotifications ||
-    (bytes > constants.notificationBytesLegacy && !hasLevel(state, "admission"))
-  ) {
+  if (election.notifications.size >= constants.electionNotifications) {
     return resultOf(errorCodes.overloaded.number, 0);
   }
   append(state, election, item);
@@ -198,7 +190,6 @@ export const notifyType: CommandType<NotifyCommand, NotificationsResult> = {
     isEphemeral: field.bool,
   }),
   number: 45,
-  level: featureLevels.second,
   admission: (_, { payload }) => footprintOfBytes(payload.length),
   result: resultCodec,
   growth(state, { tenant, election: name, id, channel, payload, isEphemeral }) {
@@ -220,7 +211,6 @@ export const settleNotificationType: CommandType<SettleNotificationsCommand, Not
       items: listOf(recordOf({ number: field.varint, error: field.utf8 })),
     }),
     number: 46,
-    level: featureLevels.second,
     admission: "settle",
     result: resultCodec,
     growth: (_, { items }) => ({
@@ -247,7 +237,6 @@ export const redriveNotificationsType: CommandType<
     election: field.latin1,
   }),
   number: 47,
-  level: featureLevels.second,
   admission: "settle",
   result: resultCodec,
   apply: redrive,

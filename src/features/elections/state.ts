@@ -79,8 +79,6 @@ export interface Election extends NamedObject {
 
 /** All elections of a shard. They are always in memory. */
 export class Elections extends NamedSet<Election> {
-  /** The weight of all notifications, which is bounded below the feature level `admission`. */
-  legacyBytes = 0;
   /**
    * A lower bound on the queue time of the next expiry, recomputed when it is reached. It is not
    * replicated.
@@ -264,9 +262,4 @@ export function putNotification(
 
 export function readNotification(number: number, input: ByteReader): StoredNotification {
   return { number, ...notificationRow.read(input) };
-}
-
-/** Returns what a notification adds to `Elections.legacyBytes`. */
-export function notificationWeight({ payload, error }: Omit<StoredNotification, "number">): number {
-  return payload.length + error.length + 200;
 }

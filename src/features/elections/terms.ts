@@ -8,7 +8,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
 import type { CommandType, LeaderJob, LogPosition, ResultCodec } from "../../queue/module.ts";
 import { omitGrowing, sumGrowth } from "../../queue/pools.ts";
@@ -356,7 +355,6 @@ const electionsCodec: ResultCodec<ElectionsResult> = {
 export const campaignType: CommandType<CampaignCommand, CampaignResult> = {
   ...structCodec<CampaignCommand>("campaign", { tenant: field.latin1, bids: listOf(bidCodec) }),
   number: 41,
-  level: featureLevels.second,
   // A holder must be able to renew even while the disk is almost full.
   admission: "settle",
   result: campaignCodec,
@@ -387,7 +385,6 @@ export const resignType: CommandType<ResignCommand, ElectionsResult> = {
     candidacies: listOf(recordOf<Candidacy>({ election: field.latin1, candidate: field.utf8 })),
   }),
   number: 42,
-  level: featureLevels.second,
   admission: "settle",
   result: electionsCodec,
   growth: (state, { tenant, candidacies }) => ({
@@ -410,7 +407,6 @@ export const resignType: CommandType<ResignCommand, ElectionsResult> = {
 export const deposeType: CommandType<DeposeCommand, ElectionsResult> = {
   ...structCodec<DeposeCommand>("depose", { tenant: field.latin1, election: field.latin1 }),
   number: 43,
-  level: featureLevels.second,
   admission: "settle",
   result: electionsCodec,
   apply(state, { tenant, election: name }, at) {
@@ -426,7 +422,6 @@ export const deposeType: CommandType<DeposeCommand, ElectionsResult> = {
 export const endTermsType: CommandType<EndTermsCommand, ElectionsResult> = {
   ...structCodec<EndTermsCommand>("endTerms", {}),
   number: 44,
-  level: featureLevels.second,
   admission: "leader",
   result: electionsCodec,
   apply: (state, _, at) => ({ kind: "elections", count: endTerms(state, at) }),

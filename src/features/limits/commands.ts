@@ -8,7 +8,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import type { LimitRule, LimitSettings } from "../../base/limit-rules.ts";
 import { limitETag } from "../../base/settings-etag.ts";
 import { field, listOf, structCodec } from "../../queue/field-codec.ts";
@@ -41,8 +40,6 @@ import {
 } from "./limiter.ts";
 import { decodeKeyQueue, parseStoredJson, readPool } from "./rows.ts";
 import { limitersOf, ShardLimiters } from "./state.ts";
-
-const level = featureLevels.second;
 
 /** Creates, replaces or deletes a limit. */
 export interface SetLimitCommand {
@@ -103,7 +100,6 @@ const overloaded = resultOf(errorCodes.overloaded.number);
 const setLimit: CommandType<SetLimitCommand, LimitResult> = {
   kind: "setLimit",
   number: 70,
-  level,
   admission: "settle",
   result: limitResultCodec,
   encode(out, { tenant, name, settings, shards = 0, id = 0 }) {
@@ -136,8 +132,7 @@ const setLimit: CommandType<SetLimitCommand, LimitResult> = {
     if (id > 0 && (settings === null ? ownId > id : ownId >= id)) return resultOf(0);
     if (id > 0 && isRedundant(state, { tenant, name, settings }, known)) return resultOf(0);
     if (settings === null && known === null) return notFound;
-    const count = hasLevel(state, "admission") ? limiters.defined.of(tenant) : limiters.limits.size;
-    if (known === null && count >= constants.namedLimits) return overloaded;
+    if (known === null && limiters.defined.of(tenant) >= constants.namedLimits) return overloaded;
     const rowKey = limiterPrefixes.limit + limitKey(tenant, name);
     if (settings === null) state.overlay.remove(rowKey);
     else state.overlay.replace(rowKey, Buffer.from(JSON.stringify(settings)));
@@ -168,7 +163,7 @@ function isRedundant(
   known: LimitSettings | null,
 ): boolean {
   const { home } = state;
-  if (home.shards === 1 || !hasLevel(state, "rules")) return false;
+  if (home.shards === 1) return false;
   const isHome = homeOfLimit(tenant, name, home.shards) === home.shard;
   return isHome || (settings === null && known === null);
 }
@@ -179,13 +174,12 @@ function overrideAfter(
   { rule, forMs }: SetLimitKeyCommand,
 ): KeyOverride | null {
   const layer = rule && { rule, untilMs: forMs === 0 ? 0 : state.counters.timeMs + forMs };
-  return layer && hasLevel(state, "rules") ? withLayer(before, layer) : layer;
+  return layer && withLayer(before, layer);
 }
 
 const setLimitKey: CommandType<SetLimitKeyCommand, LimitResult> = {
   kind: "setLimitKey",
   number: 71,
-  level,
   admission: "settle",
   result: limitResultCodec,
   encode(out, { tenant, name, key, rule, forMs }) {
@@ -228,7 +222,6 @@ const setLimitKey: CommandType<SetLimitKeyCommand, LimitResult> = {
 const openLimits: CommandType<OpenLimitsCommand, DoneResult> = {
   ...structCodec<OpenLimitsCommand>("openLimits", {}),
   number: 72,
-  level,
   admission: "leader",
   result: doneCodec,
   apply: () => doneResult,
@@ -241,7 +234,6 @@ const stopSaving: CommandType<StopSavingCommand, DoneResult> = {
     keys: listOf(field.latin1),
   }),
   number: 100,
-  level: featureLevels.rules,
   admission: "leader",
   result: doneCodec,
   apply(state, { tenant, name, keys }) {

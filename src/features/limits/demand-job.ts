@@ -4,7 +4,6 @@
  */
 import { constants } from "../../base/constants/index.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import type { DemandOf } from "../../router/claims/demand.ts";
 import { type Job, type JobDeps, startPeriodicJob } from "../../router/periodic-job.ts";
 import type { ShardRouter } from "../../router/shard-router.ts";
@@ -26,9 +25,8 @@ export function startDemandJob(deps: JobDeps & { readonly router: ShardRouter })
       router.demand.sweep();
       // Every shard has every limit and the settings of every queue.
       const any = shards.routes.any();
-      const some =
+      const replicas =
         any && limitersOf(any.state).limits.size === 0 ? [any] : shards.routes.replicas();
-      const replicas = some.filter(({ state }) => hasLevel(state, "rules"));
       if (replicas[0]) {
         const steps = router.publishDemand(limitedQueues(limitersOf(replicas[0].state)));
         // Waiting for a time slice must not lengthen the pause, or reports would expire.

@@ -11,23 +11,22 @@ export interface OverrideLayer {
   readonly untilMs: number;
 }
 
-/**
- * Serialized as JSON. With `layers`, `untilMs` is their earliest expiry and `rule` is empty.
- * Without, the override predates `featureLevels.rules`, and `rule` replaces the whole per-key rule.
- */
-export interface KeyOverride extends OverrideLayer {
+/** Serialized as JSON. */
+export interface KeyOverride {
+  /** The earliest expiry of the layers, in ms of queue time; 0 = never. */
+  readonly untilMs: number;
   /** The permanent layer first, then the others by expiry. */
-  readonly layers?: readonly OverrideLayer[];
+  readonly layers: readonly OverrideLayer[];
 }
 
 export function layersOf(override: KeyOverride | null): readonly OverrideLayer[] {
-  return override === null ? [] : (override.layers ?? [override]);
+  return override?.layers ?? [];
 }
 
 function stack(unsorted: readonly OverrideLayer[]): KeyOverride | null {
   if (unsorted.length === 0) return null;
   const layers = [...unsorted].sort((a, b) => a.untilMs - b.untilMs);
-  return { rule: {}, untilMs: layers.find(({ untilMs }) => untilMs > 0)?.untilMs ?? 0, layers };
+  return { untilMs: layers.find(({ untilMs }) => untilMs > 0)?.untilMs ?? 0, layers };
 }
 
 /** Permanent layers are merged, and so are temporary layers with the same rule. */
@@ -74,5 +73,5 @@ export function overriddenFields(override: KeyOverride, perKey: LimitRule = {}):
 /** Returns the rule that applies to a key. */
 export function keyRuleOf(override: KeyOverride | null, perKey: LimitRule = {}): LimitRule {
   if (override === null) return perKey;
-  return override.layers ? { ...perKey, ...overriddenFields(override, perKey) } : override.rule;
+  return { ...perKey, ...overriddenFields(override, perKey) };
 }

@@ -159,7 +159,7 @@ export class PermitPool implements DueItem, PermitSource {
   readonly window = new SlidingWindow();
   /** The rate permits that the next task needs. */
   need = 1;
-  /** That task, if it needs more than one; always null below `featureLevels.rules`. */
+  /** That task, if it needs more than one. */
   savesFor: CostlyTask | null = null;
   isBlocked = false;
   /** The key queues of this pool's key; empty for the pool that all tasks share. */

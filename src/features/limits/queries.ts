@@ -1,7 +1,6 @@
 /** Queries on limits. Arguments and results are JSON, so property names are wire names. */
 
 import { firstByName, mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import type { LimitRule, LimitSettings } from "../../base/limit-rules.ts";
 import { interleaveTenants } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
@@ -55,8 +54,7 @@ export interface AllocationView extends ShardDemand {
   /** The ledger, which only the limit's home shard has. */
   readonly loans: readonly (readonly [number, LedgerEntry])[];
   readonly keys: KeyAllocationsView;
-  /** Absent below `featureLevels.rules`, where not all nodes report their claims. */
-  readonly queues?: readonly QueueBacklog[];
+  readonly queues: readonly QueueBacklog[];
 }
 
 /** Each view is consistent, but the views of two limits may be from different moments. */
@@ -70,8 +68,8 @@ export function* viewAllocations(state: State): Steps<AllocationView[]> {
     const loans = [...ledger.entries];
     const use = { used, waiting: waitingOf(limit), need: all.need };
     const keys = viewKeys(limit, counters.timeMs);
-    const queues = hasLevel(state, "rules") && { queues: backlogsOf(state, limit) };
-    views.push({ tenant, name, settings, share, loans, keys, ...use, ...queues });
+    const queues = backlogsOf(state, limit);
+    views.push({ tenant, name, settings, share, loans, keys, ...use, queues });
     yield;
   }
   return views;

@@ -3,7 +3,6 @@
  * JSON, because they are rarely written and may gain fields.
  */
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
-import type { LimitRule } from "../../base/limit-rules.ts";
 import type { Overlay } from "../../queue/state/overlay.ts";
 import { KeyQueue, type PermitPool } from "./limiter.ts";
 
@@ -42,22 +41,15 @@ export function decodeKeyQueue(row: Buffer): KeyQueueRow {
   };
 }
 
-/** The JSON at the end of a pool's row, from `featureLevels.rules` on. */
+/** The JSON at the end of a pool's row. */
 type PoolDetails = Pick<PermitPool, "override" | "savesFor">;
 
-/**
- * Format: next cost varint, the sliding window, and optionally an expiry u48 followed by JSON:
- * `PoolDetails`, or the rule of an override without layers.
- */
+/** Format: next cost varint, the sliding window, and optionally `PoolDetails` as JSON. */
 export function encodePool({ need, window, override, savesFor }: PermitPool): Buffer {
   scratch.reset();
   scratch.varint(need);
   window.encode(scratch);
-  const json = savesFor || override?.layers ? { override, savesFor } : override?.rule;
-  if (json) {
-    scratch.u48(override?.untilMs ?? 0);
-    scratch.utf8(JSON.stringify(json));
-  }
+  if (override || savesFor) scratch.utf8(JSON.stringify({ override, savesFor }));
   return scratch.copy();
 }
 
@@ -67,10 +59,9 @@ export function readPool(pool: PermitPool, row: Buffer): void {
   const need = input.varint();
   pool.window.decode(input);
   if (input.left > 0) {
-    const untilMs = input.u48();
-    const json = parseStoredJson<PoolDetails | LimitRule>(input.utf8());
-    pool.override = "savesFor" in json ? json.override : { untilMs, rule: json };
-    if ("savesFor" in json) pool.savesFor = json.savesFor;
+    const details = parseStoredJson<PoolDetails>(input.utf8());
+    pool.override = details.override;
+    pool.savesFor = details.savesFor;
   }
   pool.need = Math.min(need, pool.rate.permits);
 }

@@ -1,8 +1,3 @@
-/**
- * settleAtCost: settles tasks and reports their actual cost. The rate limits are corrected in the
- * same command and only while the lease is held, so a repeated settle has no effect.
- */
-import { featureLevels } from "../../base/feature-level.ts";
 import type { SettleResult } from "../../queue/command.ts";
 import {
   blocksOf,
@@ -23,7 +18,6 @@ export interface SettleAtCostCommand extends CostedSettleBody {
 const settleAtCost: CommandType<SettleAtCostCommand, SettleResult> = {
   kind: "settleAtCost",
   number: 73,
-  level: featureLevels.second,
   admission: "settle",
   result: settledCodec,
   encode(out, command) {

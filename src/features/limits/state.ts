@@ -7,7 +7,6 @@
  * depends on the state alone, not on the order of events.
  */
 
-import { hasLevel } from "../../base/feature-level.ts";
 import type { LimitSettings } from "../../base/limit-rules.ts";
 import { type QueueSettings, weightsOf } from "../../base/task/queue-settings.ts";
 import type { ActiveState } from "../../queue/active-state.ts";
@@ -299,7 +298,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     pool.need = need;
     for (const limiter of need > 1 ? pool.limit.limiters : [])
       if (limiter.queue.id === task.queueId) limiter.lastCost = need;
-    pool.savesFor = hasLevel(this.host, "rules") ? task : null;
+    pool.savesFor = task;
     this.pools.add(pool);
   }
 
@@ -405,7 +404,7 @@ export class ShardLimiters implements Limiters, ActiveState {
    * other shards have used, it may be more than the new rule allows.
    */
   keyRulesChanged(limit: Limit, keys: Iterable<string> = limit.keyAllocations.parts.keys()): void {
-    if (hasLevel(this.host, "rules")) for (const key of keys) this.returnKeyPermits(limit, key);
+    for (const key of keys) this.returnKeyPermits(limit, key);
   }
 
   private returnKeyPermits(limit: Limit, key: string): void {
@@ -429,9 +428,7 @@ export class ShardLimiters implements Limiters, ActiveState {
     }
     for (const limiter of [...limit.limiters]) {
       this.stopSavingFor(limiter.queue);
-      // Earlier releases relink all keys, which may record the running tasks of others.
-      if (hasLevel(this.host, "admission")) this.relink(limiter.keyQueuesOf(key));
-      else this.settingsChanged(limiter.queue);
+      this.relink(limiter.keyQueuesOf(key));
     }
   }
 
@@ -439,9 +436,9 @@ export class ShardLimiters implements Limiters, ActiveState {
   private setOverride(pool: PermitPool, override: KeyOverride | null): void {
     const { timeMs } = this.host.counters;
     const before = pool.rate;
-    if (hasLevel(this.host, "rules")) pool.expire(timeMs);
+    pool.expire(timeMs);
     pool.override = override;
-    if (hasLevel(this.host, "rules")) pool.window.retime(before, pool.rate, timeMs);
+    pool.window.retime(before, pool.rate, timeMs);
     if (pool.savesFor) this.stopSaving(pool);
     this.pools.add(pool);
   }

@@ -2,7 +2,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { field, structCodec } from "../../queue/field-codec.ts";
 import type { RedriveGuard } from "../../queue/guard.ts";
 import {
@@ -59,7 +58,6 @@ const skipHead: CommandType<SkipHeadCommand, SkipHeadResult> = {
     key: field.latin1,
   }),
   number: 125,
-  level: featureLevels.rules,
   admission: "settle",
   prefetch: (state, command) => prefetchFirst(state, findBlocked(state, command)),
   apply(state, command) {
@@ -93,7 +91,6 @@ export interface AdvanceKeysCommand {
 const advanceKeys: CommandType<AdvanceKeysCommand, DoneResult> = {
   kind: "advanceKeys",
   number: 126,
-  level: featureLevels.rules,
   admission: "leader",
   result: doneCodec,
   encode(out, { ids }) {
@@ -134,7 +131,6 @@ const loadKeys: CommandType<LoadKeysCommand, DoneResult> = {
     limit: field.varint,
   }),
   number: 178,
-  level: featureLevels.admission,
   admission: "leader",
   result: doneCodec,
   prefetch(state, command) {
@@ -154,20 +150,15 @@ const loadKeys: CommandType<LoadKeysCommand, DoneResult> = {
   },
 };
 
-/** Returns the keys to advance. Advancing a key also moves it to disk, if it need not be resident. */
-function keysToAdvance(state: State): ReadonlySet<OrderedKey> {
-  const { pending, unconverted } = keyOrderOf(state);
-  const hasExcess = unconverted.size > constants.residentKeys && hasLevel(state, "admission");
-  return pending.size === 0 && hasExcess ? unconverted : pending;
-}
-
 const leaderJob: LeaderJob<AdvanceKeysCommand | LoadKeysCommand> = {
   admission: "settle",
   watches: keyOrderOf,
   wait: (state) =>
-    keysToAdvance(state).size + keyOrderOf(state).toLoad.size > 0 ? 0 : Number.POSITIVE_INFINITY,
+    keyOrderOf(state).pending.size + keyOrderOf(state).toLoad.size > 0
+      ? 0
+      : Number.POSITIVE_INFINITY,
   command(state) {
-    const keys = keysToAdvance(state);
+    const keys = keyOrderOf(state).pending;
     if (keys.size === 0) {
       const { toLoad, lastLoadedId } = keyOrderOf(state);
       const [queueId = 0] = toLoad;
@@ -198,7 +189,7 @@ export const orderingModule = {
   rows: [
     {
       prefix: orderPrefixes.key,
-      memory: { boundedBy: "constants.residentKeys, and the leader job that moves others to disk" },
+      memory: { boundedBy: "constants.residentKeys, and the leader job that advances the others" },
       load: (state, key, row) => keyOrderOf(state).provide(key.slice(1), row),
     },
     {

@@ -18,7 +18,6 @@
  */
 import { asBuffer, ByteReader, latin1Bytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import { homeShardOfKey } from "../../base/task/home-shard.ts";
 import type { ActiveState } from "../../queue/active-state.ts";
 import { encodeRow, field, recordOf } from "../../queue/field-codec.ts";
@@ -83,8 +82,7 @@ export const noStoredCounts = (): StoredCounts => ({ all: 0, blocked: 0, misplac
 const countsRow = recordOf<StoredCounts>({
   all: field.varint,
   blocked: field.varint,
-  // Appended later. Until then, misplaced keys were always resident.
-  misplaced: { write: field.varint.write, read: (input) => (input.left > 0 ? input.varint() : 0) },
+  misplaced: field.varint,
 });
 
 export const encodeStoredCounts = (counts: StoredCounts) => encodeRow(countsRow, counts);
@@ -159,8 +157,6 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
   readonly toLoad = new Set<number>();
   /** The last key that was loaded, from which the leader job continues. Not replicated. */
   lastLoadedId = "";
-  /** Resident keys that may have been saved below level 6. Not replicated. */
-  readonly unconverted = new Set<OrderedKey>();
   /** The keys that the leader job must advance. Derived from the rows and the queues' settings. */
   readonly pending = new Set<OrderedKey>();
   private readonly state: State;
@@ -359,10 +355,8 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
 
   /** Writes a key's row, and decides whether it is resident. */
   save(ordered: OrderedKey): void {
-    const isOld = !hasLevel(this.state, "admission");
     const stored = ordered.isBlocked ? "blocked" : "stored";
-    this.moveTo(ordered, isOld || this.needsMemory(ordered) ? "resident" : stored);
-    if (isOld) this.unconverted.add(ordered);
+    this.moveTo(ordered, this.needsMemory(ordered) ? "resident" : stored);
     const prefix = ordered.rows === "resident" ? orderPrefixes.key : orderPrefixes.stored;
     this.state.overlay.replace(prefix + ordered.id, encodeOrderedKey(ordered));
   }
@@ -379,7 +373,6 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
   private moveTo(ordered: OrderedKey, rows: OrderedKey["rows"]): void {
     const { queueId, rows: before } = ordered;
     const keys = this.keysOf(queueId);
-    if (this.unconverted.size > 0) this.unconverted.delete(ordered);
     if (rows === before && rows !== "resident") return;
     if (rows !== before) {
       this.count(keys, ordered, -1);
@@ -425,7 +418,6 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
   provide(id: string, row: Buffer): void {
     const ordered = Object.assign(this.add(id), decodeOrderedKey(row));
     this.moveTo(ordered, "resident");
-    this.unconverted.add(ordered);
   }
 
   /** Loads the counts of a queue's stored keys. @throws DecodeError */

@@ -2,7 +2,6 @@
 
 import { assert } from "../../base/assert.ts";
 import { ByteReader, DecodeError } from "../../base/bytes.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { enumOf, field, listOf, recordOf, structCodec } from "../../queue/field-codec.ts";
 import {
   type CommandType,
@@ -85,7 +84,6 @@ const resourcesCodec: ResultCodec<ResourcesResult> = {
 };
 
 const common = {
-  level: featureLevels.second,
   admission: "settle",
   result: resourcesCodec,
 } as const;

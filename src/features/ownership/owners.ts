@@ -8,7 +8,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import { heldUntil } from "../../queue/commands/time-anchor.ts";
 import type { LeaderJob, LogPosition } from "../../queue/module.ts";
 import { createRowBudget, namedKey, type RowBudget } from "../../queue/named-objects.ts";
@@ -265,7 +264,7 @@ function scheduleExpiry(state: State, atMs: number): void {
  */
 export function renewAll(state: State, command: RenewOwnersCommand, at: LogPosition): Holding[] {
   const { tenant, heartbeats } = command;
-  const budget = createRowBudget(state);
+  const budget = createRowBudget();
   return heartbeats.map((beat) => {
     const member = findGroup(state, tenant, beat.group)?.members.get(beat.member);
     const listed = member && member.version !== beat.version ? member.owned.size : 0;
@@ -319,12 +318,12 @@ function hasCapacity(state: State, tenant: string, key: string, beat: OwnerHeart
   }
   const { members } = group;
   const canJoin = members.has(beat.member) || members.size < constants.groupMembers;
-  return canJoin && sizeAfter(state, group, beat.resources) <= constants.groupResources;
+  return canJoin && sizeAfter(group, beat.resources) <= constants.groupResources;
 }
 
-/** Returns the number of resources after adding some. Earlier levels count known ones twice. */
-function sizeAfter(state: State, group: Group | undefined, names: readonly string[]): number {
-  const added = hasLevel(state, "admission") ? newResources(group, names) : names;
+/** Returns the number of resources after adding some. */
+function sizeAfter(group: Group | undefined, names: readonly string[]): number {
+  const added = newResources(group, names);
   return (group?.resources.size ?? 0) + added.length;
 }
 
@@ -389,7 +388,7 @@ export function leave(state: State, command: LeaveGroupCommand, at: LogPosition)
     count++;
     left.add(group);
   }
-  const budget = createRowBudget(state);
+  const budget = createRowBudget();
   for (const group of left) {
     rebalance(state, group, at, budget);
     dropIfEmpty(state, group);
@@ -491,7 +490,7 @@ export function edit(
   const overloaded = errorCodes.overloaded.number;
   if (action === "add") {
     const count = groupsOf(state).countOf(tenant);
-    const size = sizeAfter(state, existing, resources);
+    const size = sizeAfter(existing, resources);
     const isFull = (!existing && count >= constants.groups) || size > constants.groupResources;
     if (isFull) return { kind: "resources", code: overloaded, count: 0 };
   } else if (!existing) return { kind: "resources", code: 0, count: 0 };
@@ -500,7 +499,7 @@ export function edit(
     return action === "add" ? addResource(state, group, one) : change(state, group, one, action);
   });
   for (const one of changed) bumpVersion(state, group, group.resources.get(one)?.owner ?? "", at);
-  if (changed.length > 0) rebalance(state, group, at, createRowBudget(state));
+  if (changed.length > 0) rebalance(state, group, at, createRowBudget());
   dropIfEmpty(state, group);
   return { kind: "resources", code: 0, count: changed.length };
 }

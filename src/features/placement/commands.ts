@@ -3,7 +3,6 @@
  * table as opaque bytes, and only orders the changes.
  */
 import { ByteReader } from "../../base/bytes.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { encodeRow, field, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { type CommandType, type QueueModule, recoverIfValid } from "../../queue/module.ts";
 import type { State } from "../../queue/state/state.ts";
@@ -49,7 +48,6 @@ const setPlacement: CommandType<SetPlacementCommand, PlacementResult> = {
     ...rowFields,
   }),
   number: 240,
-  level: featureLevels.placement,
   // Moving shards is the remedy for a node that is short of space or memory.
   admission: "always",
   result: { ...structCodec<PlacementResult>("placementSet", { isSet: field.bool }), number: 240 },

@@ -1,6 +1,3 @@
-/** Reads and writes the placement table in shard 0, from any node. */
-import { QueueError } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import type { PlacementStore } from "../../cluster/placement/cluster-map.ts";
 import { decodeTable, encodeTable } from "../../cluster/placement/table-codec.ts";
 import type { ShardClient } from "../../router/shard-client.ts";
@@ -18,11 +15,6 @@ export const placementQuery: Query<{ readonly clusterId: string }, { table: stri
 export function createPlacementStore(shards: ShardClient, clusterId: () => string): PlacementStore {
   return {
     async read() {
-      // An older node treats the query as a protocol error. A node without replicas has no level.
-      const { routes } = shards;
-      if (!routes.replica(0) && routes.any() && routes.featureLevel < featureLevels.placement) {
-        throw new QueueError("upgrading", "placement needs feature level 11");
-      }
       const { table } = await shards.query(0, placementQuery, { clusterId: clusterId() });
       return table === null ? null : decodeTable(Buffer.from(table));
     },

@@ -9,11 +9,9 @@
 import { ByteReader, type ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { confinedToQueues, type WithAllowedQueues } from "../../queue/allowed-queues.ts";
 import { checkQueuePriority } from "../../queue/commands/queue-checks.ts";
 import { enumOf, field, recordOf, structCodec } from "../../queue/field-codec.ts";
-import { noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -25,7 +23,7 @@ import {
 } from "../../queue/module.ts";
 import type { Prefetch } from "../../queue/prefetch.ts";
 import type { State } from "../../queue/state/state.ts";
-import { footprintOfRuns, RunAdmission } from "./blocking.ts";
+import { RunAdmission } from "./blocking.ts";
 import { continueAfterEdit, continueAfterPause, holdDueRuns } from "./edit.ts";
 import {
   noSuchSchedule,
@@ -70,25 +68,14 @@ import {
   unplanned,
 } from "./state.ts";
 
-const level = featureLevels.second;
-
-/**
- * The limits on schedules. They are logged so that releases may have different limits. From the
- * feature level `admission` on, the memory pool replaces the totals `count` and `bytes`.
- */
-export interface ScheduleCapacity {
-  readonly count: number;
-  readonly perTenant: number;
-  readonly bytes: number;
-}
-
 export interface SetScheduleCommand extends WithAllowedQueues {
   readonly kind: "setSchedule";
   readonly tenant: string;
   readonly definition: ScheduleDefinition;
   /** The leader's wall clock, from which a new schedule or a new timing applies. */
   readonly fromMs: number;
-  readonly capacity: ScheduleCapacity;
+  /** The limit on the tenant's schedules. It is logged so that releases may have different ones. */
+  readonly schedulesMax: number;
 }
 
 export const scheduleActions = ["delete", "pause", "resume"] as const;
@@ -102,14 +89,6 @@ export interface ChangeScheduleCommand {
   readonly fromMs: number;
 }
 
-/** Triggers a manual run, ignoring `overlap`. `requestRuns` replaces it at the level `rules`. */
-export interface RunScheduleCommand {
-  readonly kind: "runSchedule";
-  readonly tenant: string;
-  readonly name: string;
-  readonly atMs: number;
-}
-
 export interface MoveSchedulesCommand {
   readonly kind: "moveSchedules";
   readonly wallMs: number;
@@ -121,36 +100,22 @@ export interface ScheduleResult {
   readonly kind: "scheduled";
   /** 0, or an error code number. */
   readonly code: number;
-  /** The block of the created task, or "". */
-  readonly blockKey: string;
-  readonly offset: number;
 }
 
 const resultCodec: ResultCodec<ScheduleResult> = {
   ...structCodec<ScheduleResult>("scheduled", {
     code: field.u8,
-    blockKey: field.latin1,
-    offset: field.u8,
   }),
   number: 32,
 };
 
-const resultOf = (code: number): ScheduleResult => ({
-  kind: "scheduled",
-  code,
-  blockKey: "",
-  offset: 0,
-});
+const resultOf = (code: number): ScheduleResult => ({ kind: "scheduled", code });
 const notFound = resultOf(errorCodes.not_found.number);
 
 const setFields = recordOf({
   definition: definitionCodec,
   fromMs: field.u48,
-  capacity: recordOf<ScheduleCapacity>({
-    count: field.varint,
-    perTenant: field.varint,
-    bytes: field.varint,
-  }),
+  schedulesMax: field.varint,
 });
 
 /** Returns the memory that setting a definition adds. */
@@ -172,7 +137,6 @@ function restrictsCancel({ allowed, definition }: SetScheduleCommand): boolean {
 const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
   kind: "setSchedule",
   number: 32,
-  level,
   // Its runs are admitted when they are due, so a tenant at its quotas can still edit it.
   admission(state, { definition }) {
     const { queue, record } = definition;
@@ -193,16 +157,13 @@ const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
     return schedule ? prefetchRuns(state, schedule.runs) : null;
   },
   apply(state, command, at) {
-    const { definition, fromMs, capacity } = command;
+    const { definition, fromMs, schedulesMax } = command;
     const schedules = schedulesOf(state);
-    const { tenant, name, record } = definition;
-    const code = hasLevel(state, "rules") ? checkQueuePriority(state, definition) : 0;
+    const { tenant, name } = definition;
+    const code = checkQueuePriority(state, definition);
     if (code !== 0) return resultOf(code);
     const before = schedules.find(tenant, name);
-    const bytes = schedules.legacyBytes + record.length - (before?.definition.record.length ?? 0);
-    const isShardFull = (!before && schedules.size >= capacity.count) || bytes > capacity.bytes;
-    const isTenantFull = !before && schedules.countOf(tenant) >= capacity.perTenant;
-    if (isTenantFull || (isShardFull && !hasLevel(state, "admission")))
+    if (!before && schedules.countOf(tenant) >= schedulesMax)
       return resultOf(errorCodes.overloaded.number);
     if (before) schedules.remove(before);
     const schedule = before ?? new Schedule(definition);
@@ -212,20 +173,17 @@ const setSchedule: CommandType<SetScheduleCommand, ScheduleResult> = {
     if (restrictsCancel(command)) {
       schedule.runs = schedule.runs.filter((run) => !isForeign(state, run, command));
     }
-    if (old.queue !== definition.queue && hasLevel(state, "admission")) {
+    if (old.queue !== definition.queue) {
       for (const run of schedule.runs) run.isMoved = true;
     }
-    const isSame = old.when === definition.when && old.shiftMs === definition.shiftMs;
-    if (before && hasLevel(state, "rules")) {
+    if (before) {
       continueAfterEdit(schedule, old, fromMs);
-    } else if (!before || !isSame || old.maxRuns !== definition.maxRuns) {
-      schedule.runCount = 0;
-      schedule.isHeld = false;
+    } else {
       schedule.lastMs = fromMs;
       schedule.nextMs = unplanned;
     }
     schedule.revision = at.index * constants.entryCommands + at.position;
-    if (!before && hasLevel(state, "rules")) schedule.incarnation = schedule.revision;
+    if (!before) schedule.incarnation = schedule.revision;
     const key = scheduleRowPrefix + scheduleKey(definition);
     state.overlay.replace(key, encodedDefinition(definition));
     saveProgress(state, schedule);
@@ -241,7 +199,6 @@ const changeSchedule: CommandType<ChangeScheduleCommand, ScheduleResult> = {
     fromMs: field.u48,
   }),
   number: 33,
-  level,
   admission: "settle",
   result: resultCodec,
   stamp: (command, fromMs) => ({ ...command, fromMs }),
@@ -263,51 +220,16 @@ const changeSchedule: CommandType<ChangeScheduleCommand, ScheduleResult> = {
     const isPaused = action === "pause";
     if (schedule.isPaused === isPaused) return resultOf(0);
     schedule.isPaused = isPaused;
-    const keepsDueRuns = hasLevel(state, "rules");
-    if (isPaused && keepsDueRuns) holdDueRuns(schedule, fromMs);
-    if (!isPaused) {
-      schedule.isHeld &&= keepsDueRuns;
-      if (continueAfterPause(schedule, fromMs)) schedules.counts.missed++;
-    }
+    if (isPaused) holdDueRuns(schedule, fromMs);
+    else if (continueAfterPause(schedule, fromMs)) schedules.counts.missed++;
     saveProgress(state, schedule);
     return resultOf(0);
-  },
-};
-
-const runSchedule: CommandType<RunScheduleCommand, ScheduleResult> = {
-  ...structCodec<RunScheduleCommand>("runSchedule", {
-    tenant: field.latin1,
-    name: field.latin1,
-    atMs: field.u48,
-  }),
-  number: 34,
-  level,
-  admission(state, { tenant, name }) {
-    const schedule = schedulesOf(state).find(tenant, name);
-    return schedule ? footprintOfRuns(state, schedule, 1, "allow") : noFootprint;
-  },
-  result: resultCodec,
-  stamp: (command, atMs) => ({ ...command, atMs }),
-  prefetch(state, { tenant, name }) {
-    const schedule = schedulesOf(state).find(tenant, name);
-    return schedule ? prefetchRuns(state, schedule.runs) : null;
-  },
-  apply(state, { tenant, name, atMs }, at) {
-    const schedule = schedulesOf(state).find(tenant, name);
-    if (!schedule) return notFound;
-    const batch = new ScheduledTaskBatch(state, at);
-    const run = batch.add(schedule, atMs, true);
-    batch.finish();
-    if (!run) return resultOf(errorCodes.overloaded.number);
-    saveProgress(state, schedule);
-    return { kind: "scheduled", code: 0, blockKey: run.key, offset: run.offset };
   },
 };
 
 const moveSchedules: CommandType<MoveSchedulesCommand, DoneResult> = {
   kind: "moveSchedules",
   number: 35,
-  level,
   admission: "leader",
   result: doneCodec,
   encode(out, { wallMs, rules, moves }) {
@@ -333,8 +255,8 @@ const moveSchedules: CommandType<MoveSchedulesCommand, DoneResult> = {
     }
     return missing.length > 0 ? missing : null;
   },
-  apply(state, { wallMs, rules, moves }, at) {
-    const batch = new ScheduledTaskBatch(state, at);
+  apply(state, { wallMs, rules, moves }) {
+    const batch = new ScheduledTaskBatch(state);
     for (const move of moves) {
       const schedule = scheduleOf(state, move);
       if (schedule) applyMove(state, schedule, { move, batch, rules, wallMs });
@@ -393,7 +315,7 @@ function applyMove(state: State, schedule: Schedule, context: MoveContext): void
   const { maxRuns } = schedule.definition;
   // If the run was held through a pause, the position is beyond it and must stay there.
   const resumedMs = schedule.isHeld ? schedule.lastMs : 0;
-  if (isHeldByWait(schedule, schedule.definition) && hasLevel(state, "rules")) {
+  if (isHeldByWait(schedule, schedule.definition)) {
     schedule.onTimeUntilMs = Math.max(schedule.onTimeUntilMs, wallMs - schedule.definition.shiftMs);
   }
   schedule.isHeld = false;
@@ -412,11 +334,8 @@ function applyMove(state: State, schedule: Schedule, context: MoveContext): void
       schedule.nextMs = atMs;
       break;
     }
-    if (hasLevel(state, "rules")) cover(schedule, atMs);
-    if (!batch.add(schedule, atMs, false)) {
-      counts.missed++;
-      continue;
-    }
+    cover(schedule, atMs);
+    batch.add(schedule, atMs, false);
     counts.made++;
     if (++schedule.runCount === maxRuns) {
       schedule.nextMs = exhausted;
@@ -463,9 +382,7 @@ const movesJob: LeaderJob<MoveSchedulesCommand> = {
     const { wallMs, calendar, admission } = now;
     const schedules = schedulesOf(state);
     const { due } = schedules;
-    if (!due.first || !calendar || state.counters.featureLevel < level) {
-      return Number.POSITIVE_INFINITY;
-    }
+    if (!due.first || !calendar) return Number.POSITIVE_INFINITY;
     if (schedules.comparedRules !== calendar.rules) {
       schedules.comparedRules = calendar.rules;
       // Recompute the times that were derived from other time-zone rules.
@@ -523,7 +440,6 @@ export const scheduleModule = {
       notFound,
     ),
     confinedToQueues(changeSchedule, scheduledQueue, notFound),
-    runSchedule,
     moveSchedules,
     confinedToQueues(requestRuns, scheduledQueue, noSuchSchedule),
     startWaitingRuns,

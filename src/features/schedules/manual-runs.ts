@@ -5,7 +5,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import type { WithAllowedQueues } from "../../queue/allowed-queues.ts";
 import { prefetchCreate } from "../../queue/commands/create.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
@@ -104,7 +103,6 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
     backfill: manualRunsCodec,
   }),
   number: 115,
-  level: featureLevels.rules,
   admission: footprintOfRequest,
   result: {
     ...structCodec<RequestRunsResult>("runsRequested", {
@@ -133,7 +131,7 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
     const missing = schedule ? missingBlocks(state, schedule, backfill) : [];
     return missing.length > 0 ? missing : null;
   },
-  apply(state, command, at) {
+  apply(state, command) {
     const { tenant, name, overlap, nowMs, toMs, backfill } = command;
     const schedule = schedulesOf(state).find(tenant, name);
     if (!schedule) return noSuchSchedule;
@@ -143,7 +141,7 @@ export const requestRuns: CommandType<RequestRunsCommand, RequestRunsResult> = {
     const policy = overlap ?? schedule.definition.overlap;
     const now = (policy === "wait" && waitingNow) || { atMs: nowMs, key: "" };
     const runs = toMs === null ? [now] : backfill;
-    const request = new RunRequest(state, schedule, new ScheduledTaskBatch(state, at));
+    const request = new RunRequest(state, schedule, new ScheduledTaskBatch(state));
     const code = request.apply(runs, policy, command);
     saveProgress(state, schedule);
     if (code !== 0) return rejected(code);
@@ -295,7 +293,6 @@ export const startWaitingRuns: CommandType<StartWaitingRunsCommand, DoneResult> 
     schedules: listOf(recordOf({ tenant: field.latin1, name: field.latin1 })),
   }),
   number: 116,
-  level: featureLevels.rules,
   admission: "leader",
   result: doneCodec,
   prefetch(state, command) {
@@ -304,8 +301,8 @@ export const startWaitingRuns: CommandType<StartWaitingRunsCommand, DoneResult> 
     );
     return missing.length > 0 ? missing : null;
   },
-  apply(state, command, at) {
-    const batch = new ScheduledTaskBatch(state, at);
+  apply(state, command) {
+    const batch = new ScheduledTaskBatch(state);
     for (const schedule of namedSchedules(state, command)) {
       const hasStarted = new RunRequest(state, schedule, batch).startOldest();
       // Even without a start, earlier runs may have been marked as done.

@@ -8,8 +8,7 @@ import { QueueError } from "../../base/errors.ts";
 import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { pickTaskOptions } from "../../base/task/fields.ts";
-import { formatTaskId } from "../../base/task/id.ts";
-import { decodeMetadata, encodeMetadata } from "../../base/task/metadata.ts";
+import { encodeMetadata } from "../../base/task/metadata.ts";
 import { inheritsAttempts } from "../../base/task/queue-settings.ts";
 import {
   checkAnyShardAllowed,
@@ -26,7 +25,6 @@ import {
 import { inSteps, pageQuery, paginate, serializeBody } from "../../edge/http/handler-tools.ts";
 import { type HttpCall, JsonText, routeFactory } from "../../edge/http/route.ts";
 import { fieldMembers } from "../../edge/http/task-json.ts";
-import type { CreateResults } from "../../router/router.ts";
 import {
   backfillBody,
   backfilledSchema,
@@ -39,10 +37,8 @@ import {
   setScheduleBody,
 } from "./schema.ts";
 import {
-  backfillKey,
   decodeRecord,
   encodeRecord,
-  isUpgrading,
   type NewSchedule,
   type RequestedRunView,
   type RunView,
@@ -292,44 +288,8 @@ async function backfill(call: ScheduleCall<Type.Static<typeof backfillBody>>) {
   const toMs = timeFieldMs("to", body.to, 0);
   if (toMs < fromMs) throw new QueueError("invalid_argument", "to: must not be before from");
   const times = await inSteps(call, service.times(view.when, { fromMs: fromMs - 1, toMs, count }));
-  const runs = await service
-    .backfill(view, times, body.overlap ?? view.overlap, toMs)
-    .catch((error) => {
-      if (body.overlap !== undefined || !isUpgrading(error)) throw error;
-      return times.length === 0 ? [] : backfillDuringUpgrade(call, view, times);
-    });
+  const runs = await service.backfill(view, times, body.overlap ?? view.overlap, toMs);
   const last = times[count - 1];
   const next = last !== undefined && last < toMs && { next: formatTime(last + 1) };
   return { runs: runs.map(requestedRunResponse), ...next };
-}
-
-/** Below the feature level `rules`, a backfill creates ordinary tasks and ignores `overlap`. */
-async function backfillDuringUpgrade(
-  call: ScheduleCall,
-  view: ScheduleView,
-  times: readonly number[],
-): Promise<RequestedRunView[]> {
-  const { maxAttempts, metadata, payload } = decodeRecord(view.record);
-  const fields = metadata ? decodeMetadata(metadata) : {};
-  const batch = call.deps.router.createBatch(call.tenant, "ifConcerned");
-  for (const time of times) {
-    const scheduledAt = formatTime(time);
-    const task = {
-      queue: view.queue,
-      priority: view.priority,
-      maxAttempts,
-      delayMs: 0,
-      runAtMs: 0,
-      metadata: encodeMetadata({ ...fields, schedule: view.name, scheduledAt }),
-      idempotencyKey: backfillKey(view, time),
-    };
-    batch.add(task, payload, 0, payload.length);
-  }
-  const results = await new Promise<CreateResults>((resolve) => batch.send(null, resolve));
-  return times.map((atMs, i) => {
-    const error = results.error(i);
-    if (error) throw error;
-    const taskId = formatTaskId(results.ids, 16 * i);
-    return { outcome: "created", taskId, atMs, canceledTaskIds: [] };
-  });
 }

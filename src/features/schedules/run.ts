@@ -1,17 +1,14 @@
 /** Creates the tasks of schedules, and checks whether earlier runs are still unfinished. */
 import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import { emptyMetadata, rulesIn } from "../../base/task/metadata.ts";
 import type { WithAllowedQueues } from "../../queue/allowed-queues.ts";
 import { cancel } from "../../queue/commands/admin.ts";
 import { create, newBlockKey } from "../../queue/commands/create.ts";
-import type { LogPosition } from "../../queue/module.ts";
 import type { Prefetch } from "../../queue/prefetch.ts";
 import { col, isFinished, taskState } from "../../queue/state/block.ts";
-import type { Queue } from "../../queue/state/queue.ts";
 import type { State } from "../../queue/state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../../queue/state/task-record.ts";
 import type { ManualRun, Schedule, ScheduleDefinition, ScheduleRun } from "./state.ts";
@@ -28,28 +25,21 @@ interface PendingBlock {
 /** Collects the tasks that one command creates. Consecutive tasks of a queue share a block. */
 export class ScheduledTaskBatch {
   private readonly state: State;
-  private readonly at: LogPosition;
-  private blockCount = 0;
   private group: PendingBlock | null = null;
-  /** The queue of the last lookup. */
-  private lastQueue: Queue | undefined;
   private readonly metadata = new ByteWriter(256);
   /** The last formatted time, and its string. */
   private timeMs = Number.NaN;
   private time = "";
 
-  constructor(state: State, at: LogPosition) {
+  constructor(state: State) {
     this.state = state;
-    this.at = at;
   }
 
   /**
-   * Adds the task for one run. Returns null if the shard has no capacity for its queue. The
-   * schedule's tracked runs must have been prefetched.
+   * Adds the task for one run. The schedule's tracked runs must have been prefetched.
    */
-  add(schedule: Schedule, atMs: number, isManual: boolean, key = ""): ScheduleRun | null {
+  add(schedule: Schedule, atMs: number, isManual: boolean, key = ""): ScheduleRun {
     const { definition } = schedule;
-    if (!this.hasCapacity(definition)) return null;
     const cursor = new RecordCursor(definition.record);
     cursor.next();
     const configured = cursor.metadata();
@@ -70,18 +60,10 @@ export class ScheduledTaskBatch {
     this.finish();
     const run = this.add(schedule, atMs, true, key);
     this.finish();
-    if (!run || this.state.block(run.key)) return run;
+    if (this.state.block(run.key)) return run;
     // The shard has no capacity for the task's key.
     schedule.runs.pop();
     return null;
-  }
-
-  private hasCapacity({ tenant, queue }: ScheduleDefinition): boolean {
-    const { state, lastQueue } = this;
-    if (lastQueue?.name === queue && lastQueue.tenant.name === tenant) return true;
-    this.lastQueue = state.findQueue(tenant, queue);
-    // Add one, because the queue of the pending block may not exist yet.
-    return this.lastQueue !== undefined || state.hasQueueCapacity(2);
   }
 
   /** Returns the configured metadata plus the schedule's name and the scheduled time. */
@@ -119,15 +101,14 @@ export class ScheduledTaskBatch {
       open.count < constants.blockTasks;
     if (open && fits) return open;
     this.finish();
-    const origin = { ...this.at, blockCount: this.blockCount };
-    const key = ownKey || newBlockKey(this.state, origin).toString("latin1");
+    const key = ownKey || newBlockKey(this.state).toString("latin1");
     this.group = { definition, rules, records: new ByteWriter(1024), key, count: 0 };
     return this.group;
   }
 
   /** Writes the pending block to the state. Call it before reading tasks, and at the end. */
   finish(): void {
-    const { group, state, at } = this;
+    const { group, state } = this;
     if (!group) return;
     this.group = null;
     const { tenant, queue, priority } = group.definition;
@@ -136,7 +117,7 @@ export class ScheduledTaskBatch {
     const block = { tenant, queue, priority, count, records, rules };
     const key = Buffer.from(group.key, "latin1");
     const command = { kind: "create", ...block, key, requestHash: null } as const;
-    create(state, command, group.key, { ...at, blockCount: this.blockCount++ });
+    create(state, command, group.key);
   }
 }
 
@@ -151,11 +132,9 @@ export function isTracked({ definition }: Schedule, { isManual }: ScheduleRun): 
 /** Keeps the recent runs, and the older ones that are tracked and unfinished. */
 function forgetOldRuns(state: State, schedule: Schedule): void {
   const { runs } = schedule;
-  const keepsUnfinished = hasLevel(state, "rules");
   for (let i = runs.length - constants.scheduleRunsKept - 1; i >= 0; i--) {
     const run = runs[i] as ScheduleRun;
-    if (!(keepsUnfinished && isTracked(schedule, run) && isUnfinished(state, run)))
-      runs.splice(i, 1);
+    if (!(isTracked(schedule, run) && isUnfinished(state, run))) runs.splice(i, 1);
   }
   if (runs.length > constants.scheduleRunsTracked) runs.shift();
 }

@@ -8,7 +8,6 @@ import type { Calendar, ScheduleSpec } from "../../base/calendar.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import {
   backfillKeyPrefix,
@@ -99,12 +98,6 @@ export interface TimesBounds {
 
 type SchedulesDeps = Pick<FeatureContext, "shards" | "calendar" | "clock">;
 
-const capacity = {
-  count: constants.schedulesLegacy,
-  perTenant: constants.schedulesPerTenant,
-  bytes: constants.scheduleBytesLegacy,
-};
-
 const submitOptions = { forward: "ifConcerned" } as const;
 
 const errors = {
@@ -137,7 +130,13 @@ export class ScheduleService {
     const fromMs = clock.wallMs();
     const shiftMs = Math.floor(spreadFraction(tenant, name) * spreadMs);
     const definition = { ...schedule, tenant, when, shiftMs };
-    const command = { kind: "setSchedule", tenant, definition, fromMs, capacity } as const;
+    const command = {
+      kind: "setSchedule",
+      tenant,
+      definition,
+      fromMs,
+      schedulesMax: constants.schedulesPerTenant,
+    } as const;
     await this.submit(tenant, name, command, schedule.record.length + when.length);
     return this.get(tenant, name);
   }
@@ -183,13 +182,10 @@ export class ScheduleService {
     views: readonly ScheduleView[],
   ): Promise<ScheduleView[]> {
     const { shards } = this.deps;
-    const { routes } = shards;
     const reasons = new Map<string, string>();
     const ask = async (shard: number) => {
       const names = views.flatMap((view) => (view.shard === shard ? [view.name] : []));
-      // An older node treats an unknown query as a protocol error.
-      const isKnown = routes.leads(shard) || routes.featureLevel >= featureLevels.admission;
-      if (names.length === 0 || !isKnown) return;
+      if (names.length === 0) return;
       const found = await shards.queryLeader(shard, blockedSchedulesQuery, { tenant, names });
       for (const [i, name] of names.entries()) reasons.set(name, found[i] ?? "");
     };
@@ -223,16 +219,8 @@ export class ScheduleService {
    * @param overlap - null for the schedule's policy
    */
   async run(tenant: string, name: string, overlap: Overlap | null): Promise<RequestedRunView> {
-    try {
-      const [run] = await this.requestRuns({ tenant, name, overlap, toMs: null, backfill: [] }, 0);
-      return run as RequestedRunView;
-    } catch (error) {
-      if (overlap !== null || !isUpgrading(error)) throw error;
-    }
-    const atMs = this.deps.clock.wallMs();
-    const result = await this.submit(tenant, name, { kind: "runSchedule", tenant, name, atMs }, 0);
-    const taskId = this.taskId(result.blockKey, result.offset, this.shardOf(tenant, name));
-    return { outcome: "created", taskId, atMs, canceledTaskIds: [] };
+    const [run] = await this.requestRuns({ tenant, name, overlap, toMs: null, backfill: [] }, 0);
+    return run as RequestedRunView;
   }
 
   /**
@@ -368,14 +356,9 @@ export function* timesOf(
 }
 
 /** Returns the idempotency key of a backfilled task. */
-export function backfillKey({ name, incarnation }: ScheduleView, atMs: number): string {
+function backfillKey({ name, incarnation }: ScheduleView, atMs: number): string {
   const suffix = incarnation === 0 ? "" : `/${incarnation}`;
   return `${backfillKeyPrefix}${name}/${formatTime(atMs)}${suffix}`;
-}
-
-/** Returns whether a command was rejected because the cluster's feature level is too low. */
-export function isUpgrading(error: unknown): boolean {
-  return error instanceof QueueError && error.code === "upgrading";
 }
 
 /** Returns the id that determines the schedule's shard. */

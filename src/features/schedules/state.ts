@@ -224,8 +224,6 @@ export class Schedules {
   /** Why the due runs of schedules were not admitted (blocking.ts). Only a leader's is current. */
   readonly blocked = new Map<Schedule, string>();
   size = 0;
-  /** The total size of the task records, which is bounded below the feature level `admission`. */
-  legacyBytes = 0;
   readonly counts: ScheduleCounts = { made: 0, overlapped: 0, missed: 0 };
   /** The version of the time-zone rules against which this replica last checked the next times. */
   comparedRules = "";
@@ -253,7 +251,6 @@ export class Schedules {
     }
     own.set(name, schedule);
     this.size++;
-    this.legacyBytes += schedule.definition.record.length;
   }
 
   remove(schedule: Schedule): void {
@@ -266,7 +263,6 @@ export class Schedules {
     this.blocked.delete(schedule);
     if (schedule.backlog) this.backlogs.remove(schedule.backlog);
     this.size--;
-    this.legacyBytes -= schedule.definition.record.length;
     this.ledger.recharge(schedulePool, tenant, schedule, 0);
   }
 

@@ -6,7 +6,6 @@ import { stepKinds } from "../../base/task/steps.ts";
 import { createBlock } from "../../queue/commands/create.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
 import type { FieldCodec } from "../../queue/field-codec.ts";
-import type { LogPosition } from "../../queue/module.ts";
 import { col, taskState, untilResumed } from "../../queue/state/block.ts";
 import type { State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
@@ -106,15 +105,14 @@ export function applyStepChange(
   state: State,
   steps: TaskSteps,
   change: StepChange,
-  at: LogPosition,
 ): StepEntry | QueueError | null {
   if (change.op === changeOps.suspend) return suspend(state, steps, change);
-  const outcome = changeStep(state, steps, change, at);
+  const outcome = changeStep(state, steps, change);
   if (!(outcome instanceof QueueError)) steps.commit();
   return outcome;
 }
 
-function changeStep(state: State, steps: TaskSteps, change: StepChange, at: LogPosition) {
+function changeStep(state: State, steps: TaskSteps, change: StepChange) {
   const { op, name, amount } = change;
   const kind = kindOfOp[op] as number;
   const existing = steps.step(name);
@@ -130,7 +128,7 @@ function changeStep(state: State, steps: TaskSteps, change: StepChange, at: LogP
   }
   const confirms = op === changeOps.confirm;
   if (existing) return confirms && existing.isProvisional ? confirm(steps, existing) : existing;
-  if (kind === entryKind.child) return invoke(state, steps, change, at);
+  if (kind === entryKind.child) return invoke(state, steps, change);
   const step = newEntry(kind, name, change.subject);
   const { timeMs } = state.counters;
   if (op === changeOps.sleep) step.dueMs = timeMs + amount;
@@ -238,7 +236,7 @@ function confirm(steps: TaskSteps, wait: StepEntry): StepEntry {
 /** The work of creating a task, in the unit of `constants.stepWorkBytes`. */
 const createWork = 2048;
 
-function invoke(state: State, steps: TaskSteps, change: StepChange, at: LogPosition) {
+function invoke(state: State, steps: TaskSteps, change: StepChange) {
   const { name, subject: queue, amount: priority, value: records } = change;
   const tenant = steps.block.queue.tenant.name;
   const rejection = checkQueueAccepts(state, { tenant, queue, priority });
@@ -254,9 +252,9 @@ function invoke(state: State, steps: TaskSteps, change: StepChange, at: LogPosit
   const metadata = cursor.metadata();
   const parentId = Buffer.from(idOfTask(state, change.blockKey, change.offset), "latin1");
   const rules = withItem(metadata && rulesIn(metadata), internalItems.parent, parentId);
-  const child = createBlock(state, at, 0, { tenant, queue, priority, count: 1, records, rules });
+  const child = createBlock(state, { tenant, queue, priority, count: 1, records, rules });
   if (child.code !== 0) {
-    const message = "this shard has no capacity for the child's queue or key";
+    const message = "this shard has no capacity for the child's key";
     return new QueueError(codeOfNumber(child.code) ?? "internal", message);
   }
   const step = newEntry(entryKind.child, name, idOfTask(state, child.blockKey, 0));

@@ -4,7 +4,6 @@
  */
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import {
   confinedToQueues,
   type WithAllowedQueues,
@@ -25,7 +24,6 @@ import {
   type DoneResult,
   doneCodec,
   doneResult,
-  type LogPosition,
   type QueueModule,
   type ResultCodec,
 } from "../../queue/module.ts";
@@ -71,8 +69,6 @@ import {
 } from "./entry.ts";
 import { checkSteps } from "./invariants.ts";
 import { hasTask, type StepTaskAddress, setStepsColumn, TaskSteps, viewOfEntry } from "./state.ts";
-
-const level = featureLevels.steps;
 
 export interface ChangeStepsCommand extends WithAllowedQueues {
   readonly kind: "changeSteps";
@@ -144,7 +140,6 @@ const changesCodec = structCodec<Omit<ChangeStepsCommand, "allowed">>("changeSte
 const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
   ...changesCodec,
   number: 220,
-  level,
   admission(state, { tenant, changes }) {
     const growing = changes.filter(needsAdmission);
     if (growing.length === 0) return noFootprint;
@@ -187,7 +182,6 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
 function applyChanges(
   state: State,
   { tenant, changes, allowed: queues }: ChangeStepsCommand,
-  at: LogPosition,
 ): StepsChangedResult {
   const allowed = queues && new Set(queues);
   const outcomes: ChangeOutcome[] = [];
@@ -202,7 +196,7 @@ function applyChanges(
       continue;
     }
     const steps = new TaskSteps(state, block, change.offset);
-    const outcome = applyStepChange(state, steps, change, at);
+    const outcome = applyStepChange(state, steps, change);
     if (outcome instanceof QueueError) outcomes.push({ index, error: outcome, step: null });
     else if (outcome) {
       const step = viewOfEntry(state, outcome, steps.sourceOf(outcome));
@@ -286,7 +280,6 @@ const signalTask: CommandType<SignalTaskCommand, StepActionResult> = {
     payload: field.sized,
   }),
   number: 221,
-  level,
   admission: (_, { payload }) => footprintOfBytes(payload.length),
   result: actionCodec,
   prefetch: (state, { blockKey }) => prefetchBlock(state, blockKey, null),
@@ -337,7 +330,6 @@ const retryFromStep: CommandType<RetryFromStepCommand, StepActionResult> = {
     discardsSignals: field.bool,
   }),
   number: 222,
-  level,
   admission: (_, { blockKey, offset }) => ({
     tasks: 1,
     queues: [],
@@ -413,7 +405,6 @@ export interface ContinueStepsCommand {
 const continueSteps: CommandType<ContinueStepsCommand, DoneResult> = {
   ...structCodec<ContinueStepsCommand>("continueSteps", {}),
   number: 223,
-  level,
   admission: "leader",
   result: doneCodec,
   apply(state) {

@@ -135,11 +135,7 @@ export const stepRoutes = [
 ];
 
 async function readEntries(call: StepCall, name?: string): Promise<readonly StepEntry[]> {
-  const id = requestedId(call);
-  if (call.service.isSupported) return call.service.read(call.identity, id, name);
-  // No task has steps yet, and an older node does not know the query.
-  await readVisibleTask(call, id);
-  return [];
+  return call.service.read(call.identity, requestedId(call), name);
 }
 
 async function sendSignal(

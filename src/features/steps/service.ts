@@ -1,7 +1,6 @@
 /** Steps and signals, which are stored in the shard of their task. */
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import type { CommandWith, ShardClient } from "../../router/shard-client.ts";
 import { locateTask } from "../../router/task-reads.ts";
 import type { StepChange } from "./changes.ts";
@@ -34,11 +33,6 @@ export interface NewSignal {
 
 const responseFull = new QueueError("overloaded", "the response is full: load these steps again");
 
-const notUpgraded = new QueueError(
-  "upgrading",
-  `steps need the cluster's feature level ${featureLevels.steps}`,
-);
-
 /** The errors with which admission rejects what a command would add. */
 const admissionCodes = ["rate_limited", "overloaded", "insufficient_storage", "draining"];
 
@@ -49,15 +43,10 @@ export class StepService {
     this.shards = shards;
   }
 
-  get isSupported(): boolean {
-    return this.shards.routes.featureLevel >= featureLevels.steps;
-  }
-
   /**
    * Applies each shard's changes in order, and then reads its loads.
    * @param outcomes - receives the outcome of each item, at its index
    * @param wallMs - the time at which the request arrived
-   * @throws QueueError upgrading
    */
   async run(
     caller: StepCaller,
@@ -65,7 +54,6 @@ export class StepService {
     outcomes: StepItemOutcome[],
     wallMs: number,
   ): Promise<void> {
-    if (!this.isSupported) throw notUpgraded;
     const loading = [...byShard.values()].filter(({ loads }) => loads.length > 0).length;
     const runShard = async ([shard, { changes, loads }]: [number, ShardItems]) => {
       await new ChangeSubmitter(this.shards, shard, caller.tenant, outcomes).submit(changes);

@@ -4,7 +4,6 @@
  * continues from there, and the session's progress (sessions.ts) keeps all of them exactly-once.
  */
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { type ClaimCommand, settleOps } from "../../queue/command.ts";
 import { ClaimPlanner, claim } from "../../queue/commands/claim.ts";
 import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
@@ -119,10 +118,10 @@ class TransactionRunner {
   /** The tasks that have changed since a follow-up became pending, by `taskNameOf`. */
   private readonly changed = new Set<string>();
 
-  constructor(state: State, queue: Queue, at: LogPosition) {
+  constructor(state: State, queue: Queue) {
     this.state = state;
     this.queue = queue;
-    this.executor = new TransactionExecutor(state, queue, at);
+    this.executor = new TransactionExecutor(state, queue);
   }
 
   /** Returns whether a transaction other than the first must be left to the next command. */
@@ -175,13 +174,13 @@ class TransactionRunner {
   }
 }
 
-function transact(state: State, command: TransactCommand, at: LogPosition): RequestResult {
+function transact(state: State, command: TransactCommand): RequestResult {
   const queue = findSingleShardQueue(state, command);
   if (queue === null) return resultOf(state, "notSingleShard");
   const progress = readRequestProgress(state, queue, command);
   if (progress === null) return resultOf(state, "outOfOrder");
   const { position, transactions } = command;
-  const runner = new TransactionRunner(state, queue, at);
+  const runner = new TransactionRunner(state, queue);
   const all = [...progress.outcomes];
   let { count } = progress;
   for (; count < position + transactions.length; count++) {
@@ -239,7 +238,6 @@ const transactCommand: CommandType<TransactCommand, RequestResult> = {
     transactions: listOf(transactionCodec),
   }),
   number: 190,
-  level: featureLevels.transactions,
   admission: footprintOfTransact,
   growth: growthOfTransact,
   resultBytes: resultBytesOf,
@@ -352,7 +350,6 @@ const claimCommand: CommandType<ClaimInQueueCommand, RequestResult> = {
     ),
   }),
   number: 191,
-  level: featureLevels.transactions,
   admission: "settle",
   claims: ({ count }) => count > 0,
   result: resultCodec,

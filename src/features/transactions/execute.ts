@@ -8,7 +8,6 @@ import { setRank } from "../../queue/commands/reschedule.ts";
 import { settleTask, storeOutcome } from "../../queue/commands/settle.ts";
 import { keepAtMost } from "../../queue/commands/trim-finished.ts";
 import { updateTask } from "../../queue/commands/update.ts";
-import type { LogPosition } from "../../queue/module.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { logEvent, trimEvents } from "../../queue/state/event-log.ts";
 import type { Queue } from "../../queue/state/queue.ts";
@@ -40,14 +39,12 @@ export class TransactionExecutor {
   settled = 0;
   private readonly state: State;
   private readonly queue: Queue;
-  private readonly origin: LogPosition & { readonly blockCount: number };
   /** Retention by count waits for the end of a transaction, whose other operations need the tasks. */
   private readonly retained: (readonly [block: TaskBlock, offset: number, count: number])[] = [];
 
-  constructor(state: State, queue: Queue, { index, position }: LogPosition) {
+  constructor(state: State, queue: Queue) {
     this.state = state;
     this.queue = queue;
-    this.origin = { index, position, blockCount: 0 };
   }
 
   /** Returns the output of each operation; null if none has any. */
@@ -146,7 +143,7 @@ export class TransactionExecutor {
     } as const;
     const finishedAs = outcome === null ? undefined : finalStateOf(outcome);
     const eventData = operation.eventData ?? undefined;
-    create(state, command, blockKey, this.origin, { rank, front, eventData, finishedAs });
+    create(state, command, blockKey, { rank, front, eventData, finishedAs });
     if (outcome !== null) storeOutcome(state, state.block(blockKey) as TaskBlock, outcome);
     this.created++;
   }

@@ -1,4 +1,5 @@
 /** Validates and authorizes the parts of a request, and converts them to their form in the log. */
+
 import type Type from "typebox";
 import { isRawNull, type RawJson } from "../../api/json/reader.ts";
 import { taskOptionFields } from "../../api/schemas/tasks.ts";
@@ -12,6 +13,7 @@ import { keyedIdIn, parseTaskId, shardOfTask, taskIdBytes } from "../../base/tas
 import { encodeMetadata, rulesIn } from "../../base/task/metadata.ts";
 import { encodeProgressReport } from "../../base/task/progress.ts";
 import { isProvisional } from "../../base/task/provisional-lease.ts";
+import { inheritedAttempts } from "../../base/task/queue-settings.ts";
 import {
   checkAttributes,
   clampOrDefault,
@@ -116,7 +118,6 @@ export class RequestConverter {
   private readonly home: number;
   private readonly identities = new Map<QueueRole, Identity | null>();
 
-  /** @throws QueueError upgrading */
   constructor(call: QueueCall, name: QueueName) {
     this.call = call;
     this.name = name;
@@ -268,7 +269,7 @@ export class RequestConverter {
     const { blockKey, offset } = this.address(body, path);
     const eventData = eventDataOf(body.eventData, path, "eventData");
     const front = body.front === true;
-    if (body.attributes !== undefined) checkAttributes(this.call, body.attributes, path);
+    if (body.attributes !== undefined) checkAttributes(body.attributes, path);
     switch (body.op) {
       case "create":
         return this.create(body, path, blockKey, eventData);
@@ -329,7 +330,7 @@ export class RequestConverter {
     blockKey: string,
     eventData: Buffer | null,
   ): LoggedCreate {
-    const { call, name } = this;
+    const { call } = this;
     const { finished, webhook, leaseSeconds = 1 } = body;
     if (webhook !== undefined) requireCallableUrl(call, webhook, `${path}.webhook`);
     if (leaseSeconds < taskFields.leaseSeconds.minimum)
@@ -337,11 +338,7 @@ export class RequestConverter {
     const payload = this.bytes(body.payload, path, "payload") as Buffer;
     const metadata = encodeMetadata(pickTaskFields(body) as TaskFields) as Buffer;
     const { maxAttemptsDefault } = call.context.options;
-    const inherited = call.deps.router.inheritedAttempts(
-      name.tenant,
-      name.queue,
-      maxAttemptsDefault,
-    );
+    const inherited = inheritedAttempts(maxAttemptsDefault);
     const maxAttempts = clampOrDefault(body.maxAttempts, constants.maxAttemptsMax, inherited);
     const { runAtMs, delayMs } = this.timeOf(body, path);
     const record = new ByteWriter(payload.length + metadata.length + 48);

@@ -7,7 +7,7 @@ import { QueueError } from "../../base/errors.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import { pickQueueSettings } from "../../base/task/queue-settings.ts";
 import { originOfRequest } from "../../edge/http/context.ts";
-import { requestedQueue, requireTransactionsLevel } from "../../edge/http/fields.ts";
+import { requestedQueue } from "../../edge/http/fields.ts";
 import { audited, holdResponse, inSteps } from "../../edge/http/handler-tools.ts";
 import { editQueueSettings } from "../../edge/http/queue-settings.ts";
 import { JsonText } from "../../edge/http/route.ts";
@@ -81,7 +81,6 @@ function nameOf(call: QueueCall): QueueName {
 
 async function declare(call: QueueCall<Type.Static<typeof declareQueueBody>>) {
   const { tenant, queue } = nameOf(call);
-  requireTransactionsLevel(call, "singleShard");
   const settings = await editQueueSettings(call, queue, async (stored, unchanged) => {
     const current = pickQueueSettings(stored) ?? {};
     // The request that declared the queue may not have reached its home shard yet.

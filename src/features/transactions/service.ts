@@ -1,6 +1,5 @@
 /** Calls on single-shard queues, all of which go to the queue's home shard. */
 import type { QueueError } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import type { ShardClient } from "../../router/shard-client.ts";
 import type { Query } from "../../shard/queries/query.ts";
 import type { FeatureContext } from "../feature.ts";
@@ -16,15 +15,12 @@ export class TransactionService {
     this.shards = context.shards;
   }
 
-  /** Returns the queue's home shard. @throws QueueError upgrading, not_leader, no_leader */
+  /** Returns the queue's home shard. */
   homeOf({ tenant, queue }: QueueName): number {
-    const home = this.shards.shardOf(tenant, queue);
-    const error = this.shards.routes.levelError(featureLevels.transactions, "singleShard", home);
-    if (error) throw error;
-    return home;
+    return this.shards.shardOf(tenant, queue);
   }
 
-  /** Runs a request's transactions and its claim. @throws QueueError upgrading, precondition_failed */
+  /** Runs a request's transactions and its claim. @throws QueueError precondition_failed */
   async submit(request: QueueRequest): Promise<QueueResponse> {
     return new Submission(this.context, this.homeOf(request), request).run();
   }
@@ -34,7 +30,7 @@ export class TransactionService {
     return this.context.router.admission.checkResultSize(bytes);
   }
 
-  /** Runs a linearizable query on the queue's home shard. @throws QueueError upgrading */
+  /** Runs a linearizable query on the queue's home shard. */
   async query<Args extends QueueName, Result>(
     query: Query<Args, Result>,
     args: NoInfer<Args>,

@@ -2,7 +2,6 @@
 import { assert } from "../../base/assert.ts";
 import { ByteReader } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { encodeRow, field, structCodec } from "../../queue/field-codec.ts";
 import {
   type CommandType,
@@ -41,7 +40,6 @@ export interface SweepValuesCommand {
 }
 
 const byLeader = {
-  level: featureLevels.transactions,
   admission: "leader",
   result: doneCodec,
 } as const;

@@ -7,7 +7,6 @@
 import { asBuffer, ByteReader, ByteWriter, DecodeError, latin1Bytes } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { taskFields } from "../../base/task/fields.ts";
 import { isLaterInRun } from "../../base/task/id.ts";
 import { decodeMetadata, internalItems, itemIn, withItem } from "../../base/task/metadata.ts";
@@ -26,7 +25,6 @@ import type { RedriveGuard } from "../../queue/guard.ts";
 import {
   type CommandType,
   type FollowUp,
-  type LogPosition,
   type QueueModule,
   recoverIfValid,
 } from "../../queue/module.ts";
@@ -49,7 +47,7 @@ export interface CreateUniqueCommand {
   readonly rules: Buffer | null;
   /**
    * The block key that the client chose for a new task, by which a retry is recognized; null to
-   * derive one. Requires `featureLevels.layout`.
+   * derive one.
    */
   readonly key: string | null;
 }
@@ -117,8 +115,6 @@ const tallies = {
 const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
   kind: "createUnique",
   number: 64,
-  level: featureLevels.second,
-  levelOf: ({ key }) => (key ? featureLevels.layout : featureLevels.second),
   admission: footprintOfUnique,
   encode(out, { tenant, queue, priority, rule, delayMs, record, rules, key }) {
     out.latin1(tenant);
@@ -147,10 +143,10 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
     return { kind: "createUnique", tenant, queue, priority, rule, delayMs, record, rules, key };
   },
   // It needs no prefetch: most keys are new, and reading an absent row is cheap.
-  apply(state, command, at) {
+  apply(state, command) {
     const earlier = command.key === null ? undefined : loadedBlock(state, command.key);
     if (earlier) return retried(command, earlier);
-    const result = createOne(state, command, at);
+    const result = createOne(state, command);
     if (result.code === 0) state.tally(tallies[result.outcome]);
     return result;
   },
@@ -205,7 +201,7 @@ function footprintOfUnique(state: State, command: CreateUniqueCommand): Footprin
   };
 }
 
-function createOne(state: State, command: CreateUniqueCommand, at: LogPosition): UniqueResult {
+function createOne(state: State, command: CreateUniqueCommand): UniqueResult {
   const { rule } = command;
   const rowKey = holderKey(command);
   const row = state.readRow(rowKey);
@@ -218,15 +214,14 @@ function createOne(state: State, command: CreateUniqueCommand, at: LogPosition):
   if (!holder || !block || !holds(state, rule, holder, block)) {
     const code = checkQueueAccepts(state, command);
     if (code !== 0) return resultOf(code);
-    const created = createHolder(state, command, at, state.counters.timeMs, "created", rowKey);
+    const created = createHolder(state, command, state.counters.timeMs, "created", rowKey);
     const isDebounced = rule.onDuplicate === "replace" || rule.onDuplicate === "postpone";
-    if (block && created.code === 0 && isDebounced && hasLevel(state, "rules"))
-      supersede(state, block);
+    if (block && created.code === 0 && isDebounced) supersede(state, block);
     return created;
   }
   if (rule.onDuplicate === "reject") return resultOf(errorCodes.idempotency_conflict.number);
   if (rule.onDuplicate === "keep" || !isUnstarted(block)) return resultOf(0, block.key);
-  if (rule.onDuplicate === "replace") return replace(state, command, at, holder, block);
+  if (rule.onDuplicate === "replace") return replace(state, command, holder, block);
   const due = dueOf(state, command, holder.firstMs);
   if (due > state.counters.timeMs) enqueueTasks(state, operations.reschedule, block, [0], due);
   return resultOf(0, block.key, "postponed");
@@ -236,18 +231,13 @@ function createOne(state: State, command: CreateUniqueCommand, at: LogPosition):
 function replace(
   state: State,
   command: CreateUniqueCommand,
-  at: LogPosition,
   { firstMs }: Holder,
   old: TaskBlock,
 ): UniqueResult {
-  if (!hasLevel(state, "rules")) {
-    moveTask(state, operations.cancel, old, 0, taskState.canceled);
-    return createHolder(state, command, at, firstMs, "replaced");
-  }
   const code = checkQueueAccepts(state, command);
   if (code !== 0) return resultOf(code);
   // Create first, or a key without other tasks would lose its turn in the round robin.
-  const result = createHolder(state, command, at, firstMs, "replaced");
+  const result = createHolder(state, command, firstMs, "replaced");
   if (result.code !== 0) return result;
   const seq = old.get(col.SEQ, 0);
   supersede(state, old);
@@ -277,7 +267,7 @@ function isUnstarted(block: TaskBlock): boolean {
 function holds(state: State, { scope }: UniqueRule, holder: Holder, block: TaskBlock): boolean {
   const current = block.get(col.STATE, 0);
   // Work that was not done must not keep anyone from requesting it again.
-  const isUnsuccessful = current > taskState.completed && hasLevel(state, "rules");
+  const isUnsuccessful = current > taskState.completed;
   if (state.counters.timeMs < holder.untilMs && !isUnsuccessful) return true;
   const isOpen = current !== taskState.removed && current <= taskState.leased;
   return scope === "unfinished" ? isOpen : isUnstarted(block);
@@ -292,14 +282,13 @@ function dueOf(state: State, { rule, delayMs }: CreateUniqueCommand, firstMs: nu
 function createHolder(
   state: State,
   command: CreateUniqueCommand,
-  at: LogPosition,
   firstMs: number,
   outcome: UniqueOutcome,
   rowKey = holderKey(command),
 ): UniqueResult {
   const { rule } = command;
   const { timeMs } = state.counters;
-  const { code, blockKey } = createTask(state, command, at, outcome);
+  const { code, blockKey } = createTask(state, command, outcome);
   if (code !== 0) return resultOf(code);
   const due = dueOf(state, command, firstMs);
   if (due > timeMs)
@@ -313,13 +302,12 @@ function createHolder(
 function createTask(
   state: State,
   command: CreateUniqueCommand,
-  at: LogPosition,
   outcome: UniqueOutcome,
 ): Pick<UniqueResult, "code" | "blockKey"> {
   const { tenant, queue, priority, rule, record: records, key } = command;
   const retained = withRetention(state, command);
   let rules = withItem(retained, internalItems.unique, latin1Bytes(rule.key));
-  if (!key) return createBlock(state, at, 0, { tenant, queue, priority, count: 1, records, rules });
+  if (!key) return createBlock(state, { tenant, queue, priority, count: 1, records, rules });
   if (outcome === "replaced") rules = withItem(rules, internalItems.replacement, noBytes);
   const { code } = create(
     state,
@@ -335,7 +323,6 @@ function createTask(
       rules,
     },
     key,
-    { index: at.index, position: at.position, blockCount: 0 },
   );
   return { code, blockKey: key };
 }

@@ -6,7 +6,6 @@
 
 import { asBuffer, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { splitResult } from "../../base/task/artifacts.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
@@ -19,7 +18,7 @@ import {
 } from "../../base/webhooks.ts";
 import { create, newBlockKey } from "../../queue/commands/create.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
-import type { FollowUp, FollowUpOrigin, QueueModule } from "../../queue/module.ts";
+import type { FollowUp, QueueModule } from "../../queue/module.ts";
 import {
   cancelReasonOf,
   col,
@@ -47,14 +46,14 @@ const priority = 5;
 const followUp: FollowUp = {
   prefix: followUpPrefixes.webhook,
   prefetch: () => null,
-  apply(state, _id, at) {
+  apply(state) {
     const batches = new Map<string, Batch>();
     for (const task of state.finishedTasks.splice(0)) {
       const end = finalStateOf(task);
       const url = end && urlFor(task.block, end);
-      if (url) add(state, batches, task, { end, url, at });
+      if (url) add(state, batches, task, { end, url });
     }
-    for (const batch of batches.values()) flush(state, batch, at);
+    for (const batch of batches.values()) flush(state, batch);
   },
 };
 
@@ -75,7 +74,6 @@ function urlFor(block: TaskBlock, end: FinalState): string | null {
 interface Delivery {
   readonly end: FinalState;
   readonly url: string;
-  readonly at: FollowUpOrigin;
 }
 
 function add(
@@ -85,11 +83,11 @@ function add(
   delivery: Delivery,
 ): void {
   const tenant = task.block.queue.tenant.name;
-  const host = hostOf(delivery.url, hasLevel(state, "admission"));
+  const host = hostOf(delivery.url);
   const name = `${tenant} ${host}`;
   let batch = batches.get(name);
   if (batch?.count === constants.blockTasks) {
-    flush(state, batch, delivery.at);
+    flush(state, batch);
     batch = undefined;
   }
   batch ??= { tenant, host, records: new ByteWriter(512), count: 0 };
@@ -108,7 +106,7 @@ function settingsOf(state: State, tenant: string) {
   return state.findQueue(systemTenant, tenant)?.settings ?? {};
 }
 
-function flush(state: State, { tenant, host, records, count }: Batch, at: FollowUpOrigin): void {
+function flush(state: State, { tenant, host, records, count }: Batch): void {
   const { maxAttempts: _, ...defaults } = webhookDefaults;
   const { backoffPolicy, backoffSeconds, backoffMaxSeconds, doneRetentionSeconds } = {
     ...defaults,
@@ -123,8 +121,7 @@ function flush(state: State, { tenant, host, records, count }: Batch, at: Follow
     backoffMaxSeconds,
     doneRetentionSeconds,
   });
-  const blockKey = newBlockKey(state, { ...at, variant: 9 });
-  at.blockCount++;
+  const blockKey = newBlockKey(state);
   const tasks = { queue: tenant, priority, count, records: records.finish(), rules };
   const command = {
     kind: "create",
@@ -144,9 +141,9 @@ function idOf(state: State, { block, offset }: FinishedTask): string {
 }
 
 /** Returns the host of an HTTP(S) URL, without user info. */
-function hostOf(url: string, withPort: boolean): string {
+function hostOf(url: string): string {
   const [, name = "", port = ""] = /^https?:\/\/(?:[^/?#]*@)?([^/?#:]*)([^/?#]*)/u.exec(url) ?? [];
-  return (withPort ? name + port : name).toLowerCase().slice(0, 128) || "-";
+  return (name + port).toLowerCase().slice(0, 128) || "-";
 }
 
 /**
@@ -159,9 +156,7 @@ function bodyOf(state: State, task: FinishedTask, taskId: string, end: FinalStat
   const status = end === "completed" ? "COMPLETED" : "FAILED";
   const { result, error } = outcomeOf(state, task, end);
   let json = `{"type":"task.${end}","timestamp":"${time}","taskId":"${taskId}"`;
-  if (hasLevel(state, "diagnostics")) {
-    json += `,"queue":"${block.queue.name}","state":"${end}","finishedAt":"${time}"`;
-  }
+  json += `,"queue":"${block.queue.name}","state":"${end}","finishedAt":"${time}"`;
   json += `,"eventType":"${block.queue.name}","status":"${status}",${resultOf(result)}`;
   if (error !== "") json += `,"error":${JSON.stringify(error)}`;
   return Buffer.from(`${json},"completedAt":"${time}"}`);

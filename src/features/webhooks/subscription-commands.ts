@@ -6,7 +6,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { type FieldCodec, field, structCodec } from "../../queue/field-codec.ts";
 import { footprintOfBytes, noFootprint } from "../../queue/footprint.ts";
@@ -48,7 +47,6 @@ export interface Subscription extends NamedObject, SubscriptionTerms {
 }
 
 const prefix = "b";
-const level = featureLevels.second;
 
 class Subscriptions extends NamedSet<Subscription> {
   /** A lower bound on the queue time of the next expiry. `endSubscriptions` recomputes it. */
@@ -134,7 +132,6 @@ const subscribe: CommandType<SubscribeCommand, SubscribeResult> = {
     terms: termsCodec,
   }),
   number: 81,
-  level,
   // A subscription can always be renewed or ended.
   admission: (state, { tenant, id, terms }) =>
     terms && !subscriptionsOf(state).find(tenant, id)
@@ -156,9 +153,7 @@ const subscribe: CommandType<SubscribeCommand, SubscribeResult> = {
       remove(state, existing);
       return resultOf(0);
     }
-    const isFull =
-      all.countOf(tenant) >= constants.subscriptionsPerTenant ||
-      (all.byKey.size >= constants.subscriptionsLegacy && !hasLevel(state, "admission"));
+    const isFull = all.countOf(tenant) >= constants.subscriptionsPerTenant;
     if (!existing && isFull) return resultOf(errorCodes.overloaded.number);
     const endsMs = state.counters.timeMs + ttlMs;
     const { url, queues, mode, group, intervalMs } = effective;
@@ -186,7 +181,6 @@ export interface EndSubscriptionsCommand {
 const endSubscriptions: CommandType<EndSubscriptionsCommand, DoneResult> = {
   ...structCodec<EndSubscriptionsCommand>("endSubscriptions", {}),
   number: 82,
-  level,
   admission: "leader",
   result: doneCodec,
   apply(state) {

@@ -1,7 +1,7 @@
 /**
  * Keeps a caller that adds tasks to a workflow from reaching tasks that its token does not allow.
- * The edge checks the workflow that it has read. From `featureLevels.rules` on, the command checks
- * again, because the workflow may have grown or been replaced in between.
+ * The edge checks the workflow that it has read. The command checks again,
+ * because the workflow may have grown or been replaced in between.
  */
 import { QueueError } from "../../base/errors.ts";
 import { field, listOf, nullable, recordOf } from "../../queue/field-codec.ts";

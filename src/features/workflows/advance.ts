@@ -5,7 +5,6 @@
 
 import { asBuffer } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import { cancelTask } from "../../queue/commands/admin.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
 import {
@@ -47,14 +46,11 @@ export class WorkflowAdvancer {
   private hasChanged = false;
   /** The members that were redriven in this step, with their previous outcomes. */
   private readonly redriven = new Map<WorkflowMember, number>();
-  /** False below feature level `rules`, where dependencies hold back only waiting tasks. */
-  private readonly isStrict: boolean;
 
   constructor(state: State, flow: Workflow) {
     this.state = state;
     this.flow = flow;
     this.blocks = flow.blocks.map(({ key }) => state.block(key));
-    this.isStrict = hasLevel(state, "rules");
   }
 
   /** @param all - whether to evaluate all tasks or only the successors of changed ones */
@@ -62,11 +58,8 @@ export class WorkflowAdvancer {
     const { flow } = this;
     if (all === "all") this.hasChanged = true;
     this.scanOutcomes();
-    const isRedriven = this.isStrict
-      ? this.redriven.size > 0
-      : flow.state !== "active" && flow.open > 0;
-    if (isRedriven || all === "all") {
-      if (this.isStrict) this.reviveAll();
+    if (this.redriven.size > 0 || all === "all") {
+      this.reviveAll();
       for (const i of flow.members.keys()) this.pending.push(i);
     }
     for (let i = this.pending.pop(); i !== undefined; i = this.pending.pop()) this.evaluate(i);
@@ -86,11 +79,11 @@ export class WorkflowAdvancer {
     const { flow, state } = this;
     const isSelected = (member: WorkflowMember) =>
       isFailure(member.outcome) && isFinished(this.stateOf(member));
-    const blocked = this.isStrict ? findBlocked(state, flow, isSelected) : null;
-    const members = flow.members.filter((member) => isSelected(member) && !blocked?.has(member));
-    if (members.length === 0 && this.isStrict) return;
+    const blocked = findBlocked(state, flow, isSelected);
+    const members = flow.members.filter((member) => isSelected(member) && !blocked.has(member));
+    if (members.length === 0) return;
     // Reopen now, so that the finish time is reset even if all tasks are canceled again at once.
-    if (members.length > 0 && flow.state !== "active") this.reopen();
+    if (flow.state !== "active") this.reopen();
     for (const member of members) this.rerun(member);
     this.advance("all");
   }
@@ -135,7 +128,7 @@ export class WorkflowAdvancer {
         const i = members[offset] as number;
         if (outcomeOf(now, seen[offset] as number) !== seen[offset]) this.updateOutcome(i);
         const isUpdated = now < taskState.leased && block?.get(col.UPDATED, offset) === timeMs;
-        if (isUpdated && this.isStrict && !isWaiting(block, offset)) this.pending.push(i);
+        if (isUpdated && !isWaiting(block, offset)) this.pending.push(i);
       }
     }
   }
@@ -180,14 +173,10 @@ export class WorkflowAdvancer {
     this.touched.add(i);
     const action = flow.actionFor(member);
     const isInQueue = member.outcome === 0 && this.stateOf(member) !== taskState.leased;
-    const obeysDependencies = this.isStrict ? isInQueue : isWaiting(block, offset);
     if (member.outcome === 0 && flow.isOrphan(i)) this.cancel(i, parentCanceledResult);
-    else if (obeysDependencies && action === "cancel") this.cancel(i, predecessorFailedResult);
-    else if (obeysDependencies && action === "wait" && !isWaiting(block, offset)) {
+    else if (isInQueue && action === "cancel") this.cancel(i, predecessorFailedResult);
+    else if (isInQueue && action === "wait" && !isWaiting(block, offset)) {
       enqueueTasks(state, operations.recall, block, [offset], never);
-    } else if (!this.isStrict && action !== "cancel" && isRevivable(state, flow, member)) {
-      this.rerun(member);
-      this.updateOutcome(i);
     }
   }
 
@@ -228,14 +217,12 @@ export class WorkflowAdvancer {
   }
 
   /** Returns an upper bound of the size of a task's record, which an update may have enlarged. */
-  private recordBytes({ bytes, offset }: WorkflowMember, block: TaskBlock): number {
-    if (!hasLevel(this.state, "transactions")) return bytes;
+  private recordBytes({ offset }: WorkflowMember, block: TaskBlock): number {
     return Math.min(block.get(col.SIZE, offset), block.recordBytes);
   }
 
   /** The delay precedes a task's first start. A redrive repeats it only if the task must wait. */
   private hasServedDelay(member: WorkflowMember, block: TaskBlock): boolean {
-    if (!this.isStrict) return false;
     if (block.hasStarted(member.offset) || member.after.some(({ isChild }) => isChild)) return true;
     // A canceled task may not have reached the end of its delay.
     return (this.redriven.get(member) ?? taskState.canceled) !== taskState.canceled;
@@ -248,9 +235,7 @@ export class WorkflowAdvancer {
     for (const { before } of after) {
       const { name, resultBytes } = this.flow.members[before] as WorkflowMember;
       results += resultBytes;
-      overhead += this.isStrict
-        ? constants.workflowResultOverheadBytes + name.length
-        : constants.workflowResultOverheadBytesLegacy;
+      overhead += constants.workflowResultOverheadBytes + name.length;
     }
     return Math.min(results, constants.workflowResultBytes) + overhead;
   }
@@ -284,9 +269,7 @@ export class WorkflowAdvancer {
     const isLast = (i: number) => (flow.next[i] ?? []).length === 0;
     // A task may have completed before its predecessor was rerun and failed.
     const isCompleted = flow.members.every((member, i) =>
-      member.outcome === taskState.completed
-        ? !this.isStrict || flow.actionFor(member) !== "cancel"
-        : !isLast(i),
+      member.outcome === taskState.completed ? flow.actionFor(member) !== "cancel" : !isLast(i),
     );
     flow.state = this.forcedState ?? (isCompleted ? "completed" : "failed");
     flow.endedMs = state.counters.timeMs;

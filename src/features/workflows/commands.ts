@@ -5,9 +5,7 @@
  */
 
 import { ByteReader } from "../../base/bytes.ts";
-import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
 import { enumOf, field, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
@@ -16,7 +14,6 @@ import {
   type CommandType,
   type FollowUp,
   type LeaderJob,
-  type LogPosition,
   type QueueModule,
   type ResultCodec,
   recoverIfValid,
@@ -47,8 +44,6 @@ import {
 } from "./state.ts";
 import { loadWorkflow, prefetchWorkflow, prefetchWorkflowRows } from "./store.ts";
 
-const level = featureLevels.second;
-
 export interface CreateWorkflowCommand {
   readonly kind: "createWorkflow";
   readonly tenant: string;
@@ -69,7 +64,7 @@ export interface ExtendWorkflowCommand {
     readonly offset: number;
     readonly token: number;
   } | null;
-  /** Absent if the caller is unrestricted. Ignored below `featureLevels.rules`. */
+  /** Absent if the caller is unrestricted. */
   readonly access?: WorkflowAccess;
 }
 
@@ -124,7 +119,6 @@ const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
     tasks: newTasksCodec,
   }),
   number: 60,
-  level,
   admission: (_, { tenant, key, tasks }) => footprintOfCreation(workflowId(tenant, key), tasks),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflowRows(state, workflowId(tenant, key)),
@@ -133,24 +127,14 @@ const createWorkflow: CommandType<CreateWorkflowCommand, WorkflowResult> = {
       options.withinMs > 0 && !workflowsOf(state).deadlines.has(workflowId(tenant, key));
     return isNew ? { pool: deadlinePool, bytes: deadlineBytes(tenant, key) } : null;
   },
-  apply(state, { tenant, key, options, tasks }, at) {
+  apply(state, { tenant, key, options, tasks }) {
     if (loadWorkflow(state, workflowId(tenant, key))) return done(true);
     const edges = resolveGraph({ names: new Map(), edges: 0 }, tasks);
     if (typeof edges === "string") return rejected("invalid_argument", edges);
     const rejection = checkQueues(state, tenant, tasks);
     if (rejection) return rejection;
-    const { deadlines } = workflowsOf(state);
-    const isFull =
-      deadlines.size >= constants.workflowDeadlinesLegacy && !hasLevel(state, "admission");
-    if (options.withinMs > 0 && isFull) {
-      return rejected(
-        "overloaded",
-        "this shard has no capacity for another workflow with a deadline",
-      );
-    }
     const flow = new Workflow(tenant, key, options);
-    const overflow = createWorkflowTasks(state, flow, { tasks, edges }, at);
-    if (overflow) return rejected(overflow.code, overflow.message);
+    createWorkflowTasks(state, flow, { tasks, edges });
     flow.createdMs = state.counters.timeMs;
     state.tally("workflow created");
     saveDefinition(state, flow);
@@ -194,23 +178,21 @@ const extendWorkflow: CommandType<ExtendWorkflowCommand, WorkflowResult> = {
     return input.left > 0 ? { ...command, access: accessCodec.read(input) } : command;
   },
   number: 61,
-  level,
   admission: (_, { tenant, key, tasks }) => footprintOfExtension(workflowId(tenant, key), tasks),
   result: resultCodec,
   prefetch: (state, { tenant, key }) => prefetchWorkflow(state, workflowId(tenant, key)),
-  apply(state, command, at) {
+  apply(state, command) {
     const flow = loadWorkflow(state, workflowId(command.tenant, command.key));
     if (!flow) return notFound;
-    return checkAccess(state, flow, command) ?? extend(state, flow, command, at);
+    return checkAccess(flow, command) ?? extend(state, flow, command);
   },
 };
 
 function checkAccess(
-  state: State,
   { members, blocks }: Workflow,
   { access, tasks, waiter }: ExtendWorkflowCommand,
 ): WorkflowResult | null {
-  if (!access || !hasLevel(state, "rules")) return null;
+  if (!access) return null;
   const existing = new Map(
     members.map(({ name, blockIndex }) => [name, blocks[blockIndex]?.queue ?? ""]),
   );
@@ -223,7 +205,6 @@ function extend(
   state: State,
   flow: Workflow,
   { tasks, waiter }: ExtendWorkflowCommand,
-  at: LogPosition,
 ): WorkflowResult {
   const added = tasks.filter(({ name }) => !flow.byName.has(name));
   if (added.length > 0 && flow.state !== "active") {
@@ -240,8 +221,7 @@ function extend(
   if (dependent !== "")
     return rejected("invalid_argument", `${dependent} waits for the task that would wait`);
   if (added.length > 0) {
-    const rejection = createWorkflowTasks(state, flow, { tasks: added, edges }, at);
-    if (rejection) return rejected(rejection.code, rejection.message);
+    createWorkflowTasks(state, flow, { tasks: added, edges });
   }
   if (self >= 0) waitFor(state, flow, self, tasks);
   if (added.length > 0 || self >= 0) {
@@ -306,13 +286,12 @@ function waitFor(
   const block = member && state.block(flow.blocks[member.blockIndex]?.key ?? "");
   if (!member || !block) return;
   const awaited = new Set(tasks.map(({ name }) => flow.byName.get(name) ?? -1));
-  const isChild = hasLevel(state, "rules");
   // An existing dependency keeps its failure rule.
-  if (isChild) for (const { before } of member.after) awaited.delete(before);
+  for (const { before } of member.after) awaited.delete(before);
   // The task runs even if they fail: it requested them and inspects their outcomes itself.
   member.after = [
     ...member.after.filter(({ before }) => !awaited.has(before)),
-    ...[...awaited].map((before) => ({ before, onFailure: "run", isChild }) as const),
+    ...[...awaited].map((before) => ({ before, onFailure: "run", isChild: true }) as const),
   ];
   flow.link();
   const { offset } = member;
@@ -328,7 +307,6 @@ const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {
     action: enumOf(workflowActions, "cancel"),
   }),
   number: 62,
-  level,
   admission: (_, { tenant, key, action }) =>
     action === "redrive" ? footprintOfRedrive(workflowId(tenant, key)) : noFootprint,
   result: resultCodec,
@@ -338,7 +316,7 @@ const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {
     if (!flow) return notFound;
     const isActive = flow.state === "active";
     if (action === "redrive") new WorkflowAdvancer(state, flow).redrive();
-    else if (action === "cancel" && flow.state === "failed" && hasLevel(state, "rules")) {
+    else if (action === "cancel" && flow.state === "failed") {
       // Its tasks have all finished. From now on, the guard refuses to redrive them.
       flow.state = "canceled";
       state.overlay.replace(progressPrefix + flow.id, encodeProgress(flow));

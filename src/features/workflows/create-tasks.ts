@@ -1,11 +1,8 @@
 /** Creates the tasks of a workflow, all waiting, in one block per queue, priority and rules. */
 
 import { constants } from "../../base/constants/index.ts";
-import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { internalItems, rulesIn, withItem } from "../../base/task/metadata.ts";
 import { createBlock } from "../../queue/commands/create.ts";
-import type { LogPosition } from "../../queue/module.ts";
 import type { State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
 import type { NewWorkflowTask, ResolvedEdges } from "./new-tasks.ts";
@@ -20,19 +17,12 @@ interface PendingBlock {
   readonly number: number;
 }
 
-export interface WorkflowRejection {
-  /** An error code number. */
-  readonly code: number;
-  readonly message: string;
-}
-
-/** Creates all tasks and adds them to the workflow, or changes nothing and returns the reason. */
+/** Creates all tasks and adds them to the workflow. */
 export function createWorkflowTasks(
   state: State,
   flow: Workflow,
   { tasks, edges }: { readonly tasks: readonly NewWorkflowTask[]; readonly edges: ResolvedEdges },
-  at: LogPosition,
-): WorkflowRejection | null {
+): void {
   const groups: PendingBlock[] = [];
   const open = new Map<string, PendingBlock>();
   const locations = tasks.map((task) => {
@@ -48,12 +38,10 @@ export function createWorkflowTasks(
     }
     return { group, offset: group.records.push(task.record) - 1 };
   });
-  const rejection = checkCapacity(state, flow.tenant, groups);
-  if (rejection) return rejection;
   const first = flow.blocks.length;
-  for (const { queue, priority, rules, records, number } of groups) {
+  for (const { queue, priority, rules, records } of groups) {
     const fields = { tenant: flow.tenant, queue, priority, count: records.length, rules };
-    const created = createBlock(state, at, number, { ...fields, records: Buffer.concat(records) });
+    const created = createBlock(state, { ...fields, records: Buffer.concat(records) });
     flow.blocks.push({ key: created.blockKey, queue });
   }
   tasks.forEach(({ name, delayMs, record }, i) => {
@@ -65,7 +53,6 @@ export function createWorkflowTasks(
     flow.add({ name, blockIndex, offset, delayMs, bytes, after, outcome: 0, resultBytes: 0 });
   });
   flow.link();
-  return null;
 }
 
 /** Returns the task fields that the queue acts on. */
@@ -74,25 +61,4 @@ function rulesOf({ record }: NewWorkflowTask): Buffer | null {
   cursor.next();
   const metadata = cursor.metadata();
   return metadata && rulesIn(metadata);
-}
-
-function checkCapacity(
-  state: State,
-  tenant: string,
-  groups: readonly PendingBlock[],
-): WorkflowRejection | null {
-  const isLegacy = !hasLevel(state, "rules");
-  if (isLegacy && groups.length > constants.workflowBlocksLegacy) {
-    const message =
-      `tasks: until the cluster is at feature level ${featureLevels.rules}, one request can have ` +
-      `at most ${constants.workflowBlocksLegacy} combinations of queue, priority, key, cost and settings`;
-    return { code: errorCodes.invalid_argument.number, message };
-  }
-  const names = new Set(groups.map(({ queue }) => queue));
-  const added = [...names].filter((name) => !state.findQueue(tenant, name)).length;
-  if (state.hasQueueCapacity(added)) return null;
-  return {
-    code: errorCodes.overloaded.number,
-    message: "this shard has no capacity for another queue",
-  };
 }

@@ -4,7 +4,6 @@ import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, QueueError } from "../../base/errors.ts";
 import { mapInSteps } from "../../base/fair-scheduler.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { blockKeyBytes, shardOfTaskId } from "../../base/task/id.ts";
 import { encodeTaskRecord } from "../../queue/state/task-record.ts";
 import { keyedTaskId } from "../../router/request-hash.ts";
@@ -86,7 +85,7 @@ export class WorkflowService {
   /**
    * Adds tasks to an active workflow, skipping names that it already has.
    * @param waiter - a task of the workflow that gives up its lease until the new tasks have finished
-   * @param access - the caller's rights, which the command checks from `featureLevels.rules` on
+   * @param access - the caller's rights, which the command checks
    * @returns whether `waiter` is now waiting
    */
   async extend(
@@ -105,8 +104,7 @@ export class WorkflowService {
     };
     const command = { kind: "extendWorkflow", tenant, key, tasks, waiter: holder } as const;
     const isRestricted = access.queues !== null || access.cancelQueues !== null;
-    const isChecked = isRestricted && this.shards.routes.featureLevel >= featureLevels.rules;
-    const sent = isChecked ? { ...command, access } : command;
+    const sent = isRestricted ? { ...command, access } : command;
     return (await this.submit(tenant, key, sent, encodedTaskBytes(tasks))).flag;
   }
 
@@ -124,7 +122,7 @@ export class WorkflowService {
     return { workflows: items, next };
   }
 
-  /** Like `list`, with a filter or an order. @throws QueueError upgrading if a shard's node is older */
+  /** Like `list`, with a filter or an order. */
   async find(tenant: string, filter: WorkflowFilter, page: PageBounds) {
     const parts = await this.shards.queryAll(findWorkflowsQuery, {
       ...pageArgs(tenant, page),

@@ -3,7 +3,6 @@ import type { Readable } from "node:stream";
 import type { Recycler } from "../../base/chunk-pool.ts";
 import type { Clock } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import type { Router } from "../../router/router.ts";
 import { StorageError } from "../../storage/kv.ts";
 import type { StoreCopy } from "../../storage/store-copy.ts";
@@ -11,7 +10,7 @@ import { writeArchive } from "./archive.ts";
 import type { ShardCopies } from "./shard-copies.ts";
 
 export interface BackupDeps {
-  readonly router: Pick<Router, "shardCount" | "featureLevel" | "health">;
+  readonly router: Pick<Router, "shardCount" | "health">;
   readonly copies: Pick<ShardCopies, "open">;
   readonly clock: Clock;
   readonly nodeId: string;
@@ -32,9 +31,8 @@ export function createBackups(
   let isBusy = false;
   return async (scope) => {
     if (isBusy) throw new QueueError("overloaded", "another backup of this node is in progress");
-    // Nodes of earlier releases cannot send their shards.
     const shards =
-      scope === "cluster" && router.featureLevel >= featureLevels.placement
+      scope === "cluster"
         ? Array.from({ length: shardCount }, (_, shard) => shard)
         : router.health().shards.map(({ shard }) => shard);
     if (shards.length === 0) throw new QueueError("no_leader", "this node holds no shard");

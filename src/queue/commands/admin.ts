@@ -5,7 +5,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import type {
   CancelCommand,
   CancelResult,
@@ -56,7 +55,7 @@ export function cancelTask(state: State, block: TaskBlock, offset: number): Canc
 
 /** A workflow revives the tasks that it canceled itself, unless a client has canceled them too. */
 function makeCancelFinal(state: State, block: TaskBlock, offset: number): void {
-  if (!hasLevel(state, "rules") || block.rules?.parent) return;
+  if (block.rules?.parent) return;
   if (cancelReasonOf(block.get(col.RESULT, offset)) === null) return;
   state.setResult(block, offset, 0);
   state.touch(block);
@@ -67,11 +66,8 @@ function canceled(code: number): CancelResult {
 }
 
 function pause(state: State, command: PauseCommand): PauseResult {
-  const found = state.findQueue(command.tenant, command.queue);
-  if (!found && !state.hasQueueCapacity()) {
-    return { kind: "paused", paused: false, code: errorCodes.overloaded.number };
-  }
-  const queue = found ?? state.addQueue(command.tenant, command.queue);
+  const queue =
+    state.findQueue(command.tenant, command.queue) ?? state.addQueue(command.tenant, command.queue);
   setQueuePaused(state, queue, command.paused, command.forMs ?? 0);
   return { kind: "paused", paused: queue.paused, code: 0 };
 }
@@ -94,7 +90,6 @@ const cancelCommand: CommandType<CancelCommand, CancelResult> = {
     offset: field.u8,
   }),
   number: 4,
-  level: featureLevels.first,
   admission: "settle",
   prefetch: (state, { key }) => prefetchBlock(state, key.toString("latin1"), null),
   apply: cancel,
@@ -116,7 +111,6 @@ const purgeCommand: CommandType<PurgeCommand, PurgeResult> = {
     ids: field.rest,
   }),
   number: 7,
-  level: featureLevels.first,
   admission: "settle",
   prefetch: prefetchTasks,
   apply: purge,
@@ -129,7 +123,6 @@ const purgeCommand: CommandType<PurgeCommand, PurgeResult> = {
 const pauseCommand: CommandType<PauseCommand, PauseResult> = {
   kind: "pause",
   number: 8,
-  level: featureLevels.first,
   admission: (_, { queue }) => footprintOfQueues([queue]),
   growth: (state, { tenant, queue }) => ({
     pool: queuePool,

@@ -7,7 +7,6 @@
  */
 
 import { constants } from "../../base/constants/index.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import { initialLeaseOf } from "../../base/task/provisional-lease.ts";
 import type { ClaimCommand, ClaimedTasks, ClaimResult } from "../command.ts";
 import type { Prefetch } from "../prefetch.ts";
@@ -62,7 +61,7 @@ export class ClaimPlanner {
 }
 
 function planClaim(state: State, command: ClaimCommand): ClaimPlan {
-  const slots = hasLevel(state, "rules") ? (command.freeSlots ?? command.count) : command.count;
+  const slots = command.freeSlots ?? command.count;
   const plan: ClaimPlan = {
     command,
     picks: [],
@@ -71,7 +70,6 @@ function planClaim(state: State, command: ClaimCommand): ClaimPlan {
     slotsLeft: slots,
     bytes: 0,
     full: false,
-    isolatesSuspects: hasLevel(state, "rules"),
     hasSuspect: false,
     suspectQueue: null,
     last: null,
@@ -84,7 +82,7 @@ function planClaim(state: State, command: ClaimCommand): ClaimPlan {
     if (queues.length === 0) continue;
     const first = rotated(queues, tenant.cursor, command.count);
     takeRoundRobin(state, plan, first, priority);
-    if (first.length < queues.length && wantsMore(plan) && hasLevel(state, "rules")) {
+    if (first.length < queues.length && wantsMore(plan)) {
       const others = rotated(queues, tenant.cursor, queues.length).slice(first.length);
       takeFromOthers(state, plan, others, priority);
     }
@@ -218,15 +216,10 @@ export function claim(state: State, plan: ClaimPlan, leaseToken: number): ClaimR
 }
 
 /** Returns the lease length that the worker requested, else the task's, else the queue's. */
-function leaseMsOf(
-  state: State,
-  { usesDefaultLease, leaseMs }: ClaimCommand,
-  block: TaskBlock,
-): number {
+function leaseMsOf({ usesDefaultLease, leaseMs }: ClaimCommand, block: TaskBlock): number {
   const seconds = usesDefaultLease ? effectiveRule(block, "leaseSeconds") : 0;
   if (seconds === 0) return leaseMs;
-  const ownMs = secondsToMs(seconds);
-  return hasLevel(state, "diagnostics") ? initialLeaseOf(leaseMs, ownMs) : ownMs;
+  return initialLeaseOf(leaseMs, secondsToMs(seconds));
 }
 
 function lease(
@@ -236,7 +229,7 @@ function lease(
   leaseToken: number,
 ): ClaimedTasks {
   const { block, segment, offsets } = pick;
-  const leaseMs = leaseMsOf(state, command, block);
+  const leaseMs = leaseMsOf(command, block);
   const leaseUntil = state.counters.timeMs + leaseMs;
   const count = offsets.length;
   const attempts = new Array<number>(count);

@@ -6,7 +6,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { field, structCodec } from "../field-codec.ts";
 import { footprintOfQueues, noFootprint } from "../footprint.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
@@ -53,7 +52,6 @@ const closeQueue: CommandType<CloseQueueCommand, CloseQueueResult> = {
     closed: field.bool,
   }),
   number: 24,
-  level: featureLevels.second,
   admission: (state, { tenant, queue, closed }) =>
     closed && queue !== "" && !isClosed(state, tenant, queue)
       ? footprintOfQueues([queue])
@@ -67,9 +65,6 @@ const closeQueue: CommandType<CloseQueueCommand, CloseQueueResult> = {
     const name = nameOf(tenant, queue);
     const known = state.closed ?? new Set<string>();
     const isNew = closed && !known.has(name);
-    if (isNew && known.size >= constants.closedQueuesLegacy && !hasLevel(state, "admission")) {
-      return { kind: "queueClosed", code: errorCodes.overloaded.number };
-    }
     if (isNew) {
       known.add(name);
       state.memory.charge(queuePool, tenant, closureBytes(name));

@@ -4,14 +4,8 @@ import { assert } from "../../base/assert.ts";
 import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import { homeShardOfKey, homeShardOfQueue } from "../../base/task/home-shard.ts";
-import {
-  type BlockOrigin,
-  derivedBlockKey,
-  legacyBlockKey,
-  taskIdBytes,
-} from "../../base/task/id.ts";
+import { derivedBlockKey, taskIdBytes } from "../../base/task/id.ts";
 import {
   batchIdIn,
   decodeMetadata,
@@ -27,7 +21,6 @@ import {
 } from "../../base/task/queue-settings.ts";
 import type { CreateCommand, CreateResult } from "../command.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../footprint.ts";
-import type { LogPosition } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, columnCount, columnCountMax, TaskBlock } from "../state/block.ts";
 import type { State } from "../state/state.ts";
@@ -73,19 +66,14 @@ export function footprintOfCreate(state: State, command: CreateCommand): Footpri
  * guess the following ones and use them first.
  * @param key - the command's block key as a latin1 string
  */
-export function createForClient(
-  state: State,
-  command: CreateCommand,
-  key: string,
-  at: CreateOrigin,
-): CreateResult {
+export function createForClient(state: State, command: CreateCommand, key: string): CreateResult {
   state.loadBlock(key);
   const code =
     checkQueueAccepts(state, command) ||
     checkHomeShard(state, command) ||
     checkBatch(state, command);
   if (code !== 0 && !state.block(key)) return rejected(state, code);
-  return create(state, command, key, at);
+  return create(state, command, key);
 }
 
 /**
@@ -116,12 +104,6 @@ export function hasKeyCapacity({ limiters, order }: State, count = 1): boolean {
 /** The contents of a block that a module creates. */
 export type NewBlock = Omit<CreateCommand, "kind" | "key" | "requestHash">;
 
-/** The command that creates a block. */
-export interface CreateOrigin extends LogPosition {
-  /** The number of blocks that the command has already created. */
-  readonly blockCount: number;
-}
-
 /** What a create in a single-shard queue may add. Copies do not get it. */
 export interface CreateMoveOptions extends MoveOptions {
   /** 0 to `rankMax`. */
@@ -133,32 +115,40 @@ export interface CreateMoveOptions extends MoveOptions {
 /**
  * Creates a block, and its copies if the queue has `copyTo`.
  * @param key - the command's block key as a latin1 string
- * @param at - null if the block is itself a copy. A copy is not copied again, and is exempt from
- *   the shard's capacity limits because its original already exists.
  */
 export function create(
   state: State,
   command: CreateCommand,
   key: string,
-  at: CreateOrigin | null,
   options: CreateMoveOptions | null = null,
+): CreateResult {
+  return addBlock(state, command, key, false, options);
+}
+
+/**
+ * @param isCopy - a copy is not copied again, and is exempt from the shard's capacity limits because
+ *   its original already exists
+ */
+function addBlock(
+  state: State,
+  command: CreateCommand,
+  key: string,
+  isCopy: boolean,
+  options: CreateMoveOptions | null,
 ): CreateResult {
   const existing = state.block(key);
   if (existing && command.requestHash !== null) return repeated(state, existing, command);
   // A client took this generated id first. The proposer retries with another one.
   if (existing) return rejected(state, errorCodes.idempotency_conflict.number);
-  const found = state.findQueue(command.tenant, command.queue);
-  if (!found && at !== null && !state.hasQueueCapacity()) {
-    return rejected(state, errorCodes.overloaded.number);
-  }
   const rules = command.rules ? readRules(command.rules) : null;
   const isKeyed = rules?.fields.fairnessKey !== undefined;
-  if (isKeyed && at !== null && !hasKeyCapacity(state)) {
+  if (isKeyed && !isCopy && !hasKeyCapacity(state)) {
     return rejected(state, errorCodes.overloaded.number);
   }
-  const queue = found ?? state.addQueue(command.tenant, command.queue);
-  const isRandom = key.length === taskIdBytes && hasLevel(state, "layout");
-  const inline = fitsInline(state, { key, count: command.count }, command.records);
+  const queue =
+    state.findQueue(command.tenant, command.queue) ?? state.addQueue(command.tenant, command.queue);
+  const isRandom = key.length === taskIdBytes;
+  const inline = fitsInline({ key, count: command.count }, command.records);
   const block = new TaskBlock({
     key,
     count: command.count,
@@ -169,8 +159,8 @@ export function create(
     rules,
     columns: state.columns.allocate(command.count, queue.sections ? columnCountMax : columnCount),
     inlineRecords: inline ? state.kept.copy(command.records) : null,
-    hasTimedPayload: isRandom && (!inline || hasLevel(state, "diagnostics")),
-    hasSequentialLayout: hasLevel(state, "sequential"),
+    hasTimedPayload: isRandom,
+    hasSequentialLayout: true,
     recordBytes: command.records.length,
   });
   state.addBlock(block);
@@ -178,42 +168,35 @@ export function create(
   if (block.hasPayloadRow)
     state.overlay.put(block.payloadKey, inline ? noRecords : command.records);
   if (!isIndexedByCreation(block)) queue.addUnindexed(1, block.createdAt);
-  const runAt = enqueue(state, block, command.records, at === null, options);
-  if (at !== null && queue.settings?.copyTo && !options?.finishedAs)
-    createCopies(state, block, command, at);
+  const runAt = enqueue(state, block, command.records, isCopy, options);
+  if (!isCopy && queue.settings?.copyTo && !options?.finishedAs)
+    createCopies(state, block, command);
   return { kind: "created", code: 0, duplicate: false, createdAt: state.wallMs, runAt };
 }
 
 /** Returns whether a block's records belong in its own row. */
 export function fitsInline(
-  state: State,
   { key, count }: Pick<TaskBlock, "key" | "count">,
   records: Buffer,
 ): boolean {
-  const isRandom = key.length === taskIdBytes && hasLevel(state, "layout");
+  const isRandom = key.length === taskIdBytes;
   return count === 1 && records.length <= (isRandom ? randomInlineBytesMax : inlineBytesMax);
 }
 
 /** Returns an unused key for a block that the state machine creates. */
-export function newBlockKey(state: State, origin: BlockOrigin): Buffer {
-  const { counters, home } = state;
-  if (!hasLevel(state, "rules")) return legacyBlockKey(counters.timeMs, origin);
+export function newBlockKey({ counters, home }: State): Buffer {
   return derivedBlockKey(counters.timeMs, counters.derivedBlocks++, home.shard);
 }
 
 /**
  * Creates a block for a module's command. It needs no prefetch.
- * @param blockCount - the number of blocks that the command has already created
- * @returns code `overloaded` if the shard has no capacity for another queue
+ * @returns code `overloaded` if the shard has no capacity for another key
  */
 export function createBlock(
   state: State,
-  at: LogPosition,
-  blockCount: number,
   block: NewBlock,
 ): CreateResult & { readonly blockKey: string } {
-  const origin = { index: at.index, position: at.position, blockCount };
-  const key = newBlockKey(state, origin);
+  const key = newBlockKey(state);
   const blockKey = key.toString("latin1");
   const { tenant, queue, priority, count, records, rules = null } = block;
   const kind = "create";
@@ -228,25 +211,20 @@ export function createBlock(
     records,
     rules,
   } as const;
-  return Object.assign(create(state, command, blockKey, origin), { blockKey });
+  return Object.assign(create(state, command, blockKey), { blockKey });
 }
 
 /**
  * Copies a block to its queue's `copyTo` targets, in the same command and shard, so that the copies
  * exist if and only if the block does. Workflow, unique and child tasks are not copied.
  */
-function createCopies(
-  state: State,
-  { queue, rules }: TaskBlock,
-  command: CreateCommand,
-  at: CreateOrigin,
-): void {
+function createCopies(state: State, { queue, rules }: TaskBlock, command: CreateCommand): void {
   if (rules !== null && (rules.workflow ?? rules.unique ?? rules.parent) !== null) return;
-  for (const [number, text] of (queue.settings?.copyTo ?? []).entries()) {
+  for (const text of queue.settings?.copyTo ?? []) {
     const to = copyTargetOf(text);
     const { count, records } = to.tag === null ? command : withTag(command.records, to.tag);
     if (count === 0) continue;
-    const key = newBlockKey(state, { ...at, variant: number + 1 });
+    const key = newBlockKey(state);
     const copy = { ...command, queue: to.queue, key, count, records, requestHash: null };
     createCopy(state, copy);
   }
@@ -254,8 +232,8 @@ function createCopies(
 
 /** Creates a copy of tasks in another queue: for `copyTo`, or as dead letters. */
 export function createCopy(state: State, command: CreateCommand): void {
-  const isPlain = !command.rules || !hasLevel(state, "rules");
-  create(state, isPlain ? command : asCopyIn(state, command), command.key.toString("latin1"), null);
+  const copy = command.rules ? asCopyIn(state, command) : command;
+  addBlock(state, copy, command.key.toString("latin1"), true, null);
 }
 
 /**
@@ -306,7 +284,7 @@ function enqueue(
   const now = state.counters.timeMs;
   const { settings } = block.queue;
   // For a copy, the original's value is only a default (see `asCopyIn`).
-  const inherits = isCopy && hasLevel(state, "rules") ? inheritsAttempts : 0;
+  const inherits = isCopy ? inheritsAttempts : 0;
   const cursor = new RecordCursor(records);
   const transition = new Transition(state, block, options);
   let runAt: Float64Array | null = null;

@@ -10,7 +10,6 @@
 
 import { asBuffer, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { type TaskFields, taskFields } from "../../base/task/fields.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { decodeMetadata, encodeMetadata } from "../../base/task/metadata.ts";
@@ -35,7 +34,7 @@ import {
 import { type RowRange, rangeAfter, rowKeysIn } from "../state/row-range.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
-import { type CreateOrigin, createCopy, newBlockKey } from "./create.ts";
+import { createCopy, newBlockKey } from "./create.ts";
 import { prefetchBlock } from "./task-refs.ts";
 
 export interface CopyDeadLettersCommand {
@@ -47,7 +46,6 @@ export interface CopyDeadLettersCommand {
 const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
   kind: "copyDeadLetters",
   number: 80,
-  level: featureLevels.second,
   admission: "leader",
   result: doneCodec,
   encode(out, { keys }) {
@@ -68,10 +66,10 @@ const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
       if (pendingOffsets(state, key)) missing = prefetchRecords(state, key, missing);
     return missing;
   },
-  apply(state, { keys }, at) {
+  apply(state, { keys }) {
     if (keys.length === 0) refillWindow(state);
     const pending = pendingDeadLetters(state);
-    for (const [blockCount, key] of keys.entries()) {
+    for (const key of keys) {
       const offsets = pendingOffsets(state, key);
       if (!offsets) continue;
       pending.window.delete(key);
@@ -84,8 +82,7 @@ const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
       );
       // The copy of a superseded task would run after the newer payload.
       const copied = dead.filter((offset) => !block?.isSuperseded(offset));
-      if (block && copied.length > 0)
-        copyToDeadLetterQueue(state, block, copied, { ...at, blockCount });
+      if (block && copied.length > 0) copyToDeadLetterQueue(state, block, copied);
       if (block) for (const offset of dead) endExemption(state, block, offset);
     }
     return doneResult;
@@ -123,33 +120,25 @@ function recordsOf(state: State, { payloadKey: row, inlineRecords }: TaskBlock):
   return found ? asBuffer(found) : Buffer.alloc(0);
 }
 
-function copyToDeadLetterQueue(
-  state: State,
-  block: TaskBlock,
-  dead: readonly number[],
-  at: CreateOrigin,
-): void {
+function copyToDeadLetterQueue(state: State, block: TaskBlock, dead: readonly number[]): void {
   const { tenant } = block.queue;
   const queue = block.queue.settings?.deadLetterQueue;
   if (queue === undefined) return;
-  // From `rules` on, `createCopy` resolves it. In the record, it would pass on to further copies.
-  const isLegacy = !hasLevel(state, "rules");
-  const maxAttempts = isLegacy ? tenant.queues.get(queue)?.settings?.maxAttempts : undefined;
   const out = new ByteWriter(1024);
   const cursor = new RecordCursor(recordsOf(state, block));
   for (let offset = 0; offset < block.count && cursor.at < cursor.records.length; offset++) {
     cursor.next();
     if (!dead.includes(offset)) continue;
-    const metadata = copiedMetadata(state, cursor.metadata(), idOf(state, block, offset));
+    const metadata = copiedMetadata(cursor.metadata(), idOf(state, block, offset));
     const record = {
-      maxAttempts: maxAttempts ?? cursor.maxAttempts,
+      maxAttempts: cursor.maxAttempts,
       delayMs: 0,
       runAtMs: 0,
       metadata,
     };
     encodeTaskRecord(out, record, cursor.records, cursor.payloadFrom, cursor.payloadTo);
   }
-  const key = newBlockKey(state, at);
+  const key = newBlockKey(state);
   const { priority, rules } = block;
   const contents = {
     tenant: tenant.name,
@@ -178,11 +167,11 @@ function copiedFields(fields: TaskFields): TaskFields {
 }
 
 /** Returns the copy's metadata. The dead task's id is added as a tag, beyond the usual maximum. */
-function copiedMetadata(state: State, metadata: Buffer | null, id: string): Buffer | null {
+function copiedMetadata(metadata: Buffer | null, id: string): Buffer | null {
   const fields = copiedFields(metadata ? decodeMetadata(metadata) : {});
   const { itemsMax } = taskFields.tags;
   const tags = (fields.tags ?? []).slice(0, itemsMax);
-  if (tags.length < itemsMax || hasLevel(state, "rules")) tags.push(id);
+  tags.push(id);
   return encodeMetadata({ ...fields, tags });
 }
 

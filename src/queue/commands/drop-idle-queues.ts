@@ -5,7 +5,6 @@
  */
 
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -24,7 +23,6 @@ export interface DropQueuesCommand {
 const dropQueues: CommandType<DropQueuesCommand, DoneResult> = {
   kind: "dropQueues",
   number: 13,
-  level: featureLevels.versioned,
   admission: "leader",
   result: doneCodec,
   encode(out, { ids }) {
@@ -53,7 +51,6 @@ const leaderJob: LeaderJob<DropQueuesCommand> = {
   admission: "settle",
   watches: ({ emptySince }) => emptySince,
   wait(state, { queueMs }) {
-    if (state.counters.featureLevel < dropQueues.level) return Number.POSITIVE_INFINITY;
     for (const since of state.emptySince.values()) return since + constants.emptyQueueMs - queueMs;
     return Number.POSITIVE_INFINITY;
   },

@@ -2,7 +2,6 @@
 import { assert } from "../../base/assert.ts";
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { encodeRow, field, structCodec } from "../field-codec.ts";
 import {
   type CommandType,
@@ -31,7 +30,6 @@ export interface SweepEventsCommand {
 const sweepEvents: CommandType<SweepEventsCommand, DoneResult> = {
   ...structCodec<SweepEventsCommand>("sweepEvents", { queueId: field.varint }),
   number: 185,
-  level: featureLevels.transactions,
   admission: "leader",
   result: doneCodec,
   apply({ eventLogs }, { queueId }) {

@@ -1,5 +1,3 @@
-/** Fails and nacks that also report what the handler threw (base/task/exception.ts). */
-import { featureLevels } from "../../base/feature-level.ts";
 import type { SettleResult } from "../command.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import {
@@ -22,7 +20,6 @@ export interface SettleWithExceptionsCommand extends CostedSettleBody {
 const settleWithExceptions: CommandType<SettleWithExceptionsCommand, SettleResult> = {
   kind: "settleWithExceptions",
   number: 210,
-  level: featureLevels.diagnostics,
   admission: "settle",
   result: settledCodec,
   encode(out, command) {

@@ -10,7 +10,6 @@
 
 import { assert } from "../../base/assert.ts";
 import { asBuffer } from "../../base/bytes.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import { isProvisional } from "../../base/task/provisional-lease.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
 import type { ExpireCommand, ExpireResult } from "../command.ts";
@@ -261,7 +260,7 @@ function expireLease(
   const now = state.counters.timeMs;
   const isExcused = isCrashExcused(block, offset, leased);
   state.setResult(block, offset, leaseExpiredResult);
-  if (!requeues(block) && wasNeverStarted(state, block, offset)) {
+  if (!requeues(block) && wasNeverStarted(block, offset)) {
     // A lost grant counts as an abandon, with the same growing backoff.
     const abandons = block.get(col.ABANDONS, offset) + 1;
     block.set(col.ABANDONS, offset, abandons);
@@ -290,9 +289,9 @@ function expireLease(
 /**
  * Returns whether the task's last attempt never reached a worker (base/task/provisional-lease.ts).
  */
-function wasNeverStarted(state: State, block: TaskBlock, offset: number): boolean {
+function wasNeverStarted(block: TaskBlock, offset: number): boolean {
   const leaseMs = block.get(col.LEASE, offset);
-  if (!isProvisional(leaseMs) || !hasLevel(state, "second")) return false;
+  if (!isProvisional(leaseMs)) return false;
   const isLast = block.get(col.ATTEMPTS, offset) >= block.get(col.MAX_ATTEMPTS, offset);
   // A heartbeat would have moved DUE, but not UPDATED, which is the time of the claim.
   return isLast && block.get(col.DUE, offset) === block.get(col.UPDATED, offset) + leaseMs;
@@ -302,7 +301,7 @@ function wasNeverStarted(state: State, block: TaskBlock, offset: number): boolea
 function countCrash(state: State, block: TaskBlock, offset: number, isExcused: boolean): boolean {
   const max = effectiveRule(block, "maxCrashes");
   // Suspects need the count even without `maxCrashes`.
-  if (hasLevel(state, "rules") ? isExcused : max === 0) return false;
+  if (isExcused) return false;
   const crashes = block.getOptional(col.CRASHES, offset) + 1;
   state.setOptional(block, col.CRASHES, offset, crashes);
   return max > 0 && crashes >= max;

@@ -3,7 +3,6 @@
  * worker that does not hold the lease are ignored.
  */
 import { DecodeError } from "../../base/bytes.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { type DecodedProgress, decodeProgressReport } from "../../base/task/progress.ts";
 import type { SettleBody, SettleResult } from "../command.ts";
 import type { CommandType, QueueModule } from "../module.ts";
@@ -39,7 +38,6 @@ export function reportProgress(
 const progress: CommandType<ProgressCommand, SettleResult> = {
   kind: "progress",
   number: 19,
-  level: featureLevels.second,
   admission: "settle",
   result: settledCodec,
   encode(out, { tenant, workerId, count, reports, groups }) {

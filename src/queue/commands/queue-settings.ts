@@ -4,7 +4,6 @@
  */
 
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { queueSettingsETag } from "../../base/settings-etag.ts";
 import {
   decodeQueueSettings,
@@ -12,7 +11,6 @@ import {
   hasDeadLetterCycle,
   type QueueSettings,
   targetQueuesOf,
-  transactionSettingOf,
 } from "../../base/task/queue-settings.ts";
 import { noTopic, settingsWithTopic } from "../../base/topics.ts";
 import { keepSecretGeneration } from "../../base/webhook-secrets.ts";
@@ -44,11 +42,6 @@ export interface SetQueueResult {
 const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
   kind: "setQueue",
   number: 16,
-  level: featureLevels.second,
-  levelOf({ settings }) {
-    if (transactionSettingOf(settings)) return featureLevels.transactions;
-    return settings?.ordered ? featureLevels.rules : featureLevels.second;
-  },
   admission: (_, { queue, settings }) =>
     settings ? footprintOfQueues([queue, ...targetQueuesOf(settings)]) : noFootprint,
   encode(out, { tenant, queue, settings }) {
@@ -74,9 +67,6 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
   apply(state, { tenant, queue: name, settings }) {
     const found = state.findQueue(tenant, name);
     if (!found && settings === null) return { kind: "queueSet", code: 0 };
-    if (!found && !state.hasQueueCapacity()) {
-      return { kind: "queueSet", code: errorCodes.overloaded.number };
-    }
     if (hasDeadLetterCycle(name, settings, (to) => state.findQueue(tenant, to)?.settings)) {
       return { kind: "queueSet", code: errorCodes.invalid_argument.number };
     }

@@ -1,7 +1,6 @@
 /** redrive and replay: rerun finished tasks with their attempts reset, if the guards allow it. */
 
 import { present } from "../../base/assert.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
 import { type RedriveCommand, type RedriveResult, refusedFlag } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
@@ -72,7 +71,7 @@ function footprintOfRerun(state: State, refs: TaskRefs, isSelected: TaskFilter):
         return blocks.get(key) ?? null;
       };
       let groups = selectByIds(state, refs, isSelected, blockOf);
-      for (const guard of hasLevel(state, "rules") ? state.guards : []) {
+      for (const guard of state.guards) {
         const veto = guard.predict?.({ row: store.row, block: blockOf }, groups);
         if (veto)
           groups = groups.filter(({ block, offsets: [offset = 0] }) => !veto(block, offset));
@@ -226,7 +225,6 @@ const redriveCommand: CommandType<RedriveCommand, RedriveResult> = {
     ids: field.rest,
   }),
   number: 6,
-  level: featureLevels.first,
   admission: footprintOfDead,
   ...rerunning(prefetchDead, selectDead),
   result: {
@@ -254,7 +252,6 @@ const redriveEndedCommand: CommandType<RedriveEndedCommand, RedriveEndedResult> 
     ids: field.rest,
   }),
   number: 14,
-  level: featureLevels.versioned,
   admission: (state, command) => footprintOfRerun(state, command, endedFilter(command)),
   ...rerunning<RedriveEndedCommand>(prefetchTasks, selectEnded),
   apply: redriveEnded,
@@ -282,7 +279,6 @@ const replayCommand: CommandType<ReplayCommand, RedriveResult> = {
     ids: field.rest,
   }),
   number: 18,
-  level: featureLevels.second,
   admission: (state, command) => footprintOfRerun(state, command, replayFilter(command)),
   ...rerunning<ReplayCommand>(prefetchTasks, selectReplayed),
   result: redriveCommand.result,

@@ -1,6 +1,5 @@
 /** Operator commands that give tasks another start time, priority or rank. */
 
-import { featureLevels } from "../../base/feature-level.ts";
 import type { RedriveResult } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
 import type { CommandType, QueueModule } from "../module.ts";
@@ -32,7 +31,6 @@ const reschedule: CommandType<RescheduleCommand, RedriveResult> = {
     ids: field.rest,
   }),
   number: 20,
-  level: featureLevels.second,
   admission: "settle",
   prefetch: prefetchTasks,
   apply(state, command) {
@@ -80,7 +78,6 @@ const setPriority: CommandType<SetPriorityCommand, RedriveResult> = {
     ids: field.rest,
   }),
   number: 21,
-  level: featureLevels.second,
   admission: "settle",
   prefetch: prefetchTasks,
   apply(state, command) {

@@ -13,7 +13,6 @@
 import { ByteReader, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { absentETag, type Precondition, satisfies } from "../../base/settings-etag.ts";
 import {
   encodeRow,
@@ -168,7 +167,7 @@ const resultCodec: ResultCodec<SettingsLogResult> = {
   ...structCodec<SettingsLogResult>("settingsVersion", { code: field.u8, version: field.u64 }),
   number: 120,
 };
-const common = { level: featureLevels.rules, admission: "settle", result: resultCodec } as const;
+const common = { admission: "settle", result: resultCodec } as const;
 
 type TypeLookup = (number: number) => CommandType | undefined;
 
@@ -197,8 +196,6 @@ function publish(
   const log = logOf(state);
   const etag = precondition.length > 0 ? type.etagOf?.(state, command) : undefined;
   if (!satisfies(etag ?? absentETag, precondition)) return errorCodes.precondition_failed.number;
-  const isFull = log.bytes >= constants.settingsLogBytesLegacy && !hasLevel(state, "admission");
-  if (isShared && isFull) return errorCodes.overloaded.number;
   const { code = 0 }: Kinded & { code?: number } = type.apply(state, command, at);
   if (code !== 0 || !isShared) return code;
   // Based on the time, so that versions increase even if shard 0 has lost its data.

@@ -4,7 +4,6 @@
  */
 
 import { type ByteReader, type ByteWriter, DecodeError } from "../../base/bytes.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { backoffPolicies } from "../../base/task/backoff-policies.ts";
 import type { ConfigureCommand, RaiseTokensCommand, Settings } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
@@ -15,7 +14,6 @@ import {
   doneResult,
   type QueueModule,
 } from "../module.ts";
-import { replicateDiagnosticCounts } from "../state/time-indexes.ts";
 
 /** The log indexes that `raiseTokens` skips: more than the lost tail of a log can contain. */
 const tokenOffsetStep = 2 ** 24;
@@ -54,7 +52,6 @@ export function decodeSettings(input: ByteReader): Settings {
 const configure: CommandType<ConfigureCommand, DoneResult> = {
   kind: "configure",
   number: 9,
-  level: featureLevels.first,
   admission: "leader",
   result: doneCodec,
   encode: (out, { settings }) => encodeSettings(out, settings),
@@ -68,7 +65,6 @@ const configure: CommandType<ConfigureCommand, DoneResult> = {
 const raiseTokens: CommandType<RaiseTokensCommand, DoneResult> = {
   ...structCodec<RaiseTokensCommand>("raiseTokens", {}),
   number: 10,
-  level: featureLevels.first,
   admission: "leader",
   result: doneCodec,
   apply(state) {
@@ -91,13 +87,10 @@ const raiseLevel: CommandType<RaiseLevelCommand, DoneResult> = {
   // Logged while the old level still applies, once the leader knows that all nodes can read it.
   ...structCodec<RaiseLevelCommand>("raiseLevel", { level: field.varint }),
   number: 11,
-  level: featureLevels.first,
   admission: "leader",
   result: doneCodec,
   apply(state, { level }) {
-    const wasCounted = hasLevel(state, "diagnostics");
     state.counters.featureLevel = Math.max(state.counters.featureLevel, level);
-    if (!wasCounted && hasLevel(state, "diagnostics")) replicateDiagnosticCounts(state);
     return doneResult;
   },
 };

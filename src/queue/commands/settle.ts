@@ -8,7 +8,6 @@
 import { assert, unreachable } from "../../base/assert.ts";
 import { asBuffer, type ByteReader, type ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
 import { type SettleBody, type SettleResult, settleOps } from "../command.ts";
 import { field, structCodec } from "../field-codec.ts";
@@ -228,8 +227,7 @@ class GroupSettler {
     const { block, reader, state } = this;
     const { op, offset, bytes, errorFrom, errorTo } = reader;
     if (op === settleOps.complete) {
-      const isTimed =
-        block.rules !== null && block.rules.workflow !== null && hasLevel(state, "diagnostics");
+      const isTimed = block.rules !== null && block.rules.workflow !== null;
       if (isTimed || (block.hasOptionalColumns && hasAttempts(block, offset))) {
         recordAttempt(state, block, offset, "completed", noError);
       }
@@ -449,7 +447,6 @@ const postpone: CommandType<PostponeCommand, SettleResult> = {
     groups: field.rest,
   }),
   number: 12,
-  level: featureLevels.versioned,
   admission: "settle",
   result: settledCodec,
   prefetch: (state, command) => prefetchSettle(state, command, []),

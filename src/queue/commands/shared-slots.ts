@@ -4,7 +4,6 @@
  */
 import { ByteReader } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { encodeRow, field, structCodec } from "../field-codec.ts";
 import {
   type CommandType,
@@ -28,7 +27,6 @@ const rowKey = "N";
 const setSlots: CommandType<SetSlotsCommand, DoneResult> = {
   ...structCodec<SetSlotsCommand>("setSlots", { max: field.varint }),
   number: 170,
-  level: featureLevels.admission,
   admission: "leader",
   result: doneCodec,
   apply(state, { max }) {
@@ -48,9 +46,7 @@ const leaderJob: LeaderJob<SetSlotsCommand> = {
   admission: "settle",
   watches: () => null,
   wait: (state, { poolBytes }) =>
-    state.slotsMax !== slotsFor(poolBytes) && hasLevel(state, "admission")
-      ? 0
-      : Number.POSITIVE_INFINITY,
+    state.slotsMax !== slotsFor(poolBytes) ? 0 : Number.POSITIVE_INFINITY,
   command: (_, { poolBytes }) => ({ kind: "setSlots", max: slotsFor(poolBytes) }),
 };
 

@@ -13,7 +13,6 @@
  */
 
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { field, structCodec } from "../field-codec.ts";
 import {
   type CommandType,
@@ -61,7 +60,6 @@ export function heldUntil(state: State, leaseMs: number): number {
 const anchorTime: CommandType<AnchorTimeCommand, DoneResult> = {
   ...structCodec<AnchorTimeCommand>("anchorTime", { term: field.varint, isBreak: field.bool }),
   number: 40,
-  level: featureLevels.second,
   admission: "leader",
   result: doneCodec,
   apply(state, { term, isBreak }) {

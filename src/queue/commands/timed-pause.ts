@@ -1,8 +1,3 @@
-/**
- * Pausing queues, and pauses that end automatically. Only a pause with an end time takes a row and
- * memory here.
- */
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
 import { structCodec } from "../field-codec.ts";
 import {
   type CommandType,
@@ -58,7 +53,7 @@ export function setQueuePaused(state: State, queue: Queue, paused: boolean, forM
 /** Returns the end of the pause after a timed one is added. It never shortens the current pause. */
 function endAfter(state: State, queue: Queue, forMs: number): number {
   const endMs = state.counters.timeMs + forMs;
-  if (!queue.paused || !hasLevel(state, "rules")) return endMs;
+  if (!queue.paused) return endMs;
   const currentMs = pauseEndOf(state, queue);
   return currentMs === 0 ? 0 : Math.max(currentMs, endMs);
 }
@@ -92,7 +87,6 @@ export interface EndPausesCommand {
 const endPauses: CommandType<EndPausesCommand, DoneResult> = {
   ...structCodec<EndPausesCommand>("endPauses", {}),
   number: 17,
-  level: featureLevels.second,
   admission: "leader",
   result: doneCodec,
   apply(state) {

@@ -9,7 +9,6 @@
  */
 import { asBuffer } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { field, structCodec } from "../field-codec.ts";
 import {
   type CommandType,
@@ -125,7 +124,6 @@ export interface TrimFinishedCommand {
 const trimFinished: CommandType<TrimFinishedCommand, DoneResult> = {
   ...structCodec<TrimFinishedCommand>("trimFinished", { queueId: field.varint }),
   number: 180,
-  level: featureLevels.transactions,
   admission: "leader",
   result: doneCodec,
   apply(state, { queueId }) {

@@ -4,7 +4,6 @@ import { assert } from "../../base/assert.ts";
 import { asBuffer, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { mergeAttributes } from "../../base/task/attributes.ts";
 import { attributesIn, withAttributes } from "../../base/task/metadata.ts";
 import { field, nullable, structCodec } from "../field-codec.ts";
@@ -40,7 +39,7 @@ export function updateTask(
   if (records === null) return errorCodes.payload_too_large.number;
   const growth = records.length - block.recordBytes;
   block.set(col.SIZE, offset, block.get(col.SIZE, offset) + growth);
-  const isInline = block.inlineRecords !== null && fitsInline(state, block, records);
+  const isInline = block.inlineRecords !== null && fitsInline(block, records);
   if (!isInline) state.overlay.replace(block.payloadKey, records);
   state.blockBytes -= block.memoryBytes;
   block.inlineRecords = isInline ? state.kept.copy(records) : null;
@@ -110,7 +109,6 @@ const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
     attributes: nullable(field.utf8),
   }),
   number: 195,
-  level: featureLevels.transactions,
   admission(state, { blockKey, payload, attributes }) {
     const rewritten = state.block(blockKey)?.recordBytes ?? 0;
     return footprintOfBytes(rewritten + (payload?.length ?? 0) + (attributes?.length ?? 0));

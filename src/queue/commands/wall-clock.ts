@@ -4,7 +4,6 @@
  */
 
 import { ByteReader } from "../../base/bytes.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import {
   encodeRow,
   type FieldCodec,
@@ -48,7 +47,6 @@ export interface SetWallClockCommand {
 const setWallClock: CommandType<SetWallClockCommand, DoneResult> = {
   ...structCodec<SetWallClockCommand>("setWallClock", { offsetMs: offset }),
   number: 130,
-  level: featureLevels.rules,
   admission: "leader",
   result: doneCodec,
   apply(state, { offsetMs }) {
@@ -71,7 +69,6 @@ export interface RepairClockCommand {
 const repairClock: CommandType<RepairClockCommand, DoneResult> = {
   ...structCodec<RepairClockCommand>("repairClock", { tenant: field.latin1 }),
   number: 131,
-  level: featureLevels.rules,
   admission: "settle",
   result: doneCodec,
   apply(state) {

@@ -3,7 +3,6 @@
  * queue. A task without rules in a queue without settings has neither.
  */
 import { constants } from "../../base/constants/index.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import { col, type TaskBlock, taskState } from "./block.ts";
 import { followUpPrefixes } from "./keys.ts";
 import type { State } from "./state.ts";
@@ -16,7 +15,7 @@ export function webhookOf({ rules, queue }: TaskBlock): string | undefined {
 /** Call it once for each task that finishes, after its columns are updated. */
 export function onTaskFinished(state: State, block: TaskBlock, offset: number): void {
   if (block.get(col.STATE, offset) === taskState.dead) recordDeadLetter(state, block, offset);
-  if (webhookOf(block) === undefined || !hasLevel(state, "second")) return;
+  if (webhookOf(block) === undefined) return;
   state.finishedTasks.push({ block, offset });
   state.pendingFollowUps.add(followUpPrefixes.webhook);
 }

@@ -33,8 +33,7 @@ export interface ClaimPlan {
   bytes: number;
   /** Whether the next task does not fit: it exceeds the byte limit, or a suspect must be alone. */
   full: boolean;
-  /** Whether suspects run alone (suspects.ts), and whether the plan's only task is one. */
-  readonly isolatesSuspects: boolean;
+  /** Whether the plan's only task is a suspect (suspects.ts). */
   hasSuspect: boolean;
   /** The queue whose suspect would have been the first task, but for `leavesSuspects`. */
   suspectQueue: Queue | null;
@@ -106,7 +105,7 @@ export class ReadyListWalker implements QueueWalker {
   /** Adds one task to the plan. Returns false if it does not fit. */
   protected add(plan: ClaimPlan, segment: Segment, block: TaskBlock, offset: number): boolean {
     const size = block.get(col.SIZE, offset) + responseOverheadBytes + 2 * block.queue.name.length;
-    const runsAlone = block.hasOptionalColumns && plan.isolatesSuspects && isSuspect(block, offset);
+    const runsAlone = block.hasOptionalColumns && isSuspect(block, offset);
     const isApart = runsAlone || plan.hasSuspect;
     if (plan.bytes > 0 && (isApart || plan.bytes + size > plan.command.bytesMax)) {
       plan.full = true;

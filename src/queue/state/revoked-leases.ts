@@ -12,7 +12,6 @@
 import { assert } from "../../base/assert.ts";
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
 import { type Pool, TenantSlots } from "../pools.ts";
 import { taskKeyOf } from "../rules.ts";
@@ -30,7 +29,7 @@ export const revokedLeasePool: Pool = {
 
 /** The part of a shard's state that revoked leases use. */
 interface Host extends Pick<LimiterHost, "overlay" | "memory" | "slotsMax" | "wake"> {
-  readonly counters: { readonly timeMs: number; readonly featureLevel: number };
+  readonly counters: { readonly timeMs: number };
   readonly queues: ReadonlyMap<number, Queue>;
   readonly limiters: Limiters;
   touchQueue(queue: Queue): void;
@@ -86,12 +85,8 @@ export class RevokedLeases {
   /** Starts the grace period of a task's lease. Call it before the task's columns change. */
   revoke(block: TaskBlock, offset: number): void {
     const { counters, overlay, limiters } = this.state;
-    if (!hasLevel(this.state, "rules")) return;
     // Without a slot, the lease frees its permits at once.
-    const hasSlot = hasLevel(this.state, "admission")
-      ? this.slots.hasCapacity(block.queue.tenant.name, this.state.slotsMax)
-      : this.size < constants.sharedSlots;
-    if (!hasSlot) return;
+    if (!this.slots.hasCapacity(block.queue.tenant.name, this.state.slotsMax)) return;
     const lease: RevokedLease = {
       blockKey: block.key,
       offset,

@@ -15,7 +15,7 @@
 import { assert } from "../../base/assert.ts";
 import { asBuffer, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels, hasLevel } from "../../base/feature-level.ts";
+import { featureLevels } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
 import type { ActiveState } from "../active-state.ts";
 import { type BatchMembers, noBatchMembers } from "../batch-members.ts";
@@ -93,7 +93,7 @@ export interface StateCounters {
   timeMs: number;
   nextSeq: number;
   nextQueueId: number;
-  /** The number of block keys derived from `featureLevels.rules` on. */
+  /** The number of block keys that the state machine has derived. */
   derivedBlocks: number;
   /** Added to the log index in lease tokens. */
   tokenOffset: number;
@@ -231,7 +231,7 @@ export class State {
 
   /** Returns the due time for a wall time that a client has named. `never` stays as it is. */
   dueAt(wallMs: number): number {
-    return wallMs < wallDueBase && hasLevel(this, "rules") ? wallDueBase + wallMs : wallMs;
+    return wallMs < wallDueBase ? wallDueBase + wallMs : wallMs;
   }
 
   /** Returns whether a due time has yet to be reached. */
@@ -407,11 +407,6 @@ export class State {
     this.memory.charge(queuePool, tenant.name, sign * queueBytes(name, settings));
   }
 
-  /** Returns whether `count` more queues fit. From the level `admission` on, only pools limit them. */
-  hasQueueCapacity(count = 1): boolean {
-    return this.queues.size + count <= constants.queuesPerShard || hasLevel(this, "admission");
-  }
-
   /** Drops an empty queue and its row. */
   dropQueue(queue: Queue): void {
     this.queues.delete(queue.id);
@@ -423,8 +418,7 @@ export class State {
     this.untrimmed.delete(queue);
     this.overlay.remove(prefixes.queue + u32String(queue.id));
     queue.tenant.names.queueChanged(queue.name, -1);
-    if (queue.tenant.queues.size === 0 && hasLevel(this, "admission"))
-      this.dropTenant(queue.tenant);
+    if (queue.tenant.queues.size === 0) this.dropTenant(queue.tenant);
   }
 
   /** Its cursor no longer matters, because any new queue gets a higher id. */

@@ -15,7 +15,6 @@
  */
 import { asBuffer, ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { hasLevel } from "../../base/feature-level.ts";
 import type { DecodedProgress, LogLines } from "../../base/task/progress.ts";
 import { col, type TaskBlock } from "./block.ts";
 import { prefixes } from "./keys.ts";
@@ -146,7 +145,6 @@ export function recordAttempt(
   error: Uint8Array,
   exception?: Buffer,
 ): void {
-  if (!hasLevel(state, "second")) return;
   const written = recordedAttempts(block, offset);
   const out = new ByteWriter(64 + Math.min(error.length, constants.attemptErrorBytes));
   out.varint(block.get(col.ATTEMPTS, offset));

@@ -1,15 +1,8 @@
 /** The settings that a block's tasks override. rules.ts resolves the effective values. */
 
-import { featureLevels } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
 import type { TaskFields } from "../../base/task/fields.ts";
-import {
-  batchIdIn,
-  decodeMetadata,
-  externalIdIn,
-  internalItems,
-  itemIn,
-} from "../../base/task/metadata.ts";
+import { decodeMetadata, externalIdIn, internalItems, itemIn } from "../../base/task/metadata.ts";
 
 export interface TaskRules {
   /** As logged and stored: metadata (base/task/metadata.ts) with only the fields that are rules. */
@@ -59,10 +52,4 @@ export function readRules(encoded: Buffer): TaskRules {
   if (recent.size === recentMax) recent.clear();
   recent.set(name, rules);
   return rules;
-}
-
-/** Returns the lowest feature level at which tasks with these rules may be created. */
-export function levelOfRules(encoded: Buffer): number {
-  if (externalIdIn(encoded) !== "") return featureLevels.transactions;
-  return batchIdIn(encoded) === "" ? featureLevels.second : featureLevels.steps;
 }

@@ -1,14 +1,3 @@
-/**
- * The indexes from which lists start with the newest task (shard/queries/newest.ts).
- *
- * - By creation: the key of a block with a version 7 id starts with its time, and so does the key of
- *   a keyed task's payload row.
- * - By failure: a failed or dead task has two rows, one for its queue and one for its tenant.
- *
- * Both are complete for what happens from `featureLevels.diagnostics` on. `Queue.unindexed` counts
- * the rest, so that a list knows whether it must scan for it.
- */
-import { hasLevel } from "../../base/feature-level.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
 import { col, isFailedOrDead, type TaskBlock, taskState } from "./block.ts";
 import { prefixes, readU48, u32String, u48String } from "./keys.ts";
@@ -44,10 +33,6 @@ export function failureKeys(block: TaskBlock, offset: number): string[] {
 
 /** Call it when a task has become failed or dead, after its columns are updated. */
 export function indexFailure(state: State, block: TaskBlock, offset: number): void {
-  if (!hasLevel(state, "diagnostics")) {
-    block.queue.addUnindexed(1, state.counters.timeMs);
-    return;
-  }
   markInFailureIndex(state, block, offset, true);
   for (const key of failureKeys(block, offset)) state.overlay.put(key, noValue);
 }
@@ -82,16 +67,4 @@ export function addDiagnosticCounts(block: TaskBlock): void {
   queue.completed += completed;
   queue.failed += failed;
   queue.addUnindexed(unindexed, untilMs);
-}
-
-/**
- * Call it when the shard reaches `featureLevels.diagnostics`. Until then each replica has derived the
- * counts on its own. From now on they are part of every queue row, which must be equal on all replicas.
- */
-export function replicateDiagnosticCounts(state: State): void {
-  for (const queue of state.queues.values()) {
-    queue.unindexedUntilMs = 0;
-    if (queue.unindexed > 0) queue.addUnindexed(0, state.counters.timeMs);
-    state.touchQueue(queue);
-  }
 }

@@ -83,7 +83,7 @@ import type {
   TaskSelection,
   TaskViewPage,
 } from "./admin.ts";
-import { assertFilterSupported, countOf, submitStep } from "./bulk-actions.ts";
+import { countOf, submitStep } from "./bulk-actions.ts";
 import {
   groupOf,
   type NodeDescription,
@@ -152,7 +152,6 @@ export class AdminRouter implements Admin {
     const { queue, tag, allowed = null, more = {} } = query;
     const states = maskOf(query.state && [query.state]);
     const filter = { tenant, queue, allowed, states, tag, more };
-    assertFilterSupported(this.routes, more);
     const after = query.after?.toString("latin1") ?? "";
     // One extra row reveals whether another page follows.
     const bounds = { after, limit: query.limit + 1, rows: rowsPerShard(readers.length) };

@@ -6,7 +6,6 @@
 import { constants } from "../../base/constants/index.ts";
 import type { Effects } from "../../base/effects.ts";
 import { QueueError } from "../../base/errors.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import type { TaskState } from "../../base/task/state.ts";
 import type { Command, CommandResult } from "../../queue/registry.ts";
 import { scanQuery, tasksQuery } from "../../shard/queries/core-queries.ts";
@@ -136,7 +135,6 @@ export class BulkRouter {
     after: string,
     limit: number,
   ): Promise<Scan> {
-    assertFilterSupported(this.routes, more);
     const filter = { tenant, queue, allowed, states: maskOf(states), tag, more };
     const bounds = { after, limit, rows: constants.listRowsExamined };
     return reads.query(scanQuery, { filter, bounds });
@@ -223,16 +221,6 @@ export class BulkRouter {
       }
     }
   }
-}
-
-/** @throws QueueError upgrading if an older node might ignore part of the filter, and match all tasks */
-export function assertFilterSupported(routes: ShardRoutes, more: SearchFilter): void {
-  if (more.shortId === undefined && more.errorFingerprint === undefined) return;
-  if (routes.holdsAll || routes.featureLevel >= featureLevels.diagnostics) return;
-  throw new QueueError(
-    "upgrading",
-    "shortId and errorFingerprint require that all nodes are upgraded",
-  );
 }
 
 /** Submits a step. The action spans all shards, so only a node that leads none redirects. */

@@ -5,7 +5,6 @@
 
 import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { decodeJson, encodeJson } from "../../shard/queries/wire.ts";
 import { type BroadcastDeps, broadcast } from "../remote/broadcast.ts";
 import type { PeerRequest } from "../remote/rpc-client.ts";
@@ -43,7 +42,7 @@ interface WorkersReport {
 export interface ConnectedWorkersDeps extends BroadcastDeps {
   readonly nodeId: string;
   readonly clock: Clock;
-  readonly routes: Pick<ShardRoutes, "callNode" | "featureLevel">;
+  readonly routes: Pick<ShardRoutes, "callNode">;
   /** Returns the tenant's worker streams in this process. */
   readonly streams: (tenant: string) => Iterable<WorkerSession>;
 }
@@ -133,10 +132,7 @@ export class ConnectedWorkers {
    */
   async list(tenant: string, queues: ReadonlySet<string> | null) {
     const request: WorkersRequest = { tenant, allowed: queues && [...queues] };
-    const isUpgraded = this.deps.routes.featureLevel >= featureLevels.diagnostics;
-    const others = isUpgraded
-      ? await broadcast<WorkersReport>(this.deps, rpcKinds.workers, request)
-      : [];
+    const others = await broadcast<WorkersReport>(this.deps, rpcKinds.workers, request);
     const reports = [this.report(request), ...others];
     const workers = new Map<string, ConnectedWorker>();
     for (const worker of reports.flatMap((report) => report.workers)) addWorker(workers, worker);

@@ -14,7 +14,6 @@ import {
 } from "../../base/cluster-problems.ts";
 import type { Timers } from "../../base/effects.ts";
 import { scanInSteps } from "../../base/fair-scheduler.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { type HealthWarning, isWarningVisible } from "../../base/health-warning.ts";
 import { queueCountsQuery, totalsQuery, workersQuery } from "../../shard/queries/core-queries.ts";
 import { failureKind, recentDeadQuery } from "../../shard/queries/failing-queues.ts";
@@ -149,13 +148,7 @@ export class OverviewRouter {
 
   /** Handles another node's request for this node's status. */
   handleRequest(request: PeerRequest): void {
-    const report = this.report();
-    // An older node does not know that these name a tenant, and would show them to all tenants.
-    const isUpgraded = this.deps.routes.featureLevel >= featureLevels.admission;
-    const findings = report.findings.filter(
-      ({ kind }) => isUpgraded || (kind !== "full_pool" && kind !== "blocked_schedule"),
-    );
-    request.reply([encodeJson({ ...report, findings })]);
+    request.reply([encodeJson(this.report())]);
   }
 
   async totals(tenant: string, allowed: AllowedQueues): Promise<TenantTotals> {

@@ -5,9 +5,7 @@
 
 import { constants } from "../../base/constants/index.ts";
 import type { Random } from "../../base/effects.ts";
-import { QueueError } from "../../base/errors.ts";
 import { type Steps, scanInSteps } from "../../base/fair-scheduler.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import type { ShardData } from "../../shard/queries/query.ts";
 import { digestOf, type QueueLoad, queueLoadsQuery } from "../../shard/queries/queue-loads.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
@@ -124,22 +122,15 @@ export class QueueFeed {
 }
 
 /**
- * Reads the queues of each shard that has no local replica. The shards of older nodes have none.
+ * Reads the queues of each shard that has no local replica.
  * @param tenant - "" for the busiest queues of all tenants
  * @throws QueueError no_leader
  */
 export async function readRemoteLoads(routes: ShardRoutes, tenant: string) {
   const reads: Promise<readonly QueueLoad[]>[] = [];
-  // An even older node treats an unknown query as a protocol error.
-  const shards = routes.featureLevel < featureLevels.admission ? 0 : routes.shardCount;
   const read = async (shard: number) => routes.reads(shard).query(queueLoadsQuery, { tenant });
-  for (let shard = 0; shard < shards; shard++) {
-    if (!routes.replica(shard)) reads.push(read(shard).catch(ifUpgrading));
+  for (let shard = 0; shard < routes.shardCount; shard++) {
+    if (!routes.replica(shard)) reads.push(read(shard));
   }
   return Promise.all(reads);
-}
-
-function ifUpgrading(error: unknown): readonly QueueLoad[] {
-  if (error instanceof QueueError && error.code === "upgrading") return [];
-  throw error;
 }

@@ -10,11 +10,10 @@ import type { StoreId } from "../../base/brand.ts";
 import { DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { type Effects, oncePerIteration, type TimerHandle } from "../../base/effects.ts";
-import { type NodeLevels, readsPlacement } from "../../base/feature-level.ts";
 import type { Shard } from "../../shard/shard-port.ts";
 import type { LeaseCancellation } from "../router.ts";
 import type { PeerFrames, PeerReceiver } from "../shard-routes.ts";
-import { decodeLegacyWork, decodeOffers, decodeWork, workFrames } from "./work-frames.ts";
+import { decodeOffers, decodeWork, workFrames } from "./work-frames.ts";
 import { WorkPublisher } from "./work-publisher.ts";
 import { WorkRoutes, type WorkRoutesDeps } from "./work-routes.ts";
 import type { WorkQueue, WorkSource } from "./work-source.ts";
@@ -97,8 +96,8 @@ export class WorkExchange implements PeerReceiver {
   /** Passes a leader's notice to the nodes that have no replica. Any of them may serve the worker. */
   leaseCanceled({ id, group }: Shard, notice: LeaseCancellation): void {
     const holders = group.members.map(({ storeId }) => this.deps.addressOf(storeId, id) ?? storeId);
-    for (const [peer, isLegacy] of this.routes.isLegacy) {
-      if (isLegacy || holders.includes(peer)) continue;
+    for (const peer of this.routes.peers) {
+      if (holders.includes(peer)) continue;
       const pending = this.notices.get(peer) ?? [];
       pending.push([id, notice]);
       this.notices.set(peer, pending);
@@ -117,26 +116,24 @@ export class WorkExchange implements PeerReceiver {
     this.notices.clear();
   }
 
-  connected(peer: StoreId, levels: NodeLevels): void {
-    if (this.routes.isLegacy.has(peer)) this.disconnected(peer);
-    this.routes.isLegacy.set(peer, !readsPlacement(levels));
+  connected(peer: StoreId): void {
+    if (this.routes.peers.has(peer)) this.disconnected(peer);
+    this.routes.peers.add(peer);
     this.deps.peersChanged();
   }
 
   disconnected(peer: StoreId): void {
-    this.routes.isLegacy.delete(peer);
+    this.routes.peers.delete(peer);
     this.publisher.disconnected(peer);
     this.deps.peersChanged();
     this.subscriber.disconnected(peer);
   }
 
   frame(from: StoreId, type: number, body: Buffer): void {
-    const { publisher, subscriber, routes, deps } = this;
+    const { publisher, subscriber, deps } = this;
     if (type === workFrames.watch) publisher.handleWatch(from, body);
     else if (type === workFrames.shardWork) subscriber.handleReport(from, decodeWork(body));
-    else if (type === workFrames.work) {
-      subscriber.handleReport(from, decodeLegacyWork(body, routes.leaders.indexOf(from)));
-    } else if (type === workFrames.offers) {
+    else if (type === workFrames.offers) {
       for (const offer of decodeOffers(body)) publisher.directory.offer(from, offer);
     } else {
       for (const [shard, notice] of decodeNotices(body))

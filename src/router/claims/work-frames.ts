@@ -8,9 +8,6 @@
  *              number of active keys, and whether it is limited
  *   offers     for each queue its name, a shard of the sender, and its top priority + 1 (0: no work)
  *   canceled   the JSON `[[shard, LeaseCancellation]]`
- *   work       like shardWork, for a node below level 11, which leads one shard: answered poll
- *              numbers; for each queue its name and ten counts; then optionally for each queue its
- *              number of active keys, and the position of each queue that is limited
  *
  * A queue is a tenant and a name, with "" for any queue. Each list starts with its length as a
  * varint.
@@ -19,7 +16,7 @@ import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import type { ShardWork, WatchedQueue } from "./work-source.ts";
 
 /** Frame types. They share their number space with router/remote/rpc-client.ts. */
-export const workFrames = { watch: 18, work: 19, shardWork: 40, offers: 41, canceled: 42 } as const;
+export const workFrames = { watch: 18, shardWork: 40, offers: 41, canceled: 42 } as const;
 
 const frameTypes: readonly number[] = Object.values(workFrames);
 
@@ -98,33 +95,6 @@ export function decodeWork(body: Buffer): WorkFrame {
     referrals: readList(input, next),
     shards: readList(input, readShard),
   }));
-  return { answered, reports };
-}
-
-export function encodeLegacyWork({ answered, reports }: WorkFrame): Buffer {
-  const out = new ByteWriter(48 * reports.length + 16);
-  writeNumbers(out, answered);
-  writeQueues(out, reports, ({ shards }) => {
-    for (const count of (shards[0] ?? noWork).ready) out.varint(count);
-  });
-  for (const { shards } of reports) out.varint((shards[0] ?? noWork).keyCount);
-  for (const [i, { shards }] of reports.entries()) if (shards[0]?.isLimited) out.varint(i);
-  return out.finish();
-}
-
-/** @param shard - the sender's shard @throws DecodeError */
-export function decodeLegacyWork(body: Buffer, shard: number): WorkFrame {
-  const input = new ByteReader(body);
-  const next = () => input.varint();
-  const answered = readList(input, next);
-  const rows = readList(input, () => ({ ...readQueue(input), ready: noWork.ready.map(next) }));
-  const keyCounts = input.left > 0 ? rows.map(next) : [];
-  const limited = new Set<number>();
-  while (input.left > 0) limited.add(next());
-  const reports = rows.map(({ tenant, queue, ready }, i) => {
-    const work = { shard, ready, keyCount: keyCounts[i] ?? 0, isLimited: limited.has(i) };
-    return { tenant, queue, referrals: [], shards: ready.some(Boolean) ? [work] : [] };
-  });
   return { answered, reports };
 }
 

@@ -11,7 +11,7 @@ import type { TenantQueues } from "../../shard/queries/queue-counts.ts";
 import type { Shard } from "../../shard/shard-port.ts";
 import type { PeerFrames } from "../shard-routes.ts";
 import { WorkDirectory } from "./work-directory.ts";
-import { decodeWatch, encodeLegacyWork, encodeWork, workFrames } from "./work-frames.ts";
+import { decodeWatch, encodeWork, workFrames } from "./work-frames.ts";
 import { WorkOffers } from "./work-offers.ts";
 import type { WorkRoutes } from "./work-routes.ts";
 import { anyQueue, type ShardWork, type WatchedQueue, type WorkQueue } from "./work-source.ts";
@@ -155,9 +155,6 @@ export class WorkPublisher {
   /** Sends the pending reports. Returns false if some must be retried. */
   private publish(listener: Listener): boolean {
     const { link, routes } = this.deps;
-    const isLegacy = routes.isLegacy.get(listener.storeId);
-    const type = isLegacy ? workFrames.work : workFrames.shardWork;
-    const encode = isLegacy ? encodeLegacyWork : encodeWork;
     const limit = Math.ceil(constants.watchFrameQueues / (routes.led.length || 1));
     while (listener.dirty.size > 0 || listener.polls.length > 0 || listener.isDue) {
       const some = [...queuesOf(listener.dirty, limit)];
@@ -167,8 +164,8 @@ export class WorkPublisher {
         return { ...queue, referrals, shards: this.workOf(queue) };
       });
       const isLast = reports.length < limit;
-      const body = encode({ answered: isLast ? listener.polls : [], reports });
-      if (!link.send(listener.storeId, type, [body])) return false;
+      const body = encodeWork({ answered: isLast ? listener.polls : [], reports });
+      if (!link.send(listener.storeId, workFrames.shardWork, [body])) return false;
       for (const { tenant, queue } of some) forget(listener.dirty, tenant, queue);
       if (!isLast) continue;
       listener.polls = [];

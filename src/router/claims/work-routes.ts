@@ -12,8 +12,8 @@ export interface WorkRoutesDeps {
 }
 
 export class WorkRoutes {
-  /** The connected peers, each with whether it is below feature level 11. */
-  readonly isLegacy = new Map<StoreId, boolean>();
+  /** The connected peers. */
+  readonly peers = new Set<StoreId>();
   /** By shard: its leader, if that is this node or a connected one. */
   leaders: readonly (StoreId | undefined)[] = [];
   /** The shards that this node leads. */
@@ -36,7 +36,7 @@ export class WorkRoutes {
     const { self, shards, leaderOf } = this.deps;
     const leaders = shards.map((shard, id) => {
       const leader = shard?.leads ? self : leaderOf(id);
-      return leader === self || (leader && this.isLegacy.has(leader)) ? leader : undefined;
+      return leader === self || (leader && this.peers.has(leader)) ? leader : undefined;
     });
     this.led = shards.filter((shard): shard is Shard => shard?.leads === true);
     const version = `${leaders} ${shards.map((shard) => shard?.id)}`;
@@ -48,13 +48,13 @@ export class WorkRoutes {
     this.remoteLeaders = [
       ...new Set(leaders.flatMap((one, id) => (one && !shards[id] ? one : []))),
     ];
-    this.direct = this.remoteLeaders.filter((one) => !this.isLarge || this.isLegacy.get(one));
+    this.direct = this.isLarge ? [] : this.remoteLeaders;
     return true;
   }
 
   /**
    * Returns the directory for a key, if the cluster is large: the leader of the shard to which the
-   * key hashes, or of the next one that has a suitable leader.
+   * key hashes, or of the next one that has a leader.
    */
   directoryOf(key: string): StoreId | undefined {
     const { leaders } = this;
@@ -62,7 +62,7 @@ export class WorkRoutes {
     const first = homeShardOfKey(key, leaders.length);
     for (let i = 0; i < leaders.length; i++) {
       const leader = leaders[(first + i) % leaders.length];
-      if (leader && !this.isLegacy.get(leader)) return leader;
+      if (leader) return leader;
     }
     return undefined;
   }

@@ -4,7 +4,6 @@
  */
 import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { ignoreQueueError } from "../shard-client.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import type { PeerRequest } from "./rpc-client.ts";
@@ -39,7 +38,6 @@ export class ClusterActivity {
     this.seenMs[topic] = nowMs;
     if (nowMs - (this.sentMs[topic] as number) < constants.activityNoticeMs) return;
     this.sentMs[topic] = nowMs;
-    if (routes.featureLevel < featureLevels.placement) return;
     for (const shard of routes.observers().values()) {
       const sent = routes.remote(shard)?.request(rpcKinds.activity, Buffer.of(topic), () => null);
       sent?.catch(ignoreQueueError);
@@ -67,7 +65,6 @@ export class ClusterActivity {
   isQuiet(topic: Topic): boolean {
     const { routes } = this;
     if (routes.holdsAll || !routes.leadsAny) return false;
-    if (routes.featureLevel < featureLevels.placement) return false;
     return this.clock.monotonicMs() - (this.seenMs[topic] as number) > constants.activityQuietMs;
   }
 }

@@ -9,7 +9,7 @@ import {
   writeMetadataTails,
 } from "../../shard/queries/metadata-codec.ts";
 
-/** The flags of a grant. Suspects exist only from `featureLevels.rules`. */
+/** The flags of a grant. */
 const flagMetadata = 1;
 const flagSuspect = 2;
 

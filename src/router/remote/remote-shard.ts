@@ -24,8 +24,6 @@ export interface ShardTarget {
   overloadReason(tenant: string, bytes: number): string;
   submit(command: Command, bulkBytes: number, callback: CommandCallback): void;
   create(draft: CreateDraft): void;
-  /** Returns the error if the command needs a higher feature level than the cluster's, or null. */
-  upgradeError(command: Command): QueueError | null;
 }
 
 /** The outcome of a forwarded claim. */
@@ -63,10 +61,6 @@ export class RemoteShard implements ShardTarget {
     return "too many requests are in flight to another node";
   }
 
-  upgradeError(command: Command): QueueError | null {
-    return this.options.upgradeError(command);
-  }
-
   submit(command: Command, bulkBytes: number, callback: CommandCallback): void {
     const upgradeError = this.options.upgradeError(command);
     if (upgradeError) {
@@ -81,11 +75,6 @@ export class RemoteShard implements ShardTarget {
 
   create(draft: CreateDraft): void {
     const { rules } = draft;
-    const upgradeError = rules && this.options.upgradeError({ ...placeholderCreate, rules });
-    if (upgradeError) {
-      this.calls.fail(draft, upgradeError);
-      return;
-    }
     const kind = rules ? rpcKinds.createWithRules : rpcKinds.create;
     this.call(kind, encodeDraft(draft), {
       done: (body) => {
@@ -121,18 +110,6 @@ export class RemoteShard implements ShardTarget {
     });
   }
 }
-
-/** A placeholder create, for checking whether the cluster's feature level supports given rules. */
-export const placeholderCreate = {
-  kind: "create",
-  tenant: "",
-  queue: "",
-  priority: 0,
-  key: Buffer.alloc(0),
-  count: 0,
-  requestHash: null,
-  records: Buffer.alloc(0),
-} as const;
 
 /** Turns a redirect into a retryable error: this node will soon learn the new leader. */
 function withoutRedirect(error: QueueError): QueueError {

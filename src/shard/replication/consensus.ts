@@ -147,7 +147,7 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
       if (isKeptAlive) raft.tick();
       return isKeptAlive;
     }
-    if (!this.isQuiescent || deps.link?.allowsKeepalives(this.others) === false) return false;
+    if (!this.isQuiescent) return false;
     raft.tick(true);
     // It may have lost its quorum.
     if (raft.role === "leader") deps.link?.sendKeepalives(this.others);

@@ -8,7 +8,6 @@ import { assert } from "../../base/assert.ts";
 import { type LogIndex, type Term, toLogIndex, toTerm } from "../../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels } from "../../base/feature-level.ts";
 import { keyBytes, prefixes, u64String } from "../../queue/state/keys.ts";
 import { isSingleMember } from "../../raft/conf-change.ts";
 import { readMembership, writeMembership } from "../../raft/conf-change-codec.ts";
@@ -61,12 +60,6 @@ interface SizeMark {
 type LogBatch = Pick<KvBatch, "put" | "putTransient" | "del">;
 
 export class LogStore implements LogReader {
-  /**
-   * The feature level of the newest checkpoint that precedes any later batch. A release without
-   * journal support rejects the store because of that checkpoint, so entries may be journaled only
-   * after it.
-   */
-  storedLevel: number = featureLevels.first;
   /** The cache size for applied entries. It serves followers that are slightly behind. */
   cacheBytes: number = constants.logCacheBytes;
   private readonly kv: Kv;
@@ -219,7 +212,7 @@ export class LogStore implements LogReader {
   append(batch: LogBatch, entries: readonly Entry[], commit: LogIndex): void {
     const first = entries[0];
     if (!first) return;
-    this.put(batch, commitKey, keyBytes(u64String(commit)));
+    batch.putTransient(commitKey, keyBytes(u64String(commit)));
     const last = this.lastIndex();
     assert(
       first.index <= last + 1 && first.index > this.compactedIndex,
@@ -240,16 +233,11 @@ export class LogStore implements LogReader {
       }
     }
     for (const entry of entries) {
-      this.put(batch, entryKey(entry.index), encodeLogEntry(entry));
+      batch.putTransient(entryKey(entry.index), encodeLogEntry(entry));
       this.entriesInMemory.push(entry);
       this.bytesInMemory += entry.data.length;
       this.totalBytes += entry.data.length;
     }
-  }
-
-  private put(batch: LogBatch, key: Buffer, row: Buffer): void {
-    if (this.storedLevel >= featureLevels.journal) batch.putTransient(key, row);
-    else batch.put(key, row);
   }
 
   /**

@@ -7,7 +7,6 @@ import { assert } from "../../base/assert.ts";
 import type { StoreId } from "../../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import type { Timers } from "../../base/effects.ts";
-import { readsPlacement } from "../../base/feature-level.ts";
 import type { NetworkMessage } from "../../raft/types.ts";
 import {
   type Channel,
@@ -30,8 +29,6 @@ import {
 export interface GroupLink {
   /** Returns false if the message was definitely not sent. */
   send(message: NetworkMessage, timeMs: number, keptFrom: number): boolean;
-  /** Returns false if one of the members runs a release that does not know keepalives. */
-  allowsKeepalives(members: readonly StoreId[]): boolean;
   sendKeepalives(members: readonly StoreId[]): void;
   /** Sends a frame of the shard on the bulk channel. */
   sendBulk(to: StoreId, type: number, parts: readonly Uint8Array[]): boolean;
@@ -84,9 +81,6 @@ export class PeerLink implements TransportListener {
   private readonly heartbeats = new Map<StoreId, Heartbeat[]>();
   /** The groups whose keepalives are about to be sent, by peer. */
   private readonly keepalives = new Map<StoreId, ByteWriter>();
-  /** The connected peers that do not know keepalives. */
-  private readonly olderPeers = new Set<StoreId>();
-  private readonly isOlder = (id: StoreId) => this.olderPeers.has(id);
 
   constructor(deps: PeerLinkDeps) {
     this.deps = deps;
@@ -117,7 +111,6 @@ export class PeerLink implements TransportListener {
         }
         return transport.send(message.to, channelOf(message), group, shardFrames.raft, parts);
       },
-      allowsKeepalives: (members) => !members.some(this.isOlder),
       sendKeepalives: (members) => this.queueKeepalives(members, group),
       sendBulk: (to, type, parts) => transport.send(to, "bulk", group, type, parts),
       whenBulkBelow: (to, bytes, callback) => transport.whenBelow(to, "bulk", bytes, callback),
@@ -164,8 +157,7 @@ export class PeerLink implements TransportListener {
   }
 
   private sendGroups(to: StoreId, type: number, groups: ByteWriter): void {
-    // An older peer may have connected since the keepalives were queued.
-    if (groups.length === 0 || this.isOlder(to)) return;
+    if (groups.length === 0) return;
     this.transport.send(to, "control", nodeGroup, type, [groups.finish()]);
   }
 
@@ -223,7 +215,6 @@ export class PeerLink implements TransportListener {
   }
 
   connected(peer: NodeIdentity): void {
-    if (!readsPlacement(peer.levels)) this.olderPeers.add(peer.storeId);
     // The peer may have to catch up, or may allow a higher feature level.
     for (const receiver of this.groups.values()) receiver.keepalives?.wake();
     this.node?.peerConnected(peer);
@@ -231,7 +222,6 @@ export class PeerLink implements TransportListener {
 
   disconnected(storeId: StoreId, reset: boolean): void {
     assert(storeId > 0, "a peer's id", storeId);
-    this.olderPeers.delete(storeId);
     for (const receiver of [...this.groups.values()]) receiver.peerDisconnected(storeId, reset);
     this.node?.peerDisconnected(storeId);
   }

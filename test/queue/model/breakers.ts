@@ -42,7 +42,7 @@ export class ModelBreakers {
    * Drops breakers that have been idle for too long, or that the settings no longer enable.
    * @param retimes - whether a changed open period applies to open breakers
    */
-  sync(queues: readonly ModelQueue[], now: number, retimes: boolean): void {
+  sync(queues: readonly ModelQueue[], now: number): void {
     for (const [name, count] of this.counts) {
       const { until, probe, changed } = count;
       const [id, key = ""] = name.split(" ");
@@ -52,7 +52,7 @@ export class ModelBreakers {
       if (!queue) continue;
       const openMs = openMsOf(queue);
       const isChanged = openMs !== (count.openMs ?? openMs);
-      if (retimes && isChanged && until > now) count.until = Math.max(now, changed + openMs);
+      if (isChanged && until > now) count.until = Math.max(now, changed + openMs);
       count.openMs = openMs;
     }
   }

@@ -4,7 +4,6 @@
  * in round robin.
  */
 import { errorCodes } from "../../../src/base/errors.ts";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import type { LimitRule, LimitSettings } from "../../../src/base/limit-rules.ts";
 import { permitsOf, slackMsOf, windowMsOf } from "../../../src/base/limit-rules.ts";
 import type { Allocation } from "../../../src/features/limits/allocation/state.ts";
@@ -239,13 +238,9 @@ export class ModelLimits {
     }
     const layer = op.rule && { rule: op.rule, untilMs: op.forMs && this.model.now + op.forMs };
     const before = limit.overrides.get(op.key) ?? null;
-    this.override(limit, op.key, layer && this.hasCurrentRules ? withLayer(before, layer) : layer);
+    this.override(limit, op.key, layer && withLayer(before, layer));
     this.limitChanged(limit);
     return 0;
-  }
-
-  private get hasCurrentRules(): boolean {
-    return this.model.level >= featureLevels.rules;
   }
 
   private override(limit: ModelLimit, key: string, override: KeyOverride | null): void {
@@ -257,11 +252,11 @@ export class ModelLimits {
 
   private changeRules(pools: Iterable<ModelPool>, change: () => void): void {
     const before = [...pools].map((pool) => ({ pool, rule: pool.rule }));
-    if (this.hasCurrentRules) for (const { pool } of before) pool.sync(this.model.now);
+    for (const { pool } of before) pool.sync(this.model.now);
     change();
     for (const { pool, rule } of before) {
       pool.stopSaving();
-      if (this.hasCurrentRules) pool.retime(rule, this.model.now);
+      pool.retime(rule, this.model.now);
     }
   }
 
@@ -337,7 +332,7 @@ export class ModelLimits {
   /** Updates derived state after time has advanced or an operation was applied. */
   sync(): void {
     const { now, queues } = this.model;
-    this.breakers.sync(queues, now, this.model.level >= featureLevels.rules);
+    this.breakers.sync(queues, now);
     for (const limit of this.limits.values()) {
       for (const [key, override] of limit.overrides) {
         const isDue = override.untilMs > 0 && override.untilMs <= now;
@@ -382,7 +377,7 @@ export class ModelLimits {
       const all = [...after, ...some.filter((queue) => queue.id <= cursor)];
       const size = after.length >= op.count ? op.count : after.length + op.count;
       yield [priority, all.slice(0, size)] as const;
-      for (const queue of this.hasCurrentRules ? all.slice(size) : []) {
+      for (const queue of all.slice(size)) {
         const isUsedUp = this.allPools(queue).some((pool) => left.get(pool)?.lacking);
         if (!isUsedUp) yield [priority, [queue] as ModelQueue[]] as const;
       }
@@ -468,7 +463,7 @@ export class ModelLimits {
     for (const [pool, { lacking, refused = null }] of left) {
       if (lacking === 0 || typeof pool === "string") continue;
       pool.need = lacking;
-      pool.savesFor = this.hasCurrentRules ? refused : null;
+      pool.savesFor = refused;
       pool.savesSince = this.model.stamp;
     }
     for (const task of tasks) {

@@ -4,7 +4,7 @@
  */
 
 import { errorCodes } from "../../../src/base/errors.ts";
-import { type BlockOrigin, derivedBlockKey, legacyBlockKey } from "../../../src/base/task/id.ts";
+import { derivedBlockKey } from "../../../src/base/task/id.ts";
 import type { ScheduleDefinition } from "../../../src/features/schedules/state.ts";
 import type { Settings } from "../../../src/queue/command.ts";
 import { taskState } from "../../../src/queue/state/block.ts";
@@ -69,7 +69,6 @@ export class Model {
   revoked: { task: ModelTask; token: number; worker: string; until: number }[] = [];
   private tokenOffset = 0;
   private derivedBlocks = 0;
-  level = 1;
   /** Wall time minus queue time, and the queue times from which it had each value. */
   wallOffset = 0;
   readonly offsets: { readonly from: number; readonly offset: number }[] = [];
@@ -103,7 +102,7 @@ export class Model {
     if (isOutsideModel(op)) throw new Error(`${op.kind}: what holds for it has a test of its own`);
     switch (op.kind) {
       case "create":
-        return this.create(op, index, offset);
+        return this.create(op);
       case "claim":
         return this.claim(op, (index + this.tokenOffset) * 4096 + offset);
       case "settle":
@@ -133,7 +132,7 @@ export class Model {
       case "purge":
         return purge(this, op);
       case "pause":
-        pauseQueue(this.queue(op.tenant, op.queue), op, this.now, this.level >= 5);
+        pauseQueue(this.queue(op.tenant, op.queue), op, this.now);
         return { kind: "paused", paused: op.paused, code: 0 };
       case "closeQueue":
         return this.closed.set(op);
@@ -161,11 +160,9 @@ export class Model {
         this.tokenOffset += 2 ** 24;
         this.limits.invalidateAllocations();
         return { kind: "done" };
-      case "raiseLevel":
-        this.level = Math.max(this.level, op.level);
-        return { kind: "done" };
       case "setWallClock":
         return this.setWallClock(op.offsetMs);
+      case "raiseLevel":
       case "repairClock":
         return { kind: "done" };
       case "dropQueues":
@@ -173,7 +170,7 @@ export class Model {
         return { kind: "done" };
       case "setSchedule":
       case "changeSchedule":
-      case "runSchedule":
+      case "requestRuns":
       case "moveSchedules":
         return this.schedules.apply(op, index, offset);
       default:
@@ -181,15 +178,14 @@ export class Model {
     }
   }
 
-  newBlockKey(origin: BlockOrigin): string {
-    if (this.level < 5) return legacyBlockKey(this.now, origin).toString("latin1");
+  newBlockKey(): string {
     return derivedBlockKey(this.now, this.derivedBlocks++, 0).toString("latin1");
   }
 
   /** Returns the keys of a new block of a schedule's tasks: its own, then those of its copies. */
-  newBlockKeys({ tenant, queue }: ScheduleDefinition, origin: BlockOrigin): string[] {
+  newBlockKeys({ tenant, queue }: ScheduleDefinition): string[] {
     const queues = [queue, ...copiesOf(this.queue(tenant, queue))];
-    return queues.map((_, variant) => this.newBlockKey({ ...origin, variant }));
+    return queues.map(() => this.newBlockKey());
   }
 
   /** Creates a schedule's task. The tasks of one block become ready together. */
@@ -211,12 +207,7 @@ export class Model {
       const order = known ? (block.tasks[0]?.order ?? 0) : ++this.stamp;
       const spec = specOf(name, record);
       block.tasks.push(
-        newTask(
-          block,
-          offset,
-          i === 0 || this.level < 5 ? spec : copiedSpec(spec, block.queue),
-          order,
-        ),
+        newTask(block, offset, i === 0 ? spec : copiedSpec(spec, block.queue), order),
       );
     }
   }
@@ -266,7 +257,7 @@ export class Model {
     return this.queues.find((queue) => queue.tenant === tenant && queue.name === name);
   }
 
-  private create(op: Of<"create">, index: number, offset: number): Outcome {
+  private create(op: Of<"create">): Outcome {
     this.created++;
     const refuse = (code: number): Outcome => {
       return {
@@ -294,22 +285,22 @@ export class Model {
     const queue = this.queue(op.tenant, op.queue);
     const block: ModelBlock = { key, queue, priority, createdAt: this.now, hash, rules, tasks: [] };
     const order = ++this.stamp;
-    const wallOffset = this.level >= 5 ? this.wallOffset : null;
+    const { wallOffset } = this;
     block.tasks = op.tasks.map((spec, offset) => newTask(block, offset, spec, order, wallOffset));
     this.blocks.set(op.key, block);
-    for (const [i, name] of copiesOf(queue).entries()) {
+    for (const name of copiesOf(queue)) {
       const to = this.queue(op.tenant, name);
       const copy: ModelBlock = {
         ...block,
-        key: this.newBlockKey({ index, position: offset, blockCount: 0, variant: i + 1 }),
+        key: this.newBlockKey(),
         queue: to,
         hash: null,
-        rules: this.level >= 5 ? copiedRules(block.rules, to) : block.rules,
+        rules: copiedRules(block.rules, to),
         tasks: [],
       };
       const copyOrder = ++this.stamp;
       copy.tasks = op.tasks.map((spec, at) =>
-        newTask(copy, at, this.level >= 5 ? copiedSpec(spec, to) : spec, copyOrder, wallOffset),
+        newTask(copy, at, copiedSpec(spec, to), copyOrder, wallOffset),
       );
       this.blocks.set(copy.key, copy);
     }
@@ -380,7 +371,7 @@ export class Model {
   }
 
   private isSuspect(task: ModelTask | undefined): boolean {
-    if (this.level < 5 || !task) return false;
+    if (!task) return false;
     return task.crashes > 0 && isAtRisk(task, task.crashes);
   }
 
@@ -402,7 +393,7 @@ export class Model {
   private revoke(task: ModelTask): void {
     this.limits.breakers.ended(task, "none", this.now);
     const { token, worker } = task;
-    if (this.level >= 5) this.revoked.push({ task, token, worker, until: this.now + 10_000 });
+    this.revoked.push({ task, token, worker, until: this.now + 10_000 });
   }
 
   private confirm(op: SettleItems, item: SettleItem): void {
@@ -432,7 +423,7 @@ export class Model {
     if (op !== "heartbeat") this.limits.breakers.ended(task, attemptOf(op), this.now);
     if (op !== "release" && op !== "heartbeat") {
       task.startBy = 0;
-      task.isStarted = this.level >= 5;
+      task.isStarted = true;
       task.crashes = 0;
     }
     switch (op) {
@@ -479,7 +470,7 @@ export class Model {
     task.order = 0;
     task.updated = this.now;
     if (state !== canceled && state !== expired) task.abandons = 0;
-    this.webhooks.ended(task, state, this.now, this.level);
+    this.webhooks.ended(task, state, this.now);
   }
 
   comeBack(task: ModelTask, wait: number, order: number): void {
@@ -555,20 +546,19 @@ export class Model {
       const isExcused = task.trace?.op !== "expired" && leases.length > 64 && isAtRisk(task, 1);
       task.trace = { op: "expired", result: null, error: "" };
       const isUnknown = task.leaseMs % 1000 === 1 && task.due === task.updated + task.leaseMs;
-      const wasLost = this.level >= 3 && isUnknown && task.attempts >= task.max;
+      const wasLost = isUnknown && task.attempts >= task.max;
       this.limits.breakers.ended(task, wasLost ? "none" : "failure", this.now);
       if (wasLost) {
         task.attempts--;
         task.abandons++;
         task.startBy = 0;
-        task.isStarted = this.level >= 5;
+        task.isStarted = true;
         this.comeBack(task, abandonWait(task.abandons), order);
         continue;
       }
       task.abandons = 0;
       const most = ruleFor(task.block, "maxCrashes") ?? Number.POSITIVE_INFINITY;
-      if (this.level >= 5 ? !isExcused || most === 1 : most < Number.POSITIVE_INFINITY)
-        task.crashes++;
+      if (!isExcused || most === 1) task.crashes++;
       if (task.attempts >= task.max || task.crashes >= most) this.end(task, dead);
       else this.comeBack(task, backoffOf(this.settings, task), order);
     }

@@ -8,7 +8,6 @@ type Of<K extends Op["kind"]> = Extract<Op, { kind: K }>;
 /** The part of the model that these commands use. */
 export interface Tasks {
   readonly now: number;
-  readonly level: number;
   readonly wallOffset: number;
   stamp: number;
   wall(time: number): number;
@@ -83,7 +82,7 @@ export function moveTasks(model: Tasks, op: Of<"reschedule">): Outcome {
     const isNew = task.attempts === 0 && !task.isStarted;
     task.startBy = isNew ? startByOf(task.block, model.now + wait) : 0;
     model.comeBack(task, wait, ++model.stamp);
-    const follows = wait > 0 && model.level >= 5;
+    const follows = wait > 0;
     task.follows = { due: follows, startBy: follows };
     count++;
   }

@@ -2,14 +2,18 @@
  * Schedules in the naive model. Each scheduled time is handled separately, and creates its task
  * through the model. The leader's decisions (times, missed runs) come with the commands.
  */
+import assert from "node:assert/strict";
 import { ByteWriter } from "../../../src/base/bytes.ts";
 import { errorCodes } from "../../../src/base/errors.ts";
-import type { BlockOrigin } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
 import type {
   MoveSchedulesCommand,
   SetScheduleCommand,
 } from "../../../src/features/schedules/commands.ts";
+import type {
+  RequestRunsCommand,
+  RequestRunsResult,
+} from "../../../src/features/schedules/manual-runs.ts";
 import type { ScheduleDefinition } from "../../../src/features/schedules/state.ts";
 import { taskState } from "../../../src/queue/state/block.ts";
 import { encodeTaskRecord, RecordCursor } from "../../../src/queue/state/task-record.ts";
@@ -30,20 +34,14 @@ export interface ModelSchedule {
 /** The part of the model that schedules use. */
 export interface ScheduleHost {
   readonly now: number;
-  readonly level: number;
-  newBlockKeys(definition: ScheduleDefinition, origin: BlockOrigin): string[];
+  newBlockKeys(definition: ScheduleDefinition): string[];
   createTask(definition: ScheduleDefinition, task: TaskName, keys: readonly string[]): void;
   stateOf(task: TaskName): number;
   isRevoked(task: TaskName): boolean;
   cancelTask(tenant: string, task: TaskName): void;
 }
 
-const answer = (code: number): ScheduleOutcome => ({
-  kind: "scheduled",
-  code,
-  blockKey: "",
-  offset: 0,
-});
+const answer = (code: number): ScheduleOutcome => ({ kind: "scheduled", code });
 
 export class ModelSchedules {
   readonly all = new Map<string, ModelSchedule>();
@@ -60,48 +58,53 @@ export class ModelSchedules {
     op: ScheduleOp,
     index: number,
     offset: number,
-  ): ScheduleOutcome | { readonly kind: "done" } {
-    const ids = new BlockIds(this.host, index, offset);
+  ): ScheduleOutcome | RequestRunsResult | { readonly kind: "done" } {
+    const ids = new BlockIds(this.host);
     if (op.kind === "setSchedule") return this.set(op, index * 4096 + offset);
     if (op.kind === "moveSchedules") {
       for (const move of op.moves) this.move(move, ids);
       return { kind: "done" };
     }
     const schedule = this.all.get(`${op.tenant}\0${op.name}`);
+    if (op.kind === "requestRuns") return this.runNow(schedule, op, ids);
     if (!schedule) return answer(errorCodes.not_found.number);
-    if (op.kind === "runSchedule") {
-      const task = this.make(schedule, ids);
-      this.manual.add(task);
-      return { kind: "scheduled", code: 0, blockKey: task.key, offset: task.offset };
-    }
     if (op.action === "delete") this.all.delete(`${op.tenant}\0${op.name}`);
     else if (schedule.paused !== (op.action === "pause")) {
       schedule.paused = !schedule.paused;
       const isDue = schedule.next > 1 && schedule.next + schedule.definition.shiftMs <= op.fromMs;
-      schedule.held = this.host.level >= 5 && (schedule.held || (schedule.paused && isDue));
+      schedule.held = schedule.held || (schedule.paused && isDue);
       if (!schedule.paused && !schedule.held && schedule.next !== 0) schedule.next = 1;
     }
     return answer(0);
+  }
+
+  /** The model covers only single manual runs that ignore overlaps. */
+  private runNow(
+    schedule: ModelSchedule | undefined,
+    { overlap, toMs, nowMs }: RequestRunsCommand,
+    ids: BlockIds,
+  ): RequestRunsResult {
+    assert.ok(overlap === "allow" && toMs === null);
+    const result = { kind: "runsRequested", isFuture: false } as const;
+    if (!schedule) return { ...result, code: errorCodes.not_found.number, runs: [] };
+    const task = this.make(schedule, ids);
+    this.manual.add(task);
+    return { ...result, code: 0, runs: [{ outcome: "created", atMs: nowMs, task, canceled: [] }] };
   }
 
   private set({ definition }: SetScheduleCommand, revision: number): ScheduleOutcome {
     const key = `${definition.tenant}\0${definition.name}`;
     const before = this.all.get(key);
     const old = before?.definition;
-    if (before && this.host.level >= 5) {
+    if (before) {
       const isOver = definition.maxRuns > 0 && before.made >= definition.maxRuns;
       const isRetimed = old?.when !== definition.when && !before.held;
       const next = isOver ? 0 : isRetimed || before.next === 0 ? 1 : before.next;
       this.all.set(key, { ...before, definition, revision, next, held: before.held && !isOver });
       return answer(0);
     }
-    const goesOn =
-      old?.when === definition.when &&
-      old.shiftMs === definition.shiftMs &&
-      old.maxRuns === definition.maxRuns;
-    const { paused = false, tasks = [] } = before ?? {};
-    const { next, made, held } = before && goesOn ? before : { next: 1, made: 0, held: false };
-    this.all.set(key, { definition, revision, paused, held, next, made, tasks });
+    const progress = { paused: false, held: false, next: 1, made: 0, tasks: [] };
+    this.all.set(key, { definition, revision, ...progress });
     return answer(0);
   }
 
@@ -147,7 +150,7 @@ export class ModelSchedules {
     const task = ids.next(schedule.definition);
     this.host.createTask(schedule.definition, task, ids.keys);
     const isTracked = (old: TaskName) =>
-      this.host.level >= 5 && (this.manual.has(old) || schedule.definition.overlap !== "allow");
+      this.manual.has(old) || schedule.definition.overlap !== "allow";
     schedule.tasks = [...schedule.tasks, task].filter(
       (old, i, all) => i >= all.length - 10 || (isTracked(old) && this.isUnfinished(old)),
     );
@@ -160,17 +163,11 @@ class BlockIds {
   /** The keys of the current block and of its copies. */
   keys: readonly string[] = [];
   private readonly host: ScheduleHost;
-  private readonly offset: {
-    readonly index: number;
-    readonly position: number;
-  };
-  private made = -1;
   private count = 0;
   private last: ScheduleDefinition | null = null;
 
-  constructor(host: ScheduleHost, index: number, offset: number) {
+  constructor(host: ScheduleHost) {
     this.host = host;
-    this.offset = { index, position: offset };
   }
 
   /** Ends the current block. Call it before reading earlier tasks. */
@@ -185,9 +182,8 @@ class BlockIds {
       last.queue === definition.queue &&
       last.priority === definition.priority;
     if (!isSame || this.count === 256) {
-      this.made++;
       this.count = 0;
-      this.keys = this.host.newBlockKeys(definition, { ...this.offset, blockCount: this.made });
+      this.keys = this.host.newBlockKeys(definition);
     }
     this.last = definition;
     return { key: this.keys[0] ?? "", offset: this.count++ };

@@ -180,7 +180,7 @@ export function mustStart({ state, attempts, startBy }: ModelTask): boolean {
 /**
  * Returns a new task of a block.
  * @param order - its position among the ready tasks
- * @param wallOffset - wall time minus queue time; null at a level at which there is no difference
+ * @param wallOffset - wall time minus queue time; null if the task has no time of its own
  */
 export function newTask(
   block: ModelBlock,
@@ -243,9 +243,7 @@ export function pauseQueue(
   queue: ModelQueue,
   { paused, forMs = 0 }: { readonly paused: boolean; readonly forMs?: number },
   now: number,
-  stacks = true,
 ): void {
-  if (!stacks) Object.assign(queue, { paused: false, pausedUntil: 0 });
   const isIndefinite = queue.paused && queue.pausedUntil === 0;
   const isTimed = paused && forMs > 0 && !isIndefinite;
   queue.paused = paused;
@@ -262,7 +260,7 @@ export function endPauses(queues: readonly ModelQueue[], now: number) {
 
 /** Leases the tasks of a claim. */
 export function leaseTasks(
-  { now, level }: { readonly now: number; readonly level: number },
+  { now }: { readonly now: number },
   op: Extract<Op, { kind: "claim" }>,
   taken: ModelTask[],
   token: number,
@@ -276,7 +274,7 @@ export function leaseTasks(
   return [...groups.values()].flat().map((task) => {
     const seconds = op.usesDefaultLease ? ruleFor(task.block, "leaseSeconds") : undefined;
     let leaseMs = seconds === undefined ? op.leaseMs : Math.ceil(seconds * 1000);
-    const isInitialLease = level >= 9 && op.leaseMs % 1000 === 1 && op.leaseMs <= 30_001;
+    const isInitialLease = op.leaseMs % 1000 === 1 && op.leaseMs <= 30_001;
     if (isInitialLease && seconds !== undefined)
       leaseMs = Math.min(Math.ceil(seconds), 30) * 1000 + 1;
     const until = now + leaseMs;

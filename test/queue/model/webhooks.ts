@@ -17,9 +17,8 @@ export class ModelWebhooks {
   readonly calls: ModelCall[] = [];
   private seen = 0;
 
-  /** @param level - feature level of the log, which must be 3 for webhooks */
-  ended({ block, offset }: ModelTask, state: number, atMs: number, level: number): void {
-    if (block.rules.webhook === undefined || level < 3 || state < taskState.completed) return;
+  ended({ block, offset }: ModelTask, state: number, atMs: number): void {
+    if (block.rules.webhook === undefined || state < taskState.completed) return;
     const end = taskStates[state - 1] as string;
     this.calls.push({ key: block.key, offset, tenant: block.queue.tenant, end, atMs });
   }

@@ -21,7 +21,6 @@ import type { ClusterSim } from "./cluster-sim.ts";
 const home: ShardId = toShardId(0);
 const tenant = "ticks";
 const name = "tick";
-const capacity = { count: 10, perTenant: 10, bytes: 10_000 };
 
 /** Returns a calendar with a single time zone, UTC. */
 export function simCalendar(): ZoneCalendar {
@@ -66,7 +65,7 @@ export class ScheduleWorkload {
     const identity = { tenant, name, when, shiftMs: 0, spreadMs: 0, ...policies };
     const definition = { ...identity, queue: "q", priority: 0, record };
     const createCommand = (fromMs: number): Command => {
-      return { kind: "setSchedule", tenant, definition, fromMs, capacity };
+      return { kind: "setSchedule", tenant, definition, fromMs, schedulesMax: 10 };
     };
     this.submit(createCommand, (isDone) => {
       sim.time.after(isDone ? 2_000_000 : 100_000, () => this.set());

@@ -1,8 +1,3 @@
-/**
- * Unique-task workload: a key is held exactly as long as its rule specifies. Each round uses its
- * own key. The checks compare ids, because the response to a first attempt may be lost.
- */
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { shardOfTask } from "../../../src/base/task/id.ts";
 import type { UniqueRule } from "../../../src/base/task/unique.ts";
 import type { CreateResults } from "../../../src/router/router.ts";
@@ -98,8 +93,7 @@ async function create(
   return client.call(async (router) => {
     const batch = router.createBatch(client.tenant);
     batch.add({ ...task, idempotencyKey: null, unique: rule }, payload, 0, payload.length);
-    const id = router.featureLevel >= featureLevels.layout ? runId : null;
-    const results = await new Promise<CreateResults>((done) => batch.send(id, done));
+    const results = await new Promise<CreateResults>((done) => batch.send(runId, done));
     const error = results.error(0);
     if (error) throw error;
     return results.ids;

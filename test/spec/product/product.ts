@@ -65,9 +65,9 @@ export class Product {
   }
 
   /** Starts the process, and returns when it serves. Tasks that are due may not have moved yet. */
-  async start(level = newestFeatureLevel): Promise<void> {
+  async start(): Promise<void> {
     const { loop, effects } = this;
-    const shards = await loop.finish(this.openShards(level));
+    const shards = await loop.finish(this.openShards());
     const deps = { clock: loop, timers: loop, registry: moduleRegistry, queries: featureQueries };
     const router = new ShardRouter({ ...deps, shards, nodeId: self.id });
     const { http, jobs } = createContexts(router, effects);
@@ -81,7 +81,7 @@ export class Product {
     this.lister.forget();
   }
 
-  private async openShards(level: number): Promise<LiveShard[]> {
+  private async openShards(): Promise<LiveShard[]> {
     const { disk, effects, shardCount } = this;
     const files = createMemoryFiles(disk);
     const directory = await openDataDirectory(
@@ -100,7 +100,7 @@ export class Product {
         ...effects,
         registry: moduleRegistry,
         hooks: shardHooks,
-        levels: standaloneLevels(self.id, localLevels(level)),
+        levels: standaloneLevels(self.id, localLevels(newestFeatureLevel)),
         latestQueueMs: () => Math.max(...shards.map(({ state }) => state.counters.timeMs)),
         calendar,
         kv,

@@ -1,7 +1,6 @@
 /** Batches through the HTTP API of a node with four shards. */
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { BatchNode, type Reply, restrictedTo } from "./node.ts";
 
 const failsIfOdd = (payload: unknown) => (Number(payload) % 2 === 1 ? "failed" : "completed");
@@ -58,16 +57,6 @@ test("only an open batch accepts tasks, but a repeated request still gets its ta
   const outcomes = (await node.spread(12)).map(({ code, task }) => code ?? task["duplicate"]);
   deepEqual(outcomes, [...Array(4).fill(true), ...Array(8).fill("batch_closed")]);
   equal((await node.get()).total, 4);
-});
-
-test("batches need the feature level, also for their tasks", async () => {
-  const node = new BatchNode(1, 1);
-  await node.start(featureLevels.diagnostics);
-  equal((await node.call("POST /batches")).code, "upgrading");
-  for (const more of [{}, { idempotencyKey: "k" }]) {
-    const body = { queue: "q", payload: 1, batchId: "b", ...more };
-    equal((await node.call("POST /tasks", { body })).code, "upgrading");
-  }
 });
 
 test("an empty batch completes, and one that is never closed is canceled", async () => {

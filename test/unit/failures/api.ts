@@ -6,7 +6,6 @@ import type {
   taskPageSchema,
   taskSchema,
 } from "../../../src/api/schemas/tasks.ts";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { specIdentity } from "../../spec/product/http-api.ts";
 import { Product } from "../../spec/product/product.ts";
 import type { ApiRequest } from "../../spec/protocol.ts";
@@ -28,25 +27,19 @@ export class Api {
     this.product = new Product(shards, 1);
   }
 
-  static async start(shards = 1, level = newestFeatureLevel): Promise<Api> {
+  static async start(shards = 1): Promise<Api> {
     const api = new Api(shards);
-    await api.boot(level);
+    await api.product.start();
     return api;
   }
 
-  private async boot(level: number): Promise<void> {
-    const { product } = this;
-    await product.start(level);
-    await product.loop.runUntil(() => product.shards.every((shard) => shard.featureLevel >= level));
-  }
-
   /** Stops cleanly, which writes a checkpoint, or cuts the power. */
-  async restart(how: "clean" | "crash", level = newestFeatureLevel): Promise<void> {
+  async restart(how: "clean" | "crash"): Promise<void> {
     const { product } = this;
     if (how === "clean")
       for (const shard of product.shards) await product.loop.finish(shard.close());
     product.crash();
-    await this.boot(level);
+    await product.start();
   }
 
   async advance(ms: number): Promise<void> {

@@ -12,7 +12,7 @@ const origin = { address: "10.0.0.1", client: "curl" };
 function setUp(streams: readonly WorkerSession[] = []) {
   const time = { nowMs: 0 };
   const clock = { wallMs: () => 1e12 + time.nowMs, monotonicMs: () => time.nowMs };
-  const routes = { featureLevel: 9, callNode: () => undefined };
+  const routes = { callNode: () => undefined };
   const deps = { nodeId: "n1", clock, routes, peers: () => [], timers: new EventLoop() };
   const workers = new ConnectedWorkers({
     ...deps,

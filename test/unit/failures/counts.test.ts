@@ -1,10 +1,7 @@
 /** The counts of completed and failed tasks, and the problem of a queue whose tasks mostly fail. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
-import { moduleRegistry } from "../../../src/node/features.ts";
 import { OverviewRouter } from "../../../src/router/admin/overview.ts";
-import { readState, readStateRows } from "../../../src/shard/checkpoint.ts";
 import { specTenant } from "../../spec/product/http-api.ts";
 import { Api } from "./api.ts";
 
@@ -25,15 +22,13 @@ async function problemsOf({ product }: Api, allowed: string[] | null = null) {
   return (await product.loop.finish(reading)).problems.filter((text) => text.includes("failed"));
 }
 
-test("the counts are right after an upgrade, a redrive, a purge and the end of retention", async () => {
-  const api = await Api.start(4, featureLevels.sequential);
+test("the counts are right after a restart, a redrive, a purge and the end of retention", async () => {
+  const api = await Api.start(4);
   await api.createMany("q", 20, (i) => ({ idempotencyKey: `k${i}`, doneRetentionSeconds: 60 }));
   await api.settleMany("q", 12, completed);
   await api.settleMany("q", 8, failed);
-  for (const level of [featureLevels.sequential, 9, 9, 9]) {
-    await api.restart("clean", level);
-    assert.deepEqual(await api.counts("q"), [12, 8]);
-  }
+  await api.restart("clean");
+  assert.deepEqual(await api.counts("q"), [12, 8]);
   const params = { queue: "q" };
   await api.call("POST /queues/:queue/redrive", { params, body: { states: ["failed"], limit: 3 } });
   await api.call("POST /queues/:queue/purge", {
@@ -85,21 +80,6 @@ test("failures among more successes are no problem, even if one shard has only f
     params: { queue: "q" },
   });
   assert.deepEqual([stats["completedPerSecond"], stats["failedPerSecond"]], [1.2, 0.6]);
-});
-
-test("the counts of an old store are derived only for a caller that needs them", async () => {
-  const api = await Api.start(1, featureLevels.sequential);
-  await api.createMany("q", 3);
-  await api.settleMany("q", 3, completed);
-  await api.restart("clean", featureLevels.sequential);
-  const [shard] = api.product.shards;
-  assert.ok(shard);
-  const first = { compactedIndex: 0, compactedTerm: 0 };
-  const completedBy = async (read: typeof readState) => {
-    const { state } = await api.product.loop.finish(read(shard.kv, first, moduleRegistry));
-    return state.tenants.get(specTenant)?.queues.get("q")?.completed;
-  };
-  assert.deepEqual([await completedBy(readState), await completedBy(readStateRows)], [3, 0]);
 });
 
 test("dead tasks count as failed for as long as completed ones are retained", async () => {

@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { test } from "node:test";
 import type Type from "typebox";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import type { workflowPageSchema, workflowSchema } from "../../../src/features/workflows/schema.ts";
 import { summarizeError } from "../../../src/shard/queries/fingerprint.ts";
 import { specIdentity, specTenant } from "../../spec/product/http-api.ts";
@@ -65,8 +64,8 @@ test("equal errors of all shards form a group, and its fingerprint redrives exac
   assert.equal((await api.errors()).groups.length, 2);
 });
 
-test("errors without an exception, and those from before an upgrade, are grouped by their text", async () => {
-  const api = await Api.start(1, featureLevels.first);
+test("errors without an exception are grouped by their text", async () => {
+  const api = await Api.start();
   await api.createMany("q", 3, () => ({ maxAttempts: 1 }));
   await api.fail("q", undefined, "order 17 is missing");
   await api.restart("clean");

@@ -7,7 +7,6 @@ import {
   SettleFrame,
 } from "../../../src/api/protobuf/settle-coder.ts";
 import { findArm } from "../../../src/api/protobuf/wire.ts";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { boundException, exceptionBounds } from "../../../src/base/task/exception.ts";
 import {
   addException,
@@ -60,14 +59,6 @@ test("the origin of a dead letter's copy keeps its exception", async () => {
   await api.nack("mail", withCauses);
   const [copy] = await api.list({ queue: "lost" });
   assert.deepEqual((await api.get(copy?.tags?.[0] ?? "")).exception, withCauses);
-});
-
-test("below the feature level, the attempt fails without its exception", async () => {
-  const api = await Api.start(1, featureLevels.sequential);
-  const id = await api.create("mail");
-  await api.fail("mail", withCauses);
-  const { state, error, exception } = await api.get(id);
-  assert.deepEqual([state, error, exception], ["failed", "broken", undefined]);
 });
 
 test("an exception is rejected where no attempt fails", async () => {

@@ -1,7 +1,6 @@
 /** Lists that start with the newest task, and the search for short ids. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { shortTaskId } from "../../../src/base/task/id.ts";
 import type { TaskState } from "../../../src/base/task/state.ts";
 import { formatRef } from "../../../src/shard/queries/listing.ts";
@@ -58,8 +57,8 @@ async function assertOrdered(api: Api): Promise<void> {
   }
 }
 
-test("four shards list every task once and in order, before and after an upgrade", async () => {
-  const api = await Api.start(4, featureLevels.sequential);
+test("four shards list every task once and in order, before and after a restart", async () => {
+  const api = await Api.start(4);
   await addTasks(api, "old");
   await assertOrdered(api);
   await api.restart("clean");

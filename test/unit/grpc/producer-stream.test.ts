@@ -10,6 +10,7 @@ import { sha256OfToken } from "../../../src/auth/token-entries.ts";
 import { QueueError } from "../../../src/base/errors.ts";
 import { formatTaskId } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
+import { inheritedAttempts } from "../../../src/base/task/queue-settings.ts";
 import { encodeCreate, encodeCreateBatch } from "../proto/encoders.ts";
 import {
   openProducer,
@@ -264,7 +265,7 @@ test("fields reach the router unchanged; values out of range are clamped", async
       {
         queue: "mail",
         priority: 0,
-        maxAttempts: 5,
+        maxAttempts: inheritedAttempts(5),
         delayMs: 0,
         runAtMs,
         metadata: encodeMetadata({

@@ -7,7 +7,6 @@
 import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import { errorCodes, type QueueError } from "../../../src/base/errors.ts";
 import { FairScheduler } from "../../../src/base/fair-scheduler.ts";
-import { newestFeatureLevel, upgradingError } from "../../../src/base/feature-level.ts";
 import { RequestBudget } from "../../../src/base/request-budget.ts";
 import { formatTaskId } from "../../../src/base/task/id.ts";
 import { createClock, createTimers } from "../../../src/platform/system.ts";
@@ -58,11 +57,7 @@ interface WaitingClaim {
 export class ScriptedRouter implements Router {
   readonly isLowOnMemory = () => false;
   nodeBudget = defaultBudget;
-  featureLevel = newestFeatureLevel;
-  levelError = (level: number, feature: string) =>
-    this.featureLevel < level ? upgradingError(feature) : null;
   queueSettings = () => null;
-  inheritedAttempts = (_tenant: string, _queue: string, serverDefault: number) => serverDefault;
   readonly shardCount = 1;
   readonly scheduler = new FairScheduler({ clock: createClock(), timers: createTimers() });
   /** Time slices so long that a busy machine never exceeds them. */

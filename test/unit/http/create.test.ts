@@ -2,6 +2,7 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { QueueError } from "../../../src/base/errors.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
+import { inheritedAttempts } from "../../../src/base/task/queue-settings.ts";
 import { idText, nowMs, taskView } from "./fakes/router.ts";
 import { assertRejected, closeAll, type Harness, startHttp } from "./harness.ts";
 
@@ -141,7 +142,7 @@ test("under /v1/codeq unknown fields are ignored and values are clamped", async 
   });
   await http.post("/v1/codeq/tasks", { command: "q", payload: 1, priority: -1, maxAttempts: 0 });
   assert.equal(lastCreated()?.task.priority, 0);
-  assert.equal(lastCreated()?.task.maxAttempts, 5);
+  assert.equal(lastCreated()?.task.maxAttempts, inheritedAttempts(5));
 });
 
 test("a batch reports each item in order: created, duplicate, invalid, rejected by the router", async () => {

@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { before, describe, test } from "node:test";
 import type { Identity } from "../../../src/auth/authenticator.ts";
 import { ByteReader } from "../../../src/base/bytes.ts";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { systemTenant } from "../../../src/base/webhooks.ts";
 import { scanQuery } from "../../../src/shard/queries/core-queries.ts";
 import { encodeWith } from "../../../src/shard/queries/wire.ts";
@@ -208,9 +207,9 @@ for (const shards of [1, 4]) {
   });
 }
 
-test("below the feature level, another queue's schedule is still not found", async () => {
+test("another queue's schedule is not found", async () => {
   const node = new Node(1);
-  await node.product.start(featureLevels.rules);
+  await node.product.start();
   await node.ok(owner, "PUT /schedules/:name", "s", yearly("other"));
   assert.equal((await node.send(guest, "PUT /schedules/:name", "s", yearly("own"))).status, 404);
   await node.ok(guest, "PUT /schedules/:name", "mine", yearly("own"));

@@ -16,7 +16,6 @@ let node: Shards;
 
 beforeEach(async () => {
   node = await openShards(1);
-  for (const { state } of node.shards) state.counters.featureLevel = 5;
 });
 afterEach(() => node.close());
 

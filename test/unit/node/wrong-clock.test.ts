@@ -1,7 +1,6 @@
 /** A standalone node with four shards, whose wall clock goes wrong and is corrected. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { findClockSetBack } from "../../../src/monitoring/health-warnings.ts";
 import { Product } from "../../spec/product/product.ts";
 
@@ -12,10 +11,10 @@ class Node {
   private readonly loop = this.product.loop;
 
   /** Starts or restarts the node with a clock that is `errorMs` ahead. */
-  async boot(errorMs = 0, level?: number): Promise<this> {
+  async boot(errorMs = 0): Promise<this> {
     this.product.crash();
     this.setClock(errorMs);
-    await this.product.start(level);
+    await this.product.start();
     return this;
   }
 
@@ -121,14 +120,14 @@ describe("after a start with the clock ahead", () => {
     assert.equal(await node.stateOf(task), "ready");
   });
 
-  test("the node warns until the repair, which corrects the runAt of an earlier release", async () => {
-    const node = await new Node().boot(8 * hour, featureLevels.journal);
+  test("the node warns until the repair", async () => {
+    const node = await new Node().boot(8 * hour);
     const runAt = node.time(minute);
     const task = await node.create({ runAt });
     const delayed = await node.create({ delaySeconds: 60 });
     await node.boot();
     assert.match(node.warnings.join(), /before an earlier write.*quorumq clock repair/);
-    assert.deepEqual(await node.send("POST /admin/clock/repair"), { rescheduled: 1 });
+    assert.deepEqual(await node.send("POST /admin/clock/repair"), { rescheduled: 0 });
     await node.boot();
     assert.deepEqual(node.warnings, []);
     await node.wait(2 * minute);
@@ -205,15 +204,13 @@ describe("a schedule", () => {
     assert.equal(new Set(runs).size, runs.length);
   });
 
-  for (const level of [featureLevels.journal, featureLevels.rules]) {
-    test(`that was created while the clock was ahead continues, from level ${level}`, async () => {
-      const node = await new Node().boot(day, level);
-      await node.schedule();
-      await node.wait(minute);
-      await node.boot();
-      assert.equal(await node.runsDuring(30 * second), 6);
-    });
-  }
+  test("that was created while the clock was ahead continues", async () => {
+    const node = await new Node().boot(day);
+    await node.schedule();
+    await node.wait(minute);
+    await node.boot();
+    assert.equal(await node.runsDuring(30 * second), 6);
+  });
 
   test("runs nothing from before its creation or from a pause while the clock is behind", async () => {
     const node = await new Node().boot();

@@ -1,7 +1,6 @@
 /** The placement table in the state of shard 0. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { placementModule, storedTableOf } from "../../../src/features/placement/commands.ts";
 import { createPlacementStore, moduleRegistry } from "../../../src/node/features.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
@@ -15,7 +14,6 @@ test("a write needs the stored version, and passes a full disk and memory pressu
   const node = await openShards(1);
   t.after(() => node.close());
   const shards = new ShardClient(node.router);
-  await shards.submit(0, { kind: "raiseLevel", level: featureLevels.placement });
   node.router.admission.setSpaceLevel("stop");
   node.router.admission.setMemoryPressure("no memory", true);
   const store = createPlacementStore(shards, () => "c");
@@ -32,7 +30,7 @@ test("a write needs the stored version, and passes a full disk and memory pressu
 });
 
 test("the table survives a restart and a rebuild, but not the loss of history", async () => {
-  const driver = await Driver.start();
+  const driver = new Driver();
   const stored = { clusterId: "c", version: 1, table: Buffer.from("{}") };
   await driver.run({ kind: "setPlacement", tenant: "", storedVersion: 0, ...stored });
   const row = Buffer.from(driver.engine.state.overlay.get("@") ?? []);

@@ -1,7 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { dropIdleQueuesModule } from "../../../src/queue/commands/drop-idle-queues.ts";
 import { prefixes, u32String } from "../../../src/queue/state/keys.ts";
@@ -13,7 +12,6 @@ const at = (queueMs: number) => ({ queueMs, wallMs: 0 });
 
 function stateWith(...names: string[]): State {
   const state = moduleRegistry.createState(true);
-  state.counters.featureLevel = featureLevels.versioned;
   for (const name of names) state.trackEmpty(state.addQueue("t", name));
   return state;
 }
@@ -42,10 +40,4 @@ test("a queue that is used or paused meanwhile stays", () => {
     [...state.queues.values()].map(({ name }) => name),
     ["used", "paused"],
   );
-});
-
-test("no queue is removed while a member cannot read the command", () => {
-  const state = stateWith("a");
-  state.counters.featureLevel = featureLevels.first;
-  assert.equal(leaderJob.wait(state, at(1e9)), Number.POSITIVE_INFINITY);
 });

@@ -5,7 +5,6 @@ import { type TestContext, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
 import { defaultTenantQuotas, type TenantQuotas } from "../../../src/base/constants/tenancy.ts";
 import { QueueError } from "../../../src/base/errors.ts";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import type { TaskFields } from "../../../src/base/task/fields.ts";
 import { formatTaskId, writeTaskId } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
@@ -39,9 +38,6 @@ class Node extends Shards {
     const node = new Node({ tenants: { ...defaultTenantQuotas, ...quotas } });
     await node.open(shards);
     t.after(() => node.close());
-    for (const shard of node.client.ids) {
-      await node.client.submit(shard, { kind: "raiseLevel", level: newestFeatureLevel });
-    }
     return node;
   }
 

@@ -5,7 +5,6 @@ import {
   createBlockKeySource,
   derivedBlockKey,
   formatTaskId,
-  legacyBlockKey,
   writeTaskId,
 } from "../../../src/base/task/id.ts";
 import type { ListQuery } from "../../../src/router/admin/admin.ts";
@@ -107,24 +106,19 @@ async function listAll({ admin }: Shards, limit: number, more: ListQuery["more"]
 const clientKey = Buffer.alloc(14);
 createBlockKeySource(createSeededRandom(1)).next(1_000, clientKey, 0);
 
-for (const [what, key] of [
-  ["an older release's", legacyBlockKey(1_000, { index: 5, position: 0, blockCount: 0 })],
-  ["a client's", clientKey],
-] as const) {
-  test(`blocks that share ${what} key are listed, paged and changed separately`, async (t) => {
-    const shards = await openShards(shardCount);
-    t.after(() => shards.close());
-    const expected = [...(await storeCollisions(shards, key))].sort();
-    for (const limit of [1, 2, 5, 100]) {
-      assert.deepEqual(await listAll(shards, limit), expected);
-      assert.deepEqual(await listAll(shards, limit, { text: "q" }), expected);
-    }
-    const [[first = ""] = [], ...others] = expected;
-    const id = Buffer.from(first.replaceAll("-", ""), "hex");
-    await shards.router.cancel("t", id);
-    const { signal } = new AbortController();
-    const selection = { ids: null, states: ["canceled"], limit: 100, signal } as const;
-    assert.equal(await shards.admin.purge("t", "q", selection), 1);
-    assert.deepEqual(await listAll(shards, 1), others);
-  });
-}
+test("blocks that share a client's key are listed, paged and changed separately", async (t) => {
+  const shards = await openShards(shardCount);
+  t.after(() => shards.close());
+  const expected = [...(await storeCollisions(shards, clientKey))].sort();
+  for (const limit of [1, 2, 5, 100]) {
+    assert.deepEqual(await listAll(shards, limit), expected);
+    assert.deepEqual(await listAll(shards, limit, { text: "q" }), expected);
+  }
+  const [[first = ""] = [], ...others] = expected;
+  const id = Buffer.from(first.replaceAll("-", ""), "hex");
+  await shards.router.cancel("t", id);
+  const { signal } = new AbortController();
+  const selection = { ids: null, states: ["canceled"], limit: 100, signal } as const;
+  assert.equal(await shards.admin.purge("t", "q", selection), 1);
+  assert.deepEqual(await listAll(shards, 1), others);
+});

@@ -1,14 +1,12 @@
 /** The shard and the order in which the router stores the tasks of a key, with four shards. */
 import { deepEqual, equal, ok, rejects } from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { featureLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { homeShardOfKey } from "../../../src/base/task/home-shard.ts";
 import { formatTaskId, shardOfTask, writeTaskId } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
 import { keepsKeyOrder, type QueueSettings } from "../../../src/base/task/queue-settings.ts";
 import { keyedTaskId } from "../../../src/router/request-hash.ts";
 import type { CreateResults, TaskToCreate } from "../../../src/router/router.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
 import { openShards, plain, type Shards } from "./shards.ts";
 
 const tenant = "acme";
@@ -18,36 +16,16 @@ const otherKey = ["b", "c", "d"].find((key) => homeShardOfKey(key, count) !== ho
 const awayFromHome = ["1", "2", "3", "4"].filter(
   (key) => shardOfTask(keyedTaskId(tenant, key), 0, count) !== home,
 );
-const [oldKey = "", reusedKey = ""] = awayFromHome;
+const [reusedKey = ""] = awayFromHome;
 
 let shards: Shards;
-let oldId: Buffer | undefined;
-let oldMailIds: Buffer[];
 
 const task = (queue: string, key: string, more: Partial<TaskToCreate> = {}) => {
   return { queue, metadata: encodeMetadata({ fairnessKey: key }), ...more };
 };
 
-/** Creates tasks with and without a key in a queue that has its own `maxAttempts`. */
-function createMail(maxAttempts = shards.router.inheritedAttempts(tenant, "mail", 5)) {
-  return shards.create(tenant, [
-    { queue: "mail", maxAttempts, idempotencyKey: "mail 1" },
-    task("mail", "a", { maxAttempts, idempotencyKey: "mail 2" }),
-  ]);
-}
-
-async function raiseLevel(level: number): Promise<void> {
-  const client = new ShardClient(shards.router);
-  for (const shard of client.ids) await client.submit(shard, { kind: "raiseLevel", level });
-}
-
 before(async () => {
   shards = await openShards(count);
-  await raiseLevel(featureLevels.journal);
-  [oldId] = await shards.create(tenant, [task("old", "a", { idempotencyKey: oldKey })]);
-  await shards.admin.setQueue(tenant, "mail", { maxAttempts: 7 });
-  oldMailIds = await createMail();
-  await raiseLevel(newestFeatureLevel);
 });
 
 after(() => shards.close());
@@ -99,17 +77,6 @@ test("pipelined creates keep their order, whatever their options", async () => {
     await drain("pipe"),
     ids.flat().map((id) => formatTaskId(id)),
   );
-});
-
-test("a request from before the upgrade is recognized when it is repeated", async () => {
-  deepEqual(oldId, keyedTaskId(tenant, oldKey));
-  deepEqual(await shards.create(tenant, [task("old", "a", { idempotencyKey: oldKey })]), [oldId]);
-});
-
-test("a request from before the upgrade that inherited its queue's attempts is recognized", async () => {
-  deepEqual(await createMail(), oldMailIds);
-  deepEqual(await createMail(7), oldMailIds);
-  await rejects(createMail(5), { code: "idempotency_conflict" });
 });
 
 test("an idempotency key leads to the key's home shard, and cannot be reused elsewhere", async () => {

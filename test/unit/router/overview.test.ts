@@ -6,7 +6,6 @@ import { formatTaskId } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
 import { createTimers } from "../../../src/platform/system.ts";
 import { type OverviewDeps, OverviewRouter } from "../../../src/router/admin/overview.ts";
-import { decodeJson } from "../../../src/shard/queries/wire.ts";
 import { Shards } from "./shards.ts";
 
 const node = new Shards();
@@ -56,20 +55,6 @@ describe("the overview", () => {
     const some = await overview.overview("t", new Set(["sms", "none"]));
     assert.deepEqual([some.totals.queues, some.totals.ready], [1, 0]);
     assert.deepEqual(some.problems, ["the disk is slow"]);
-  });
-
-  test("keeps the warnings that older nodes would show to all tenants from its peers", () => {
-    const warnings = (): HealthWarning[] => [{ kind: "full_pool", about: "t/(queues)", text: "" }];
-    const kindsSentAt = (featureLevel: number) => {
-      const routes = Object.create(node.router.routes, { featureLevel: { value: featureLevel } });
-      let sent: HealthWarning[] = [];
-      const reply = ([body]: Buffer[]) => {
-        sent = decodeJson<{ findings: HealthWarning[] }>(body as Buffer).findings;
-      };
-      new OverviewRouter({ ...deps, routes, warnings }).handleRequest({ reply } as never);
-      return sent.map(({ kind }) => kind);
-    };
-    assert.deepEqual([kindsSentAt(5), kindsSentAt(6)], [[], ["full_pool"]]);
   });
 
   test("lists the workers with their tasks, oldest lease first", async () => {

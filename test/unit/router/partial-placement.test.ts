@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type StoreId, toStoreId } from "../../../src/base/brand.ts";
 import { constants } from "../../../src/base/constants/index.ts";
 import { defaultTenantQuotas } from "../../../src/base/constants/tenancy.ts";
-import { featureLevels, localLevels } from "../../../src/base/feature-level.ts";
+import { localLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
 import { QueueFeed } from "../../../src/router/admin/queue-feed.ts";
@@ -101,7 +101,6 @@ function place(id: number, ...holders: number[]): void {
   for (const [number, { shards, router }] of nodes.entries()) {
     const replica: Shard = Object.create(shard, {
       leads: { get: () => leaders[id] === number },
-      featureLevel: { value: featureLevels.placement },
       group: { value: Object.create(shard.group, { members: { value: members } }) },
       submit: { value: shard.submit.bind(shard) },
     });
@@ -256,7 +255,7 @@ test("a node is not quiet after a reconnection, because it may have missed a not
   receiver?.disconnected(toStoreId(2));
   skippedMs += constants.activityQuietMs + 1;
   assert.deepEqual(quiet(), [true, true]);
-  receiver?.connected(toStoreId(2), localLevels(featureLevels.placement));
+  receiver?.connected(toStoreId(2), localLevels(newestFeatureLevel));
   assert.deepEqual(quiet(), [false, false]);
 });
 

@@ -6,7 +6,6 @@ import { defaultBudget } from "../../../src/base/constants/budget.ts";
 import { KiB, MiB } from "../../../src/base/constants/index.ts";
 import { defaultTenantQuotas } from "../../../src/base/constants/tenancy.ts";
 import { errorCodes, QueueError } from "../../../src/base/errors.ts";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { isWarningVisible } from "../../../src/base/health-warning.ts";
 import { homeShardOfKey } from "../../../src/base/task/home-shard.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
@@ -28,7 +27,7 @@ import {
   poolObjects,
   setSchedule,
 } from "../../queue/pool-objects.ts";
-import { Shards } from "./shards.ts";
+import { Shards, skipTime } from "./shards.ts";
 
 const budget = 128 * KiB;
 
@@ -41,9 +40,8 @@ async function openNode(
   const node = new Shards({ nodeBudget: { ...defaultBudget, poolBytes }, tenants });
   await node.open(shardCount);
   t.after(() => node.close());
+  skipTime(bidOf("", "").leaseMs);
   const client = new ShardClient(node.router);
-  const raise = { kind: "raiseLevel", level: newestFeatureLevel } as const;
-  await Promise.all(client.ids.map((id) => client.submit(id, raise, { isInternal: true })));
   const run = (kind: PoolObject, command: Command, i = 0) =>
     kind.isShared
       ? changeAllShards(client, command as SettingsCommand, { errors: {} })

@@ -27,8 +27,19 @@ const quiet = {
   error: () => undefined,
   child: () => quiet,
 };
+const systemClock = createClock();
+let skippedMs = 0;
+
+/** Moves the clock of all shards forward, such as past the first lease after a start, in which nobody is elected. */
+export function skipTime(ms: number): void {
+  skippedMs += ms;
+}
+
 const parts = {
-  clock: createClock(),
+  clock: {
+    wallMs: () => systemClock.wallMs() + skippedMs,
+    monotonicMs: () => systemClock.monotonicMs() + skippedMs,
+  },
   timers: createTimers(),
   random: createRandom(),
   logger: quiet,

@@ -1,7 +1,6 @@
 /** Where the router stores the tasks of a single-shard queue, and when a queue may become one. */
 import { deepEqual, equal, match, rejects } from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { homeShardOfQueue } from "../../../src/base/task/home-shard.ts";
 import { formatTaskId, shardOfTask, writeTaskId } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
@@ -19,9 +18,6 @@ let shards: Shards;
 
 before(async () => {
   shards = await openShards(count);
-  const client = new ShardClient(shards.router);
-  for (const shard of all)
-    await client.submit(shard, { kind: "raiseLevel", level: newestFeatureLevel });
 });
 
 after(() => shards.close());

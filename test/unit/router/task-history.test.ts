@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import type { ProgressReport } from "../../../src/base/task/progress.ts";
 import { TaskHistoryRouter, type TaskHistoryView } from "../../../src/router/admin/task-history.ts";
 import type { Grant } from "../../../src/router/router.ts";
@@ -15,15 +14,6 @@ before(async () => {
   histories = new TaskHistoryRouter(node.router.routes);
 });
 after(() => node.close());
-
-/** History is written only once the feature level allows it. */
-function raiseLevel(): Promise<void> {
-  return new Promise((resolve, reject) => {
-    const command = { kind: "raiseLevel", level: newestFeatureLevel } as const;
-    const [shard] = node.shards;
-    shard?.submit(command, 0, { done: () => resolve(), failed: reject });
-  });
-}
 
 async function claim(queue: string): Promise<Grant> {
   const [grant] = await node.claim("t", queue, 1);
@@ -47,14 +37,6 @@ function sendProgress(
     batch.heartbeat(ids, 0, token, 0);
   });
 }
-
-test("below the feature level no attempt is kept", async () => {
-  await node.create("t", [{ queue: "old" }]);
-  const grant = await claim("old");
-  await node.settle("t", (batch) => batch.nack(grant.ids, 0, grant.leaseToken, 0, "no"));
-  assert.equal(await histories.read("t", grant.ids, "rest"), null);
-  await raiseLevel();
-});
 
 test("the last 20 attempts are kept once one has failed to complete", async () => {
   const [first, second] = await node.create("t", [

@@ -8,7 +8,6 @@ import {
   firstByName,
   type Steps,
 } from "../../../src/base/fair-scheduler.ts";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { serializeBody } from "../../../src/edge/http/handler-tools.ts";
 import { JsonText } from "../../../src/edge/http/route.ts";
 import { ElectionService } from "../../../src/features/elections/service.ts";
@@ -17,7 +16,7 @@ import { OwnershipService } from "../../../src/features/ownership/service.ts";
 import { createClock } from "../../../src/platform/system.ts";
 import { runInSteps } from "../../../src/router/scheduled-work.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
-import { Shards } from "./shards.ts";
+import { Shards, skipTime } from "./shards.ts";
 
 const tenant = "acme";
 const times = <T>(count: number, make: (i: number) => T) =>
@@ -29,9 +28,6 @@ let stepCount = 0;
 before(async () => {
   await node.open(2);
   shards = new ShardClient(node.router);
-  for (const id of shards.ids) {
-    await shards.trySubmit(id, { kind: "raiseLevel", level: featureLevels.admission });
-  }
   node.router.inSteps = async <Result>(_: string, steps: Steps<Result>) => {
     for (;;) {
       const { done, value } = steps.next();
@@ -123,6 +119,7 @@ test("a page of limits ends at its size, and the next one continues there", asyn
 test("a watch that names a large election many times returns one page of changes", async () => {
   const elections = new ElectionService({ shards, clock: createClock() });
   const bid = { election: "e", leaseMs: 3_600_000, value: "v".repeat(1_000) };
+  skipTime(bid.leaseMs);
   await elections.campaign(
     tenant,
     times(500, (i) => ({ ...bid, candidate: `c${i}` })),

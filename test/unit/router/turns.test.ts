@@ -3,7 +3,6 @@ import { deepEqual, equal } from "node:assert/strict";
 import { test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
 import { finishSteps } from "../../../src/base/fair-scheduler.ts";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import type { LimitSettings } from "../../../src/base/limit-rules.ts";
 import type { PeerRequest } from "../../../src/router/remote/rpc-client.ts";
 import { WaitersHarness } from "./waiters-harness.ts";
@@ -16,7 +15,6 @@ function begin(priorityOfB = 0, key = "") {
   const [shard] = h.shards;
   const set = (settings: LimitSettings) =>
     shard.apply({ kind: "setLimit", tenant, name: "api", settings });
-  shard.apply({ kind: "raiseLevel", level: newestFeatureLevel });
   set({ concurrency: 0 });
   const queues = ["a", "b"].map((queue) => {
     shard.apply({ kind: "setQueue", tenant, queue, settings: { limits: ["api"] } });

@@ -3,12 +3,10 @@ import assert from "node:assert/strict";
 import { type TestContext, test } from "node:test";
 import { defaultTenantQuotas } from "../../../src/base/constants/tenancy.ts";
 import { QueueError } from "../../../src/base/errors.ts";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { blockKeyBytes, createBlockKeySource, writeTaskId } from "../../../src/base/task/id.ts";
 import { type UniqueFields, uniqueRuleOf } from "../../../src/base/task/unique.ts";
 import { createRandom } from "../../../src/platform/system.ts";
 import type { CreateResults } from "../../../src/router/router.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
 import { plain, Shards } from "./shards.ts";
 
 const shardCount = 4;
@@ -20,9 +18,6 @@ async function start(t: TestContext, tasks = 0) {
   const node = new Shards({ tenants: { ...defaultTenantQuotas, tasks } });
   await node.open(shardCount);
   t.after(() => node.close());
-  const client = new ShardClient(node.router);
-  for (const shard of client.ids)
-    await client.submit(shard, { kind: "raiseLevel", level: featureLevels.layout });
   return node;
 }
 

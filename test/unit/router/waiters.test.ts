@@ -313,7 +313,6 @@ describe("a claim of a worker that prefetches", () => {
 
   beforeEach(() => {
     for (const shard of h.shards) {
-      shard.apply({ kind: "raiseLevel", level: 5 });
       shard.apply({ kind: "setLimit", tenant: "t", name: "api", settings: { concurrency: 4 } });
       shard.apply({
         kind: "setQueue",

@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { beforeEach, describe, test } from "node:test";
 import { type StoreId, toStoreId } from "../../../src/base/brand.ts";
 import { constants } from "../../../src/base/constants/index.ts";
-import { localLevels } from "../../../src/base/feature-level.ts";
 import type { ClaimCommand } from "../../../src/queue/command.ts";
 import { WorkExchange } from "../../../src/router/claims/work-exchange.ts";
 import { decodeWork, encodeWatch, workFrames } from "../../../src/router/claims/work-frames.ts";
@@ -57,15 +56,14 @@ class Side {
   }
 }
 
-const levels = localLevels(0);
 let a: Side;
 let b: Side;
 
 beforeEach(() => {
   a = new Side(0);
   b = new Side(1);
-  a.exchange.connected(b.storeId, levels);
-  b.exchange.connected(a.storeId, levels);
+  a.exchange.connected(b.storeId);
+  b.exchange.connected(a.storeId);
 });
 
 /** Delivers all messages and their responses. */
@@ -181,19 +179,6 @@ describe("a node reports", () => {
   });
 });
 
-test("a node below level 11 sends and receives reports without shard numbers", async () => {
-  a.exchange.connected(b.storeId, { reads: 10, allows: 10 });
-  b.exchange.connected(a.storeId, { reads: 10, allows: 10 });
-  b.shard.create("q", 2, 3);
-  a.exchange.subscriber.watch("t", ["q"]);
-  await talk();
-  assert.deepEqual(a.woken, [[1, "q", 2]]);
-  spare(b, "q", 1);
-  await new Promise((resolve) => setImmediate(resolve));
-  const body = Buffer.from("0001017401710100000200000000000000", "hex");
-  assert.deepEqual(b.sent, [{ type: workFrames.work, body }]);
-});
-
 test("a surplus is left for a moment to a local worker that has just claimed", async () => {
   a.exchange.subscriber.watch("t", ["q"]);
   b.exchange.subscriber.watch("t", ["q"]);
@@ -282,7 +267,7 @@ describe("a node that reconnects", () => {
     assert.equal(seen, 1);
     assert.deepEqual([a.reported, reported.tenant("t")], [undefined, undefined]);
     a.woken.length = 0;
-    a.exchange.connected(b.storeId, levels);
+    a.exchange.connected(b.storeId);
     await talk();
     assert.deepEqual(a.woken, [[1, "q", 1]]);
   });

@@ -1,7 +1,6 @@
 /** An edit keeps a schedule's count of runs and its position. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { schedulesOf } from "../../../src/features/schedules/state.ts";
 import { at, Harness } from "./harness.ts";
 
@@ -50,14 +49,6 @@ describe("an edit keeps the count of runs", () => {
     harness.change("delete", "12:01:10");
     harness.set({ maxRuns: 1 }, minutely, "12:01:10");
     assert.equal(advance(harness, "12:02:00", "12:03:00"), "01:00 02:00");
-  });
-
-  test("only from the feature level that introduced this", () => {
-    const harness = new Harness(featureLevels.journal);
-    harness.set({ maxRuns: 1 });
-    advance(harness, "12:01:00");
-    harness.set({ maxRuns: 1 }, endingAt("19:00:00"), "12:01:10");
-    assert.equal(advance(harness, "12:02:00"), "01:00 02:00");
   });
 });
 

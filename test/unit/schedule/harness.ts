@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import { toLogIndex } from "../../../src/base/brand.ts";
 import { ByteReader } from "../../../src/base/bytes.ts";
 import { finishSteps } from "../../../src/base/fair-scheduler.ts";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { parseTime } from "../../../src/base/rfc3339.ts";
 import { decodeMetadata } from "../../../src/base/task/metadata.ts";
 import { ZoneCalendar } from "../../../src/features/schedules/calendar/calendar.ts";
@@ -29,15 +28,11 @@ export const calendar = new ZoneCalendar(new ZoneRules(zones));
 export const at = (text: string) => parseTime(`2026-12-19T${text}Z`) ?? 0;
 
 export class Harness {
-  capacity = { count: 3, perTenant: 2, bytes: 1000 };
+  schedulesMax = 2;
   readonly state = moduleRegistry.createState(true);
   private readonly applier = new Applier(this.state, moduleRegistry);
   private index = 0;
   calendar = calendar;
-
-  constructor(level: number = featureLevels.rules) {
-    this.state.counters.featureLevel = level;
-  }
 
   apply(command: Command, timeMs = 1_000) {
     beginEntry(this.state, timeMs);
@@ -76,7 +71,7 @@ export class Harness {
       tenant: "t",
       definition,
       fromMs,
-      capacity: this.capacity,
+      schedulesMax: this.schedulesMax,
     });
     return result.kind === "scheduled" ? result.code : -1;
   }

@@ -1,7 +1,6 @@
 /** The clock of the node that receives a request has no effect on a schedule. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { ScheduleService } from "../../../src/features/schedules/service.ts";
 import { createClock } from "../../../src/platform/system.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
@@ -18,7 +17,6 @@ for (const skewMs of [-10 * yearMs, 10 * yearMs]) {
     t.after(() => node.close());
     const clock = { ...createClock(), wallMs: () => Date.now() + skewMs };
     const shards = new ShardClient(node.router);
-    await shards.submit(0, { kind: "raiseLevel", level: featureLevels.rules });
     const service = new ScheduleService({ shards, calendar, clock });
     const record = recordsOf([{ payload: "p", max: 3, delayMs: 0, runAtMs: 0 }]);
     const policies = { overlap: "allow", missed: "all", missedMs: 0, maxRuns: 0 } as const;

@@ -20,7 +20,8 @@ describe("a schedule", () => {
   test("records the scheduled time in its task, even time 0", () => {
     const harness = new Harness();
     harness.set({});
-    harness.apply({ kind: "runSchedule", tenant: "t", name: "s", atMs: 0 });
+    const request = { overlap: null, nowMs: 0, toMs: null, backfill: [] };
+    harness.apply({ kind: "requestRuns", tenant: "t", name: "s", ...request });
     assert.deepEqual(harness.times(), ["00:00:00"]);
   });
 
@@ -186,7 +187,6 @@ describe("a schedule", () => {
   ] as const) {
     test(`is batched with other due schedules into ${steps} commands at ${time}`, () => {
       const harness = new Harness();
-      const many = { count: 10_000, perTenant: 10_000, bytes: 1e9 };
       const record = recordsOf([{ payload: "p", max: 3, delayMs: 0, runAtMs: 0 }]);
       const policies = { overlap: "allow", missed: "once", missedMs: 1e9, maxRuns: 0 } as const;
       for (let i = 0; i < 1000; i++) {
@@ -195,7 +195,12 @@ describe("a schedule", () => {
         );
         const identity = { tenant: "t", name: `s${i}`, when, shiftMs: 0, spreadMs: 0, ...policies };
         const definition = { ...identity, queue: "q", priority: 0, record };
-        const command = { kind: "setSchedule", tenant: "t", definition, capacity: many } as const;
+        const command = {
+          kind: "setSchedule",
+          tenant: "t",
+          definition,
+          schedulesMax: 100_000,
+        } as const;
         harness.apply({ ...command, fromMs: at("11:00:00") });
       }
       harness.runLeaderJob("11:00:01");

@@ -105,7 +105,7 @@ test("one command creates few runs of a schedule with a large payload", () => {
 test("a command creates fewer runs if each needs a block of its own", () => {
   const movesOf = (queueOf: (i: number) => string) => {
     const harness = new Harness();
-    harness.capacity = { count: 30, perTenant: 30, bytes: 100_000 };
+    harness.schedulesMax = 30;
     for (let i = 0; i < 30; i++) harness.set({ name: `s${i}`, queue: queueOf(i) });
     harness.runLeaderJob("12:00:31");
     const now = { queueMs: at("12:01:00"), wallMs: at("12:01:00"), calendar: harness.calendar };

@@ -1,16 +1,9 @@
 /** Where the payloads of tasks with idempotency keys are stored, and that they are found there. */
 import { deepEqual, equal } from "node:assert/strict";
 import { test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { isTimedPayloadKey, keyBytes, payloadPrefixes } from "../../../src/queue/state/keys.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
 import { PayloadCache } from "../../../src/shard/record-reader.ts";
 import { openShards, type Shards } from "../router/shards.ts";
-
-function raiseLevel({ router }: Shards, level: number) {
-  const client = new ShardClient(router);
-  return Promise.all(client.ids.map((id) => client.submit(id, { kind: "raiseLevel", level })));
-}
 
 /** Stops the shard, returns the keys of its payload rows, and starts it again. */
 async function restart(shards: Shards): Promise<string[]> {
@@ -30,27 +23,20 @@ async function claimPayloads(shards: Shards): Promise<string[]> {
   );
 }
 
-test("payloads move to time order and then to the last prefix, and earlier ones stay readable", async () => {
+test("every keyed task has a payload row in time order, whatever its size", async () => {
   const shards = await openShards(1);
-  const payloads: string[] = [];
-  for (const level of [featureLevels.admission, featureLevels.layout, featureLevels.sequential]) {
-    await raiseLevel(shards, level);
-    for (const bytes of [10, 500, 2000, 70_000]) {
-      const payload = `${level}`.repeat(bytes);
-      payloads.push(payload);
-      await shards.create("t", [{ idempotencyKey: `${level} ${bytes}` }], payload);
-    }
+  const payloads = [10, 500, 2000, 70_000].map((bytes) => "x".repeat(bytes));
+  for (const payload of payloads) {
+    await shards.create("t", [{ idempotencyKey: `${payload.length}` }], payload);
   }
   const keys = await restart(shards);
-  deepEqual([keys.length, keys.filter(isTimedPayloadKey).length], [8, 6]);
-  equal(keys.map((key) => key[0]).join(""), "PPPPP~~~");
+  deepEqual([keys.length, keys.filter(isTimedPayloadKey).length], [4, 4]);
   deepEqual(await claimPayloads(shards), payloads);
   await shards.close();
 });
 
 test("a claim reads more payloads from the store than it may read synchronously", async () => {
   const shards = await openShards(1);
-  await raiseLevel(shards, featureLevels.layout);
   const payloads = Array.from({ length: 300 }, (_, i) => `${i}`.padEnd(200, "x"));
   await Promise.all(payloads.map((one) => shards.create("t", [{ idempotencyKey: one }], one)));
   await restart(shards);
@@ -60,7 +46,6 @@ test("a claim reads more payloads from the store than it may read synchronously"
 
 test("a purge removes the payload row, and the key can then have another payload", async () => {
   const shards = await openShards(1);
-  await raiseLevel(shards, featureLevels.sequential);
   await shards.create("t", [{ idempotencyKey: "k" }], "a".repeat(500));
   await restart(shards);
   const all = { states: null, ids: null, limit: 10, signal: new AbortController().signal };

@@ -5,12 +5,10 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { checkInvariants, exportRows } from "../../../src/queue/invariants.ts";
 import { keyBytes, prefixes } from "../../../src/queue/state/keys.ts";
 import { emptyMembership } from "../../../src/raft/conf-change.ts";
-import { ShardClient } from "../../../src/router/shard-client.ts";
 import { readState } from "../../../src/shard/checkpoint.ts";
 import {
   type RebuildReport,
@@ -65,10 +63,6 @@ before(async () => {
   await many("b", 40, { priority: 7 });
   await many("c", 30, { delayMs: 3_600_000 });
   for (let i = 0; i < 10; i++) await shards.create("u", [{ queue: "a" }], "small");
-  const client = new ShardClient(shards.router);
-  for (const id of client.ids) {
-    await client.submit(id, { kind: "raiseLevel", level: newestFeatureLevel });
-  }
   for (let i = 0; i < 10; i++) {
     await shards.create("u", [{ queue: "a", idempotencyKey: `k${i}` }], "x".repeat(600));
   }

@@ -71,7 +71,6 @@ beforeEach(() => {
   receiver = new SnapshotReceiver({
     link: {
       send: () => true,
-      allowsKeepalives: () => true,
       sendKeepalives: () => undefined,
       sendBulk(_to, type, parts) {
         assert.equal(type, shardFrames.snapshotResponse);

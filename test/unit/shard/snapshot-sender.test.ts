@@ -23,7 +23,6 @@ beforeEach(() => {
   sender = new SnapshotSender({
     link: {
       send: () => true,
-      allowsKeepalives: () => true,
       sendKeepalives: () => undefined,
       sendBulk(_to, type, parts) {
         const body = Buffer.concat(parts);

@@ -44,9 +44,9 @@ export class StepNode {
     this.product = new Product(shards, 1);
   }
 
-  static async start(shards = 1, level?: number): Promise<StepNode> {
+  static async start(shards = 1): Promise<StepNode> {
     const node = new StepNode(shards);
-    await node.product.start(level);
+    await node.product.start();
     return node;
   }
 

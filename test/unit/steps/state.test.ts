@@ -44,7 +44,7 @@ async function change(driver: Driver, lease: Grant, parts: readonly Partial<Step
 }
 
 async function start(): Promise<{ driver: Driver; lease: Grant }> {
-  const driver = await Driver.start();
+  const driver = new Driver();
   // A version 8 id, so that it can be a parent's.
   const key = "parent\x80a\x80bcdefgh";
   const tasks = [{ payload: "1", max: 5, delayMs: 0, runAtMs: 0 }];

@@ -1,7 +1,6 @@
 /** Stored steps, waits and signals, through the HTTP API of a node on virtual time. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { timeText } from "../../spec/protocol.ts";
 import { assertHas, itemOf, StepNode } from "./harness.ts";
 
@@ -153,15 +152,6 @@ describe("a stored step", () => {
       ];
       assert.deepEqual(new Set(responses.map(({ code }) => code)), new Set(["not_found"]));
     }
-  });
-
-  test("needs its feature level", async () => {
-    const node = await StepNode.start(1, featureLevels.diagnostics);
-    const lease = await node.lease();
-    const items = [itemOf(lease, { op: "load" })];
-    assert.equal((await node.send("POST /tasks/steps", "", { items })).code, "upgrading");
-    assert.equal((await node.signal(lease, "s")).code, "upgrading");
-    assert.equal(await node.states(lease.id), "");
   });
 });
 

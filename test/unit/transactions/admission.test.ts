@@ -3,7 +3,6 @@ import { deepEqual, equal, fail, ok, rejects, throws } from "node:assert/strict"
 import { type TestContext, test } from "node:test";
 import { ByteWriter } from "../../../src/base/bytes.ts";
 import { constants } from "../../../src/base/constants/index.ts";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { keyedIdIn } from "../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../src/base/task/metadata.ts";
 import type { FeatureContext } from "../../../src/features/feature.ts";
@@ -49,8 +48,6 @@ async function start(t: TestContext, shardCount = 1) {
   t.after(() => node.close());
   const { router } = node;
   const shards = new ShardClient(router);
-  for (const id of shards.ids)
-    await shards.submit(id, { kind: "raiseLevel", level: newestFeatureLevel });
   await node.admin.setQueue(tenant, queue, { singleShard: true, eventLogSize: 10 });
   const service = new TransactionService({
     shards,

@@ -17,7 +17,7 @@ import type { Grant, SettleItem } from "../../queue/ops.ts";
 const chunk = constants.eventChunkEvents;
 
 async function start(eventLogSize = 10_000): Promise<Driver> {
-  const driver = await Driver.start();
+  const driver = new Driver();
   await driver.setQueue("q", { singleShard: true, eventLogSize, doneRetentionSeconds: 1 });
   return driver;
 }
@@ -111,7 +111,7 @@ describe("moves", () => {
   });
 
   test("a queue without eventLogSize has no log", async () => {
-    const driver = await Driver.start();
+    const driver = new Driver();
     await driver.setQueue("q", { singleShard: true });
     await create(driver, 1);
     assert.equal(logEvent(driver.engine.state, queueOf(driver), { operation: "publish" }), null);

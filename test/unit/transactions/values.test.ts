@@ -18,7 +18,7 @@ import { resumeShards } from "../../../src/shard/rebuild/resume.ts";
 import { Driver, tenant } from "../../queue/driver.ts";
 
 async function start(): Promise<Driver> {
-  const driver = await Driver.start();
+  const driver = new Driver();
   await driver.setQueue("q", { singleShard: true });
   return driver;
 }

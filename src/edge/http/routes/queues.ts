@@ -25,7 +25,6 @@ import {
   copyTargetOf,
   pickQueueSettings,
   type QueueSettings,
-  transactionSettingOf,
   weightsOf,
 } from "../../../base/task/queue-settings.ts";
 import type { TopicSettings } from "../../../base/topics.ts";
@@ -40,7 +39,6 @@ import {
   queueRestriction,
   requestedQueue,
   requireCallableUrl,
-  requireTransactionsLevel,
 } from "../fields.ts";
 import { audited, pageQuery, paginate, runQueueAction } from "../handler-tools.ts";
 import { preconditionHeaders, preconditionOf, sendETag } from "../preconditions.ts";
@@ -216,8 +214,6 @@ function checkSettings(call: HttpCall, queue: string, settings: QueueSettings): 
     if (!settings[name] || settings.singleShard) continue;
     throw fieldError(name, `${name === "eventLogSize" ? "" : "above 0 "}requires singleShard`);
   }
-  const newer = transactionSettingOf(settings);
-  if (newer !== undefined) requireTransactionsLevel(call, newer);
   const targets = copyTo.map((text) => copyTargetOf(text).queue);
   if (targets.includes(queue)) throw fieldError("copyTo", "names the queue itself");
   if (new Set(targets).size < targets.length) throw fieldError("copyTo", "names a queue twice");

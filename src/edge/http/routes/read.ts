@@ -217,7 +217,7 @@ export const readRoutes = [
       const raw = isRawNull(given) ? undefined : given;
       if (!raw && attributes === null) throw fieldError("payload", "or attributes is required");
       if (raw) checkPayload(raw, call.context.options.payloadBytes, "");
-      if (attributes !== null) checkAttributes(call, attributes, "");
+      if (attributes !== null) checkAttributes(attributes, "");
       const payload = raw ? raw.bytes.subarray(raw.from, raw.to) : null;
       const update = { payload, attributes };
       const task = await call.deps.router.update(call.tenant, requestedId(call), update);

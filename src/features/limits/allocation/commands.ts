@@ -1,6 +1,5 @@
 /** The commands and rows of limits that several shards share (state.ts). */
 import { errorCodes } from "../../../base/errors.ts";
-import { featureLevels } from "../../../base/feature-level.ts";
 import type { CommandType, QueueModule } from "../../../queue/module.ts";
 import type { State } from "../../../queue/state/state.ts";
 import { type LimitResult, limitResultCodec } from "../commands.ts";
@@ -45,7 +44,6 @@ export function jsonCommand<C extends { readonly kind: string }>(
   return {
     kind,
     number,
-    level: featureLevels.second,
     admission: "settle",
     result: limitResultCodec,
     encode: (out, command) => out.utf8(JSON.stringify(command)),

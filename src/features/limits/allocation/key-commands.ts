@@ -29,7 +29,7 @@ interface LimitRef {
 export interface AllocateKeysCommand extends LimitRef {
   readonly kind: "lendKeys";
   readonly keys: readonly { readonly key: string; readonly notes: readonly KeyUsageReport[] }[];
-  /** Sent from `featureLevels.rules` on. Without it, all ready tasks count as being claimed. */
+  /** Without it, all ready tasks count as being claimed. */
   readonly claims?: QueueClaims;
 }
 

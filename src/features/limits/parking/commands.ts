@@ -1,6 +1,5 @@
 /** The commands with which the leader maintains parked keys and evicted pools, and their rows. */
 import { constants } from "../../../base/constants/index.ts";
-import { featureLevels, hasLevel } from "../../../base/feature-level.ts";
 import { field, listOf, structCodec } from "../../../queue/field-codec.ts";
 import {
   type CommandType,
@@ -43,7 +42,6 @@ export interface ParkKeysCommand {
 }
 
 const byLeader = {
-  level: featureLevels.admission,
   admission: "leader",
   result: doneCodec,
 } as const;
@@ -143,7 +141,6 @@ const leaderJob: LeaderJob<WakeKeysCommand | EvictPoolsCommand | ParkKeysCommand
   admission: "settle",
   watches: limitersOf,
   wait(state, { queueMs }) {
-    if (!hasLevel(state, "admission")) return Number.POSITIVE_INFINITY;
     const { evictedPools, parking, timers } = limitersOf(state);
     const hasExcess = evictedPools.idle.size > constants.residentKeys || parking.oversized.size > 0;
     return hasExcess ? 0 : timers.nextMs - queueMs;

@@ -8,7 +8,6 @@
  * commands, never on what is cached or on which objects a restarted replica has marked as changed.
  */
 import { constants } from "../../../base/constants/index.ts";
-import { hasLevel } from "../../../base/feature-level.ts";
 import type { LimiterHost } from "../../../queue/limiters.ts";
 import { compareKeyQueues, KeyQueue, type Limiter } from "../limiter.ts";
 import type { RoundRobin } from "../round-robin.ts";
@@ -54,7 +53,7 @@ export class Parking {
   }
 
   private get isFull(): boolean {
-    return this.resident.keyQueueCount > constants.residentKeys && hasLevel(this.host, "admission");
+    return this.resident.keyQueueCount > constants.residentKeys;
   }
 
   /**

@@ -1,7 +1,6 @@
 /** Lets a script call the handlers of the HTTP API on the simulated nodes. */
 import { present } from "../../../../src/base/assert.ts";
 import { type ErrorCode, QueueError } from "../../../../src/base/errors.ts";
-import { featureLevels } from "../../../../src/base/feature-level.ts";
 import type { ShardRouter } from "../../../../src/router/shard-router.ts";
 import { queueCountsQuery } from "../../../../src/shard/queries/core-queries.ts";
 import { type Contexts, createContexts, metrics } from "../../../spec/product/contexts.ts";
@@ -38,17 +37,6 @@ export class ApiClient {
 
   constructor(script: ScriptClient) {
     this.script = script;
-  }
-
-  /** Runs rounds once a node has a feature level, by default that of steps and batches. */
-  async repeat(
-    runRound: (round: number) => Promise<void>,
-    level: number = featureLevels.steps,
-  ): Promise<void> {
-    const { sim } = this.script;
-    const isSupported = () => sim.nodes.some(({ router }) => (router?.featureLevel ?? 0) >= level);
-    while (!sim.over && !isSupported()) await sim.sleep(100);
-    await this.script.repeat(runRound);
   }
 
   private contextOf(router: ShardRouter): Contexts["http"] {

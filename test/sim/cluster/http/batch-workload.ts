@@ -20,7 +20,7 @@ const longSeconds = 100 * 86_400;
 
 export function runBatchScript(script: ScriptClient): Promise<void> {
   const api = new ApiClient(script);
-  return api.repeat((round) => new BatchRound(api, `batch-${round}`).run());
+  return api.script.repeat((round) => new BatchRound(api, `batch-${round}`).run());
 }
 
 class BatchRound {

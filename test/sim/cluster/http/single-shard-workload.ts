@@ -1,8 +1,3 @@
-/**
- * Single-shard workload: each round fills a queue of its own, and works it off while some leases expire.
- * The queue lists its tasks in order, and refunds expired leases.
- */
-import { featureLevels } from "../../../../src/base/feature-level.ts";
 import { homeShardOfQueue } from "../../../../src/base/task/home-shard.ts";
 import { formatTaskId } from "../../../../src/base/task/id.ts";
 import { encodeMetadata } from "../../../../src/base/task/metadata.ts";
@@ -16,7 +11,7 @@ const longSeconds = 100 * 86_400;
 
 export function runSingleShardScript(script: ScriptClient): Promise<void> {
   const api = new ApiClient(script);
-  return api.repeat((round) => runRound(api, `line-${round}`), featureLevels.transactions);
+  return api.script.repeat((round) => runRound(api, `line-${round}`));
 }
 
 async function runRound(api: ApiClient, queue: string): Promise<void> {

@@ -30,7 +30,7 @@ const padding = "x".repeat(4200);
 
 export function runStepsScript(script: ScriptClient): Promise<void> {
   const api = new ApiClient(script);
-  return api.repeat((round) => new StepsRound(api, round).run());
+  return api.script.repeat((round) => new StepsRound(api, round).run());
 }
 
 class StepsRound {

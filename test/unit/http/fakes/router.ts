@@ -6,7 +6,6 @@
 import { defaultBudget } from "../../../../src/base/constants/budget.ts";
 import { errorCodes, type QueueError } from "../../../../src/base/errors.ts";
 import { FairScheduler } from "../../../../src/base/fair-scheduler.ts";
-import { newestFeatureLevel, upgradingError } from "../../../../src/base/feature-level.ts";
 import { RequestBudget } from "../../../../src/base/request-budget.ts";
 import { formatTaskId } from "../../../../src/base/task/id.ts";
 import type { ProgressReport } from "../../../../src/base/task/progress.ts";
@@ -59,11 +58,7 @@ export class FakeRouter implements Router {
   nodeBudget = defaultBudget;
   isUnderPressure = false;
   readonly isLowOnMemory = () => this.isUnderPressure;
-  featureLevel = newestFeatureLevel;
-  levelError = (level: number, feature: string) =>
-    this.featureLevel < level ? upgradingError(feature) : null;
   queueSettings = () => null;
-  inheritedAttempts = (_tenant: string, _queue: string, serverDefault: number) => serverDefault;
   readonly shardCount = 1;
   readonly scheduler = new FairScheduler({ clock: createClock(), timers: createTimers() });
   /** A budget so large that even a busy machine never exhausts it. */

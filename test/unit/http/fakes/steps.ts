@@ -3,7 +3,6 @@ import { entryKind, newEntry } from "../../../../src/features/steps/entry.ts";
 import type { StepService } from "../../../../src/features/steps/service.ts";
 
 export const fakeSteps: Pick<StepService, keyof StepService> = {
-  isSupported: true,
   run: async () => undefined,
   read: async () => [{ ...newEntry(entryKind.wait, "a", "a"), startedMs: 1_800_000_000_000 }],
   signal: async () => false,
