@@ -4,8 +4,6 @@
  * tasks give rise to are still created, because otherwise those could not finish.
  */
 
-import { constants } from "../../base/constants/index.ts";
-import { errorCodes } from "../../base/errors.ts";
 import { field, structCodec } from "../field-codec.ts";
 import { footprintOfQueues, noFootprint } from "../footprint.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
