@@ -136,7 +136,7 @@ async function produce({ queue, perSecond, payload }: Workload): Promise<void> {
       queue,
       payload: payload(++count),
     }));
-    await send("POST", "tasks/batch", { tasks });
+    await send("POST", "tasks/bulk", { tasks });
   }
 }
 
@@ -225,12 +225,12 @@ async function prepare(): Promise<void> {
     await send("PUT", `schedules/${name}`, Object.assign({ timeZone: "Europe/Berlin" }, body));
   }
   const exports = Array.from({ length: 120 }, (_, n) => ({ queue: "exports", payload: { n } }));
-  await send("POST", "tasks/batch", { tasks: exports });
+  await send("POST", "tasks/bulk", { tasks: exports });
   await send("POST", "queues/exports/pause", {});
   const reminders = Array.from({ length: 40 }, (_, n) => {
     return { queue: "emails", payload: { to: person(n) }, delaySeconds: 600 + 60 * n };
   });
-  await send("POST", "tasks/batch", { tasks: reminders });
+  await send("POST", "tasks/bulk", { tasks: reminders });
   for (const name of ["launch-film", "tutorial-12"]) await createWorkflow(name);
 }
 

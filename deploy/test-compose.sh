@@ -87,7 +87,7 @@ for i in $(seq 1 60); do create "${ports[$((i % 2))]}" "after-$i" >/dev/null; do
 claimed=0
 while :; do
   status=$(curl -sS -m 10 -L -o "$scratch/claim" -w '%{http_code}' -X POST \
-    "$base:${ports[0]}/v1/tasks/claim/batch" -H "$worker" -H 'content-type: application/json' \
+    "$base:${ports[0]}/v1/tasks/claim/bulk" -H "$worker" -H 'content-type: application/json' \
     -d '{"count":100,"queues":["compose"]}')
   [ "$status" = 200 ] || break
   claimed=$((claimed + $(grep -o '"leaseToken"' "$scratch/claim" | wc -l)))

@@ -52,7 +52,7 @@ export class Clients {
         return { queue, payload: created + i, idempotencyKey: `${queue}-${created + i}` };
       });
       await this.firstSuccess({
-        path: "/tasks/batch",
+        path: "/tasks/bulk",
         body: () => ({ tasks: batch }),
         status: 200,
       });

@@ -84,7 +84,7 @@ async function create(node: NodeProcess, token: string, count: number): Promise<
     for (let q = i * perRequest; q < (i + 1) * perRequest; q++) {
       for (let t = 0; t < tasksEach; t++) tasks.push(`{"queue":"${nameOf(q)}","payload":${t}}`);
     }
-    const { status } = await post(connection, "/v1/tasks/batch", `{"tasks":[${tasks.join()}]}`);
+    const { status } = await post(connection, "/v1/tasks/bulk", `{"tasks":[${tasks.join()}]}`);
     if (status !== 200) throw new Error(`a batch was rejected: ${status}`);
   });
 }
@@ -119,7 +119,7 @@ async function claimAll(node: NodeProcess, count: number): Promise<number> {
   let short = 0;
   await spread(node, node.target.token, count, async (connection, i) => {
     const body = `{"queues":["${nameOf(i)}"],"count":${tasksEach},"leaseSeconds":3600}`;
-    const response = await post(connection, "/v1/tasks/claim/batch", body);
+    const response = await post(connection, "/v1/tasks/claim/bulk", body);
     const { tasks } =
       response.status === 200 ? JSON.parse(response.body.toString()) : { tasks: [] };
     if (tasks.length !== tasksEach) short++;

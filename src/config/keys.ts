@@ -343,7 +343,7 @@ export const configKeys = {
   "limits.bodyBytes": key(
     integer(1 * KiB, 64 * MiB),
     constants.bodyBytes,
-    "maximum size of a batch request body in bytes; at least limits.payloadBytes",
+    "maximum size of a bulk request's body in bytes; at least limits.payloadBytes",
   ),
   "limits.poolBytes": key(
     integer(0, 10 ** 12),
@@ -363,7 +363,7 @@ export const configKeys = {
   "tenants.waitingCommands": key(
     integer(constants.proposerShareCommands, 1_000_000),
     constants.proposerCommands,
-    "maximum unwritten requests per tenant and shard; a batch counts once per 256 tasks",
+    "maximum unwritten requests per tenant and shard; a bulk request counts once per 256 tasks",
   ),
   "tenants.queues": key(
     integer(1, constants.queuesPerShard),

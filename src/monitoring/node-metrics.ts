@@ -29,13 +29,9 @@ export function createCommitMetrics(metrics: Metrics, shard: number): GroupCommi
   const histogram = (name: string, help: string, buckets: readonly number[]) =>
     metrics.histogram(name, help, buckets, { shard: String(shard) });
   return {
-    batchOps: histogram(
-      "quorumq_commit_batch_ops",
-      "Row operations in one synced batch",
-      countBuckets,
-    ),
-    batchBytes: histogram("quorumq_commit_batch_bytes", "Bytes in one synced batch", byteBuckets),
-    syncSeconds: histogram(syncMetric, "Time to write and sync one batch", secondsBuckets),
+    batchOps: histogram("quorumq_commit_rows", "Row operations in one group commit", countBuckets),
+    batchBytes: histogram("quorumq_commit_bytes", "Bytes in one group commit", byteBuckets),
+    syncSeconds: histogram(syncMetric, "Time to write and sync one group commit", secondsBuckets),
   };
 }
 

@@ -16,7 +16,7 @@ import { createClientEffects } from "../client/system.ts";
 
 export interface StepOptions {
   /**
-   * The results of the steps that earlier attempts have completed, and the values of cursors, by name.
+   * The results of the steps that earlier attempts have completed, and the values of variables, by name.
    * Their functions are not called.
    */
   readonly steps?: Readonly<Record<string, unknown>> | undefined;
@@ -35,7 +35,7 @@ export interface StepOptions {
 /** A step that has finished in `runHandler`. */
 export interface RecordedStep {
   readonly name: string;
-  readonly kind: "run" | "cursor" | "sleep" | "signal" | "child";
+  readonly kind: "run" | "variable" | "sleep" | "signal" | "child";
   readonly state: "completed" | "failed" | "timed_out";
   readonly result?: unknown;
   readonly error?: string | undefined;
@@ -43,7 +43,7 @@ export interface RecordedStep {
 
 /** An item of `POST /tasks/steps`. */
 interface Item {
-  readonly op: "load" | "save" | "cursor" | "sleep" | "wait" | "invoke";
+  readonly op: "load" | "save" | "variable" | "sleep" | "wait" | "invoke";
   readonly name: string;
   readonly skip?: number;
   readonly result?: unknown;
@@ -102,10 +102,10 @@ export class MemorySteps implements StepLink {
       case "load":
         return { steps: this.finished.slice(item.skip) };
       case "save":
-      case "cursor": {
+      case "variable": {
         const outcome: StoredOutcome =
           error === undefined ? { state: "completed", result } : { state: "failed", error };
-        return { step: this.finish(name, item.op === "save" ? "run" : "cursor", outcome) };
+        return { step: this.finish(name, item.op === "save" ? "run" : "variable", outcome) };
       }
       case "sleep": {
         const endMs = this.nowMs + (item.durationSeconds ?? 0) * 1000;

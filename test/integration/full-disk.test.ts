@@ -31,11 +31,11 @@ test(
     const { attacker, bystander } = tokens;
     const create = (queue: string, count: number, token: string) => {
       const tasks = Array.from({ length: count }, () => ({ queue, payload: 1 }));
-      return fetchJson(server.url, "/v1/tasks/batch", { tasks }, 200, token);
+      return fetchJson(server.url, "/v1/tasks/bulk", { tasks }, 200, token);
     };
     const claim = async (queue: string, count: number, token: string) => {
       const body = { queues: [queue], count, leaseSeconds: 600 };
-      const response = await fetchJson(server.url, "/v1/tasks/claim/batch", body, 200, token);
+      const response = await fetchJson(server.url, "/v1/tasks/claim/bulk", body, 200, token);
       return (response as { readonly tasks: readonly Claimed[] }).tasks;
     };
     const settle = (task: Claimed | undefined, result: unknown, token: string) => {

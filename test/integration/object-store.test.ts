@@ -131,7 +131,7 @@ test("tasks of a purged queue are restored next to the existing ones, once", asy
   const tasks = Array.from({ length: 300 }, (_, n) => {
     return { queue: "orders", payload: { n }, priority: 3, tags: ["a"], delaySeconds: n % 2 };
   });
-  await post("/tasks/batch", { tasks });
+  await post("/tasks/bulk", { tasks });
   const file = join(directory.path, "orders.tar.gz");
   assert.equal((await runQuorumq(["backup", file, "--url", url])).code, 0);
   await post("/queues/orders/purge", { states: ["ready", "delayed"] });
@@ -193,7 +193,7 @@ test("each restored task keeps its own payload and fields", async () => {
   });
   // Separate requests create separate blocks.
   for (let n = 0; n < 12; n++) await post("/tasks", taskOf(n));
-  await post("/tasks/batch", { tasks: [12, 13, 14, 15].map(taskOf) });
+  await post("/tasks/bulk", { tasks: [12, 13, 14, 15].map(taskOf) });
   const before = await list();
   const file = join(directory.path, "mixed.tar.gz");
   assert.equal((await runQuorumq(["backup", file, "--url", url])).code, 0);

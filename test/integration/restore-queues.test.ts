@@ -76,8 +76,8 @@ test("keys keep their order with idempotency keys and priorities, over several p
     return { queue, fairnessKey: "hashed", payload: n, priority: n % 3, idempotencyKey: `k${n}` };
   });
   const together = range(250).map((payload) => ({ queue, fairnessKey: "together", payload }));
-  await call("/tasks/batch", { tasks: hashed });
-  await call("/tasks/batch", { tasks: together });
+  await call("/tasks/bulk", { tasks: hashed });
+  await call("/tasks/bulk", { tasks: together });
   await call("/tasks", { queue, payload: 0 });
   await call("/tasks", { queue, fairnessKey: "before", payload: 1, idempotencyKey: "b" });
   await purgeAndRestore(queue, 553);
@@ -116,7 +116,7 @@ test("tasks that fall due during the restore are not missed", async () => {
   const queue = "due";
   await call(`/queues/${queue}/declare`, {});
   const tasks = range(1000).map((payload) => ({ queue, payload, delaySeconds: payload / 100 }));
-  await call("/tasks/batch", { tasks });
+  await call("/tasks/bulk", { tasks });
   await purgeAndRestore(queue, 1000);
 });
 

@@ -64,7 +64,7 @@ async function sendRequest(
 describe("secrets", () => {
   test("stay out of errors", async () => {
     const task = { queue: "q", payload: { card: canary } };
-    for (const path of ["/v1/tasks", "/v1/tasks/batch", "/v1/tasks/claim", "/v1/queues"]) {
+    for (const path of ["/v1/tasks", "/v1/tasks/bulk", "/v1/tasks/claim", "/v1/queues"]) {
       assert.equal((await sendRequest("POST", path, unknown, JSON.stringify(task))) >= 400, true);
       assert.equal((await sendRequest("GET", path, unknown)) >= 400, true);
     }

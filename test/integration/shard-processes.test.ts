@@ -407,7 +407,7 @@ test("a restricted token counts and finds only its own tasks in the other proces
   for (let shard = 0; shard < shards; shard++) {
     const hidden = { queue: "other", payload: "secret", fairnessKey: keyIn(shard) };
     const own = { ...hidden, queue: "own", payload: 1 };
-    await send(owner, "/tasks/batch", { tasks: [hidden, hidden, own] });
+    await send(owner, "/tasks/bulk", { tasks: [hidden, hidden, own] });
   }
   const count = async (filter: object) => Object(await send(guest, "/tasks/count", filter)).count;
   assert.deepEqual([await count({}), await count({ text: "secret" })], [shards, 0]);
@@ -439,7 +439,7 @@ test("a tenant's quotas hold for all processes together", async () => {
   }
   const errorsOf = async (queue: string) => {
     const tasks = Array(20).fill({ queue, payload: 0 });
-    const response = await call<{ results: { error?: string }[] }>(node, "/v1/tasks/batch", {
+    const response = await call<{ results: { error?: string }[] }>(node, "/v1/tasks/bulk", {
       tasks,
     });
     return response.results.flatMap(({ error }) => error ?? []);

@@ -25,7 +25,7 @@ test("a difference is reduced to the steps and fields that cause it", async () =
   equal(minimal.sequence.steps.length, 2);
   const text = await describeFailure(minimal);
   match(text, /^safety: \S+ started, but nothing may start \(seed 2, 1 shard\)/);
-  match(text, /ms {2}POST \/tasks\/claim\/batch( \{waitSeconds: \d+\})?\n/);
+  match(text, /ms {2}POST \/tasks\/claim\/bulk( \{waitSeconds: \d+\})?\n/);
 });
 
 const request = (route: string, params: Record<string, string>, body: object): Step => ({
@@ -137,7 +137,7 @@ test("costly tasks in two shards get the permits of two rate limits", async () =
   });
   await check(4, [
     request("PUT /limits/:name", { name: "n" }, { rate: 4 }),
-    request("POST /tasks/batch", {}, { tasks }),
+    request("POST /tasks/bulk", {}, { tasks }),
     request("POST /queues/:queue/pause", { queue: "a" }, {}),
     request(claimRoute, {}, { waitSeconds: 20 }),
     request("PUT /limits/:name", { name: "m" }, { rate: 4 }),
@@ -159,7 +159,7 @@ test("the keys of an ordered single-shard queue start at once and within their l
   await check(12, [
     request("PUT /limits/:name", { name: "m" }, { keyRate: 1, keyPeriodSeconds: 1 }),
     request("PUT /queues/:queue", { queue: "a" }, settings),
-    request("POST /tasks/batch", {}, { tasks }),
+    request("POST /tasks/bulk", {}, { tasks }),
     request(claimRoute, {}, {}),
     ...["t0", "t1", "t2"].map(complete),
     request(claimRoute, {}, { waitSeconds: 3 }),

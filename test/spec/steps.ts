@@ -2,7 +2,7 @@
 import type { Feature } from "./model/model.ts";
 import type { ApiRequest } from "./protocol.ts";
 
-export const claimRoute = "POST /tasks/claim/batch";
+export const claimRoute = "POST /tasks/claim/bulk";
 
 export type Step =
   | ({ readonly kind: "request" } & ApiRequest)

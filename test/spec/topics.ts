@@ -56,7 +56,7 @@ const basics: Topic = {
       2,
       (g) => {
         const tasks = g.several(2, 4, () => g.taskFields());
-        return g.hasRoom ? request("POST /tasks/batch", {}, { tasks }) : null;
+        return g.hasRoom ? request("POST /tasks/bulk", {}, { tasks }) : null;
       },
     ],
     [9, (g) => claim(g)],
@@ -424,7 +424,8 @@ const steps: Topic = {
   steps: [
     [
       8,
-      (g) => onSteps(g, () => g.several(1, 3, () => stepItem(g, g.pick("save", "save", "cursor")))),
+      (g) =>
+        onSteps(g, () => g.several(1, 3, () => stepItem(g, g.pick("save", "save", "variable")))),
     ],
     [25, (g) => onSteps(g, () => waits(g))],
     [4, (g) => onSteps(g, () => [{ op: "load" }])],
@@ -473,7 +474,7 @@ function addToBatch(g: Generator, id: string): Step | null {
   const tasks = g.several(1, 3, () => {
     return { ...g.taskFields(), batchId: id, idempotencyKey: g.maybe(0.3, g.name("i")) };
   });
-  return g.hasRoom ? request("POST /tasks/batch", {}, { tasks }) : null;
+  return g.hasRoom ? request("POST /tasks/bulk", {}, { tasks }) : null;
 }
 
 /** Creates a batch, and fills it at once. */

@@ -347,21 +347,21 @@ export const changeTasksBody = strictObject({
   ids,
   ...taskFilterBody.properties,
   limit: Optional(
-    apiField.integer("Maximum number of tasks in this step; default: the maximum", {
+    apiField.integer("Maximum number of tasks in this request; default: the maximum", {
       minimum: 1,
       maximum: constants.stepTasks,
     }),
   ),
   cursor: Optional(
-    plain(Type.String({ maxLength: 400, description: "Cursor from the previous step" })),
+    plain(Type.String({ maxLength: 400, description: "Cursor from the previous response" })),
   ),
 });
 
 export const changedTasksSchema = namedObject(
   "Changed",
   {
-    changed: apiField.count("Number of tasks that this step changed"),
-    cursor: Optional(apiField.string("Cursor of the next step; absent after the last step")),
+    changed: apiField.count("Number of tasks that this request changed"),
+    cursor: Optional(apiField.string("Cursor of the next request; absent after the last one")),
     more,
   },
   { changed: 1000 },

@@ -59,7 +59,7 @@ export const heartbeatBody = strictObject({
     plain(
       Type.String({
         maxLength: constants.progressTextChars,
-        description: "Description of the current step; requires progress",
+        description: "Description of the current work; requires progress",
       }),
     ),
   ),

@@ -20,7 +20,7 @@ import type { CliSession } from "../session.ts";
 export interface BenchFlags {
   readonly duration?: string;
   readonly warmUp?: string;
-  readonly batch?: string;
+  readonly tasksPerMessage?: string;
   readonly size?: string;
   readonly producers?: string;
   readonly workers?: string;
@@ -29,7 +29,7 @@ export interface BenchFlags {
 interface Plan {
   readonly seconds: number;
   readonly warmUpSeconds: number;
-  readonly batch: number;
+  readonly tasksPerMessage: number;
   readonly sizeBytes: number;
   readonly producers: number;
   readonly workers: number;
@@ -83,7 +83,12 @@ function planOf(flags: BenchFlags): Plan {
   return {
     seconds: parseSeconds("--duration", flags.duration ?? "10", { min: 0.5, max: 3600 }),
     warmUpSeconds: parseSeconds("--warm-up", flags.warmUp ?? "3", { min: 0, max: 600 }),
-    batch: count("--batch", flags.batch, "128", constants.blockTasks),
+    tasksPerMessage: count(
+      "--tasks-per-message",
+      flags.tasksPerMessage,
+      "128",
+      constants.blockTasks,
+    ),
     sizeBytes: parseCount("--size", flags.size ?? "14", { min: 2, max: constants.payloadBytesMax }),
     producers: count("--producers", flags.producers, "2", 64),
     workers: count("--workers", flags.workers, "2", 64),
@@ -208,15 +213,15 @@ class Bench {
     const { connect, queue } = this.target;
     const stream = createProducerStream({ ...connect, window: framesInFlight });
     const options = stream.encodeOptions(queue, {});
-    const payloads = new Array<Buffer>(this.plan.batch).fill(this.payload);
+    const payloads = new Array<Buffer>(this.plan.tasksPerMessage).fill(this.payload);
     const { clock } = this.session.effects;
     const pump = (): void => {
       while (this.isCreating && stream.hasCapacity && this.created - this.completed < backlogMax) {
         const sentMs = clock.monotonicMs();
         stream.sendBatch(options, payloads, (outcome) => {
           if (outcome.kind !== "acked") this.failure ??= outcome.error;
-          else if (!outcome.acks.areAllOk) this.rejected += this.plan.batch;
-          else this.created += this.plan.batch;
+          else if (!outcome.acks.areAllOk) this.rejected += this.plan.tasksPerMessage;
+          else this.created += this.plan.tasksPerMessage;
           record(this.createUs, clock.monotonicMs() - sentMs);
           pump();
         });
@@ -237,13 +242,13 @@ class Bench {
         {
           opened: () => {
             sent.length = 0;
-            for (let i = 0; i < readiesInFlight; i++) stream.ready(this.plan.batch);
+            for (let i = 0; i < readiesInFlight; i++) stream.ready(this.plan.tasksPerMessage);
             resolve();
           },
           tasks: (frame) => {
             sent.push(clock.monotonicMs());
             stream.complete(frame);
-            stream.ready(this.plan.batch);
+            stream.ready(this.plan.tasksPerMessage);
           },
           resultAcks: (acks) => {
             record(this.completeUs, clock.monotonicMs() - (sent.shift() ?? clock.monotonicMs()));
@@ -293,7 +298,7 @@ function report(
       ["cycles per second", done.cyclesPerSecond],
       ["create p50, p99, p999 ms", quantileText(done.createMs)],
       ["complete p50, p99, p999 ms", quantileText(done.completeMs)],
-      ["tasks per message", plan.batch],
+      ["tasks per message", plan.tasksPerMessage],
       ["created, completed", `${created}, ${completed}`],
       ["rejected", rejected === 0 ? "" : rejected],
       ["lost", lost === 0 ? "" : lost],

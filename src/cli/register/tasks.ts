@@ -233,7 +233,7 @@ function registerBench({ program, act }: Registry): void {
     .description("measure full cycles: create, claim, complete, each acknowledged")
     .option("--duration <duration>", "duration of the measurement (default: 10s)")
     .option("--warm-up <duration>", "warm-up before the measurement (default: 3s)")
-    .option("-b, --batch <n>", "tasks per message, 1..256 (default: 128)")
+    .option("--tasks-per-message <n>", "tasks per message, 1..256 (default: 128)")
     .option("-s, --size <bytes>", "payload size, 2..1048576 (default: 14)")
     .option("--producers <n>", "producer streams, 1..64 (default: 2)")
     .option("--workers <n>", "worker streams, 1..64 (default: 2)")

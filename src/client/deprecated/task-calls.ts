@@ -117,7 +117,7 @@ async function createBatchAt(
   checkList("items", items);
   const tasks = items.map((item) => readTask(item.queue, item.payload, item, itemOptionNames));
   const outcomes = await requestBatch(http, callOf(options).call, {
-    path: "/v1/tasks/batch",
+    path: "/v1/tasks/bulk",
     name: "tasks",
     bodies: tasks.map(({ body }) => body),
     read: (item) => decodeResponse("createdTask", jsonField(item, "task")),

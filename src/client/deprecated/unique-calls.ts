@@ -95,7 +95,7 @@ export class UniqueCalls {
   private async sendBatch(group: CallGroup): Promise<void> {
     const { calls, isRepeatable } = group;
     const body = `{"tasks":[${calls.map((call) => call.body).join()}]}`;
-    const request = { method: "POST", path: "/v1/tasks/batch", body, changes: true } as const;
+    const request = { method: "POST", path: "/v1/tasks/bulk", body, changes: true } as const;
     const response = await this.http.exchange({ ...request, isRepeatable }, this.timeLeft(group));
     const results = requiredArray(response.body, "results");
     let invalid = 0;

@@ -157,7 +157,7 @@ function claimCalls({ http, calls }: Api): Pick<LeaseCalls, "claim" | "claimMany
       return body === null ? null : decodeResponse("claimedTask", body);
     },
     async claimMany(options) {
-      const body = await claim("/v1/tasks/claim/batch", claimInputOf(options));
+      const body = await claim("/v1/tasks/claim/bulk", claimInputOf(options));
       return body === null ? [] : decodeResponse("taskList", body).tasks;
     },
   };
@@ -216,7 +216,7 @@ function settleCalls(api: Api): Omit<LeaseCalls, "claim" | "claimMany"> {
       );
       const outcomes = await api.calls.run(() =>
         requestBatch(api.http, call, {
-          path: "/v1/tasks/batch/results",
+          path: "/v1/tasks/bulk/results",
           name: "results",
           bodies: requests.map(({ body }) => body),
           read: (item) => decodeResponse("result", jsonField(item, "result")),

@@ -163,7 +163,7 @@ class HttpFrame implements SentFrame, RequestObserver {
     const valid = items.filter(({ body }) => body !== null);
     const options = { timeoutMs: Number.POSITIVE_INFINITY, signal: this.abort.signal };
     const batch = {
-      path: "/v1/tasks/batch",
+      path: "/v1/tasks/bulk",
       name: "tasks",
       bodies: valid.map(({ body }) => body ?? ""),
       read: enqueuedOf,

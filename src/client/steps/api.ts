@@ -70,7 +70,7 @@ export interface InvokeOptions
 }
 
 /** A value that a handler can replace any number of times, such as its position in a loop. */
-export interface StepCursor<Value> {
+export interface StepVariable<Value> {
   /** The value that was saved last, or the initial value. */
   readonly value: Value;
   /** Stores a value, and resolves when it is durable. */
@@ -134,8 +134,8 @@ export interface StepCalls {
   ): Promise<Result>;
   invoke(queue: string, payload: unknown, options?: InvokeOptions): Promise<unknown>;
   /**
-   * Returns a cursor, with which a loop of any length continues where an earlier attempt stopped.
+   * Returns a variable, with which a loop of any length continues where an earlier attempt stopped.
    * @param initial - its value until one is saved
    */
-  cursor<Value>(name: string, initial: Value): Promise<StepCursor<AfterJson<Value>>>;
+  variable<Value>(name: string, initial: Value): Promise<StepVariable<AfterJson<Value>>>;
 }

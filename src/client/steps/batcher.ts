@@ -148,7 +148,7 @@ export class StepBatcher {
   private receive({ queue, items }: Part, results: readonly ItemResult[], at: number): number {
     for (const [i, item] of items.entries()) {
       const result = results[at + i] as ItemResult;
-      // After a retryable error, the later items are repeated too, since a cursor keeps the last.
+      // After a retryable error, the later items are repeated too, since a variable keeps the last.
       if (queue.items[0] !== item) break;
       const isError = "code" in result;
       if (isError && this.mayRetry(item, result)) return ++item.failures;

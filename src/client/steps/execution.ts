@@ -60,7 +60,7 @@ interface OpenCall {
 
 const operations: Readonly<Record<StepKind, StepOp>> = {
   run: "save",
-  cursor: "cursor",
+  variable: "variable",
   sleep: "sleep",
   signal: "wait",
   child: "invoke",
@@ -158,7 +158,7 @@ export class StepExecution {
         if (++this.stepCount > constants.stepsPerTask) {
           const rule = `a task has at most ${constants.stepsPerTask} steps`;
           throw this.fail(
-            `the step "${name}" cannot be stored: ${rule}; use a cursor or child tasks`,
+            `the step "${name}" cannot be stored: ${rule}; use a variable or child tasks`,
           );
         }
         const { clock } = this.link.effects;
@@ -201,10 +201,10 @@ export class StepExecution {
     }
   }
 
-  /** Replaces the value of a cursor. This is still possible after an abort, like saving a step. */
-  async saveCursor(name: string, json: string): Promise<void> {
+  /** Replaces the value of a variable. This is still possible after an abort, like saving a step. */
+  async saveVariable(name: string, json: string): Promise<void> {
     if (this.hasEnded) return neverSettles();
-    await this.during(this.send("cursor", name, `,"result":${json}`));
+    await this.during(this.send("variable", name, `,"result":${json}`));
   }
 
   /** Notes the error of a step's function. It is stored if the handler continues to a suspension. */

@@ -70,8 +70,8 @@ export class HandlerSteps implements StepCalls {
     return this.#startWait("invoke", (call) => invoke(call, task, payload, options));
   }
 
-  cursor(name: string, initial: unknown): Promise<never> {
-    return this.#start(({ execution }) => cursor(execution, name, initial));
+  variable(name: string, initial: unknown): Promise<never> {
+    return this.#start(({ execution }) => variable(execution, name, initial));
   }
 
   [deferKey](promise: PromiseLike<unknown>): void {
@@ -250,15 +250,15 @@ function childErrorOf(step: StoredStep, queue: string): TaskFailedError {
   return markStoredFailure(new TaskFailedError({ id, queue, state, error }, result));
 }
 
-async function cursor(execution: StepExecution, name: string, initial: unknown) {
+async function variable(execution: StepExecution, name: string, initial: unknown) {
   const encode = (value: unknown) => jsonOf(execution, name, value) ?? "null";
-  const step = await execution.perform(name, "cursor", () => {
+  const step = await execution.perform(name, "variable", () => {
     const json = jsonOf(execution, name, initial);
     return { fields: null, outcome: { state: "completed", result: json && JSON.parse(json) } };
   });
   const save = async (value: unknown) => {
     const json = encode(value);
-    await execution.saveCursor(name, json);
+    await execution.saveVariable(name, json);
     opened.value = JSON.parse(json);
   };
   const opened = { value: step.result, save: (value: unknown) => handled(save(value)) };

@@ -5,9 +5,9 @@ import { QuorumQError } from "../errors.ts";
 import type { ClientEffects } from "../system.ts";
 import type { TaskContext } from "../worker/worker-task.ts";
 
-export type StepKind = "run" | "cursor" | "sleep" | "signal" | "child";
+export type StepKind = "run" | "variable" | "sleep" | "signal" | "child";
 
-export type StepOp = "load" | "save" | "cursor" | "sleep" | "wait" | "invoke" | "suspend";
+export type StepOp = "load" | "save" | "variable" | "sleep" | "wait" | "invoke" | "suspend";
 
 export interface StoredOutcome {
   readonly state: "waiting" | "completed" | "failed" | "timed_out";

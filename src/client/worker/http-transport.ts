@@ -132,7 +132,7 @@ export class HttpTransport implements WorkerTransport {
       count,
       waitSeconds: constants.clientPollSeconds,
     });
-    const path = "/v1/tasks/claim/batch";
+    const path = "/v1/tasks/claim/bulk";
     const spec = {
       ...writing,
       path,
@@ -184,7 +184,7 @@ export class HttpTransport implements WorkerTransport {
     bodies: readonly string[],
     signal: AbortSignal,
   ): Promise<readonly (QuorumQError | undefined)[]> {
-    const batch = { path: "/v1/tasks/batch/results", name: "results", bodies };
+    const batch = { path: "/v1/tasks/bulk/results", name: "results", bodies };
     const request = { ...batch, read: () => undefined, isRepeatable: () => true };
     try {
       return await requestBatch(this.http, { signal }, request);

@@ -24,7 +24,7 @@ import { Tree } from "./tree.tsx";
 /** Entries that are rendered initially. A task can have 1,000 steps and 1,000 signals. */
 const firstEntries = 50;
 const previewChars = 160;
-/** Polling interval of an opened value that is not inline. Only a cursor's can change. */
+/** Polling interval of an opened value that is not inline. Only a variable's can change. */
 const valueMs = 60_000;
 
 interface StepTimelineProps {

@@ -20,7 +20,7 @@ import { idOfTask, type StepTaskAddress, setStepsColumn, type TaskSteps } from "
 export const changeOps = {
   save: 0,
   fail: 1,
-  cursor: 2,
+  variable: 2,
   sleep: 3,
   sleepUntil: 4,
   wait: 5,
@@ -34,7 +34,7 @@ export const changeOps = {
  * | op         | amount                           | subject     | value                      |
  * | ---------- | -------------------------------- | ----------- | -------------------------- |
  * | save, fail | the duration in ms               | errorName   | the result, the error      |
- * | cursor     |                                  |             | the result                 |
+ * | variable   |                                  |             | the result                 |
  * | sleep      | the duration in ms               |             |                            |
  * | sleepUntil | the wall time                    |             |                            |
  * | wait       | 1 + the timeout in ms; 0 = none  | the signal  | the names that it replaces |
@@ -78,7 +78,7 @@ export const changeCodec: FieldCodec<StepChange> = {
 const kindOfOp: Readonly<Record<number, number>> = {
   [changeOps.save]: entryKind.run,
   [changeOps.fail]: entryKind.run,
-  [changeOps.cursor]: entryKind.cursor,
+  [changeOps.variable]: entryKind.variable,
   [changeOps.sleep]: entryKind.sleep,
   [changeOps.sleepUntil]: entryKind.sleep,
   [changeOps.wait]: entryKind.wait,
@@ -88,7 +88,7 @@ const kindOfOp: Readonly<Record<number, number>> = {
 
 const tooManySteps = new QueueError(
   "invalid_argument",
-  `a task has at most ${constants.stepsPerTask} steps: use a cursor or child tasks for longer loops`,
+  `a task has at most ${constants.stepsPerTask} steps: use a variable or child tasks for longer loops`,
   { field: "name" },
 );
 
@@ -121,7 +121,7 @@ function changeStep(state: State, steps: TaskSteps, change: StepChange) {
     return new QueueError("invalid_argument", message, { field: "name" });
   }
   if (!existing && steps.isFullOfSteps) return tooManySteps;
-  if (kind === entryKind.cursor) return saveCursor(state, steps, change, existing);
+  if (kind === entryKind.variable) return saveVariable(state, steps, change, existing);
   if (kind === entryKind.run) {
     if (!existing) return saveRun(state, steps, change);
     return isSameOutcome(steps, existing, change) ? null : existing;
@@ -159,7 +159,7 @@ function isSameOutcome(steps: TaskSteps, step: StepEntry, { op, value }: StepCha
   return step.valueBytes === value.length && (steps.wholeValue(step)?.equals(value) ?? true);
 }
 
-function saveCursor(
+function saveVariable(
   state: State,
   steps: TaskSteps,
   { name, value }: StepChange,
@@ -174,7 +174,7 @@ function saveCursor(
       steps.setValue(step, value);
     });
   } else {
-    const step = newEntry(entryKind.cursor, name);
+    const step = newEntry(entryKind.variable, name);
     step.state = entryState.completed;
     step.finishedMs = timeMs;
     steps.begin(step, value);

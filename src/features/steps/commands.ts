@@ -152,7 +152,7 @@ const changeSteps = withAllowedCodec<ChangeStepsCommand, StepsChangedResult>({
         const block = store.block(change.blockKey);
         if (!block || checkHolder(block, change, tenant, undefined)) return noFootprint;
         const existing = new TaskSteps(state, block, change.offset).step(change.name);
-        return existing && change.op !== changeOps.cursor
+        return existing && change.op !== changeOps.variable
           ? noFootprint
           : footprintOfChanges(growing);
       },

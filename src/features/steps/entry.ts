@@ -11,7 +11,14 @@ import { ByteReader, type ByteWriter, DecodeError } from "../../base/bytes.ts";
 import type { FieldCodec } from "../../queue/field-codec.ts";
 
 /** Indexes into `stepKinds` and `stepStates` (base/task/steps.ts), except for a received signal. */
-export const entryKind = { run: 0, cursor: 1, sleep: 2, wait: 3, child: 4, received: 127 } as const;
+export const entryKind = {
+  run: 0,
+  variable: 1,
+  sleep: 2,
+  wait: 3,
+  child: 4,
+  received: 127,
+} as const;
 export const entryState = { waiting: 0, completed: 1, failed: 2, timedOut: 3 } as const;
 
 export interface StepEntry {

@@ -37,7 +37,7 @@ const common = ["taskId", "leaseToken", "op"];
 const fieldsOfOp: Readonly<Record<Item["op"], ReadonlySet<string>>> = {
   load: new Set([...common, "skip"]),
   save: new Set([...common, "name", "result", "error", "errorName", "durationMs"]),
-  cursor: new Set([...common, "name", "result"]),
+  variable: new Set([...common, "name", "result"]),
   sleep: new Set([...common, "name", "durationSeconds", "until"]),
   wait: new Set([...common, "name", "signal", "timeoutSeconds", "replaces", "confirm"]),
   invoke: new Set([...common, "name", "task"]),
@@ -149,9 +149,9 @@ function completeChange(call: HttpCall, item: Item, change: Change, path: string
       if (item.error === undefined) throw fieldError(`${path}.errorName`, "needs an error");
       change.subject = checkStepName(item.errorName, path, "errorName");
       return;
-    case "cursor":
+    case "variable":
       if (item.result === undefined) throw fieldError(`${path}.result`, "is required");
-      change.op = changeOps.cursor;
+      change.op = changeOps.variable;
       change.value = rawBytesOf(call, item.result, path, "result");
       return;
     case "sleep":

@@ -24,7 +24,7 @@ export function stepNameField(description: string) {
 
 const seconds = { minimum: 0, maximum: constants.delaySecondsMax };
 
-export const stepOps = ["load", "save", "cursor", "sleep", "wait", "invoke", "suspend"] as const;
+export const stepOps = ["load", "save", "variable", "sleep", "wait", "invoke", "suspend"] as const;
 
 export const stepItemBody = strictObject(
   {
@@ -32,7 +32,7 @@ export const stepItemBody = strictObject(
     leaseToken: apiField.token("The lease token that the claim returned"),
     op: oneOf(stepOps, "The operation"),
     name: Optional(stepNameField("Name of the step; required except for load and suspend")),
-    result: Optional(apiField.raw("For save and cursor: the step's result")),
+    result: Optional(apiField.raw("For save and variable: the step's result")),
     error: Optional(
       plain(
         Type.String({ minLength: 1, description: "For save: why the step failed permanently" }),

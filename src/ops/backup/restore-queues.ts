@@ -209,7 +209,7 @@ export class QueuesRestorer {
   private async createInBatch(missing: readonly RestorableTask[]): Promise<void> {
     const body = `{"tasks":[${missing.map(({ task }) => task).join()}]}`;
     type Results = { results: readonly { task?: { duplicate?: boolean }; error?: string }[] };
-    const results = (await this.request<Results>("/v1/tasks/batch", { body }))?.results ?? [];
+    const results = (await this.request<Results>("/v1/tasks/bulk", { body }))?.results ?? [];
     for (const { task } of results) {
       if (task) this.counts[task.duplicate === true ? "known" : "restored"]++;
     }

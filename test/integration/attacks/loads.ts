@@ -287,7 +287,7 @@ const steps: Load = {
         await tenant.sendBatch("POST /tasks/steps", { items });
       }
       await tenant.send("POST /tasks/steps", { items: each({ op: "load" }) });
-      await tenant.sendBatch("POST /tasks/batch/results", {
+      await tenant.sendBatch("POST /tasks/bulk/results", {
         results: each({ state: "completed" }),
       });
     },

@@ -82,13 +82,13 @@ export class Tenant {
 
   create(count: number, fieldsOf: (i: number) => object): Promise<void> {
     const tasks = listOf(count, (i) => ({ payload: i, ...fieldsOf(i) }));
-    return this.sendBatch("POST /tasks/batch", { tasks });
+    return this.sendBatch("POST /tasks/bulk", { tasks });
   }
 
   async claim(queues: readonly string[], leaseSeconds = 300): Promise<readonly ClaimedTask[]> {
     const body = { queues, count: batchItems, leaseSeconds };
     const { tasks = [] } = await this.read<{ tasks?: ClaimedTask[] }>(
-      "POST /tasks/claim/batch",
+      "POST /tasks/claim/bulk",
       body,
     );
     return tasks;
@@ -101,7 +101,7 @@ export class Tenant {
       leaseToken,
       ...outcome,
     }));
-    if (results.length > 0) await this.sendBatch("POST /tasks/batch/results", { results });
+    if (results.length > 0) await this.sendBatch("POST /tasks/bulk/results", { results });
     return results.length;
   }
 

@@ -117,7 +117,7 @@ export class Producers {
       name: `l${n}.${i}`,
       key: `customer-${this.dice.between(1, 6)}`,
     }));
-    const route = "POST /tasks/batch";
+    const route = "POST /tasks/bulk";
     type Results = { readonly results: readonly { task?: TaskJson; code?: string }[] };
     const reply = await recorder.send<Results>(route, { tasks: tasks.map(requestOf) });
     for (const [i, task] of tasks.entries()) {

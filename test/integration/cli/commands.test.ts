@@ -251,7 +251,17 @@ test("a profile with an unknown field, or with a token that other users can read
 });
 
 test("bench counts full cycles, loses none, and leaves nothing behind", async () => {
-  const args = ["bench", "--duration", "1", "--warm-up", "0.5", "--batch", "16", "--size", "64"];
+  const args = [
+    "bench",
+    "--duration",
+    "1",
+    "--warm-up",
+    "0.5",
+    "--tasks-per-message",
+    "16",
+    "--size",
+    "64",
+  ];
   const done = await runJson<{ cyclesPerSecond: number; lost: number; completed: number }>(args);
   assert.ok(done.cyclesPerSecond > 0);
   assert.equal(done.lost, 0);

@@ -63,7 +63,7 @@ test("HTTP is used if the gRPC port is closed, silent, or belongs to another clu
     const { client, proxy } = await advertising(t, `127.0.0.1:${port}`);
     const { id } = await client.tasks.enqueue("fallback", 1);
     assert.equal((await client.tasks.get(id)).state, "ready");
-    assert.ok(proxy.seen.includes("POST /v1/tasks/batch"));
+    assert.ok(proxy.seen.includes("POST /v1/tasks/bulk"));
   }
   assert.equal((await createClient(other.url).queues.get("fallback")).ready, 0);
   const { client } = await advertising(t, `127.0.0.1:${other.ports.grpc}`, { transport: "grpc" });

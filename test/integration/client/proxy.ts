@@ -20,7 +20,7 @@ export async function startProxy(target: string): Promise<NodeProxy> {
     const [path] = url.split("?");
     proxy.seen.push(`${method} ${path}`);
     const forwarded = send(target + url, { method, headers, agent: false }, async (reply) => {
-      if (path === "/v1/tasks/batch" && proxy.losses > 0) {
+      if (path === "/v1/tasks/bulk" && proxy.losses > 0) {
         proxy.losses--;
         reply.resume();
         response.destroy();

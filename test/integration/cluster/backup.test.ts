@@ -42,7 +42,7 @@ function createOn(url: string) {
   const tasks = Array.from({ length: 20 }, (_, n) => ({ queue: "mail", payload: { n } }));
   const run = async () => {
     while (!isOver) {
-      const response = await call<{ results: { task?: TaskJson }[] }>(url, "/tasks/batch", {
+      const response = await call<{ results: { task?: TaskJson }[] }>(url, "/tasks/bulk", {
         tasks,
       });
       for (const { task } of response?.results ?? []) if (task) created.push(task.id);
@@ -127,7 +127,7 @@ test("a cluster whose nodes hold only some shards is restored from a backup or i
   const created: string[] = [];
   for (const { url } of nodes) {
     const tasks = Array.from({ length: 100 }, (_, n) => ({ queue: "mail", payload: { n } }));
-    const response = await call<{ results: { task: TaskJson }[] }>(url, "/tasks/batch", { tasks });
+    const response = await call<{ results: { task: TaskJson }[] }>(url, "/tasks/bulk", { tasks });
     created.push(...(response?.results ?? []).map(({ task }) => task.id));
   }
   assert.equal(created.length, 300);

@@ -116,7 +116,7 @@ export class Ledger {
 
   private async work(workerId: string): Promise<void> {
     while (!this.over) {
-      const response = await this.post("/tasks/claim/batch", {
+      const response = await this.post("/tasks/claim/bulk", {
         count: 20,
         waitSeconds: 1,
         leaseSeconds: 2,

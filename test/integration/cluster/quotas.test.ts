@@ -22,7 +22,7 @@ afterEach(() => cluster.stop());
 
 /** Posts a batch, and returns the error of its last task, or "". */
 async function post(node: ClusterNode, queues: readonly string[]): Promise<string> {
-  const response = await fetch(`${node.url}/v1/tasks/batch`, {
+  const response = await fetch(`${node.url}/v1/tasks/bulk`, {
     method: "POST",
     headers: { "content-type": "application/json" },
     body: JSON.stringify({ tasks: queues.map((queue) => ({ queue, payload: 1 })) }),

@@ -96,7 +96,7 @@ test("shows what a task waits for, and sends it the signal", needsBrowser, async
   await steps(
     { op: "save", name: "quote", result: { cents: 4200 } },
     { op: "save", name: "<b>pdf</b>?#", result: { end: "the last field", pdf: "x".repeat(5_000) } },
-    { op: "cursor", name: "page", result: 12 },
+    { op: "variable", name: "page", result: 12 },
     { op: "sleep", name: "cooling off", durationSeconds: 0 },
     { op: "wait", name: "approval", signal: "approved", timeoutSeconds: "7d" },
     { op: "suspend", names: ["approval"] },
@@ -154,7 +154,7 @@ test("links a parent and its child, and retries from a step", needsBrowser, asyn
 test("shows a batch's progress and results, and acts on it", needsBrowser, async (t) => {
   await api("batches", { id: "import-7", onFinish: { queue: "report", payload: 1 } });
   const member = (payload: number) => ({ queue: "rows", payload, batchId: "import-7" });
-  await api("tasks/batch", { tasks: Array.from({ length: 120 }, (_, i) => member(i)) });
+  await api("tasks/bulk", { tasks: Array.from({ length: 120 }, (_, i) => member(i)) });
   await (await claim("rows")).settle("result", { state: "completed", result: { rows: 31 } });
   const failed = await claim("rows");
   await failed.settle("result", { state: "failed", error: "no such column" });

@@ -250,7 +250,7 @@ describe("dashboard", () => {
     async () => {
       const tasks = [0, 1, 2].map((payload) => ({ queue: "order", payload }));
       const body = JSON.stringify({ tasks });
-      const made = await api<{ results: { task: TaskAnswer }[] }>("POST", "tasks/batch", body);
+      const made = await api<{ results: { task: TaskAnswer }[] }>("POST", "tasks/bulk", body);
       const [first, second, third] = made.results.map(({ task }) => task.id);
       const { page } = await openPage(browser, `${server.url}/#/tasks?queue=order`);
       await page.getByLabel(`Select ${third}`).click();

@@ -47,7 +47,7 @@ for (const [name, setup] of Object.entries(setups)) {
         queue: "batch",
         payload: "x".repeat(MiB),
       }));
-      const { results } = await send(await target(), "POST /tasks/batch", { tasks });
+      const { results } = await send(await target(), "POST /tasks/bulk", { tasks });
       assert.ok(results.every((one: Message) => one.task || one.code === "overloaded"));
     });
   });

@@ -24,7 +24,7 @@ async function fill(node: ClusterNode): Promise<void> {
       // random data, which a store cannot compress
       payload: randomBytes((payloadBytes * 3) / 4).toString("base64"),
     }));
-    const response = await fetch(`${node.url}/v1/tasks/batch`, {
+    const response = await fetch(`${node.url}/v1/tasks/bulk`, {
       method: "POST",
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ tasks }),

@@ -127,11 +127,11 @@ async function workflows(): Promise<void> {
   await measure("workflow, claim and complete", async () => {
     for (const queue of ["parts", "parts", "parts", "joins"]) {
       const claim = { queues: [queue], count: 1000, leaseSeconds: 600 };
-      const { tasks: claimed = [] } = await send("POST /tasks/claim/batch", claim);
+      const { tasks: claimed = [] } = await send("POST /tasks/claim/bulk", claim);
       const results = claimed.map(({ id: taskId, leaseToken }) => {
         return { taskId, leaseToken, state: "completed", result: {} };
       });
-      if (results.length > 0) await send("POST /tasks/batch/results", { results });
+      if (results.length > 0) await send("POST /tasks/bulk/results", { results });
     }
   });
   const dense = denseGraph(1000);
@@ -158,7 +158,7 @@ async function batches(): Promise<void> {
         batchId,
         idempotencyKey: key(i),
       }));
-      await send("POST /tasks/batch", { tasks });
+      await send("POST /tasks/bulk", { tasks });
     }
   }
   await measure("batches, cancel", (i) => send(`POST /batches/b${i}/cancel`, {}));
@@ -169,7 +169,7 @@ async function batches(): Promise<void> {
 async function steps(): Promise<void> {
   const claim = async (queue: string) => {
     await send("POST /tasks", { queue, payload: 1 });
-    const { tasks = [] } = await send("POST /tasks/claim/batch", { queues: [queue] });
+    const { tasks = [] } = await send("POST /tasks/claim/bulk", { queues: [queue] });
     return tasks[0] as ClaimedTask;
   };
   const parents = [await claim("parent"), await claim("parent")];
@@ -246,12 +246,12 @@ async function limits(): Promise<void> {
 
 async function tasksAndQueues(): Promise<void> {
   const create = (make: (i: number) => object) =>
-    send("POST /tasks/batch", { tasks: times(1000, make) });
+    send("POST /tasks/bulk", { tasks: times(1000, make) });
   await measure("batch of 8 MiB", () =>
     create(() => ({ queue: "large", payload: times(1500, (i) => [i % 10]) })),
   );
   await measure("claim of 8 MiB", () =>
-    send("POST /tasks/claim/batch", { queues: ["large"], count: 1000 }),
+    send("POST /tasks/claim/bulk", { queues: ["large"], count: 1000 }),
   );
   for (let part = 0; part < 30; part++) {
     await create((i) => ({ queue: `queue-${part}-${i}`, payload: 1 }));

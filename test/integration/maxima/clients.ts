@@ -94,7 +94,7 @@ export const toProtoName = (name: string): string => protoNames[name] ?? name;
 export const producers: Readonly<Record<string, Create>> = {
   async HTTP(target, tasks) {
     if (tasks.length === 1) return send(target, "POST /tasks", tasks[0]);
-    const { results } = await send(target, "POST /tasks/batch", { tasks });
+    const { results } = await send(target, "POST /tasks/bulk", { tasks });
     for (const { code, error } of results) if (code) throw new Error(`${code}: ${error}`);
   },
   gRPC: (target, items) =>

@@ -146,9 +146,9 @@ const taskRows: Row[] = [
     name: "an HTTP batch has 1,000 items",
     async run(target, id) {
       const tasks = range(1001).map(() => ({ queue: id, payload: 1 }));
-      await assertRejected(send(target, "POST /tasks/batch", { tasks }), "tasks", 1000);
+      await assertRejected(send(target, "POST /tasks/bulk", { tasks }), "tasks", 1000);
       const results = tasks.map(() => ({}));
-      await assertRejected(send(target, "POST /tasks/batch/results", { results }), "results", 1000);
+      await assertRejected(send(target, "POST /tasks/bulk/results", { results }), "results", 1000);
     },
   },
   {

@@ -3,7 +3,7 @@ from unittest import mock
 
 from support import DEADLINE, Case, new_queue
 
-from quorumq import AsyncClient, BatchError, FailTask, QuorumQError, _batches, _engine
+from quorumq import AsyncClient, BulkError, FailTask, QuorumQError, _batches, _engine
 
 # Every stop waits for the last claim.
 _engine._CLAIM_WAIT_SECONDS = 1
@@ -34,7 +34,7 @@ class BatchTest(Case):
         with self.assertRaises(TimeoutError):
             batch.wait(0)
         self.assertEqual(batch.close().total, 7)
-        with self.assertRaises(BatchError) as raised:
+        with self.assertRaises(BulkError) as raised:
             batch.add(self.members(1))
         self.assertEqual(raised.exception.results[0].code, "batch_closed")
 

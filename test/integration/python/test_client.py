@@ -9,7 +9,7 @@ from support import Case
 
 from quorumq import (
     AsyncClient,
-    BatchError,
+    BulkError,
     Client,
     EnqueueOptions,
     QuorumQError,
@@ -106,13 +106,13 @@ class ClientTest(Case):
         handles = self.client.tasks.enqueue_many(tasks)
         claimed = []
         while response := self.client.request(
-            "POST", "/tasks/claim/batch", {"queues": [self.queue], "count": 1000}
+            "POST", "/tasks/claim/bulk", {"queues": [self.queue], "count": 1000}
         ):
             claimed += [(one["id"], one["payload"]) for one in response["tasks"]]
         self.assertEqual(claimed, [(handle.id, i) for i, handle in enumerate(handles)])
 
     def test_a_batch_can_fail_in_part(self):
-        with self.assertRaises(BatchError) as raised:
+        with self.assertRaises(BulkError) as raised:
             self.client.tasks.enqueue_many(
                 {"queue": self.queue, "payload": 1, "priority": one} for one in (1, 99)
             )

@@ -9,7 +9,7 @@ from unittest import mock
 import httpx
 from support import DEADLINE, Case, until
 
-from quorumq import BatchError, Client, QuorumQError, _io, _transport
+from quorumq import BulkError, Client, QuorumQError, _io, _transport
 
 upstream = httpx.Client(base_url=os.environ["QUORUMQ_URL"], trust_env=False, timeout=DEADLINE)
 
@@ -80,7 +80,7 @@ class FaultTest(Case):
             self.code_of(tasks.enqueue, self.queue, 1, unique_key="a"), "unknown_outcome"
         )
         plain = {"queue": self.queue, "payload": 2}
-        with self.assertRaises(BatchError) as raised:
+        with self.assertRaises(BulkError) as raised:
             tasks.enqueue_many([plain | {"unique_key": "b"}, plain])
         error, handle = raised.exception.results
         self.assertEqual((error.code, handle.get().payload), ("unknown_outcome", 2))

@@ -241,16 +241,16 @@ class StepTest(StepCase):
             task = self.failure_of(self.enqueue()).task
         self.assertEqual((task.state, task.attempts, codes), ("failed", 1, {}))
 
-    def test_a_cursor_survives_a_retry(self):
+    def test_a_variable_survives_a_retry(self):
         pages = []
 
         def handler(payload, context):
-            cursor = context.step.cursor("page", 0)
-            while cursor.value < 4:
-                if (cursor.value, context.attempt) == (2, 1):
+            variable = context.step.variable("page", 0)
+            while variable.value < 4:
+                if (variable.value, context.attempt) == (2, 1):
                     raise RetryTask("later", delay_seconds=0)
-                pages.append(cursor.value)
-                cursor.save(cursor.value + 1)
+                pages.append(variable.value)
+                variable.save(variable.value + 1)
 
         self.work(handler)
         self.enqueue().result(DEADLINE)
@@ -341,9 +341,9 @@ class AsyncStepTest(StepCase):
 
             children = (step.invoke(self.queue, i, name=f"child {i}") for i in range(20))
             go, names, *doubled = await asyncio.gather(step.wait_for("go"), chain(), *children)
-            cursor = await step.cursor("sum", 0)
-            await cursor.save(sum(doubled))
-            return [go.payload, names, cursor.value]
+            variable = await step.variable("sum", 0)
+            await variable.save(sum(doubled))
+            return [go.payload, names, variable.value]
 
         def script():
             handle = self.enqueue("parent")

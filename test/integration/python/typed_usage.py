@@ -47,11 +47,11 @@ def steps(text: str, context: Context) -> None:
     assert_type(step.run("b", lambda call: call.idempotency_key, result=str), str)
     assert_type(step.wait_for("c", payload=int), Signal[int] | None)
     assert_type(step.invoke(words, text), list[str])
-    assert_type(step.cursor("d", 0).value, int)
+    assert_type(step.variable("d", 0).value, int)
     step.invoke(length, 7)  # type: ignore[misc]
 
 
 @task("async-steps")
 async def async_steps(text: str, context: AsyncContext) -> None:
     assert_type(await context.step.invoke(length, text), int)
-    await (await context.step.cursor("a", 0)).save(1)
+    await (await context.step.variable("a", 0)).save(1)

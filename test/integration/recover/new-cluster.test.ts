@@ -42,7 +42,7 @@ async function make(node: ClusterNode, name: string, count: number): Promise<rea
 async function claimAll(node: ClusterNode): Promise<readonly TaskJson[]> {
   const claimed: TaskJson[] = [];
   for (;;) {
-    const response = await fetch(`${node.url}/v1/tasks/claim/batch`, {
+    const response = await fetch(`${node.url}/v1/tasks/claim/bulk`, {
       method: "POST",
       headers: { "content-type": "application/json" },
       body: JSON.stringify({ count: 100 }),
@@ -84,7 +84,7 @@ test("the remaining node becomes a cluster of its own, and grows again", async (
   cluster = await Cluster.start({ shards });
   const [n1, n2, n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
   const made = await make(n1, "kept", 20);
-  const claimed = await post<{ tasks: TaskJson[] }>(n1, "/tasks/claim/batch", {
+  const claimed = await post<{ tasks: TaskJson[] }>(n1, "/tasks/claim/bulk", {
     count: 5,
     leaseSeconds: 3600,
   });

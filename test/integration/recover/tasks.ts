@@ -73,7 +73,7 @@ export class Tasks {
         ...(isLater && { delaySeconds: 3600 }),
       };
     });
-    const { results } = await this.call<{ results: { task: TaskJson }[] }>(server, "/tasks/batch", {
+    const { results } = await this.call<{ results: { task: TaskJson }[] }>(server, "/tasks/bulk", {
       tasks,
     });
     for (const [i, { task }] of results.entries()) {
@@ -84,7 +84,7 @@ export class Tasks {
 
   /** Claims tasks, and completes, fails, returns or keeps them. */
   private async work(server: Server, queue: string, count: number): Promise<void> {
-    const { tasks } = await this.call<{ tasks: TaskJson[] }>(server, "/tasks/claim/batch", {
+    const { tasks } = await this.call<{ tasks: TaskJson[] }>(server, "/tasks/claim/bulk", {
       queues: [queue],
       count: Math.max(1, Math.min(1000, count)),
       leaseSeconds: 3600,
@@ -117,7 +117,7 @@ export class Tasks {
         acknowledged.state = state;
       }
     }
-    if (results.length > 0) await this.call(server, "/tasks/batch/results", { results });
+    if (results.length > 0) await this.call(server, "/tasks/bulk/results", { results });
   }
 
   /** Compares the tasks with their acknowledged states. @returns the number of tasks by outcome */
@@ -161,7 +161,7 @@ export class Tasks {
     const seen = new Set<string>();
     const highest = Math.max(...[...this.acknowledged.values()].map(({ token }) => token));
     for (;;) {
-      const response = await fetch(`${server.url}/v1/tasks/claim/batch`, {
+      const response = await fetch(`${server.url}/v1/tasks/claim/bulk`, {
         method: "POST",
         headers: { "content-type": "application/json" },
         body: JSON.stringify({ count: 1000, leaseSeconds: 3600 }),

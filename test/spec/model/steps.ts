@@ -23,7 +23,7 @@ import {
 
 interface Item extends Holder {
   readonly taskId: string;
-  readonly op: "load" | "save" | "cursor" | "sleep" | "wait" | "invoke" | "suspend";
+  readonly op: "load" | "save" | "variable" | "sleep" | "wait" | "invoke" | "suspend";
   readonly name: string;
   readonly names?: readonly string[];
   readonly result?: string;
@@ -46,7 +46,7 @@ interface Loaded {
 
 const kinds = {
   save: "run",
-  cursor: "cursor",
+  variable: "variable",
   sleep: "sleep",
   wait: "signal",
   invoke: "child",
@@ -103,7 +103,7 @@ function begin(model: Model, task: Task, item: Item): Expected {
   return add({ child: model.create({ name: fields.payload, origin: "child", fields, due }) });
 }
 
-const isWait = ({ kind }: TaskStep) => kind !== "run" && kind !== "cursor";
+const isWait = ({ kind }: TaskStep) => kind !== "run" && kind !== "variable";
 
 function suspend(model: Model, task: Task, names: readonly string[]): Expected {
   const awaited = names.flatMap((name) => stepsOf(task).named(name) ?? []);
@@ -147,7 +147,7 @@ function execute(model: Model, item: Item, response: Loaded = {}): Expected {
   const step = stepsOf(task).named(name);
   if (!step) return begin(model, task, item);
   if (step.kind !== kinds[op]) return { code: "invalid_argument" };
-  if (op === "cursor") step.result = result;
+  if (op === "variable") step.result = result;
   if (item.confirm) step.provisional = undefined;
   const isSame = !isWait(step) && step.result === result && step.error === error;
   return isSame ? success : { step: describe(step) };

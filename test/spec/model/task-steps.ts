@@ -4,7 +4,7 @@ import type { State, Task } from "./task.ts";
 
 export interface TaskStep {
   readonly name: string;
-  readonly kind: "run" | "cursor" | "sleep" | "signal" | "child";
+  readonly kind: "run" | "variable" | "sleep" | "signal" | "child";
   state: "waiting" | "completed" | "failed" | "timed_out";
   /** When the sleep ends, or the wait for a signal times out. */
   readonly until?: number | undefined;

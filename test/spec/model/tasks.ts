@@ -23,7 +23,7 @@ export const tasks: Feature = (model) => {
   return {
     routes: {
       "POST /tasks": ({ body }: Call<TaskFields>) => create(body),
-      "POST /tasks/batch": ({ body }: Call<{ tasks: TaskFields[] }>) => ({
+      "POST /tasks/bulk": ({ body }: Call<{ tasks: TaskFields[] }>) => ({
         results: body.tasks.map(create).map((task) => ("code" in task ? task : { task })),
       }),
     },

@@ -76,7 +76,7 @@ export class BatchNode extends Product {
       ...fields(i),
     });
     const tasks = Array.from({ length: count }, (_, i) => task(i));
-    return (await this.ok("POST /tasks/batch", { body: { tasks } }, who)).results;
+    return (await this.ok("POST /tasks/bulk", { body: { tasks } }, who)).results;
   }
 
   /** Adds tasks that are spread over all shards. */
@@ -86,7 +86,7 @@ export class BatchNode extends Product {
 
   async claim(queue = "q", count = 100): Promise<readonly Reply[]> {
     const body = { queues: [queue], count };
-    return (await this.ok("POST /tasks/claim/batch", { body })).tasks ?? [];
+    return (await this.ok("POST /tasks/claim/bulk", { body })).tasks ?? [];
   }
 
   settleRequest({ id, leaseToken, payload }: Reply, state = "completed"): ApiRequest {

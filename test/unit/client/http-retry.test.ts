@@ -432,7 +432,7 @@ describe("concurrent createUnique calls", () => {
     assert.deepEqual(await callerOf(node.url)(4), ["created", "created", ...codes]);
     assert.deepEqual(
       node.seen.map(({ path }) => path),
-      ["/v1/tasks/batch", "/v1/tasks/unique"],
+      ["/v1/tasks/bulk", "/v1/tasks/unique"],
     );
   });
 
@@ -457,7 +457,7 @@ describe("concurrent createUnique calls", () => {
       const node = await listen(inSequence(response, alone));
       const call = callerOf(node.url);
       for (let i = 0; i < 2; i++) assert.deepEqual(await call(2), ["created", "created"]);
-      assert.equal(node.seen.filter(({ path }) => path === "/v1/tasks/batch").length, 1);
+      assert.equal(node.seen.filter(({ path }) => path === "/v1/tasks/bulk").length, 1);
     });
   }
 });

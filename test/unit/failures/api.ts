@@ -78,7 +78,7 @@ export class Api {
 
   async createMany(queue: string, count: number, fieldsOf: (i: number) => object = () => ({})) {
     const tasks = Array.from({ length: count }, (_, i) => ({ queue, payload: i, ...fieldsOf(i) }));
-    await this.call("POST /tasks/batch", { body: { tasks } });
+    await this.call("POST /tasks/bulk", { body: { tasks } });
   }
 
   /** Claims a task and settles it. @returns its id */
@@ -106,9 +106,9 @@ export class Api {
   async settleMany(queue: string, count: number, result: object): Promise<void> {
     for (let left = count; left > 0; ) {
       const body = { queues: [queue], count: left };
-      const { tasks } = await this.call<TaskPage>("POST /tasks/claim/batch", { body });
+      const { tasks } = await this.call<TaskPage>("POST /tasks/claim/bulk", { body });
       const results = tasks.map(({ id, leaseToken }) => ({ taskId: id, leaseToken, ...result }));
-      await this.call("POST /tasks/batch/results", { body: { results } });
+      await this.call("POST /tasks/bulk/results", { body: { results } });
       left -= tasks.length;
     }
   }

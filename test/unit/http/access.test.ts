@@ -116,7 +116,7 @@ const table: readonly {
   },
   {
     method: "POST",
-    path: "/tasks/batch",
+    path: "/tasks/bulk",
     body: { tasks: [create] },
     producer: 200,
     worker: 403,
@@ -184,7 +184,7 @@ const table: readonly {
   { method: "POST", path: "/tasks/claim", producer: 403, worker: 204, limited: 403, admin: 403 },
   {
     method: "POST",
-    path: "/tasks/claim/batch",
+    path: "/tasks/claim/bulk",
     producer: 403,
     worker: 204,
     limited: 403,
@@ -225,7 +225,7 @@ const table: readonly {
   },
   {
     method: "POST",
-    path: "/tasks/batch/results",
+    path: "/tasks/bulk/results",
     body: { results: [{ taskId: id, ...completed }] },
     producer: 403,
     worker: 200,

@@ -49,7 +49,7 @@ test("5.1-05 a chunked body over the limit gets 413, and the connection ends", a
 
 test("5.1-18 a batch over the body limit gets 413", async () => {
   const response = await http.raw(
-    "POST /v1/tasks/batch HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\nContent-Length: 8388609\r\n\r\n",
+    "POST /v1/tasks/bulk HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\nContent-Length: 8388609\r\n\r\n",
   );
   assertRejected(response, 413, "payload_too_large");
 });

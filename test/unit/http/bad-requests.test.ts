@@ -168,8 +168,8 @@ const workerBodies: readonly [
   ["5.1-14", "a lease of -1", "/tasks/claim", { leaseSeconds: -1 }, "leaseSeconds"],
   ["5.1-14", "a lease of 10^12 s", "/tasks/claim", { leaseSeconds: 1e12 }, "leaseSeconds"],
   ["5.1-14", "a wait of 31 s", "/tasks/claim", { waitSeconds: 31 }, "waitSeconds"],
-  ["5.1-14", "a count of 0", "/tasks/claim/batch", { count: 0 }, "count"],
-  ["5.1-14", "a count of 1,001", "/tasks/claim/batch", { count: 1001 }, "count"],
+  ["5.1-14", "a count of 0", "/tasks/claim/bulk", { count: 0 }, "count"],
+  ["5.1-14", "a count of 1,001", "/tasks/claim/bulk", { count: 1001 }, "count"],
   ["5.1-10", "a count for one claim", "/tasks/claim", { count: 2 }, "count"],
   ["5.1-10", "queues that are no list", "/tasks/claim", { queues: "mail" }, "queues"],
   ["5.1-15", "a bad queue among good ones", "/tasks/claim", { queues: ["a", "b/c"] }, "queues[1]"],
@@ -223,19 +223,19 @@ const workerBodies: readonly [
     { state: "completed", error: "x" },
     "error",
   ],
-  ["5.1-18", "no results", "/tasks/batch/results", { results: [] }, "results"],
+  ["5.1-18", "no results", "/tasks/bulk/results", { results: [] }, "results"],
   [
     "5.1-18",
     "1,001 results",
-    "/tasks/batch/results",
+    "/tasks/bulk/results",
     { results: Array.from({ length: 1001 }, () => ({})) },
     "results",
   ],
-  ["5.1-18", "no tasks", "/tasks/batch", { tasks: [] }, "tasks"],
+  ["5.1-18", "no tasks", "/tasks/bulk", { tasks: [] }, "tasks"],
   [
     "5.1-18",
     "1,001 tasks",
-    "/tasks/batch",
+    "/tasks/bulk",
     { tasks: Array.from({ length: 1001 }, () => ({})) },
     "tasks",
   ],
@@ -327,7 +327,7 @@ test("5.1-09 unknown routes get 404, known paths with another method 405 and All
   const wrong = await http.send("DELETE", `/v1/tasks/${id}`);
   assertRejected(wrong, 405, "method_not_allowed");
   assert.equal(wrong.headers.get("allow"), "GET, HEAD, OPTIONS");
-  const get = await http.get("/v1/tasks/batch/results");
+  const get = await http.get("/v1/tasks/bulk/results");
   assertRejected(get, 405, "method_not_allowed");
   assert.match(get.headers.get("allow") ?? "", /POST/u);
   const options = await http.send("OPTIONS", "/v1/tasks/claim?x");
@@ -430,7 +430,7 @@ test("5.1-17 keys in the header: empty, too long, not ASCII, twice", async () =>
     assertRejected(await send(lines), 400, "invalid_argument", "Idempotency-Key");
   }
   const forBatch = await http.post(
-    "/v1/tasks/batch",
+    "/v1/tasks/bulk",
     { tasks: [{ queue: "q", payload: 1 }] },
     { "idempotency-key": "k" },
   );

@@ -64,7 +64,7 @@ test(
     const body = 8 * MiB;
     const sockets = await Promise.all(Array.from({ length: 8 }, () => http.connect()));
     const responses = sockets.map((socket) => {
-      socket.write(`POST /v1/tasks/batch ${head}Content-Length: ${body}\r\n\r\n`);
+      socket.write(`POST /v1/tasks/bulk ${head}Content-Length: ${body}\r\n\r\n`);
       socket.write(Buffer.alloc(body - 1, 32));
       return readAll(socket).then(parseRaw);
     });

@@ -158,7 +158,7 @@ describe("every row of the table", () => {
   });
 
   test("of a body is validated, and errors name it as codeQ does", async () => {
-    for (const { route, body } of table) {
+    for (const { route, body, path: codeqPath = pathOf(route) } of table) {
       for (const [path, { name }] of rowsOf(body)) {
         if (name === undefined) continue;
         const native = path.at(-1) as string;
@@ -167,9 +167,7 @@ describe("every row of the table", () => {
         const expected = failureOf(await send(route, `/v1${pathOf(route)}`, sent));
         assert.equal(expected["field"], prefix + native, route.endpoint);
         const translated = withCodeqNames(sent, body) as object;
-        const { field, error } = failureOf(
-          await send(route, `/v1/codeq${pathOf(route)}`, translated),
-        );
+        const { field, error } = failureOf(await send(route, `/v1/codeq${codeqPath}`, translated));
         assert.deepEqual(
           [field, error],
           [prefix + name, String(expected["error"]).replace(native, name)],

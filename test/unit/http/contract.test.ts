@@ -36,8 +36,8 @@ test("a batch that must be retried completely is rejected as a whole", async () 
   http.router.stubSettle = reject("no_leader");
   const result = { taskId: id, state: "completed" };
   const batches: readonly [string, object][] = [
-    ["/v1/tasks/batch", { tasks: [item, item, { queue: "no name" }] }],
-    ["/v1/tasks/batch/results", { results: [result, result] }],
+    ["/v1/tasks/bulk", { tasks: [item, item, { queue: "no name" }] }],
+    ["/v1/tasks/bulk/results", { results: [result, result] }],
   ];
   for (const [path, body] of batches) {
     const response = await http.post(path, body);
@@ -46,10 +46,10 @@ test("a batch that must be retried completely is rejected as a whole", async () 
   }
   let count = 0;
   http.router.stubCreate = () => (count++ === 0 ? {} : reject("no_leader")());
-  const mixed = await http.post("/v1/tasks/batch", { tasks: [item, item] });
+  const mixed = await http.post("/v1/tasks/bulk", { tasks: [item, item] });
   assert.equal(mixed.status, 200, "one of them was created");
   http.router.stubSettle = reject("not_found");
-  assert.equal((await http.post("/v1/tasks/batch/results", { results: [result] })).status, 200);
+  assert.equal((await http.post("/v1/tasks/bulk/results", { results: [result] })).status, 200);
   http.router.stubCreate = () => ({});
 });
 

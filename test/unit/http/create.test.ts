@@ -67,7 +67,7 @@ test("all fields reach the router, in the router's units", async () => {
 
 test("tasks have the same fields in batches, in lists and alone", async () => {
   const task = { queue: "q", payload: 1, tags: ["a", "b"], timeLimitSeconds: 1.5 };
-  const response = await http.post("/v1/tasks/batch", { tasks: [task] });
+  const response = await http.post("/v1/tasks/bulk", { tasks: [task] });
   assert.deepEqual(
     lastCreated()?.task.metadata,
     encodeMetadata({ tags: ["a", "b"], timeLimitSeconds: 1.5 }),
@@ -152,7 +152,7 @@ test("a batch reports each item in order: created, duplicate, invalid, rejected 
     return {};
   };
   http.router.stubTask = (tenant, id) => Promise.resolve(taskView({ tenant, id, state: "leased" }));
-  const response = await http.post("/v1/tasks/batch", {
+  const response = await http.post("/v1/tasks/bulk", {
     tasks: [
       { queue: "q", payload: 1 },
       { queue: "q", payload: 2, idempotencyKey: "k" },
@@ -183,7 +183,7 @@ test("one item with a payload over the limit does not affect the rest of the bat
     { queue: "q", payload: "x".repeat(200) },
     { queue: "q", payload: "y" },
   ];
-  const response = await small.post("/v1/tasks/batch", { tasks });
+  const response = await small.post("/v1/tasks/bulk", { tasks });
   const results = response.body["results"] as Record<string, unknown>[];
   assert.equal(results[0]?.["code"], "payload_too_large");
   assert.ok(results[1]?.["task"]);
@@ -209,6 +209,6 @@ test("a task without its own trace context inherits the request's", async () => 
   const own = { traceParent: "00-c-d-01" };
   assert.deepEqual(await extrasAfter({ ...body, ...own }, headers), encodeMetadata(own));
   assert.equal(await extrasAfter(body, { traceparent: "nonsense" }), null);
-  await http.post("/v1/tasks/batch", { tasks: [body] }, headers);
+  await http.post("/v1/tasks/bulk", { tasks: [body] }, headers);
   assert.deepEqual(lastCreated()?.task.metadata, ofRequest);
 });

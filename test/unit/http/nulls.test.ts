@@ -109,7 +109,7 @@ test("the document allows null for exactly the optional fields", () => {
 test("null is dropped from artifacts and from large batches", async () => {
   const artifacts = [{ name: "a", url: "https://example.org/a", contentBase64: null }];
   const item = { taskId: taskView().id, state: "completed", result: null, error: null, artifacts };
-  const { text } = await http.post("/v1/tasks/batch/results", { results: Array(200).fill(item) });
+  const { text } = await http.post("/v1/tasks/bulk/results", { results: Array(200).fill(item) });
   const stored = '"artifacts":[{"name":"a","url":"https://example.org/a"}]';
   assert.equal(text.split(stored).length, 201, text.slice(0, 300));
 });

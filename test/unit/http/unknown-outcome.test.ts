@@ -150,7 +150,7 @@ const range = { from: timeText(-7 * 86_400_000), to: timeText(0) };
 const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrides | undefined>][] =
   [
     [
-      /^POST \/tasks\/batch$/u,
+      /^POST \/tasks\/bulk$/u,
       async () => {
         const tasks = ["a", "b", "c", "a"].map((idempotencyKey) => ({ ...task, idempotencyKey }));
         return { body: { tasks } };
@@ -167,7 +167,7 @@ const fixtures: readonly [RegExp, (node: Node, route: string) => Promise<Overrid
     ],
     [/\/tasks\/claim/u, async (node) => void (await node.prepare("POST /tasks"))],
     [
-      /\/batch\/results/u,
+      /\/bulk\/results/u,
       async (node) => {
         const results = (await lease(node)).map(({ params, body }) => ({
           taskId: params.id,

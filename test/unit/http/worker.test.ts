@@ -74,7 +74,7 @@ test("payloads from gRPC that are not JSON are shown as null and base64, or to c
       task["payloadBase64"],
     ]);
   };
-  assert.deepEqual(await shown("/v1/tasks/claim/batch"), [
+  assert.deepEqual(await shown("/v1/tasks/claim/bulk"), [
     [null, undefined],
     [undefined, "/wA="],
     [undefined, Buffer.from("no json").toString("base64")],
@@ -87,7 +87,7 @@ test("payloads from gRPC that are not JSON are shown as null and base64, or to c
 });
 
 test("a batch claim requests ten tasks by default; codeQ's numbers are clamped", async () => {
-  await http.post("/v1/tasks/claim/batch");
+  await http.post("/v1/tasks/claim/bulk");
   assert.equal(http.router.claims.at(-1)?.count, 10);
   await http.post("/v1/codeq/tasks/claim/batch", {
     count: 5000,
@@ -233,7 +233,7 @@ test("a batch of results reports each item, from any worker", async () => {
     if (taskId === idText(2)) return { error: new QueueError("lease_lost", "lease is over") };
     return { timeMs: nowMs };
   };
-  const response = await http.post("/v1/tasks/batch/results", {
+  const response = await http.post("/v1/tasks/bulk/results", {
     workerId: "w1",
     results: [
       { taskId: id, state: "completed" },

@@ -14,8 +14,8 @@ describe("a stored step", () => {
     assert.deepEqual(await node.op(lease, "save", "a", { result: { n: 1 } }), {});
     assert.deepEqual(await node.op(lease, "save", "a", { result: { n: 1 } }), {});
     assertHas((await node.op(lease, "save", "a", { error: "no" })).step, { result: { n: 1 } });
-    await node.op(lease, "cursor", "page", { result: 1 });
-    await node.op(lease, "cursor", "page", { result: 2 });
+    await node.op(lease, "variable", "page", { result: 1 });
+    await node.op(lease, "variable", "page", { result: 2 });
     await node.must("POST /tasks/:id/nack", lease.id, { delaySeconds: 0 });
     await node.restart();
     const next = await node.claim();
@@ -34,7 +34,8 @@ describe("a stored step", () => {
     const node = await StepNode.start();
     const lease = await node.lease({ doneRetentionSeconds: 1 });
     const result = "x".repeat(5_000);
-    for (const value of [result, 1, result]) await node.op(lease, "cursor", "c", { result: value });
+    for (const value of [result, 1, result])
+      await node.op(lease, "variable", "c", { result: value });
     await node.signal(lease, "s", { payload: result });
     assertHas((await node.op(lease, "wait", "s")).step, { state: "completed", omitted: true });
     const listed = await node.must("GET /tasks/:id/steps", lease.id);

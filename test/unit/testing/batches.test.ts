@@ -95,7 +95,7 @@ for (const [perCall, others] of [
       const tasks = Array(perCall).fill({ queue: "double", payload: 2, batchId: batch.id });
       const headers = { "content-type": "application/json" };
       const body = JSON.stringify({ tasks });
-      await (await fetch(`${url}/v1/tasks/batch`, { method: "POST", headers, body })).text();
+      await (await fetch(`${url}/v1/tasks/bulk`, { method: "POST", headers, body })).text();
       await drain();
     }
     await batch.close();

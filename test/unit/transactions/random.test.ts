@@ -124,7 +124,7 @@ class Scenario {
       { ...task, name: "c" },
     ];
     const [route, body] = this.pick<[string, object]>([
-      ["POST /tasks/batch", { tasks: [keyed, keyed, keyed] }],
+      ["POST /tasks/bulk", { tasks: [keyed, keyed, keyed] }],
       ["POST /tasks", { ...task, uniqueKey: "u", uniqueFor: "waiting", onDuplicate: "replace" }],
       ["POST /workflows", { tasks: flow }],
     ]);

@@ -6,7 +6,7 @@ import type { TaskState } from "./records.ts";
 /** A step of a task. Unset fields are undefined. */
 export interface StepRecord {
   readonly name: string;
-  readonly kind: "run" | "cursor" | "sleep" | "signal" | "child";
+  readonly kind: "run" | "variable" | "sleep" | "signal" | "child";
   readonly state: "waiting" | "completed" | "failed" | "timed_out";
   /** Orders the steps of a task by creation. It has gaps. */
   readonly sequence: number;
@@ -23,7 +23,7 @@ export interface StepRecord {
   readonly childId: string | undefined;
   /** The state in which the child task has finished. */
   readonly childState: TaskState | undefined;
-  /** The function's or the child's result, the signal's payload, or the cursor's value. */
+  /** The function's or the child's result, the signal's payload, or the variable's value. */
   readonly result: unknown;
   /** The result's JSON exactly as it was sent. See `TaskRecord.payloadText`. */
   readonly resultText: string | undefined;

@@ -5,7 +5,7 @@ from ._client import AsyncClient, AsyncTasks, Client, Tasks
 from ._context import AsyncContext, Context
 from ._definition import NewTask, TaskDefinition, define_task, task
 from ._errors import (
-    BatchError,
+    BulkError,
     FailTask,
     PostponeTask,
     QuorumQError,
@@ -32,7 +32,7 @@ from ._records import (
     TaskState,
     TaskSteps,
 )
-from ._steps import AsyncCursor, AsyncSteps, Cursor, Signal, StepContext, Steps
+from ._steps import AsyncSteps, AsyncStepVariable, Signal, StepContext, Steps, StepVariable
 from ._worker import AsyncWorker, Worker
 
 __all__ = [
@@ -40,21 +40,20 @@ __all__ = [
     "AsyncBatches",
     "AsyncClient",
     "AsyncContext",
-    "AsyncCursor",
+    "AsyncStepVariable",
     "AsyncSteps",
     "AsyncTaskHandle",
     "AsyncTasks",
     "AsyncWorker",
     "Attempt",
     "Batch",
-    "BatchError",
     "BatchHandle",
     "BatchResult",
     "BatchState",
     "Batches",
+    "BulkError",
     "Client",
     "Context",
-    "Cursor",
     "Duration",
     "EnqueueOptions",
     "ExceptionInfo",
@@ -69,6 +68,7 @@ __all__ = [
     "Signal",
     "Step",
     "StepContext",
+    "StepVariable",
     "Steps",
     "StoredSignal",
     "Task",

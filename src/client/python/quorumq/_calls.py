@@ -154,7 +154,7 @@ async def _attempt_batch(
 ) -> list[Json | QuorumQError]:
     request = Request(
         "POST",
-        "/tasks/batch",
+        "/tasks/bulk",
         b'{"tasks":[%b]}' % b",".join(one.body for one in batch),
         is_repeatable=all(one.is_repeatable for one in batch),
         patience_seconds=_BATCH_PATIENCE_SECONDS,

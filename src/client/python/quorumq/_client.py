@@ -45,7 +45,7 @@ class Tasks:
     def enqueue_many(self, tasks: Iterable[NewTask[R] | Mapping[str, Any]]) -> list[TaskHandle[R]]:
         """Creates any number of tasks, each from `with_` or a dict with queue, payload and options.
 
-        Returns their handles in order. Raises BatchError if some were not created.
+        Returns their handles in order. Raises BulkError if some were not created.
         """
         results = run_blocking(_calls.enqueue_many(self._transport, list(tasks)))
         return handles_of(TaskHandle, self._transport, results)

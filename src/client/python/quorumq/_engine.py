@@ -182,7 +182,7 @@ class Engine:
         fields = {"workerId": self._worker_id, "count": count, "waitSeconds": wait}
         request = Request(
             "POST",
-            "/tasks/claim/batch",
+            "/tasks/claim/bulk",
             encode_json(self._claim_fields | fields),
             reports_doubt=False,
             wait_seconds=wait,

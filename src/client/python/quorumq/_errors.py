@@ -34,7 +34,7 @@ class QuorumQError(Exception):
         return f"{self.code}: {self.message}"
 
 
-class BatchError(Exception):
+class BulkError(Exception):
     """Some tasks of `enqueue_many` failed. `results` has a handle or a QuorumQError for each."""
 
     def __init__(self, results: Sequence[Any]) -> None:
@@ -133,7 +133,7 @@ def _clamp_delay(delay: Duration) -> float:
 # Tracebacks and stored exceptions show the public names.
 for _class in (
     QuorumQError,
-    BatchError,
+    BulkError,
     RemoteError,
     TaskFailedError,
     FailTask,

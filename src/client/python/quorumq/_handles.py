@@ -6,7 +6,7 @@ from typing import Generic, TypeVar
 from . import _calls
 from ._calls import Created
 from ._definition import R
-from ._errors import BatchError, QuorumQError
+from ._errors import BulkError, QuorumQError
 from ._io import run_blocking
 from ._options import Duration
 from ._records import SentSignal, Task
@@ -78,5 +78,5 @@ def handles_of(
     handles = [kind(transport, one) if isinstance(one, Created) else one for one in results]
     created = [one for one in handles if not isinstance(one, QuorumQError)]
     if len(created) < len(handles):
-        raise BatchError(handles)
+        raise BulkError(handles)
     return created

@@ -102,7 +102,7 @@ class Step:
     """A stored step of a task."""
 
     name: str
-    kind: Literal["run", "cursor", "sleep", "signal", "child"]
+    kind: Literal["run", "variable", "sleep", "signal", "child"]
     state: Literal["waiting", "completed", "failed", "timed_out"]
     attempt: int
     started_at: datetime

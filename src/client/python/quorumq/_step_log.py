@@ -121,14 +121,14 @@ class StepLog:
         if step is None and len(self._names | self._stored.keys()) > _STEPS_MAX:
             self.violate(
                 f"the step {name!r} cannot be stored: a task has at most {_STEPS_MAX} steps; "
-                "use a cursor or child tasks"
+                "use a variable or child tasks"
             )
         if step is not None and step["kind"] != kind:
             self.violate(f"the step {name!r} is stored with the kind {step['kind']}, not {kind}")
         return step
 
     async def replay(self, name: str, kind: str) -> Json | None:
-        """Returns the outcome of a `run` or `cursor` step, or None if none is stored."""
+        """Returns the outcome of a `run` or `variable` step, or None if none is stored."""
         step = await self.begin(name, kind)
         return step and await self._in_order(step)
 

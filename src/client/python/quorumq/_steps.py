@@ -159,17 +159,17 @@ class StepCalls:
             return _decode(new.result_schema, step)
         raise mark_stored(TaskFailedError(step["child"]))
 
-    async def load_cursor(self, name: str, initial: Any) -> Any:
+    async def load_variable(self, name: str, initial: Any) -> Any:
         await self._check(name)
         with self._active(name):
-            step = await self._call(lambda: self._log.replay(name, "cursor"))
+            step = await self._call(lambda: self._log.replay(name, "variable"))
         return initial if step is None else step.get("result")
 
-    async def save_cursor(self, name: str, value: Any) -> Any:
-        schema = Schema(f"value of the cursor {name!r}")
+    async def save_variable(self, name: str, value: Any) -> Any:
+        schema = Schema(f"value of the variable {name!r}")
         fields = {"name": name, "result": _encode(schema, value)}
         with self._active(name):
-            await self._call(lambda: self._log.send("cursor", fields))
+            await self._call(lambda: self._log.send("variable", fields))
         return fields["result"]
 
     async def _wait(self, name: str, kind: str, operation: str, fields: Json) -> Json:
@@ -246,7 +246,7 @@ def _needs_argument(function: Callable[..., Any]) -> bool:
     return False
 
 
-class Cursor(Generic[T]):
+class StepVariable(Generic[T]):
     """The position of a loop, which survives a retry."""
 
     def __init__(self, calls: StepCalls, name: str, value: T) -> None:
@@ -256,18 +256,18 @@ class Cursor(Generic[T]):
 
     def save(self, value: T) -> None:
         """Stores a JSON value. It is durable on return."""
-        self.value = run_blocking(self._calls.save_cursor(self._name, value))
+        self.value = run_blocking(self._calls.save_variable(self._name, value))
 
 
-class AsyncCursor(Generic[T]):
-    """Like Cursor, for asyncio."""
+class AsyncStepVariable(Generic[T]):
+    """Like StepVariable, for asyncio."""
 
     def __init__(self, calls: StepCalls, name: str, value: T) -> None:
         self._calls, self._name = calls, name
         self.value = value
 
     async def save(self, value: T) -> None:
-        self.value = await self._calls.save_cursor(self._name, value)
+        self.value = await self._calls.save_variable(self._name, value)
 
 
 class Steps:
@@ -348,9 +348,11 @@ class Steps:
         """
         return run_blocking(self._calls.invoke(task, payload, name, options))
 
-    def cursor(self, name: str, initial: T) -> Cursor[T]:
+    def variable(self, name: str, initial: T) -> StepVariable[T]:
         """Returns a JSON value that the handler can save any number of times."""
-        return Cursor(self._calls, name, run_blocking(self._calls.load_cursor(name, initial)))
+        return StepVariable(
+            self._calls, name, run_blocking(self._calls.load_variable(name, initial))
+        )
 
 
 class AsyncSteps:
@@ -413,5 +415,5 @@ class AsyncSteps:
     ) -> Any:
         return await self._calls.invoke(task, payload, name, options)
 
-    async def cursor(self, name: str, initial: T) -> AsyncCursor[T]:
-        return AsyncCursor(self._calls, name, await self._calls.load_cursor(name, initial))
+    async def variable(self, name: str, initial: T) -> AsyncStepVariable[T]:
+        return AsyncStepVariable(self._calls, name, await self._calls.load_variable(name, initial))

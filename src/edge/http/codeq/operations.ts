@@ -78,7 +78,8 @@ const subscriptionFields = [
 /** By the method and path of the route that serves the operation. */
 export const codeqOperations: Readonly<Record<string, CodeqOperation>> = {
   "POST /tasks": { accepts: taskFields, body: { queue }, response: task },
-  "POST /tasks/batch": {
+  "POST /tasks/bulk": {
+    path: "/tasks/batch",
     accepts: ["tasks", ...taskFields],
     body: { tasks: { fields: { queue } } },
     response: { results: { fields: { task: { fields: task }, ...itemError } } },
@@ -87,7 +88,8 @@ export const codeqOperations: Readonly<Record<string, CodeqOperation>> = {
   "GET /tasks/:id/result": { response: { task: { fields: task }, result: { fields: result } } },
 
   "POST /tasks/claim": { accepts: claimFields, body: claim, response: task },
-  "POST /tasks/claim/batch": {
+  "POST /tasks/claim/bulk": {
+    path: "/tasks/claim/batch",
     accepts: ["count", ...claimFields],
     body: claim,
     response: { tasks: { fields: task } },
@@ -100,7 +102,8 @@ export const codeqOperations: Readonly<Record<string, CodeqOperation>> = {
     response: requeued,
   },
   "POST /tasks/:id/result": { accepts: resultFields, body: settlement, response: result },
-  "POST /tasks/batch/results": {
+  "POST /tasks/bulk/results": {
+    path: "/tasks/batch/results",
     accepts: ["results", "taskId", ...resultFields],
     body: { results: { fields: settlement } },
     response: { results: { fields: { result: { fields: result }, ...itemError } } },

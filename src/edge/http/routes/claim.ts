@@ -49,7 +49,7 @@ export const claimRoutes = [
   }),
   route({
     id: "claimTasks",
-    endpoint: "POST /tasks/claim/batch",
+    endpoint: "POST /tasks/claim/bulk",
     summary: "Claim several tasks under leases",
     ...common,
     body: claimTasksBody,

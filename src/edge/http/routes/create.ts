@@ -72,7 +72,7 @@ export const createRoutes = [
   }),
   route({
     id: "createTasks",
-    endpoint: "POST /tasks/batch",
+    endpoint: "POST /tasks/bulk",
     summary: "Create up to 1,000 tasks; each succeeds or fails individually",
     role: "producer",
     queues: "named",

@@ -110,7 +110,7 @@ export const settleRoutes = [
   }),
   route({
     id: "settleTasks",
-    endpoint: "POST /tasks/batch/results",
+    endpoint: "POST /tasks/bulk/results",
     summary: "Finish up to 1,000 tasks; each succeeds or fails individually",
     role: "worker",
     queues: "named",

@@ -88,7 +88,7 @@ export class ApiClient {
 
   async claim(queue: string): Promise<readonly HeldTask[]> {
     const body = { queues: [queue], leaseSeconds: 2, waitSeconds: 1, workerId: "w" };
-    const route = "POST /tasks/claim/batch";
+    const route = "POST /tasks/claim/bulk";
     return (await this.send<{ tasks?: HeldTask[] }>({ route, body })).tasks ?? [];
   }
 

@@ -73,16 +73,16 @@ describe("step.run", () => {
     assert.equal(requests[1]?.length, sizes.length);
   });
 
-  test("a cursor continues where the last attempt stopped, and an operator can go back", async (t) => {
+  test("a variable continues where the last attempt stopped, and an operator can go back", async (t) => {
     const pages: number[] = [];
     const { handle, advance, client } = await startTask(t, async ({ step, task }) => {
-      const cursor = await step.cursor("page", { payload: 0 });
-      while (cursor.value.payload < 3) {
-        pages.push(cursor.value.payload);
-        await cursor.save({ payload: cursor.value.payload + 1 });
+      const variable = await step.variable("page", { payload: 0 });
+      while (variable.value.payload < 3) {
+        pages.push(variable.value.payload);
+        await variable.save({ payload: variable.value.payload + 1 });
         if (pages.length === 2 && task.attempt === 1) throw new Error("down");
       }
-      return cursor.value;
+      return variable.value;
     });
     await advance("1m");
     await client.tasks.retry(handle.id, { fromStep: "page" });

@@ -63,7 +63,7 @@ describe("a signal", () => {
     const { handle, drain } = await startTask(t, async ({ step }) => {
       const vote = (name: string) => step.waitFor<number>(name, { signal: "vote" });
       const pair = await Promise.all([vote("a"), vote("b")]);
-      const votes = await step.cursor<number[]>("votes", []);
+      const votes = await step.variable<number[]>("votes", []);
       while (votes.value.length < 3) {
         await votes.save([...votes.value, await vote(`vote ${votes.value.length}`)]);
       }
