@@ -8,7 +8,7 @@ import { assert } from "../base/assert.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import { UnsupportedFormatError } from "../base/unsupported-format.ts";
-import { directKinds } from "./command.ts";
+import { directKinds, type SettleCommand } from "./command.ts";
 import type { CommandType, Kinded } from "./module.ts";
 import type { Command, ModuleRegistry } from "./registry.ts";
 
@@ -90,10 +90,7 @@ function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command)
       if (command.leavesSuspects) out.u8(1);
       return directKinds.claim;
     case "settle":
-      out.latin1(command.tenant);
-      out.utf8(command.workerId);
-      out.u16(command.count);
-      out.bytes(command.groups);
+      encodeSettle(out, command);
       return directKinds.settle;
     case "expire":
       out.u16(command.limit);
@@ -170,12 +167,8 @@ function decodeBody(registry: ModuleRegistry, kind: number, input: ByteReader): 
     }
     case directKinds.claim:
       return decodeClaim(input);
-    case directKinds.settle: {
-      const tenant = input.latin1();
-      const workerId = input.utf8();
-      const count = input.u16();
-      return { kind: "settle", tenant, workerId, count, groups: input.bytes(input.left) };
-    }
+    case directKinds.settle:
+      return decodeSettle(input);
     case directKinds.expire:
       return { kind: "expire", limit: input.u16() };
     default: {
@@ -202,6 +195,47 @@ function decodeClaim(input: ByteReader): Command {
     usesDefaultLease: input.left > 0 && input.u8() === 1,
     ...(input.left > 1 && { freeSlots: input.u16() }),
     ...(input.left > 0 && { leavesSuspects: input.u8() === 1 }),
+  };
+}
+
+/** A settle's count has 13 bits. The three above them say which optional columns follow. */
+const settleCountMask = 0x1fff;
+const hasCosts = 0x2000;
+const hasExceptions = 0x4000;
+const hasReports = 0x8000;
+
+function encodeSettle(out: ByteWriter, command: SettleCommand): void {
+  const { count, costs, exceptions, reports } = command;
+  assert(count <= settleCountMask, "items in a settle", count);
+  out.latin1(command.tenant);
+  out.utf8(command.workerId);
+  const columns =
+    (costs ? hasCosts : 0) | (exceptions ? hasExceptions : 0) | (reports ? hasReports : 0);
+  out.u16(count | columns);
+  if (costs) for (const cost of costs) out.varint(cost);
+  if (exceptions) for (const exception of exceptions) out.sized(exception);
+  if (reports) for (const report of reports) out.sized(report);
+  out.bytes(command.groups);
+}
+
+function decodeSettle(input: ByteReader): SettleCommand {
+  const tenant = input.latin1();
+  const workerId = input.utf8();
+  const bits = input.u16();
+  const count = bits & settleCountMask;
+  if (bits === count) {
+    return { kind: "settle", tenant, workerId, count, groups: input.bytes(input.left) };
+  }
+  return { kind: "settle", tenant, workerId, count, ...decodeSettleColumns(input, bits) };
+}
+
+function decodeSettleColumns(input: ByteReader, bits: number) {
+  const column = <T>(read: () => T) => Array.from({ length: bits & settleCountMask }, read);
+  return {
+    ...((bits & hasCosts) !== 0 && { costs: column(() => input.varint()) }),
+    ...((bits & hasExceptions) !== 0 && { exceptions: column(() => input.sized()) }),
+    ...((bits & hasReports) !== 0 && { reports: column(() => Buffer.from(input.sized())) }),
+    groups: input.bytes(input.left),
   };
 }
 

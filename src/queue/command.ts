@@ -62,7 +62,7 @@ export const settleOps = {
   /** An abandon by the server, for a worker that it could not reach. Never backs off. */
   release: 5,
   heartbeat: 6,
-  /** Delays a task without counting the attempt. Valid only in a `postpone` command. */
+  /** Delays a task without counting the attempt. */
   postpone: 7,
 } as const;
 
@@ -78,16 +78,23 @@ export const settleOps = {
  * - heartbeat: extension ms varint (0 = the claimed length)
  * - abandon, release: nothing
  */
-export interface SettleCommand extends SettleBody {
+export interface SettleCommand extends OptionalSettleColumns {
   readonly kind: "settle";
-}
-
-export interface SettleBody {
   readonly tenant: string;
   readonly workerId: string;
   /** The number of items in all groups. */
   readonly count: number;
   readonly groups: Buffer;
+}
+
+/** Each column has one value per item. A column that no item uses is absent, and is not logged. */
+export interface OptionalSettleColumns {
+  /** The actual cost; 0 = the cost that the task was created with. */
+  readonly costs?: readonly number[] | undefined;
+  /** The encoded exception of a fail or nack (state/task-exceptions.ts); empty = none. */
+  readonly exceptions?: readonly Buffer[] | undefined;
+  /** The encoded progress report of a heartbeat (base/task/progress.ts); empty = none. */
+  readonly reports?: readonly Buffer[] | undefined;
 }
 
 export interface CancelCommand {

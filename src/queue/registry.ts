@@ -21,14 +21,12 @@ import { closedQueuesModule } from "./commands/closed-queues.ts";
 import { deadLetterModule } from "./commands/dead-letters.ts";
 import { dropIdleQueuesModule } from "./commands/drop-idle-queues.ts";
 import { eventLogModule } from "./commands/event-log.ts";
-import { exceptionsModule } from "./commands/exceptions.ts";
-import { progressModule } from "./commands/progress.ts";
 import { queueSettingsModule } from "./commands/queue-settings.ts";
 import { redriveModule } from "./commands/redrive.ts";
 import { rescheduleModule } from "./commands/reschedule.ts";
 import { settingsModule } from "./commands/settings.ts";
 import { createSettingsLogModule } from "./commands/settings-log.ts";
-import { postponeModule } from "./commands/settle.ts";
+import { settledCodec } from "./commands/settle.ts";
 import { sharedSlotsModule } from "./commands/shared-slots.ts";
 import { timeAnchorModule } from "./commands/time-anchor.ts";
 import { timedPauseModule } from "./commands/timed-pause.ts";
@@ -47,12 +45,9 @@ const coreModules = [
   timedPauseModule,
   closedQueuesModule,
   deadLetterModule,
-  postponeModule,
   queueSettingsModule,
   redriveModule,
   settingsModule,
-  progressModule,
-  exceptionsModule,
   rescheduleModule,
   updateModule,
   dropIdleQueuesModule,
@@ -128,7 +123,7 @@ export class ModuleRegistry {
   readonly followUps: ReadonlyMap<string, FollowUp>;
   private readonly byKind = new Map<string, CommandType>();
   private readonly byNumber: CommandType[] = [];
-  private readonly results = new Map<string, ResultCodec>();
+  private readonly results = new Map<string, ResultCodec>([[settledCodec.kind, settledCodec]]);
   private readonly createLimiters: (host: LimiterHost) => Limiters;
 
   constructor(featureModules: readonly QueueModule[]) {
@@ -189,7 +184,7 @@ export class ModuleRegistry {
     return this.byNumber[number];
   }
 
-  /** Returns undefined for results that no module's command returns. */
+  /** Returns undefined for the results of claim and expire, which have no codec. */
   resultCodec(kind: string): ResultCodec | undefined {
     return this.results.get(kind);
   }

@@ -6,15 +6,14 @@ import { errorCodes, QueueError } from "../base/errors.ts";
 import { boundException, type TaskException } from "../base/task/exception.ts";
 import { shardOfTask } from "../base/task/id.ts";
 import { encodeProgressReport, isEmptyReport, type ProgressReport } from "../base/task/progress.ts";
-import type { SettleBody } from "../queue/command.ts";
+import type { SettleCommand } from "../queue/command.ts";
 import { SettleGroupWriter } from "../queue/commands/settle-groups.ts";
-import type { Command, CommandResult } from "../queue/registry.ts";
+import type { CommandResult } from "../queue/registry.ts";
 import { encodeException } from "../queue/state/task-exceptions.ts";
 import type { CommandCallback } from "../shard/proposer.ts";
 import type { Admission } from "./admission.ts";
 import { Countdown, errorOfCode } from "./create-batch.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
-import type { ShardTarget } from "./remote/remote-shard.ts";
 import type { SettleBatch, SettleResults } from "./router.ts";
 import type { RouterMetrics } from "./router-metrics.ts";
 import type { PermittedSettles, QueueFinder, SettleGroups } from "./settle-guard.ts";
@@ -40,54 +39,66 @@ export interface SettleCaller {
   readonly queues: ReadonlySet<string> | null;
 }
 
-/** Fewer than `constants.stepTasks`, because each item may rewrite the exceptions of its task. */
-const exceptionItemsMax = 128;
+/** The most exceptions in one command, because each may rewrite those of its task. */
+const exceptionsMax = 128;
 
 /** One command under construction. */
 class Step {
-  readonly kind: "settle" | "postpone" | "settleAtCost" | "progress" | "settleWithExceptions";
   readonly shard: number;
   readonly writer = new SettleGroupWriter();
   readonly items: number[] = [];
-  /** The actual cost by item, where it was reported. */
-  costs: Map<number, number> | null = null;
-  /** The encoded progress report or exception by item. In such a step every item has one. */
-  readonly reports = new Map<number, Buffer>();
-  reportBytes = 0;
+  /** The optional columns, by item. */
+  private costs: Map<number, number> | null = null;
+  private exceptions: Map<number, Buffer> | null = null;
+  private reports: Map<number, Buffer> | null = null;
+  /** The size of the exceptions and reports. */
+  columnBytes = 0;
 
-  constructor(kind: Step["kind"], shard: number) {
-    this.kind = kind;
+  constructor(shard: number) {
     this.shard = shard;
   }
 
   get isFull(): boolean {
-    const itemsMax = this.kind === "settleWithExceptions" ? exceptionItemsMax : constants.stepTasks;
-    const bytes = this.writer.bytes + this.reportBytes;
-    return this.items.length >= itemsMax || bytes >= constants.draftBytes;
+    if (this.exceptions !== null && this.exceptions.size >= exceptionsMax) return true;
+    const bytes = this.writer.bytes + this.columnBytes;
+    return this.items.length >= constants.stepTasks || bytes >= constants.draftBytes;
   }
 
-  /** Returns the command for some of its items, followed by those that older members accept. */
-  commandsFor(body: SettleBody, items: readonly number[]): Command[] {
-    const { kind } = this;
-    if (kind === "postpone") return [{ kind, ...body }];
-    const plain: Command = { kind: "settle", ...body };
-    if (kind === "settle") return [plain];
-    const reports = items.map((item) => this.reports.get(item) ?? noReason);
-    if (kind === "progress") return [{ kind, ...body, reports }, plain];
-    const costs = items.map((item) => this.costs?.get(item) ?? 0);
-    const atCost: Command[] = [{ kind: "settleAtCost", ...body, costs }, plain];
-    return kind === "settleAtCost"
-      ? atCost
-      : [{ kind, ...body, costs, exceptions: reports }, ...atCost];
+  /** Returns the command for some of its items. */
+  commandFor({ tenant, workerId }: SettleCaller, { groups, items }: SettleGroups): SettleCommand {
+    const command = { kind: "settle", tenant, workerId, count: items.length, groups } as const;
+    if (this.costs === null && this.columnBytes === 0) return command;
+    return {
+      ...command,
+      costs: columnOf(this.costs, items, 0),
+      exceptions: columnOf(this.exceptions, items, noBytes),
+      reports: columnOf(this.reports, items, noBytes),
+    };
+  }
+
+  addCost(item: number, cost: number): void {
+    this.costs ??= new Map();
+    this.costs.set(item, cost);
+  }
+
+  addException(item: number, exception: Buffer): void {
+    this.exceptions ??= new Map();
+    this.exceptions.set(item, exception);
+    this.columnBytes += exception.length;
   }
 
   addReport(item: number, report: Buffer): void {
+    this.reports ??= new Map();
     this.reports.set(item, report);
-    this.reportBytes += report.length;
+    this.columnBytes += report.length;
   }
 }
 
-const noReason = Buffer.alloc(0);
+function columnOf<T>(values: Map<number, T> | null, items: readonly number[], absent: T) {
+  return values ? items.map((item) => values.get(item) ?? absent) : undefined;
+}
+
+const noBytes = Buffer.alloc(0);
 const noSuchTask = new QueueError("not_found", "no such task");
 
 export class SettleBatchBuilder implements SettleBatch {
@@ -96,19 +107,9 @@ export class SettleBatchBuilder implements SettleBatch {
   private readonly steps: Step[] = [];
   /** For each shard, the step that still accepts items. */
   private readonly open: (Step | undefined)[] = [];
-  /**
-   * The open steps for postponements. These and the following kinds are separate commands, because a
-   * cluster with older members rejects them.
-   */
-  private openPostponed: (Step | undefined)[] | null = null;
-  /** The open steps for settles with an actual cost. */
-  private openCosted: (Step | undefined)[] | null = null;
+  /** What the next item has in the optional columns. */
   private cost = 0;
-  /** The open steps for heartbeats with a progress report. */
-  private openProgress: (Step | undefined)[] | null = null;
   private report: ProgressReport | null = null;
-  /** The open steps for fails and nacks with an exception. */
-  private openExceptions: (Step | undefined)[] | null = null;
   private exception: Buffer | null = null;
   private rejected: RejectedItems | null = null;
   private readonly traces: BatchTraces | null;
@@ -143,15 +144,13 @@ export class SettleBatchBuilder implements SettleBatch {
   private writerForResult(id: Uint8Array, at: number): SettleGroupWriter | null {
     this.traceSettle(id, at);
     const { cost, exception } = this;
-    if (cost === 0 && exception === null) return this.writerFor(id, at);
+    const step = this.stepFor(id, at);
+    if (step === null) return null;
+    if (cost > 0) step.addCost(this.count - 1, cost);
+    if (exception !== null) step.addException(this.count - 1, exception);
     this.cost = 0;
     this.exception = null;
-    if (exception !== null) {
-      this.openExceptions ??= [];
-      return this.writerFor(id, at, "settleWithExceptions", this.openExceptions, cost, exception);
-    }
-    this.openCosted ??= [];
-    return this.writerFor(id, at, "settleAtCost", this.openCosted, cost);
+    return step.writer;
   }
 
   fail(
@@ -167,38 +166,34 @@ export class SettleBatchBuilder implements SettleBatch {
   }
 
   nack(id: Uint8Array, at: number, leaseToken: number, delayMs: number, reason: string): void {
-    const bytes = reason === "" ? noReason : Buffer.from(reason);
+    const bytes = reason === "" ? noBytes : Buffer.from(reason);
     this.writerForResult(id, at)?.nack(id, at, leaseToken, delayMs, bytes);
   }
 
   postpone(id: Uint8Array, at: number, leaseToken: number, delayMs: number, reason: string): void {
-    const bytes = reason === "" ? noReason : Buffer.from(reason);
+    const bytes = reason === "" ? noBytes : Buffer.from(reason);
     this.traceSettle(id, at);
-    this.openPostponed ??= [];
-    const writer = this.writerFor(id, at, "postpone", this.openPostponed);
-    writer?.postpone(id, at, leaseToken, delayMs, bytes);
+    this.stepFor(id, at)?.writer.postpone(id, at, leaseToken, delayMs, bytes);
   }
 
   abandon(id: Uint8Array, at: number, leaseToken: number): void {
     this.traceSettle(id, at);
-    this.writerFor(id, at)?.abandon(id, at, leaseToken);
+    this.stepFor(id, at)?.writer.abandon(id, at, leaseToken);
   }
 
   release(id: Uint8Array, at: number, leaseToken: number): void {
-    this.writerFor(id, at)?.release(id, at, leaseToken);
+    this.stepFor(id, at)?.writer.release(id, at, leaseToken);
   }
 
   heartbeat(id: Uint8Array, at: number, leaseToken: number, extendMs: number): void {
     const report = this.report && encodeProgressReport(this.report);
     this.report = null;
+    const step = this.stepFor(id, at);
+    step?.writer.heartbeat(id, at, leaseToken, extendMs);
     // When the disk is nearly full, drop the report and only renew the lease.
-    if (report === null || this.deps.admission.checkResultSize(report.length)) {
-      this.writerFor(id, at)?.heartbeat(id, at, leaseToken, extendMs);
-      return;
+    if (report !== null && !this.deps.admission.checkResultSize(report.length)) {
+      step?.addReport(this.count - 1, report);
     }
-    this.openProgress ??= [];
-    const writer = this.writerFor(id, at, "progress", this.openProgress, 0, report);
-    writer?.heartbeat(id, at, leaseToken, extendMs);
   }
 
   addRejected(error: QueueError): void {
@@ -213,40 +208,18 @@ export class SettleBatchBuilder implements SettleBatch {
     if (this.traces !== null) this.deps.metrics.traces?.settled(id, at, this.traces);
   }
 
-  private writerFor(
-    id: Uint8Array,
-    at: number,
-    kind: Step["kind"] = "settle",
-    open = this.open,
-    cost = 0,
-    report: Buffer | null = null,
-  ): SettleGroupWriter | null {
-    const step = this.stepFor(id, at, kind, open);
-    if (step && cost > 0) {
-      step.costs ??= new Map();
-      step.costs.set(this.count - 1, cost);
-    }
-    if (report !== null) step?.addReport(this.count - 1, report);
-    return step?.writer ?? null;
-  }
-
   /** Assigns the next item to a step. Returns null if the id is invalid. */
-  private stepFor(
-    id: Uint8Array,
-    at: number,
-    kind: Step["kind"],
-    open: (Step | undefined)[],
-  ): Step | null {
+  private stepFor(id: Uint8Array, at: number): Step | null {
     const { shardCount } = this.deps;
     const shard = shardOfTask(id, at, shardCount);
     if (shard < 0) {
       this.addRejected(noSuchTask);
       return null;
     }
-    let step = open[shard];
+    let step = this.open[shard];
     if (!step || step.isFull) {
-      step = new Step(kind, shard);
-      open[shard] = step;
+      step = new Step(shard);
+      this.open[shard] = step;
       this.steps.push(step);
     }
     step.items.push(this.count++);
@@ -304,49 +277,21 @@ export class SettleBatchBuilder implements SettleBatch {
 
   private sendStep(
     step: Step,
-    { groups, items }: SettleGroups,
+    some: SettleGroups,
     callback: StepCallback,
     shouldForward: boolean,
   ): void {
     const { deps } = this;
-    const { tenant, workerId } = this.by;
-    const count = items.length;
     try {
       const shard = deps.routes.target(step.shard, shouldForward);
-      const bytes = groups.length + step.reportBytes;
-      deps.admission.admitSettle(shard, tenant, bytes);
-      submitFirstSupported(
-        shard,
-        step.commandsFor({ tenant, workerId, count, groups }, items),
-        bytes,
-        callback,
-      );
+      const bytes = some.groups.length + step.columnBytes;
+      deps.admission.admitSettle(shard, this.by.tenant, bytes);
+      shard.submit(step.commandFor(this.by, some), bytes, callback);
     } catch (error) {
       if (!(error instanceof QueueError)) throw error;
       deps.soon(() => callback.failed(error));
     }
   }
-}
-
-/** During an upgrade, a settle loses its exceptions, actual costs or progress rather than failing. */
-function submitFirstSupported(
-  shard: ShardTarget,
-  commands: readonly Command[],
-  bytes: number,
-  callback: CommandCallback,
-): void {
-  const command = commands[0] as Command;
-  if (commands.length === 1) {
-    shard.submit(command, bytes, callback);
-    return;
-  }
-  shard.submit(command, bytes, {
-    done: (result) => callback.done(result),
-    failed: (error) => {
-      if (error.code !== "upgrading") callback.failed(error);
-      else submitFirstSupported(shard, commands.slice(1), bytes, callback);
-    },
-  });
 }
 
 class StepCallback implements CommandCallback {

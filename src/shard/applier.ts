@@ -34,8 +34,10 @@ const clockCheckInterval = 8;
 /** From this many blocks on, a claim's response is sent before the settles after it are applied. */
 const earlyResponseBlocks = 8;
 
-function isHotPath({ kind }: Command): boolean {
-  return kind === "create" || kind === "claim" || kind === "settle" || kind === "createUnique";
+function isHotPath(command: Command): boolean {
+  const { kind } = command;
+  if (kind === "settle") return !command.exceptions && !command.reports;
+  return kind === "create" || kind === "claim" || kind === "createUnique";
 }
 
 /** The checkpointer's state, as far as it affects applying. */

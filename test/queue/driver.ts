@@ -44,7 +44,7 @@ export class Driver {
   async settle(grant: Grant | undefined, op: SettleOp): Promise<void> {
     ok(grant, "a task was claimed");
     const items = [{ ...grant, op, ms: 0, result: null, error: op === "fail" ? "no" : "" }];
-    await this.run({ kind: op === "postpone" ? op : "settle", tenant, worker: "w", items });
+    await this.run({ kind: "settle", tenant, worker: "w", items });
   }
 
   /** Returns the state of a block's first task. */

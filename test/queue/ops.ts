@@ -54,7 +54,7 @@ import type {
   ExtendWorkflowCommand,
   WorkflowResult,
 } from "../../src/features/workflows/commands.ts";
-import type { Settings } from "../../src/queue/command.ts";
+import type { OptionalSettleColumns, Settings } from "../../src/queue/command.ts";
 import type { CopyDeadLettersCommand } from "../../src/queue/commands/dead-letters.ts";
 import type { SettingsLogResult } from "../../src/queue/commands/settings-log.ts";
 import { SettleGroupWriter } from "../../src/queue/commands/settle-groups.ts";
@@ -109,7 +109,7 @@ export interface SettleItem extends TaskName {
   readonly error: string;
 }
 
-export interface SettleItems {
+export interface SettleItems extends OptionalSettleColumns {
   readonly tenant: string;
   readonly worker: string;
   readonly items: readonly SettleItem[];
@@ -209,18 +209,6 @@ export type Op =
       readonly leavesSuspects?: boolean | undefined;
     }
   | ({ readonly kind: "settle" } & SettleItems)
-  /** The actual cost of each item; 0 = the cost that the task was created with. */
-  | ({ readonly kind: "settleAtCost"; readonly costs: readonly number[] } & SettleItems)
-  /** The encoded progress report of each item. */
-  | ({ readonly kind: "progress"; readonly reports: readonly Buffer[] } & SettleItems)
-  /** The actual cost and the encoded exception of each item. */
-  | ({
-      readonly kind: "settleWithExceptions";
-      readonly costs: readonly number[];
-      readonly exceptions: readonly Buffer[];
-    } & SettleItems)
-  /** All items are postponed. */
-  | ({ readonly kind: "postpone" } & SettleItems)
   | ({ readonly kind: "cancel"; readonly tenant: string } & TaskName)
   | { readonly kind: "expire"; readonly limit: number }
   | {
@@ -403,24 +391,9 @@ export function toCommand(op: Op): Command {
       const { worker: workerId, ...command } = op;
       return { ...command, workerId };
     }
-    case "settle":
-    case "postpone": {
-      const { kind, tenant, worker, items } = op;
-      return { kind, tenant, workerId: worker, count: items.length, groups: groupsOf(items) };
-    }
-    case "settleAtCost": {
-      const { kind, tenant, worker, items, costs } = op;
-      const groups = groupsOf(items);
-      return { kind, tenant, workerId: worker, count: items.length, costs, groups };
-    }
-    case "settleWithExceptions": {
+    case "settle": {
       const { worker, items, ...rest } = op;
       return { ...rest, workerId: worker, count: items.length, groups: groupsOf(items) };
-    }
-    case "progress": {
-      const { kind, tenant, worker, items, reports: notes } = op;
-      const groups = groupsOf(items);
-      return { kind, tenant, workerId: worker, count: items.length, reports: notes, groups };
     }
     case "cancel":
       return {

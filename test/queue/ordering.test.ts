@@ -85,7 +85,7 @@ class Ledger extends RandomScenario {
   async settle(name: string, op: SettleOp, ms = 0): Promise<void> {
     const items = [{ ...(this.leases.get(name) as Grant), op, ms, result: null, error: "" }];
     this.leases.delete(name);
-    await this.apply({ kind: op === "postpone" ? op : "settle", tenant, worker: "w", items });
+    await this.apply({ kind: "settle", tenant, worker: "w", items });
   }
 
   /** Completes tasks until none can be claimed, and returns them in order. */
@@ -405,7 +405,7 @@ describe("a task outside its key's home shard", () => {
     ok(claimed?.kind === "claimed");
     const grant = claimed.grants[0] as Grant;
     const items = [{ ...grant, op: "postpone", ms: 5000, result: null, error: "" }] as const;
-    await ledger.apply({ kind: "postpone", tenant, worker: "w", items });
+    await ledger.apply({ kind: "settle", tenant, worker: "w", items });
     ok(isReported(ledger));
   });
 });

@@ -320,13 +320,13 @@ function settleOp(step: Step, model: Model, lastTokens: ReadonlyMap<string, numb
   const leased = model.tasks().filter((task) => task.state === taskState.leased);
   const items: SettleItem[] = [];
   const worker = pick(workers, d >> 4);
-  const kind = a % 8 === 5 ? "postpone" : "settle";
+  const isPostponed = a % 8 === 5;
   for (let i = 0; i <= d % 6; i++) {
     const other: TaskName = nameOf({ ...step, b: b + i }, model);
     const held = c % 8 !== 0 && leased.length > 0 ? pick(leased, b + i) : null;
     const name = held ? { key: held.block.key, offset: held.offset } : other;
     const token = tokenFor(a + i, held, lastTokens.get(`${name.key} ${name.offset}`) ?? 0);
-    const op = kind === "postpone" ? kind : pick(settleOps, c + (a % 4 === 0 ? i : 0));
+    const op = isPostponed ? "postpone" : pick(settleOps, c + (a % 4 === 0 ? i : 0));
     const result = op === "complete" || op === "fail" ? pick([null, ...texts], b + i) : null;
     const error =
       op === "fail" || op === "nack" || op === "postpone" ? pick(["", "no", "broken"], a + i) : "";
@@ -334,17 +334,17 @@ function settleOp(step: Step, model: Model, lastTokens: ReadonlyMap<string, numb
     items.push({ ...name, op, token, ms, result, error });
   }
   const by = { tenant: tenants[a % 32 === 31 ? 1 : 0] as string, worker, items };
-  if (kind === "settle" && c % 4 === 1) {
-    return { kind: "settleAtCost", ...by, costs: items.map((_, i) => pick([0, 1, 3, 9], b + i)) };
-  }
-  if (kind === "settle" && c % 8 === 3) {
-    const costs = items.map((_, i) => pick([0, 0, 3], b + i));
-    const exceptions = items.map((_, i) => encodeException({ message: `error ${(a + i) % 3}` }));
-    return { kind: "settleWithExceptions", ...by, costs, exceptions };
-  }
-  if (kind === "settle" && c % 4 === 2)
-    return { kind: "progress", ...by, reports: items.map(reportOf) };
-  return { kind, ...by };
+  const costs = items.map((_, i) => pick([0, 1, 3, 9], b + i));
+  const exceptions = items.map((_, i) =>
+    (b + i) % 4 === 0 ? Buffer.alloc(0) : encodeException({ message: `error ${(a + i) % 3}` }),
+  );
+  return {
+    kind: "settle",
+    ...by,
+    ...((c % 4 === 1 || c % 8 === 3) && { costs }),
+    ...(c % 8 === 3 && { exceptions }),
+    ...((c % 4 === 2 || c % 16 === 3) && { reports: items.map(reportOf) }),
+  };
 }
 
 function reportOf({ offset, ms }: SettleItem, i: number): Buffer {

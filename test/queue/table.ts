@@ -204,7 +204,7 @@ export class TableRunner {
         const error = options.get("error") ?? "";
         const op = verb as SettleOp;
         const items: SettleItem[] = ids.map((id) => ({ ...id, op, token, ms, result, error }));
-        return { kind: op === "postpone" ? op : "settle", tenant, worker, items };
+        return { kind: "settle", tenant, worker, items };
       }
     }
   }

@@ -87,7 +87,7 @@ class Driver {
   async settle(name: string, op: SettleOp): Promise<void> {
     const token = this.tokens.get(name) ?? 0;
     const items = [{ ...this.task(name), op, token, ms: 0, result: null, error: "" }];
-    await this.run({ kind: op === "postpone" ? op : "settle", tenant, worker: "w", items });
+    await this.run({ kind: "settle", tenant, worker: "w", items });
   }
 
   async work(name: string, op: SettleOp = "complete"): Promise<void> {

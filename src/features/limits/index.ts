@@ -9,12 +9,11 @@ import { parkingModule } from "./parking/commands.ts";
 import { allocationsQuery, limitsQuery } from "./queries.ts";
 import { limitRoutes } from "./routes.ts";
 import { LimitService } from "./service.ts";
-import { settleAtCostModule } from "./settle-at-cost.ts";
 
 /** Rate limits, concurrency limits and task keys. `PermitPool.fits` (limiter.ts) enforces them. */
 export const limitsFeature: Feature<LimitService> = {
   name: "limits",
-  modules: [limitModule, settleAtCostModule, allocationModule, keyAllocationModule, parkingModule],
+  modules: [limitModule, allocationModule, keyAllocationModule, parkingModule],
   queries: [limitsQuery, allocationsQuery],
   createService: ({ shards }) => new LimitService(shards),
   routes: limitRoutes,

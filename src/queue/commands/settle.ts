@@ -6,28 +6,32 @@
  */
 
 import { assert, unreachable } from "../../base/assert.ts";
-import { asBuffer, type ByteReader, type ByteWriter, DecodeError } from "../../base/bytes.ts";
+import { asBuffer, DecodeError } from "../../base/bytes.ts";
 import { errorCodes } from "../../base/errors.ts";
+import { decodeProgressReport } from "../../base/task/progress.ts";
 import { abandonBackoffMs, retryBackoffMs } from "../backoff.ts";
-import { type SettleBody, type SettleResult, settleOps } from "../command.ts";
-import { field, structCodec } from "../field-codec.ts";
-import type { CommandType, QueueModule, ResultCodec } from "../module.ts";
+import { type SettleCommand, type SettleResult, settleOps } from "../command.ts";
+import type { ResultCodec } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { effectiveSettings } from "../rules.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
 import { resultKey, type State } from "../state/state.ts";
-import { hasAttempts, recordAttempt } from "../state/task-history.ts";
+import { hasAttempts, logKey, recordAttempt } from "../state/task-history.ts";
 import { type MoveOptions, operations, Transition } from "../transition.ts";
+import { reportProgress } from "./progress.ts";
 import { readResultRow, SettleGroupReader } from "./settle-groups.ts";
 
 const notFound = errorCodes.not_found.number;
 const leaseLost = errorCodes.lease_lost.number;
 const noError = new Uint8Array(0);
 
+/** The block of each group of a settle; undefined if it does not exist. */
+type GroupBlocks = readonly (TaskBlock | undefined)[];
+
 /** @param blocks - receives the block of each group; undefined if it is not in memory */
 export function prefetchSettle(
   state: State,
-  command: SettleBody,
+  command: SettleCommand,
   blocks: (TaskBlock | undefined)[],
 ): Prefetch[] | null {
   let missing: Prefetch[] | null = null;
@@ -44,7 +48,22 @@ export function prefetchSettle(
       missing.push({ kind: "block", key });
     }
   }
-  return missing;
+  return missing === null && command.reports ? prefetchLogs(state, command, blocks) : missing;
+}
+
+/** Requests the logs to which the progress reports are added. */
+function prefetchLogs(
+  state: State,
+  command: SettleCommand,
+  blocks: GroupBlocks,
+): Prefetch[] | null {
+  const rows: Prefetch[] = [];
+  forEachHeldItem(command, blocks, (block, offset, item) => {
+    const key = command.reports?.[item]?.length ? logKey(block, offset) : null;
+    const isKnown = key === null || state.overlay.get(key) !== undefined;
+    if (!isKnown && !state.loadedRows.has(key)) rows.push({ kind: "row", key });
+  });
+  return rows.length > 0 ? rows : null;
 }
 
 /** Requests the stored results with which repeated completes and fails are compared. */
@@ -78,16 +97,11 @@ function isRepeat(block: TaskBlock, reader: SettleGroupReader): boolean {
   return block.get(col.STATE, offset) === wanted && block.get(col.TOKEN, offset) === reader.token;
 }
 
-/**
- * @param blocks - the block of each group, from the last call of `prefetchSettle`
- * @param exceptions - the encoded exception of each item
- */
-export function settle(
-  state: State,
-  command: SettleBody,
-  blocks: readonly (TaskBlock | undefined)[],
-  exceptions?: readonly Buffer[],
-): SettleResult {
+/** @param blocks - from the last call of `prefetchSettle` */
+export function settle(state: State, command: SettleCommand, blocks: GroupBlocks): SettleResult {
+  const { exceptions } = command;
+  if (command.costs) correctCosts(state, command, blocks);
+  if (command.reports) storeReports(state, command, blocks);
   const result = settleResultOf(command.count);
   const reader = new SettleGroupReader(command.groups);
   let item = 0;
@@ -115,7 +129,7 @@ function settleResultOf(count: number): SettleResult {
 }
 
 /** A rejected settle, other than a heartbeat, confirms that a revoked lease's handler has ended. */
-function confirmRevoked(state: State, command: SettleBody, { codes }: SettleResult): void {
+function confirmRevoked(state: State, command: SettleCommand, { codes }: SettleResult): void {
   const reader = new SettleGroupReader(command.groups);
   for (let item = 0; reader.nextGroup(); ) {
     for (let i = 0; i < reader.count; i++, item++) {
@@ -216,7 +230,8 @@ class GroupSettler {
         result.codes[item] = this.repeatsStoredResult() ? this.acceptRepeat(item) : code;
         continue;
       }
-      this.recordHistory(exceptions?.[item]);
+      const exception = exceptions?.[item];
+      this.recordHistory(exception?.length ? exception : undefined);
       this.settleItem(item, i);
     }
     this.transition.commit();
@@ -348,17 +363,10 @@ function equalSlices(stored: Buffer | null, bytes: Buffer, from: number, to: num
   return from >= 0 && stored.equals(bytes.subarray(from, to));
 }
 
-/** Returns the block of each group of a settle whose prefetch is complete. */
-export function blocksOf(state: State, command: SettleBody): (TaskBlock | undefined)[] {
-  const blocks: (TaskBlock | undefined)[] = [];
-  prefetchSettle(state, command, blocks);
-  return blocks;
-}
-
 /** Visits the items whose lease the worker holds. `item` is the index within the command. */
-export function forEachHeldItem(
-  { tenant, workerId, groups }: SettleBody,
-  blocks: readonly (TaskBlock | undefined)[],
+function forEachHeldItem(
+  { tenant, workerId, groups }: SettleCommand,
+  blocks: GroupBlocks,
   visit: (block: TaskBlock, offset: number, item: number) => void,
 ): void {
   const reader = new SettleGroupReader(groups);
@@ -373,53 +381,26 @@ export function forEachHeldItem(
   }
 }
 
-/**
- * Charges the actual costs to the rate limits, only while the lease is held.
- * @param costs - by item; 0 = the cost that the task was created with
- */
-export function correctCosts(
-  state: State,
-  command: SettleBody & { readonly costs: readonly number[] },
-  blocks: readonly (TaskBlock | undefined)[],
-): void {
+/** Charges the actual costs to the rate limits, only while the lease is held. */
+function correctCosts(state: State, command: SettleCommand, blocks: GroupBlocks): void {
   forEachHeldItem(command, blocks, (block, offset, item) => {
-    const cost = command.costs[item] ?? 0;
+    const cost = command.costs?.[item] ?? 0;
     if (cost === 0 || block.queue.limiter === null) return;
     state.limiters.correctCost(block, block.get(col.UPDATED, offset), cost);
   });
 }
 
-/**
- * A worker delays tasks that it cannot process now, for example because a provider is
- * rate limiting or down. The claim does not count as an attempt, so postponing never makes a task
- * dead. This is a settle with its own command number, because the first release lacks the
- * operation.
- */
-export interface PostponeCommand extends SettleBody {
-  readonly kind: "postpone";
+/** Stores the progress reports, except those from a worker that does not hold the lease. */
+function storeReports(state: State, command: SettleCommand, blocks: GroupBlocks): void {
+  forEachHeldItem(command, blocks, (block, offset, item) => {
+    const report = command.reports?.[item];
+    if (!report?.length) return;
+    const key = logKey(block, offset);
+    const log = key === null ? null : (state.overlay.get(key) ?? state.loadedRows.get(key));
+    reportProgress(state, block, offset, decodeProgressReport(report), log ?? null);
+  });
 }
 
-export interface CostedSettleBody extends SettleBody {
-  /** The actual cost by item; 0 = the cost that the task was created with. */
-  readonly costs: readonly number[];
-}
-
-/** Encodes the fields with which the settles that report costs begin. */
-export function encodeCostedHeader(out: ByteWriter, body: CostedSettleBody): void {
-  out.latin1(body.tenant);
-  out.utf8(body.workerId);
-  out.u16(body.count);
-  for (let i = 0; i < body.count; i++) out.varint(body.costs[i] ?? 0);
-}
-
-/** @throws DecodeError */
-export function decodeCostedHeader(input: ByteReader): Omit<CostedSettleBody, "groups"> {
-  const [tenant, workerId, count] = [input.latin1(), input.utf8(), input.u16()];
-  if (count > input.left) throw new DecodeError(`${count} costs`);
-  return { tenant, workerId, count, costs: Array.from({ length: count }, () => input.varint()) };
-}
-
-/** Shared by settle and all its variants. */
 export const settledCodec: ResultCodec<SettleResult> = {
   kind: "settled",
   number: 1,
@@ -438,19 +419,3 @@ export const settledCodec: ResultCodec<SettleResult> = {
     return { kind: "settled", codes, dead, times };
   },
 };
-
-const postpone: CommandType<PostponeCommand, SettleResult> = {
-  ...structCodec<PostponeCommand>("postpone", {
-    tenant: field.latin1,
-    workerId: field.utf8,
-    count: field.u16,
-    groups: field.rest,
-  }),
-  number: 12,
-  admission: "settle",
-  result: settledCodec,
-  prefetch: (state, command) => prefetchSettle(state, command, []),
-  apply: (state, command) => settle(state, command, blocksOf(state, command)),
-};
-
-export const postponeModule = { commands: [postpone] } as const satisfies QueueModule;

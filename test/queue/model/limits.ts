@@ -473,7 +473,7 @@ export class ModelLimits {
   }
 
   /** Applies the actual costs that a worker reports for its tasks. */
-  correct({ tenant, worker, items, costs }: Of<"settleAtCost" | "settleWithExceptions">): void {
+  correct({ tenant, worker, items, costs = [] }: Of<"settle">): void {
     for (const [i, { key, offset, token }] of items.entries()) {
       const task = this.model.task({ key, offset });
       const isHeld = task?.state === taskState.leased && task.block.queue.tenant === tenant;

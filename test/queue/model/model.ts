@@ -106,11 +106,6 @@ export class Model {
       case "claim":
         return this.claim(op, (index + this.tokenOffset) * 4096 + offset);
       case "settle":
-      case "postpone":
-      case "progress":
-        return this.settle(op);
-      case "settleAtCost":
-      case "settleWithExceptions":
         this.limits.correct(op);
         return this.settle(op);
       case "cancel":

@@ -4,7 +4,7 @@
 
 import { taskIdBytes, taskIdVersion } from "../../../src/base/task/id.ts";
 import { decodeMetadata } from "../../../src/base/task/metadata.ts";
-import type { CreateCommand, SettleBody } from "../../../src/queue/command.ts";
+import type { CreateCommand, SettleCommand } from "../../../src/queue/command.ts";
 import { settleOps } from "../../../src/queue/command.ts";
 import { SettleGroupReader } from "../../../src/queue/commands/settle-groups.ts";
 import type { Command } from "../../../src/queue/registry.ts";
@@ -23,22 +23,9 @@ export function toOp(command: Command): Op {
       const { workerId: worker, ...op } = command;
       return { ...op, worker };
     }
-    case "settle":
-    case "postpone": {
-      const { kind, tenant, workerId } = command;
-      return { kind, tenant, worker: workerId, items: itemsOf(command) };
-    }
-    case "settleAtCost": {
-      const { kind, tenant, workerId, costs } = command;
-      return { kind, tenant, worker: workerId, costs, items: itemsOf(command) };
-    }
-    case "settleWithExceptions": {
-      const { kind, tenant, workerId, costs, exceptions } = command;
-      return { kind, tenant, worker: workerId, costs, exceptions, items: itemsOf(command) };
-    }
-    case "progress": {
-      const { kind, tenant, workerId, reports } = command;
-      return { kind, tenant, worker: workerId, reports, items: itemsOf(command) };
+    case "settle": {
+      const { workerId: worker, count: _count, groups: _groups, ...op } = command;
+      return { ...op, worker, items: itemsOf(command) };
     }
     case "cancel": {
       const { kind, tenant, key, offset } = command;
@@ -72,7 +59,7 @@ function createOp(command: CreateCommand): Op {
   return { kind, tenant, queue, priority, key, hash, tasks, rules };
 }
 
-function itemsOf(command: SettleBody): SettleItem[] {
+function itemsOf(command: SettleCommand): SettleItem[] {
   const items: SettleItem[] = [];
   const reader = new SettleGroupReader(command.groups);
   const text = (from: number, to: number) => command.groups.toString("utf8", from, to);

@@ -12,7 +12,7 @@ import type { Command } from "../../../src/queue/registry.ts";
 import { taskState } from "../../../src/queue/state/block.ts";
 import { readU64 } from "../../../src/queue/state/keys.ts";
 import { Model, type ModelTask } from "../../queue/model/model.ts";
-import type { Grant, Op, Outcome, SettleItem, TaskName } from "../../queue/ops.ts";
+import type { Grant, Op, Outcome, TaskName } from "../../queue/ops.ts";
 import { must } from "../violation.ts";
 import { BreakerChecker } from "./breakers.ts";
 import { LimitChecker } from "./limits.ts";
@@ -129,7 +129,7 @@ export class ShardOracle {
       this.claimOffsets.set(first.token, this.model.wallOffset);
       this.limitChecker.claimed(outcome.grants);
       this.breakerChecker.claimed(outcome.grants);
-    } else if (outcome.kind === "settled" && isSettle(op)) {
+    } else if (outcome.kind === "settled" && op.kind === "settle") {
       this.workers.add(op.worker);
       this.limitChecker.released(op.items.filter((item) => item.op === "release"));
       this.settles.set(op.worker, { index, outcome });
@@ -212,16 +212,6 @@ export function formatTask(model: Model, task: ModelTask | undefined): string {
     task.block.queue.name,
     task.priority,
   ].join(" ");
-}
-
-function isSettle(op: Op): op is Extract<Op, { readonly items: readonly SettleItem[] }> {
-  return (
-    op.kind === "settle" ||
-    op.kind === "postpone" ||
-    op.kind === "settleAtCost" ||
-    op.kind === "settleWithExceptions" ||
-    op.kind === "progress"
-  );
 }
 
 function isPending(state: number): boolean {
