@@ -62,6 +62,19 @@ export class EntryWriter {
   }
 }
 
+const claimFlags = { usesDefaultLease: 1, leavesSuspects: 2, hasFreeSlots: 4 } as const;
+
+/** Writes the rules of a create as sized bytes, which are empty if there are none. */
+export function writeCreateRules(out: ByteWriter, rules: Buffer | null | undefined): void {
+  if (rules) out.sized(rules);
+  else out.varint(0);
+}
+
+export function readCreateRules(input: ByteReader): Buffer | null {
+  const size = input.varint();
+  return size === 0 ? null : input.bytes(size);
+}
+
 /** Writes the command's body, and returns its number in the log. */
 function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command): number {
   switch (command.kind) {
@@ -72,9 +85,9 @@ function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command)
       out.sized(command.key);
       out.u16(command.count);
       out.latin1(command.requestHash ?? "");
-      if (command.rules) out.sized(command.rules);
+      writeCreateRules(out, command.rules);
       out.bytes(command.records);
-      return command.rules ? directKinds.createRuled : directKinds.create;
+      return directKinds.create;
     case "claim":
       out.latin1(command.tenant);
       out.varint(command.queues ? command.queues.length + 1 : 0);
@@ -83,11 +96,12 @@ function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command)
       out.u32(command.bytesMax);
       out.u32(command.leaseMs);
       out.utf8(command.workerId);
-      // Appended last, so that earlier releases ignore them.
-      if (command.usesDefaultLease || command.freeSlots !== undefined || command.leavesSuspects)
-        out.u8(command.usesDefaultLease ? 1 : 0);
+      out.u8(
+        (command.usesDefaultLease ? claimFlags.usesDefaultLease : 0) |
+          (command.leavesSuspects ? claimFlags.leavesSuspects : 0) |
+          (command.freeSlots === undefined ? 0 : claimFlags.hasFreeSlots),
+      );
       if (command.freeSlots !== undefined) out.u16(command.freeSlots);
-      if (command.leavesSuspects) out.u8(1);
       return directKinds.claim;
     case "settle":
       encodeSettle(out, command);
@@ -153,15 +167,14 @@ export class EntryReader {
 
 function decodeBody(registry: ModuleRegistry, kind: number, input: ByteReader): Command {
   switch (kind) {
-    case directKinds.create:
-    case directKinds.createRuled: {
+    case directKinds.create: {
       const tenant = input.latin1();
       const queue = input.latin1();
       const priority = input.u8();
       const key = input.sized();
       const count = input.u16();
       const requestHash = input.string(input.varint()) || null;
-      const rules = kind === directKinds.createRuled ? input.sized() : null;
+      const rules = readCreateRules(input);
       const records = input.bytes(input.left);
       return { kind: "create", tenant, queue, priority, key, count, requestHash, records, rules };
     }
@@ -184,17 +197,22 @@ function decodeClaim(input: ByteReader): Command {
   const named = input.varint();
   const queues: string[] = [];
   for (let i = 1; i < named; i++) queues.push(input.latin1());
+  const count = input.u16();
+  const bytesMax = input.u32();
+  const leaseMs = input.u32();
+  const workerId = input.utf8();
+  const flags = input.u8();
   return {
     kind: "claim",
     tenant,
     queues: named === 0 ? null : queues,
-    count: input.u16(),
-    bytesMax: input.u32(),
-    leaseMs: input.u32(),
-    workerId: input.utf8(),
-    usesDefaultLease: input.left > 0 && input.u8() === 1,
-    ...(input.left > 1 && { freeSlots: input.u16() }),
-    ...(input.left > 0 && { leavesSuspects: input.u8() === 1 }),
+    count,
+    bytesMax,
+    leaseMs,
+    workerId,
+    usesDefaultLease: (flags & claimFlags.usesDefaultLease) !== 0,
+    ...((flags & claimFlags.hasFreeSlots) !== 0 && { freeSlots: input.u16() }),
+    ...((flags & claimFlags.leavesSuspects) !== 0 && { leavesSuspects: true }),
   };
 }
 

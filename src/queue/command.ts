@@ -10,7 +10,7 @@ import type { TaskBlock } from "./state/block.ts";
  * The log numbers of the direct commands, which belong to no module. Append-only. Other commands
  * declare their numbers in their `CommandType` (module.ts).
  */
-export const directKinds = { create: 1, claim: 2, settle: 3, expire: 5, createRuled: 15 } as const;
+export const directKinds = { create: 1, claim: 2, settle: 3, expire: 5 } as const;
 
 /** Creates one block of tasks with the same queue and priority. */
 export interface CreateCommand {
@@ -27,7 +27,7 @@ export interface CreateCommand {
   readonly records: Buffer;
   /**
    * The fields that the queue acts on (rules.ts), shared by all tasks of the block and encoded as
-   * in base/task/metadata.ts. A create with rules has its own number in the log.
+   * in base/task/metadata.ts.
    */
   readonly rules?: Buffer | null;
 }

@@ -18,6 +18,7 @@ import {
 } from "./command.ts";
 import { adminModule } from "./commands/admin.ts";
 import { closedQueuesModule } from "./commands/closed-queues.ts";
+import { createdCodec } from "./commands/create.ts";
 import { deadLetterModule } from "./commands/dead-letters.ts";
 import { dropIdleQueuesModule } from "./commands/drop-idle-queues.ts";
 import { eventLogModule } from "./commands/event-log.ts";
@@ -123,7 +124,9 @@ export class ModuleRegistry {
   readonly followUps: ReadonlyMap<string, FollowUp>;
   private readonly byKind = new Map<string, CommandType>();
   private readonly byNumber: CommandType[] = [];
-  private readonly results = new Map<string, ResultCodec>([[settledCodec.kind, settledCodec]]);
+  private readonly results = new Map<string, ResultCodec>(
+    [createdCodec, settledCodec].map((codec) => [codec.kind, codec]),
+  );
   private readonly createLimiters: (host: LimiterHost) => Limiters;
 
   constructor(featureModules: readonly QueueModule[]) {

@@ -1,7 +1,7 @@
 /** create: adds a block of ready or delayed tasks. A repeated request gets its original result. */
 
 import { assert } from "../../base/assert.ts";
-import { ByteWriter } from "../../base/bytes.ts";
+import { ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { homeShardOfKey, homeShardOfQueue } from "../../base/task/home-shard.ts";
@@ -21,6 +21,7 @@ import {
 } from "../../base/task/queue-settings.ts";
 import type { CreateCommand, CreateResult } from "../command.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../footprint.ts";
+import type { ResultCodec } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, columnCount, columnCountMax, TaskBlock } from "../state/block.ts";
 import type { State } from "../state/state.ts";
@@ -326,3 +327,24 @@ function rejected(state: State, code: number): CreateResult {
   const createdAt = state.wallMs;
   return { kind: "created", code, duplicate: false, createdAt, runAt: null };
 }
+
+export const createdCodec: ResultCodec<CreateResult> = {
+  kind: "created",
+  number: 0,
+  encode(out, { code, duplicate, createdAt, runAt }) {
+    out.u8(code);
+    out.u8(duplicate ? 1 : 0);
+    out.u64(createdAt);
+    out.varint(runAt ? runAt.length + 1 : 0);
+    for (const time of runAt ?? []) out.u64(time);
+  },
+  decode(input) {
+    const code = input.u8();
+    const duplicate = input.u8() === 1;
+    const createdAt = input.u64();
+    const count = input.varint();
+    if (count * 8 > input.left + 8) throw new DecodeError(`${count} times`);
+    const runAt = count === 0 ? null : Float64Array.from({ length: count - 1 }, () => input.u64());
+    return { kind: "created", code, duplicate, createdAt, runAt };
+  },
+};

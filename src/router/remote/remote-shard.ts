@@ -74,9 +74,7 @@ export class RemoteShard implements ShardTarget {
   }
 
   create(draft: CreateDraft): void {
-    const { rules } = draft;
-    const kind = rules ? rpcKinds.createWithRules : rpcKinds.create;
-    this.call(kind, encodeDraft(draft), {
+    this.call(rpcKinds.create, encodeDraft(draft), {
       done: (body) => {
         const { result, blockKey, firstOffset } = decodeDraftResult(body);
         draft.done(result, blockKey, firstOffset);

@@ -6,7 +6,13 @@ import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, errorCodes, type LeaderHint, QueueError } from "../../base/errors.ts";
 import type { CreateResult } from "../../queue/command.ts";
-import { EntryReader, EntryWriter } from "../../queue/command-codec.ts";
+import {
+  EntryReader,
+  EntryWriter,
+  readCreateRules,
+  writeCreateRules,
+} from "../../queue/command-codec.ts";
+import { createdCodec } from "../../queue/commands/create.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../../queue/registry.ts";
 import type { CreateDraft } from "../../shard/proposer.ts";
 
@@ -18,7 +24,6 @@ export const rpcKinds = {
   read: 4,
   admin: 6,
   query: 7,
-  createWithRules: 8,
   /** The node's status (router/admin/overview.ts). */
   node: 9,
   /** The node's wall clock, in ms since the epoch (cluster/peer-clocks.ts). */
@@ -75,10 +80,10 @@ export function decodeCommand(registry: ModuleRegistry, body: Buffer): Command {
 
 type NewTasks = Pick<CreateDraft, "tenant" | "queue" | "priority" | "count" | "records" | "rules">;
 
-/** Encodes the body of a `create` request, or of `createWithRules` if the draft has rules. */
+/** Encodes the body of a `create` request. */
 export function encodeDraft(draft: NewTasks): Buffer[] {
   const out = new ByteWriter(draft.tenant.length + draft.queue.length + 16);
-  if (draft.rules) out.sized(draft.rules);
+  writeCreateRules(out, draft.rules);
   out.latin1(draft.tenant);
   out.latin1(draft.queue);
   out.u8(draft.priority);
@@ -87,9 +92,9 @@ export function encodeDraft(draft: NewTasks): Buffer[] {
 }
 
 /** @throws DecodeError */
-export function decodeDraft(body: Buffer, hasRules: boolean): NewTasks {
+export function decodeDraft(body: Buffer): NewTasks {
   const input = new ByteReader(body);
-  const rules = hasRules ? input.sized() : null;
+  const rules = readCreateRules(input);
   const [tenant, queue, priority] = [input.latin1(), input.latin1(), input.u8()];
   const count = input.u16();
   if (count < 1 || count > constants.blockTasks) throw new DecodeError(`${count} tasks in a draft`);
@@ -104,7 +109,7 @@ export function encodeDraftResult(
   const out = new ByteWriter(64 + 8 * (result.runAt?.length ?? 0));
   out.sized(blockKey);
   out.u8(firstOffset);
-  writeCreated(out, result);
+  createdCodec.encode(out, result);
   return out.finish();
 }
 
@@ -117,38 +122,12 @@ export function decodeDraftResult(body: Buffer): {
   const input = new ByteReader(body);
   const blockKey = Buffer.from(input.sized());
   const firstOffset = input.u8();
-  return { blockKey, firstOffset, result: readCreated(input) };
+  return { blockKey, firstOffset, result: createdCodec.decode(input) };
 }
-
-function writeCreated(out: ByteWriter, { code, duplicate, createdAt, runAt }: CreateResult): void {
-  out.u8(code);
-  out.u8(duplicate ? 1 : 0);
-  out.u64(createdAt);
-  out.varint(runAt ? runAt.length + 1 : 0);
-  for (const time of runAt ?? []) out.u64(time);
-}
-
-function readCreated(input: ByteReader): CreateResult {
-  const code = input.u8();
-  const duplicate = input.u8() === 1;
-  const createdAt = input.u64();
-  const count = input.varint();
-  if (count * 8 > input.left + 8) throw new DecodeError(`${count} times`);
-  const runAt = count === 0 ? null : Float64Array.from({ length: count - 1 }, () => input.u64());
-  return { kind: "created", code, duplicate, createdAt, runAt };
-}
-
-/** The wire number of the only result that belongs to no module. */
-const createdNumber = 0;
 
 /** Encodes a result, preceded by the number of its kind. */
 export function encodeCommandResult(registry: ModuleRegistry, result: CommandResult): Buffer {
   const out = new ByteWriter(64);
-  if (result.kind === "created") {
-    out.u8(createdNumber);
-    writeCreated(out, result);
-    return out.finish();
-  }
   const codec = registry.resultCodec(result.kind);
   assert(codec !== undefined, "the result has a codec", result.kind);
   out.u8(codec.number);
@@ -160,7 +139,6 @@ export function encodeCommandResult(registry: ModuleRegistry, result: CommandRes
 export function decodeCommandResult(registry: ModuleRegistry, body: Buffer): CommandResult {
   const input = new ByteReader(body);
   const number = input.u8();
-  if (number === createdNumber) return readCreated(input);
   const codec = registry.resultCodecByNumber(number);
   if (!codec) throw new DecodeError(`result of unknown kind ${number}`);
   return codec.decode(input) as CommandResult;

@@ -40,14 +40,14 @@ const settleItemBytes = 40;
 /** @throws QueueError, DecodeError */
 export function executeForwarded(deps: PeerRequestDeps, request: PeerRequest): void {
   const { kind } = request;
-  if (kind === rpcKinds.create || kind === rpcKinds.createWithRules) create(deps, request);
+  if (kind === rpcKinds.create) create(deps, request);
   else if (kind === rpcKinds.command) submit(deps, request);
   else if (kind === rpcKinds.claim) claim(deps, request);
   else deps.other(request);
 }
 
 function create(deps: PeerRequestDeps, request: PeerRequest): void {
-  const tasks = decodeDraft(request.body, request.kind === rpcKinds.createWithRules);
+  const tasks = decodeDraft(request.body);
   const shard = deps.leader(request.shard);
   const reservation = deps.admission.admitDraft(shard, tasks);
   shard.create({

@@ -51,7 +51,7 @@ const command: fc.Arbitrary<Command> = fc.oneof(
     count: fc.integer({ min: 1, max: 256 }),
     requestHash: fc.option(fc.constant("\xf3".repeat(16))),
     records: bytes(300),
-    rules: fc.option(bytes(30)),
+    rules: fc.option(bytes(30).filter(({ length }) => length > 0)),
   }),
   plain({
     kind: fc.constant("claim" as const),
