@@ -6,7 +6,7 @@
  * Type-only imports count too. Paths are regular expressions that match the start of a path in src.
  */
 
-/** The schemas of the HTTP API, from which clients derive their types. */
+/** The schemas of the HTTP API. Clients know them only through api/generated/. */
 const schemas = ["api/schemas/", "features/[^/]+/[a-z-]*schema\\.ts"];
 const edge = ["api/", "auth/", "router/"];
 const belowFeatures = "(?!node/|features/|client/|testing/|cli/|dashboard/|main)";
@@ -70,16 +70,16 @@ const layers = {
   },
   features: { src: [belowFeatures], core: ["crypto", "net"], npm: ["fastify", "typebox"] },
   node: { src: ["(?!client/|testing/|cli/|dashboard/|main)"] },
-  client: { src: ["api/", ...schemas], npm: ["bullmq", "@grpc/grpc-js", "@opentelemetry/api", "@standard-schema/spec", "eventsource-parser", "typebox"] },
+  client: { src: ["api/(?!schemas/)"], npm: ["bullmq", "@grpc/grpc-js", "@opentelemetry/api", "@standard-schema/spec", "eventsource-parser"] },
   // Runs a node and its clients in one process.
   testing: { src: ["(?!cli/|dashboard/|main)"], npm: ["fastify"] },
   cli: {
-    src: ["api/", "client/", "object-store/", "platform/(directories|system)\\.ts", ...schemas],
+    src: ["api/(?!schemas/)", "client/", "object-store/", "platform/(directories|system)\\.ts"],
     npm: ["commander", "@bomb.sh/tab"],
   },
   // Runs in a browser, as a client of the public HTTP API.
   dashboard: {
-    src: schemas,
+    src: ["api/generated/types\\.ts"],
     core: [],
     npm: [
       "@preact/signals",
@@ -88,7 +88,6 @@ const layers = {
       "eventsource-parser",
       "lucide-preact",
       "preact",
-      "typebox",
       "uplot",
     ],
   },

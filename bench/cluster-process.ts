@@ -18,7 +18,7 @@ interface Ports {
 
 /** One node's view of a shard's Raft group. */
 export interface Group {
-  readonly shardIdx: number;
+  readonly shard: number;
   readonly isLeader: boolean;
   readonly leaderId: string;
   readonly term: number;
@@ -168,7 +168,7 @@ export class ClusterProcess {
   async balanced(): Promise<void> {
     await this.until("the preferred leaders", async () => {
       const [first] = this.running as [NodeProcess];
-      const shards = (await this.groups(first)).map(({ shardIdx }) => shardIdx);
+      const shards = (await this.groups(first)).map(({ shard }) => shard);
       if (shards.length === 1) return this.leader();
       const leaders = await Promise.all(shards.map((shard) => this.leader(shard)));
       const wanted = shards.map((shard) => this.nodes[shard % this.nodes.length]);
@@ -183,20 +183,20 @@ export class ClusterProcess {
   async terms(): Promise<readonly number[]> {
     const statuses = await Promise.all(this.running.map((node) => this.groups(node)));
     const [first = []] = statuses;
-    return first.map(({ shardIdx }) =>
-      Math.max(...statuses.map((groups) => groups[shardIdx]?.term ?? 0)),
+    return first.map(({ shard }) =>
+      Math.max(...statuses.map((groups) => groups[shard]?.term ?? 0)),
     );
   }
 
   /** Waits until every node has applied all currently committed entries. */
   async settled(): Promise<void> {
     const [first] = this.nodes as [NodeProcess];
-    for (const { shardIdx } of await this.groups(first)) {
-      const leader = await this.leader(shardIdx);
-      const target = (await this.groups(leader))[shardIdx]?.commitIndex ?? 0;
+    for (const { shard } of await this.groups(first)) {
+      const leader = await this.leader(shard);
+      const target = (await this.groups(leader))[shard]?.commitIndex ?? 0;
       await this.until("all nodes to catch up", async () => {
         const statuses = await Promise.all(this.running.map((node) => this.groups(node)));
-        const applied = statuses.map((groups) => groups[shardIdx]?.appliedIndex ?? 0);
+        const applied = statuses.map((groups) => groups[shard]?.appliedIndex ?? 0);
         return applied.every((index) => index >= target) || null;
       });
     }

@@ -72,8 +72,8 @@ function mainThreadMs(pid: number): number {
 async function evenLeaders([first]: readonly NodeProcess[]): Promise<void> {
   for (const untilMs = performance.now() + 120_000; performance.now() < untilMs; await sleep(250)) {
     const text = await (first as NodeProcess).get("/v1/cluster/nodes");
-    const { nodes } = JSON.parse(text) as { nodes: { shards_led: number[] }[] };
-    const led = nodes.map((node) => node.shards_led.length);
+    const { nodes } = JSON.parse(text) as { nodes: { shardsLed: number[] }[] };
+    const led = nodes.map((node) => node.shardsLed.length);
     if (sum(led) === Number(values.shards) && Math.max(...led) - Math.min(...led) <= 1) return;
   }
   throw new Error("the leaders are not spread evenly");

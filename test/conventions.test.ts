@@ -35,7 +35,7 @@ function sourcesOf(folder: string): Source[] {
   if (!existsSync(join(root, folder))) return [];
   const names = readdirSync(join(root, folder), { recursive: true, encoding: "utf8" });
   return names
-    .filter((name) => /\.(ts|tsx|cts|mjs)$/.test(name) && !name.includes("node_modules"))
+    .filter((name) => /\.(ts|tsx|cts|mjs)$/.test(name) && !/node_modules|generated\//.test(name))
     .map((name) => {
       const path = `${folder}/${name}`;
       const text = readFileSync(join(root, path), "utf8");

@@ -180,5 +180,6 @@ if (kind !== "unit" && kind !== "integration") {
   await (kind === "unit" ? runUnit : runIntegration)(findFiles(kind, filters));
   printSummary();
 } else {
+  await import("../deploy/build/generate.mjs");
   await restartWithLoader();
 }

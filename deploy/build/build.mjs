@@ -25,6 +25,7 @@ import { fileURLToPath } from "node:url";
 import { decode, encode } from "@jridgewell/sourcemap-codec";
 import { build } from "esbuild";
 import { buildDashboard } from "./dashboard.mjs";
+import "./generate.mjs";
 import { buildTestKit } from "./test-kit.mjs";
 import { writeThirdParty } from "./third-party.mjs";
 import { builtValidators } from "./validators.mjs";

@@ -143,7 +143,7 @@ function Top() {
       <span class="who">
         {hasToken() && who && (
           <span class="soft">
-            {who.subject} <span class="tenant">{who.tenantId}</span>
+            {who.subject} <span class="tenant">{who.tenant}</span>
           </span>
         )}
         <IconButton label="Keyboard shortcuts" onClick={showKeys}>

@@ -93,7 +93,7 @@ async function readCluster(stop: AbortSignal): Promise<OverviewJson> {
   const [{ nodes }, { groups }, { warnings }] = await Promise.all([
     call<{ nodes: ClusterNodeJson[] }>("cluster/nodes", options),
     call<{ groups: RaftGroupJson[] }>("raft/status", options),
-    call<{ warnings: readonly HealthWarningJson[] }>("../health", options),
+    call<{ warnings: readonly HealthWarningJson[] }>("health", options),
   ]);
   const unreachable = nodes.filter(({ reachable }) => !reachable);
   const problems = [

@@ -147,7 +147,7 @@ async function tryCreate(token: string, node = nodeAt(0)): Promise<string> {
   const got: Record<string, unknown> = await call(node, "/v1/tasks", init).catch((error) => {
     return { code: "no response", error };
   });
-  return got["status"] === 202 ? `tenant ${got["tenantId"]}` : `${got["code"]}: ${got["error"]}`;
+  return got["status"] === 202 ? `tenant ${got["tenant"]}` : `${got["code"]}: ${got["error"]}`;
 }
 
 /** Repeats `tryCreate` until its outcome matches. An election or a slow fetch may come first. */

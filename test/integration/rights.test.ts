@@ -236,6 +236,7 @@ describe("each route of the document", () => {
         "/readyz",
         "/healthz",
         "/health",
+        `${signedMark}/v1/health`,
         "/openapi.json",
       ]),
     );

@@ -47,14 +47,14 @@ export const compactionSchema = namedObject("Compaction", {
   diskBytes: count("Current size of the stores on disk"),
 });
 
-export const raftGroupSchema = Type.Object({
-  shardIdx: shard,
+export const raftGroupSchema = namedObject("RaftGroup", {
+  shard,
   isLeader: boolean("True if this node leads the shard"),
   selfId: string("ID of this node"),
   selfAddr: string("host:port of this node's Raft listener, or empty"),
   leaderId,
   leaderAddr: string("host:port of the leader's Raft listener, or empty"),
-  leaderHTTPAddr: string("The leader's HTTP URL, or empty"),
+  leaderHttp: string("The leader's HTTP URL, or empty"),
   hasLeader: boolean("True if this node knows a leader"),
   term: count("Raft term"),
   commitIndex: count("Raft commit index"),
@@ -80,18 +80,18 @@ export const raftStatusSchema = namedObject("RaftStatus", {
   groups: list(raftGroupSchema, "One Raft group per shard"),
 });
 
-export const clusterNodeSchema = Type.Object({
+export const clusterNodeSchema = namedObject("ClusterNode", {
   id: string("ID of the node"),
-  is_leader: leadsAnyShard,
+  isLeader: leadsAnyShard,
   address: string("host:port for other nodes, or empty"),
   http: string("URL for HTTP clients"),
   grpc: string("host:port for gRPC clients"),
   reachable: boolean("True if the responding node can reach this node"),
-  last_contact_ms: lastContactMs,
+  lastContactMs,
   version: string("Software version"),
-  feature_level: count("Newest feature level that the node can read; 0 if unknown"),
-  time_zones: string("Release of the node's time zone database, or empty"),
-  shards_led: list(shard, "The shards that the node leads"),
+  featureLevel: count("Newest feature level that the node can read; 0 if unknown"),
+  timeZones: string("Release of the node's time zone database, or empty"),
+  shardsLed: list(shard, "The shards that the node leads"),
 });
 
 const nodes = list(clusterNodeSchema, "The members of the cluster");
@@ -99,7 +99,7 @@ const nodes = list(clusterNodeSchema, "The members of the cluster");
 export const clusterNodesSchema = namedObject("ClusterNodes", {
   nodes,
   leader,
-  cluster_id: string("ID of the cluster; empty until the node has joined one"),
+  clusterId: string("ID of the cluster; empty until the node has joined one"),
 });
 
 export const identityRoles = ["producer", "worker", "admin", "operator", "monitor"] as const;
@@ -107,27 +107,27 @@ export const identityRoles = ["producer", "worker", "admin", "operator", "monito
 export const identitySchema = namedObject(
   "Identity",
   {
-    tenantId: string("The token's tenant"),
+    tenant: string("The token's tenant"),
     subject: string("The token's name in the log"),
     roles: list(oneOf(identityRoles, "A role"), "The token's roles"),
     queues: Optional(
       list(apiField.name("Name of a queue"), "Queues that the token may use; absent if all"),
     ),
   },
-  { tenantId: "acme", subject: "mailer", roles: ["producer"] },
+  { tenant: "acme", subject: "mailer", roles: ["producer"] },
 );
 
 export const healthSchema = namedObject("Health", {
-  status: string("ok or unavailable"),
-  node_id: string("ID of this node"),
-  is_leader: leadsAnyShard,
-  uptime_seconds: count("Seconds since the node started"),
+  status: oneOf(["ok", "unavailable"], "Whether the node serves requests"),
+  nodeId: string("ID of this node"),
+  isLeader: leadsAnyShard,
+  uptimeSeconds: count("Seconds since the node started"),
   shards: list(
     Type.Object({
       shard,
       role: oneOf(["follower", "pre-candidate", "candidate", "leader"], "This node's Raft role"),
       term: count("Raft term"),
-      leader_id: leaderId,
+      leaderId,
       commit: count("Raft commit index"),
       applied: count("Raft applied index"),
       lag: count("Number of committed entries that this node has not applied yet"),
@@ -135,7 +135,7 @@ export const healthSchema = namedObject("Health", {
     "The state of each shard on this node",
   ),
   warnings: list(
-    Type.Object({
+    namedObject("HealthWarning", {
       kind: oneOf(
         [
           "little_space",
@@ -227,7 +227,7 @@ export const loadHistorySchema = namedObject("History", {
 
 export const taskWorkerSchema = namedObject("TaskWorker", {
   worker: Type.Union([
-    Type.Object({
+    namedObject("WorkerConnection", {
       address: string("Source IP address of the worker's connection, which may be a proxy's"),
       client: string("The worker's User-Agent; empty if it sends none"),
       node: string("ID of the node to which the worker is connected"),
@@ -238,7 +238,7 @@ export const taskWorkerSchema = namedObject("TaskWorker", {
 
 export const workersSchema = namedObject("Workers", {
   workers: list(
-    Type.Object({
+    namedObject("Worker", {
       workerId: string("Name of the worker"),
       queues: Type.Optional(
         list(Type.String(), "Queues from which it claims; absent if it claims from all"),

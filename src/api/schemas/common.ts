@@ -92,13 +92,17 @@ export const apiField = {
   label: (maxLength: number, description: string) =>
     Type.String({ minLength: 1, maxLength, pattern: "^[^\\x00-\\x1f\\x7f]+$", description }),
 
-  /** A lease or fencing token: digits without a leading zero. */
+  /** A lease token: digits without a leading zero. */
   token: (description: string) =>
     plain(Type.String({ pattern: "^[1-9][0-9]{0,19}$", description })),
 
+  /** The fencing token of a term or an ownership, in a request. */
+  fencingToken: (description: string) =>
+    Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER, description }),
+
   /** A time in a request. The handler parses it. */
   timeInput: (description: string) =>
-    plain(Type.String({ maxLength: 40, description: `${description} (RFC 3339)` })),
+    plain(Type.String({ format: "date-time", maxLength: 40, description })),
 
   /** A value that the JSON reader validates but leaves as bytes. */
   raw: (description: string) =>
@@ -142,6 +146,8 @@ export function forDialect(schema: object, dialect: Dialect): object {
   const { description, title, $comment, ...rules } = schema as Record<string, unknown>;
   delete rules[referenceKeyword];
   if ($comment === verbatimComment) return {};
+  // The handler parses a time, and so checks it.
+  if (rules["format"] === "date-time") delete rules["format"];
   if (dialect === "codeq") {
     delete rules["additionalProperties"];
     if ($comment === clampedComment) return { type: rules["type"] };

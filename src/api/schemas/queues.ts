@@ -142,12 +142,8 @@ export const queueStatsSchema = Type.Object({
   oldestReadyAgeMs: apiField.count("Milliseconds that the oldest ready task has waited; 0 if none"),
   pausedUntil: Optional(apiField.time("When the queue resumes automatically")),
   breakerOpenUntil: Optional(apiField.time("When the open circuit breaker admits a probe task")),
-  openKeyBreakers: Optional(
-    apiField.list(Type.String(), "Fairness keys whose circuit breaker is open"),
-  ),
-  blockedKeys: Optional(
-    apiField.list(Type.String(), "Up to 100 keys that a dead or failed task blocks"),
-  ),
+  openKeyBreakers: apiField.list(Type.String(), "Fairness keys whose circuit breaker is open"),
+  blockedKeys: apiField.list(Type.String(), "Up to 100 keys that a dead or failed task blocks"),
 });
 
 const exampleQueue = {
@@ -165,6 +161,8 @@ const exampleQueue = {
   settledPerSecond: 24,
   completedPerSecond: 24,
   failedPerSecond: 0.1,
+  openKeyBreakers: [],
+  blockedKeys: [],
 };
 
 export const queueSchema = namedObject(
@@ -182,7 +180,10 @@ export const queueSchema = namedObject(
 
 export const queuePageSchema = namedObject(
   "QueuePage",
-  { queues: apiField.list(queueStatsSchema, "Ordered by name"), cursor: nextCursorField },
+  {
+    queues: apiField.list(queueSchema, "Ordered by name, without `demand`"),
+    cursor: nextCursorField,
+  },
   { queues: [exampleQueue] },
 );
 
@@ -203,7 +204,7 @@ const ids = Optional(
   ),
 );
 const limit = Optional(apiField.clamped(1, constants.actionTasks, "Maximum number of tasks"));
-const more = Optional(apiField.boolean("True if the action stopped early; call again to continue"));
+const more = apiField.boolean("True if the action stopped early; call again to continue");
 
 export const redriveBody = strictObject({
   states: statesField(redrivableStates, "Only tasks in these states"),
@@ -240,7 +241,7 @@ export const redrivenSchema = namedObject(
     ),
     more,
   },
-  { redriven: 17 },
+  { redriven: 17, more: false },
 );
 
 export const purgeBody = strictObject({
@@ -252,7 +253,7 @@ export const purgeBody = strictObject({
 export const purgedSchema = namedObject(
   "Purged",
   { purged: apiField.count("Number of deleted tasks"), more },
-  { purged: 1000 },
+  { purged: 1000, more: false },
 );
 
 export const replayBody = strictObject({
@@ -265,7 +266,7 @@ export const replayBody = strictObject({
 export const replayedSchema = namedObject(
   "Replayed",
   { replayed: apiField.count("Number of tasks that run again"), rejected, more },
-  { replayed: 7 },
+  { replayed: 7, more: false },
 );
 
 export const pauseBody = strictObject({
@@ -297,7 +298,7 @@ export const cleanedUpSchema = namedObject(
     limit: apiField.count("The limit that was applied"),
     more,
   },
-  { deleted: 250, before: exampleTime, limit: 1000 },
+  { deleted: 250, before: exampleTime, limit: 1000, more: false },
 );
 
 /** The same filter as the query of GET /tasks. */
@@ -364,5 +365,5 @@ export const changedTasksSchema = namedObject(
     cursor: Optional(apiField.string("Cursor of the next request; absent after the last one")),
     more,
   },
-  { changed: 1000 },
+  { changed: 1000, more: false },
 );

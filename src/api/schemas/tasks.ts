@@ -42,6 +42,7 @@ function schemaOf(field: TaskField) {
   }
   if (field.form === "object") return apiField.objectText(description);
   const { names, pattern, charsMax: maxLength } = field;
+  if (field.form === "text" && field.choices) return apiField.oneOf(field.choices, description);
   if (field.form === "text") return naming(names, Type.String({ pattern, maxLength, description }));
   const items = naming(names, Type.String({ pattern, maxLength }));
   return Type.Array(items, { maxItems: field.itemsMax, description });
@@ -153,8 +154,7 @@ export const exampleTask = {
   maxAttempts: 5,
   workerId: "sender-1",
   leaseUntil: "2026-03-05T08:14:10.011Z",
-  leaseToken: "4096",
-  tenantId: "acme",
+  tenant: "acme",
   createdAt: exampleTime,
   updatedAt: exampleTime,
 };
@@ -189,7 +189,7 @@ export const exceptionSchema = namedObject(
   },
 );
 
-export const attemptSchema = Type.Object({
+export const attemptSchema = namedObject("Attempt", {
   number: apiField.count("Number of the attempt, starting at 1"),
   workerId: apiField.string("The worker that held the lease"),
   startedAt: apiField.time("When the task was claimed"),
@@ -218,7 +218,6 @@ export const taskSchema = namedObject(
     maxAttempts: Type.Integer({ minimum: 1, description: "Maximum number of attempts" }),
     workerId: Optional(apiField.string("The worker that last claimed the task")),
     leaseUntil: Optional(apiField.time("When the lease expires")),
-    leaseToken: Optional(apiField.string("Identifies the claim; increases with every claim")),
     runAt: Optional(apiField.time("When a delayed task becomes ready")),
     error: Optional(apiField.string("The most recent error")),
     exception: Optional(exceptionSchema),
@@ -236,18 +235,7 @@ export const taskSchema = namedObject(
     expiredLeases: Optional(
       apiField.count("In a single-shard queue: the leases that expired since the last redrive"),
     ),
-    progress: Optional(
-      apiField.number("Fraction done, as reported by the worker", { minimum: 0, maximum: 1 }),
-    ),
-    progressText: Optional(apiField.string("The worker's description of its progress")),
-    progressAt: Optional(apiField.time("When the worker last reported progress")),
-    attemptHistory: Optional(
-      apiField.list(
-        attemptSchema,
-        "The last 20 attempts; absent if the first one succeeded, except in a workflow",
-      ),
-    ),
-    tenantId: apiField.string("The tenant that owns the task"),
+    tenant: apiField.string("The tenant that owns the task"),
     createdAt: apiField.time("When the task was created"),
     updatedAt: apiField.time("When the task last changed"),
     ...taskFieldSchemas,
@@ -263,15 +251,64 @@ export const taskSchema = namedObject(
     duplicate: Optional(
       apiField.boolean("True if the idempotency or unique key matched an existing task"),
     ),
-    outcome: Optional(apiField.string("For a unique task: created, kept, replaced or postponed")),
-    results: Optional(
-      Type.Unsafe<unknown>({
-        type: "object",
-        description: "For a claimed workflow task: the outcomes of its dependencies, by name",
-      }),
+    outcome: Optional(
+      apiField.oneOf(
+        ["created", "kept", "replaced", "postponed"],
+        "What a create with a `uniqueKey` did",
+      ),
     ),
   },
   exampleTask,
+);
+
+export const taskDetailsSchema = namedObject(
+  "TaskDetails",
+  {
+    ...taskSchema.properties,
+    progress: Optional(
+      apiField.number("Fraction done, as reported by the worker", { minimum: 0, maximum: 1 }),
+    ),
+    progressText: Optional(apiField.string("The worker's description of its progress")),
+    progressAt: Optional(apiField.time("When the worker last reported progress")),
+    attemptHistory: apiField.list(
+      attemptSchema,
+      "The last 20 attempts; empty if the first one succeeded, except in a workflow",
+    ),
+  },
+  { ...exampleTask, attemptHistory: [] },
+);
+
+const dependencyOutcomeSchema = namedObject("DependencyOutcome", {
+  taskId: taskIdField,
+  state: apiField.oneOf(taskStates, "The state in which the dependency finished"),
+  result: Optional(apiField.json("The result as it was sent")),
+  resultBase64: Optional(apiField.string("Replaces a result that is not JSON (sent over gRPC)")),
+  error: Optional(apiField.string("Why the dependency failed")),
+  omitted: Optional(apiField.boolean("True if the results together are too large to include it")),
+});
+
+export const exampleClaimedTask = { ...exampleTask, leaseToken: "4096" };
+
+export const claimedTaskSchema = namedObject(
+  "ClaimedTask",
+  {
+    ...taskSchema.properties,
+    leaseUntil: apiField.time("When the lease expires"),
+    leaseToken: apiField.string(
+      "A decimal number that increases with every claim. Settles and heartbeats send it to prove " +
+        "that this claim is the latest",
+    ),
+    results: Optional(
+      Type.Object(
+        {},
+        {
+          additionalProperties: dependencyOutcomeSchema,
+          description: "For a workflow task: the outcomes of its dependencies, by name",
+        },
+      ),
+    ),
+  },
+  exampleClaimedTask,
 );
 
 export const resultSchema = namedObject(
@@ -311,7 +348,7 @@ export const taskPageSchema = namedObject(
   { tasks: [exampleTask], cursor: "AVx1Yb0u4gx1AYkKXayWd0u8zrMCCZAAAA" },
 );
 
-export const errorGroupSchema = Type.Object({
+export const errorGroupSchema = namedObject("ErrorGroup", {
   fingerprint: apiField.string("Identifies the group; the value for the filter `errorFingerprint`"),
   queue: apiField.string("Name of the queue"),
   type: Optional(apiField.string("The error's class")),

@@ -11,7 +11,14 @@ import {
   plain,
   strictObject,
 } from "./common.ts";
-import { exampleResult, exampleTask, exceptionBody, resultSchema, taskSchema } from "./tasks.ts";
+import {
+  claimedTaskSchema,
+  exampleClaimedTask,
+  exampleResult,
+  exampleTask,
+  exceptionBody,
+  resultSchema,
+} from "./tasks.ts";
 
 const workerId = Optional(
   plain(
@@ -128,8 +135,8 @@ export const settleTasksBody = strictObject({
 
 export const taskListSchema = namedObject(
   "TaskList",
-  { tasks: apiField.list(taskSchema, "The claimed tasks") },
-  { tasks: [exampleTask] },
+  { tasks: apiField.list(claimedTaskSchema, "The claimed tasks") },
+  { tasks: [exampleClaimedTask] },
 );
 
 export const heartbeatSchema = namedObject(

@@ -1,4 +1,4 @@
-/** Durations as users write them in options, requests, flags and settings. */
+/** Durations and times as users write them in options, requests, flags and settings. */
 
 type DurationUnit = "ms" | "s" | "m" | "h" | "d" | "w";
 
@@ -7,6 +7,10 @@ type DurationUnit = "ms" | "s" | "m" | "h" | "d" | "w";
  * The units are `ms`, `s`, `m`, `h`, `d` (24 hours) and `w` (7 days).
  */
 export type Duration = number | `${number}${DurationUnit}` | `${number}${string}${DurationUnit}`;
+
+/** A Date, Unix time in ms, or an RFC 3339 string with an offset, such as "2030-01-31T08:00:00Z". */
+// biome-ignore lint/style/noRestrictedGlobals: a type of the caller's values, not a clock
+export type TimeInput = Date | number | string;
 
 /** Describes the valid values in an error message. */
 export const durationRule = 'a number of seconds, or a duration such as "30s", "5m" or "1h30m"';

@@ -70,7 +70,7 @@ export class NodeDirectory {
   async isMember(url: string, withinMs: number = constants.clientConnectMs): Promise<boolean> {
     const known = this.knownMembership(url);
     if (known !== undefined) return known;
-    const id = optionalString((await this.readNodes(url, withinMs))?.body, "cluster_id");
+    const id = optionalString((await this.readNodes(url, withinMs))?.body, "clusterId");
     const isMember = id !== undefined && id === this.view?.clusterId;
     const validMs = isMember ? constants.clientMembersMs : constants.clientAvoidNodeMs;
     if (this.checks.size >= constants.shards) this.checks.clear();
@@ -101,14 +101,14 @@ export class NodeDirectory {
 
   private learn(body: unknown, base: string): void {
     this.readMs = this.clock.monotonicMs();
-    const clusterId = optionalString(body, "cluster_id");
+    const clusterId = optionalString(body, "clusterId");
     const listed = jsonField(body, "nodes");
     if (clusterId === undefined || !Array.isArray(listed)) return;
     if (clusterId !== this.view?.clusterId) this.checks.clear();
     const nodes = listed.slice(0, constants.shards).map((node) => ({
       http: optionalString(node, "http") ?? "",
       grpc: optionalString(node, "grpc") ?? "",
-      shardsLed: [jsonField(node, "shards_led")].flat().filter((one) => typeof one === "number"),
+      shardsLed: [jsonField(node, "shardsLed")].flat().filter((one) => typeof one === "number"),
     }));
     this.view = { clusterId, nodes };
     const urls = nodes.map(({ http }) => http).filter((url) => /^https?:/u.test(url) && isUrl(url));

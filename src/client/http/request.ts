@@ -280,7 +280,7 @@ export class HttpRequester {
     const ids = await Promise.all(
       endpoints.map(async (endpoint) => {
         const result = await this.sender.attempt(endpoint, request);
-        return result.kind === "responded" ? optionalString(result.body, "cluster_id") : undefined;
+        return result.kind === "responded" ? optionalString(result.body, "clusterId") : undefined;
       }),
     );
     const known = ids.find((id) => id !== undefined);

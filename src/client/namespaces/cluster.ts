@@ -129,7 +129,7 @@ export function createClusterCalls(api: Api): ClusterCalls {
     getNodes: async (options) => api.get("clusterNodes", "/v1/cluster/nodes", callOf(options)),
     getRaftStatus: async (options) => api.get("raftStatus", "/v1/raft/status", callOf(options)),
     async getHealth(options) {
-      const { body } = await probe(api, "/health", options);
+      const { body } = await probe(api, "/v1/health", options);
       const { status, ...rest } = decodeResponse("health", body);
       return { isReady: status === "ok", ...rest };
     },

@@ -88,7 +88,7 @@ export function createElectionAdmin(api: Api): ElectionAdmin {
     async settleNotifications(name, token, handled, options) {
       checkList("notifications", handled);
       const notifications = handled.map((one) => checkOptions(one, handledNames, "notifications"));
-      const body = { token: String(token), notifications };
+      const body = { token, notifications };
       await api.post("none", `${pathOf(name)}/notifications/settle`, callOf(options), { body });
     },
     // Not retried, because a second request would depose the successor.

@@ -62,7 +62,7 @@ export function createGroupAdmin(api: Api): GroupAdmin {
       checkList("resources", released);
       const resources = released.map((one) => {
         const { resource, token } = checkOptions(one, releasedNames, "resources");
-        return { resource, token: String(token) };
+        return { resource, token };
       });
       const body = { group, member, resources };
       await api.post("none", "/v1/owners/release", callOf(options), { body });

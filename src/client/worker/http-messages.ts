@@ -21,7 +21,7 @@ interface ClaimedJson extends TaskFieldValues {
   readonly attempts: number;
   readonly maxAttempts: number;
   readonly workerId: string;
-  readonly tenantId: string;
+  readonly tenant: string;
   readonly createdAt: string;
   readonly updatedAt: string;
   readonly leaseUntil: string;
@@ -63,7 +63,7 @@ function receivedTaskOf(task: ClaimedJson): ReceivedTask {
     workerId,
     leaseUntil,
     attempts,
-    tenant: task.tenantId,
+    tenant: task.tenant,
     createdAtMs,
     updatedAtMs,
     leaseToken: Number(task.leaseToken),
@@ -90,7 +90,7 @@ export function wireClusterOf(body: unknown): WireCluster {
   return {
     nodeId: "",
     shards: 1,
-    nodes: nodes.map(({ id, grpc = "", http = "", shards_led: shardsLed = [] }) => {
+    nodes: nodes.map(({ id, grpc = "", http = "", shardsLed = [] }) => {
       return { id, grpcAddr: grpc, httpAddr: http, shardsLed };
     }),
     // Each node rejects the results that exceed its own limit.
@@ -102,7 +102,7 @@ interface NodeJson {
   readonly id: string;
   readonly grpc?: string;
   readonly http?: string;
-  readonly shards_led?: readonly number[];
+  readonly shardsLed?: readonly number[];
 }
 
 /** @throws QuorumQError invalid_argument if the result is bytes that are not JSON */

@@ -102,8 +102,8 @@ const nodeColumns: readonly Column<ClusterNodeJson>[] = [
     id: "leads",
     title: "Leads",
     isNumber: true,
-    sort: ({ shards_led }) => shards_led.length,
-    cell: ({ shards_led }) => (shards_led.length === 0 ? "–" : plural(shards_led.length, "shard")),
+    sort: ({ shardsLed }) => shardsLed.length,
+    cell: ({ shardsLed }) => (shardsLed.length === 0 ? "–" : plural(shardsLed.length, "shard")),
   },
   {
     id: "http",
@@ -116,7 +116,7 @@ const nodeColumns: readonly Column<ClusterNodeJson>[] = [
     title: "Last contact",
     isNumber: true,
     isExtra: true,
-    cell: ({ last_contact_ms: ms, reachable }) => (reachable && ms < 1_000 ? "now" : span(ms)),
+    cell: ({ lastContactMs: ms, reachable }) => (reachable && ms < 1_000 ? "now" : span(ms)),
   },
   { id: "disk", title: "Disk", cell: ({ id }) => <Disk node={id} /> },
   { id: "version", title: "Version", isNumber: true, cell: ({ version }) => version },
@@ -144,8 +144,8 @@ const groupColumns: readonly Column<RaftGroupJson>[] = [
   {
     id: "shard",
     title: "Shard",
-    sort: ({ shardIdx }) => shardIdx,
-    cell: ({ shardIdx }) => shardIdx,
+    sort: ({ shard }) => shard,
+    cell: ({ shard }) => shard,
   },
   {
     id: "leader",
@@ -209,7 +209,7 @@ export function ClusterPage() {
                 label="Shards"
                 columns={groupColumns}
                 rows={current.groups}
-                keyOf={({ shardIdx }) => String(shardIdx)}
+                keyOf={({ shard }) => String(shard)}
               />
             </Panel>
           )}

@@ -68,7 +68,7 @@ function columnsFor(reload: () => void): readonly Column<ElectionJson>[] {
       title: "Fencing token",
       isNumber: true,
       isExtra: true,
-      cell: ({ token }) => <code>{token ?? "–"}</code>,
+      cell: ({ token }) => <code>{token || "–"}</code>,
     },
     {
       id: "actions",

@@ -244,7 +244,7 @@ function Nodes({ nodes }: { readonly nodes: readonly ClusterNodeJson[] }) {
             <span class="dot" data-kind={node.reachable ? "well" : "problem"} />
             <span class="strong">{node.id}</span>
             <span class="soft">
-              {node.reachable ? (node.is_leader ? "leader" : "follower") : "does not respond"}
+              {node.reachable ? (node.isLeader ? "leader" : "follower") : "does not respond"}
             </span>
             <span class="soft number">{node.version}</span>
           </li>

@@ -253,7 +253,7 @@ export function ScheduleDetailPage({ name }: { readonly name: string }) {
           <Tree value={data.payload} />
         </Panel>
       )}
-      <Options of={data} />
+      <Options of={{ ...data }} />
     </>
   );
 }

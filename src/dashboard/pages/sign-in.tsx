@@ -96,7 +96,7 @@ export function NoRole({ who }: { readonly who: IdentityJson }) {
         <Logo />
         <h1>You have no role here</h1>
         <p>
-          You are signed in as <b>{who.subject}</b> of the tenant <b>{who.tenantId}</b>, but your
+          You are signed in as <b>{who.subject}</b> of the tenant <b>{who.tenant}</b>, but your
           token gives you no role. An operator can grant you one: in <code>auth.issuersFile</code>,{" "}
           <code>rolesClaim</code> and <code>roleNames</code> say which groups have which role.
         </p>

@@ -78,18 +78,18 @@ export function timeFieldMs(field: string, text: string, minMs = Number.NEGATIVE
 
 export const consistencyQuery = {
   consistency: apiField.oneOf(
-    ["stale", "leader"],
-    "stale: read this node's state without waiting; leader: read only on the leader (other " +
-      "nodes respond with 307). Default: linearizable",
+    ["linearizable", "stale", "leader"],
+    "linearizable (default): the current state, from any node; stale: this node's state, without " +
+      "waiting; leader: read only on the leader (other nodes respond with 307)",
   ),
 };
 
 /** @throws QueueError invalid_argument for an unknown value, which codeQ's dialect ignores */
 export function consistencyOf(call: HttpCall<unknown, unknown, "consistency">): ReadConsistency {
-  const { consistency } = call.query;
+  const { consistency = "linearizable" } = call.query;
   if (consistency === "stale" || consistency === "leader") return consistency;
-  if (consistency === undefined || call.dialect === "codeq") return "linearizable";
-  throw fieldError("consistency", "must be stale or leader");
+  if (consistency === "linearizable" || call.dialect === "codeq") return "linearizable";
+  throw fieldError("consistency", "must be linearizable, stale or leader");
 }
 
 export function pathParameter({ request }: HttpCall, name: string): string {

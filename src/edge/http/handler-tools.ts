@@ -195,7 +195,7 @@ export async function runQueueAction<T extends object>(
   action: string,
   queue: string | undefined,
   run: (signal: AbortSignal) => Promise<T>,
-): Promise<T> {
+): Promise<T & { more: boolean }> {
   const { waits } = call.context;
   const stop = new AbortController();
   const timeout = call.deps.timers.after(constants.actionMs, () => stop.abort());
@@ -204,7 +204,7 @@ export async function runQueueAction<T extends object>(
   try {
     const target = queue === undefined ? {} : { queue };
     const result = await audited(call, action, target, () => run(stop.signal), loggableFields);
-    return stop.signal.aborted ? { ...result, more: true } : result;
+    return { ...result, more: stop.signal.aborted };
   } finally {
     timeout.cancel();
     waits.delete(stop);

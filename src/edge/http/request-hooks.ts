@@ -12,7 +12,14 @@ import { type HttpContext, setCommonHeaders } from "./context.ts";
 const hostPattern = /^(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(?::\d{1,5})?$/u;
 
 /** Paths that are still served while the node drains, so that monitoring can see it. */
-const monitoringPaths = new Set(["/healthz", "/livez", "/readyz", "/health", "/metrics"]);
+const monitoringPaths = new Set([
+  "/healthz",
+  "/livez",
+  "/readyz",
+  "/health",
+  "/v1/health",
+  "/metrics",
+]);
 
 export function guardRequests(app: FastifyInstance, context: HttpContext): void {
   app.addHook("onRequest", (request, reply, done) => {

@@ -18,7 +18,7 @@ import type { TokenRole } from "../../auth/token-entries.ts";
 import { assert, present } from "../../base/assert.ts";
 import type { QueueError } from "../../base/errors.ts";
 import type { WriteTracker } from "../../router/write-tracker.ts";
-import { codeqOperations } from "./codeq/operations.ts";
+import { codeqOperations, rootOperations } from "./codeq/operations.ts";
 import type { HttpContext, HttpDeps } from "./context.ts";
 import { eachItem, type NamedField, namedFieldsOf } from "./named-fields.ts";
 import type { TaskSerializer } from "./task-json.ts";
@@ -41,14 +41,16 @@ export const routeTags = {
 } as const;
 
 /** The prefixes under which a route has its native names, by its `mount`. */
-const mountPrefixes = { api: ["/v1"], root: [""], codeq: [], everywhere: ["", "/v1"] } as const;
+const mountPrefixes = { api: ["/v1"], root: [""], codeq: [] } as const;
 
 /** Returns the paths at which a route is served, each with its dialect. */
 export function pathsOf({ endpoint, mount = "api" }: RouteSpec): [url: string, Dialect][] {
   const path = endpoint.slice(endpoint.indexOf(" ") + 1);
   const paths = mountPrefixes[mount].map((prefix): [string, Dialect] => [prefix + path, "v1"]);
   const operation = codeqOperations[endpoint];
-  return operation ? [...paths, [`/v1/codeq${operation.path ?? path}`, "codeq"]] : paths;
+  if (operation) paths.push([`/v1/codeq${operation.path ?? path}`, "codeq"]);
+  if (rootOperations[endpoint]) paths.push([path, "codeq"]);
+  return paths;
 }
 
 /** The rights that an admin needs to change something. */

@@ -22,7 +22,7 @@ import type { WorkStep } from "../../base/fair-scheduler.ts";
 import { WriteTracker } from "../../router/write-tracker.ts";
 import { authorize, lookUpObjects, tokenOf } from "./authorize.ts";
 import { withCodeqNames } from "./codeq/hooks.ts";
-import { codeqOperations } from "./codeq/operations.ts";
+import { codeqOperations, rootOperations } from "./codeq/operations.ts";
 import {
   forwardingContext,
   type HttpContext,
@@ -143,7 +143,9 @@ function addRoute(app: FastifyInstance, declared: HttpRoute, mount: Mount): void
       else respondIfAuthorized(sent, respond);
     },
   };
-  const operation = dialect === "codeq" && codeqOperations[declared.endpoint];
+  const operation =
+    dialect === "codeq" &&
+    (codeqOperations[declared.endpoint] ?? rootOperations[declared.endpoint]);
   app.route({
     ...(operation ? withCodeqNames(options, operation, local) : options),
     url: mount.url,

@@ -62,7 +62,10 @@ export class TaskSerializer {
 
   /** Serializes a task with its progress and attempt history. */
   withHistory(task: TaskView, history: TaskHistoryView | null): string {
-    const more = history === null ? "" : exceptionMember(task, history) + historyMembers(history);
+    const more =
+      history === null
+        ? ',"attemptHistory":[]'
+        : exceptionMember(task, history) + historyMembers(history);
     return this.write(task, this.payload(task.payload), more);
   }
 
@@ -88,7 +91,7 @@ export class TaskSerializer {
     if (task.expiredLeases) json += `,"expiredLeases":${task.expiredLeases}`;
     if (task.startedAtMs) json += `,"startedAt":"${formatTime(task.startedAtMs)}"`;
     if (task.error !== "") json += `,"error":${JSON.stringify(task.error)}`;
-    json += `,"tenantId":"${tenant}","createdAt":"${formatTime(task.createdAtMs)}"`;
+    json += `,"tenant":"${tenant}","createdAt":"${formatTime(task.createdAtMs)}"`;
     json += `,"updatedAt":"${formatTime(task.updatedAtMs)}"`;
     if (task.metadata !== null) json += fieldMembers(task.metadata);
     return `${json}${more}}`;
@@ -191,7 +194,7 @@ function historyMembers({ progress, attempts }: TaskHistoryView): string {
       exception,
     }),
   );
-  return membersOf({ ...report, ...(attemptHistory.length > 0 && { attemptHistory }) });
+  return membersOf({ ...report, attemptHistory });
 }
 
 /** Serializes a task's optional fields, each preceded by a comma. The attributes are verbatim. */

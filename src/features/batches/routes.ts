@@ -210,7 +210,7 @@ function batchResponse(view: BatchView): ResponseOf<typeof batchSchema> {
 function resultJson({ json }: HttpCall, one: BatchTaskResult): string {
   const { taskId, queue, state, result, error } = one;
   const head = JSON.stringify({ taskId, queue, state, ...(error !== "" && { error }) });
-  if (result === "") return head;
+  if (result === "") return `${head.slice(0, -1)},"omitted":false}`;
   const value = result === null ? "" : json.resultValue(Buffer.from(result, "base64"));
-  return `${head.slice(0, -1)},${value.startsWith('"result":') ? value : '"omitted":true'}}`;
+  return `${head.slice(0, -1)},${value.startsWith('"result":') ? `${value},"omitted":false` : '"omitted":true'}}`;
 }

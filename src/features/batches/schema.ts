@@ -92,14 +92,14 @@ export const batchPageSchema = namedObject("BatchPage", {
   cursor: nextCursorField,
 });
 
-export const batchResultSchema = Type.Object({
+export const batchResultSchema = namedObject("BatchResult", {
   taskId: taskIdField,
   queue: string("Name of the queue"),
   state: oneOf(taskStates, "State of the task"),
   result: Optional(apiField.json("The result as it was sent")),
   error: Optional(string("The most recent error")),
-  omitted: Optional(
-    boolean("True if the result is too large or not JSON; read it from GET /tasks/:id/result"),
+  omitted: boolean(
+    "True if the result is too large or not JSON; read it from GET /tasks/:id/result",
   ),
 });
 

@@ -6,7 +6,7 @@ import { QueueError } from "../../base/errors.ts";
 import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { identityInAny, inRequestOrder } from "../../edge/http/authorize.ts";
-import { fieldTooLarge, leaseTokenOf, pathParameter, ttlMsOf } from "../../edge/http/fields.ts";
+import { fieldTooLarge, pathParameter, ttlMsOf } from "../../edge/http/fields.ts";
 import {
   audited,
   inSteps,
@@ -227,12 +227,12 @@ export const electionRoutes = [
     summary: "Mark notifications as handled or as permanently failed",
     ...asCandidate,
     body: settleNotificationsBody,
-    example: { token: "45056", notifications: [{ number: 7 }] },
+    example: { token: 45056, notifications: [{ number: 7 }] },
     bodyBytes: constants.electionItems * (constants.reasonBytes + 64),
     response: [200, settledNotificationsSchema, "The number of settled notifications"],
     async handle(call) {
       const election = requestedElection(call);
-      const token = leaseTokenOf(call.body.token);
+      const { token } = call.body;
       const items = call.body.notifications.map(({ number, error = "" }) => ({ number, error }));
       return { settled: await call.service.settleNotices(call.tenant, election, token, items) };
     },
@@ -299,9 +299,11 @@ function campaignResult(
   return {
     election,
     isHolder: holder === candidate && !isDeposed,
-    ...(holder !== "" && { holder, token: String(token), value }),
+    ...(holder !== "" && { holder }),
+    token: holder === "" ? 0 : token,
+    value,
     version,
-    ...(isDeposed && { isDeposed }),
+    isDeposed,
     ...(askAgainMs > 0 && { retryAfterMs: askAgainMs }),
   };
 }
@@ -311,8 +313,10 @@ function electionResponse(view: ElectionView): ResponseOf<typeof electionSchema>
   const { candidates, notices, deadNotices } = view;
   return {
     election,
-    ...(holder !== "" && { holder, token: String(token), value, since: formatTime(sinceMs) }),
-    ...(isDeposed && { isDeposed }),
+    ...(holder !== "" && { holder, since: formatTime(sinceMs) }),
+    token: holder === "" ? 0 : token,
+    value,
+    isDeposed,
     version,
     candidates,
     notifications: notices,

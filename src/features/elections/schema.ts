@@ -77,7 +77,7 @@ export const notifyBody = strictObject({
 });
 
 export const settleNotificationsBody = strictObject({
-  token: apiField.token("Fencing token of the holder's term"),
+  token: apiField.fencingToken("Fencing token of the holder's term"),
   notifications: batchOf("The notifications to settle", {
     number: apiField.integer("Sequence number of the notification", safeRange),
     error: Optional(
@@ -88,15 +88,16 @@ export const settleNotificationsBody = strictObject({
 
 const holderFields = {
   holder: Optional(string("The elected candidate; absent if there is none")),
-  token: Optional(string("Fencing token of the holder's term; increases with every term")),
-  value: Optional(string("The value that the holder published")),
-  isDeposed: Optional(boolean("True if an admin has ended the term; the holder must stop")),
+  token: count("Fencing token of the holder's term, which increases with every term; 0 if none"),
+  value: string("The value that the holder published, or empty"),
+  isDeposed: boolean("True if an admin has ended the term; the holder must stop"),
 };
 const version = count("Increases whenever the holder, the value or the state changes");
 const exampleHolder = {
   election: "reports",
   holder: "app-1:17~9f0c2a51b3e4",
-  token: "45056",
+  token: 45056,
+  isDeposed: false,
   value: "app-1:8000",
   version: 45056,
 };
@@ -108,7 +109,7 @@ const exampleElection = {
   deadNotifications: 0,
 };
 
-const notificationSchema = Type.Object({
+const notificationSchema = namedObject("Notification", {
   number: count("Sequence number within the election"),
   channel: string("The channel to which the notification was sent"),
   payload: apiField.json("The payload as it was sent"),
@@ -119,17 +120,18 @@ export const campaignResultsSchema = namedObject(
   "CampaignResults",
   {
     elections: list(
-      Type.Object({
-        election,
-        isHolder: Optional(boolean("True if the candidate holds the election")),
-        ...holderFields,
-        version: Optional(version),
-        retryAfterMs: Optional(
-          count("Milliseconds until the next try; if absent, watch for changes"),
-        ),
-        code: Optional(errorCodeField),
-        error: Optional(string("Why this item failed")),
-      }),
+      Type.Union([
+        namedObject("Candidacy", {
+          election,
+          isHolder: boolean("True if the candidate holds the election"),
+          ...holderFields,
+          version,
+          retryAfterMs: Optional(
+            count("Milliseconds until the next try; if absent, watch for changes"),
+          ),
+        }),
+        Type.Object({ election, code: errorCodeField, error: string("Why this item failed") }),
+      ]),
       "One result per election, in request order",
     ),
   },
@@ -169,7 +171,7 @@ export const changedElectionsSchema = namedObject(
   "ChangedElections",
   {
     elections: list(
-      Type.Object({
+      namedObject("ChangedElection", {
         ...electionSchema.properties,
         newNotifications: Optional(
           list(notificationSchema, "The notifications after `notificationsAfter`"),

@@ -51,7 +51,7 @@ export const limitKeySchema = namedObject("LimitKey", {
   fairnessKey: string("The fairness key"),
   ...ruleFields,
   expiresAt: Optional(apiField.time("When the last override expires; absent if one is permanent")),
-  overrides: Optional(list(overrideSchema, "The permanent override, then the others by expiry")),
+  overrides: list(overrideSchema, "The permanent override, then the others by expiry"),
   ...usageFields,
 });
 

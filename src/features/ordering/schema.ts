@@ -18,7 +18,7 @@ const fairnessKey = plain(
   }),
 );
 
-const blockedKey = Type.Object({
+const blockedKey = namedObject("BlockedKey", {
   fairnessKey,
   taskId: taskIdField,
   state: apiField.oneOf(["dead", "failed"], "The state of the task that blocks the key"),

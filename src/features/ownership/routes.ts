@@ -5,7 +5,7 @@ import { QueueError } from "../../base/errors.ts";
 import { mapInSteps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { inRequestOrder } from "../../edge/http/authorize.ts";
-import { leaseTokenOf, pathParameter, ttlMsOf } from "../../edge/http/fields.ts";
+import { pathParameter, ttlMsOf } from "../../edge/http/fields.ts";
 import { audited, inSteps, longPoll, pageQuery, paginate } from "../../edge/http/handler-tools.ts";
 import { adminWrite, type HttpCall, routeFactory, routeTags } from "../../edge/http/route.ts";
 import {
@@ -85,14 +85,10 @@ export const ownershipRoutes = [
     summary: "Release resources that were reassigned to other members",
     ...asMember,
     body: releaseResourcesBody,
-    example: { ...exampleMember, resources: [{ resource: "part-0", token: "45056" }] },
+    example: { ...exampleMember, resources: [{ resource: "part-0", token: 45056 }] },
     response: [200, releasedSchema, "The number of released resources"],
     async handle(call) {
-      const { group, member, resources } = call.body;
-      const items = resources.map(({ resource, token }) => ({
-        resource,
-        token: leaseTokenOf(token),
-      }));
+      const { group, member, resources: items } = call.body;
       return { released: await call.service.release(call.tenant, { group, member, items }) };
     },
   }),
@@ -137,8 +133,9 @@ export const ownershipRoutes = [
         resourceList,
         ({ resource, owner, token, sinceMs, isPaused }) => ({
           resource,
-          ...(owner !== "" && { owner, token: String(token), since: formatTime(sinceMs) }),
-          ...(isPaused && { isPaused }),
+          ...(owner !== "" && { owner, since: formatTime(sinceMs) }),
+          token: owner === "" ? 0 : token,
+          isPaused,
         }),
       );
       return {
@@ -182,7 +179,7 @@ function requestedGroup(call: HttpCall): string {
 function assignmentResponse(member: string, result: Holding | QueueError) {
   if (result instanceof QueueError) return { member, code: result.code, error: result.message };
   const resources = result.resources?.map(({ resource, token, isLeaving }) => {
-    return { resource, token: String(token), ...(isLeaving && { isLeaving }) };
+    return { resource, token, isLeaving };
   });
   return { member, version: result.version, ...(resources && { resources }) };
 }

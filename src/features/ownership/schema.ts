@@ -86,7 +86,7 @@ export const releaseResourcesBody = strictObject({
   member,
   resources: batchOf("The resources to release", {
     resource,
-    token: apiField.token("The owner's fencing token"),
+    token: apiField.fencingToken("The owner's fencing token"),
   }),
 });
 
@@ -96,24 +96,24 @@ export const editResourcesBody = strictObject({
 
 const memberName = string("Name of the member");
 const version = count("Version of the member's assignment");
-const token = string("The owner's fencing token; increases with every change of owner");
+const token = count("The owner's fencing token, which increases with every new owner; 0 if none");
 const exampleMember = "app-1:17~9f0c2a51b3e4";
 const exampleGroup = { group: "outbox", members: 2, resources: 30, unowned: 0 };
-const exampleResource = { resource: "part-0", token: "45056" };
+const exampleResource = { resource: "part-0", token: 45056 };
 
 export const assignmentsSchema = namedObject(
   "Assignments",
   {
     members: list(
-      Type.Object({
+      namedObject("Assignment", {
         member: memberName,
         version: Optional(version),
         resources: Optional(
           list(
-            Type.Object({
+            namedObject("AssignedResource", {
               resource,
               token,
-              isLeaving: Optional(boolean("True if it was reassigned: finish, then release it")),
+              isLeaving: boolean("True if it was reassigned: finish, then release it"),
             }),
             "The resources that the member owns; absent if its version is current",
           ),
@@ -124,7 +124,15 @@ export const assignmentsSchema = namedObject(
       "One result per member, in request order",
     ),
   },
-  { members: [{ member: exampleMember, version: 45056, resources: [exampleResource] }] },
+  {
+    members: [
+      {
+        member: exampleMember,
+        version: 45056,
+        resources: [{ ...exampleResource, isLeaving: false }],
+      },
+    ],
+  },
 );
 
 export const changedMembersSchema = namedObject(
@@ -145,7 +153,7 @@ export const leftGroupsSchema = namedObject(
   { left: 1 },
 );
 
-const groupSummarySchema = Type.Object({
+const groupSummarySchema = namedObject("GroupSummary", {
   group,
   members: count("Number of members"),
   resources: count("Number of resources"),
@@ -174,16 +182,18 @@ export const groupSchema = namedObject(
       Type.Object({
         resource,
         owner: Optional(string("The owning member; absent if there is none")),
-        token: Optional(token),
+        token,
         since: Optional(apiField.time("When the owner acquired the resource")),
-        isPaused: Optional(boolean("True if the resource is not assigned to anyone for now")),
+        isPaused: boolean("True if the resource is not assigned to anyone for now"),
       }),
     ),
   },
   {
     ...exampleGroup,
     memberList: [{ member: exampleMember, owned: 15, weight: 1, isStandby: false }],
-    resourceList: [{ ...exampleResource, owner: exampleMember, since: exampleTime }],
+    resourceList: [
+      { ...exampleResource, owner: exampleMember, since: exampleTime, isPaused: false },
+    ],
   },
 );
 

@@ -44,7 +44,7 @@ export const placementSchema = namedObject("Placement", {
   paused,
   isSettled: boolean("True if no move is running or planned, and no node has yet to be emptied"),
   nodes: list(
-    Type.Object({
+    namedObject("PlacedNode", {
       id: string("ID of the node"),
       zone: string("Its failure domain, or empty"),
       state: oneOf(["active", "draining", "removing"], "Only an active node gets replicas"),
@@ -65,7 +65,7 @@ export const placementSchema = namedObject("Placement", {
     }),
     "All shards",
   ),
-  moves: list(Type.Object(move), "The moves in progress"),
+  moves: list(namedObject("ShardMove", move), "The moves in progress"),
   plan: list(
     Type.Object({
       ...move,

@@ -266,7 +266,7 @@ function stateOf({ isPaused, isHeld, nextMs, blockedReason }: ScheduleView): str
 }
 
 function runResponse({ taskId, atMs, isManual }: RunView) {
-  return { taskId, scheduledAt: formatTime(atMs), ...(isManual && { manual: true }) };
+  return { taskId, scheduledAt: formatTime(atMs), manual: isManual };
 }
 
 function requestedRunResponse({ outcome, taskId, atMs, canceledTaskIds }: RequestedRunView) {

@@ -100,7 +100,7 @@ export const backfillBody = strictObject({
 export const scheduleRunSchema = namedObject("ScheduleRun", {
   taskId: apiField.uuid("ID of the run's task"),
   scheduledAt: time("The time for which the run was scheduled"),
-  manual: Optional(apiField.boolean("True if the run was triggered manually")),
+  manual: apiField.boolean("True if the run was triggered manually"),
 });
 
 export const requestedRunSchema = namedObject("RequestedRun", {

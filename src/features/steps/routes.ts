@@ -1,7 +1,7 @@
 /** HTTP routes of steps and signals. */
 
 import type Type from "typebox";
-import { exampleTask, taskSchema } from "../../api/schemas/tasks.ts";
+import { exampleClaimedTask, exampleTask, taskSchema } from "../../api/schemas/tasks.ts";
 import { itemErrorJson } from "../../api/wire-errors.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
@@ -40,7 +40,7 @@ const route = routeFactory<StepService>(tag, {
   name: stepNameField("Name of the step"),
 });
 
-const held = { taskId: exampleTask.id, leaseToken: exampleTask.leaseToken };
+const held = { taskId: exampleTask.id, leaseToken: exampleClaimedTask.leaseToken };
 const exampleSignal = { name: "approved", payload: { by: "ada" }, signalId: "click-7" };
 
 export const stepRoutes = [

@@ -147,7 +147,7 @@ export const stepSchema = namedObject(
   exampleStep,
 );
 
-export const signalSchema = Type.Object({
+export const signalSchema = namedObject("Signal", {
   name: string("Name of the signal"),
   signalId: Optional(string("The ID that the sender gave it")),
   payload: Optional(json("The payload as it was sent")),

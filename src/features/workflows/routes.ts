@@ -325,7 +325,7 @@ async function workflowResponse(
       queue,
       state,
       after: dependencies,
-      ...(attempts > 0 && { attempts }),
+      attempts,
       ...(startedMs > 0 && { startedAt: formatTime(startedMs) }),
       ...(finishedMs > 0 && { finishedAt: formatTime(finishedMs) }),
       ...(error !== "" && { error }),

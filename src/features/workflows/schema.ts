@@ -62,7 +62,7 @@ export const extendWorkflowBody = strictObject({
   leaseToken: Optional(apiField.token("The lease token of `taskId`")),
 });
 
-export const workflowSummarySchema = Type.Object({
+export const workflowSummarySchema = namedObject("WorkflowSummary", {
   id: string("ID of the workflow"),
   state: oneOf(
     ["active", "completed", "failed", "canceled", "expired"],
@@ -82,7 +82,7 @@ export const workflowSummarySchema = Type.Object({
 export const workflowSchema = namedObject("Workflow", {
   ...workflowSummarySchema.properties,
   tasks: Type.Array(
-    Type.Object({
+    namedObject("WorkflowMember", {
       name: string("Name of the task within the workflow"),
       taskId: apiField.uuid("ID of the task"),
       queue: string("Name of the queue"),
@@ -91,7 +91,7 @@ export const workflowSchema = namedObject("Workflow", {
         "State of the task; waiting: its dependencies are unfinished; removed: it was purged",
       ),
       after: list(Type.String(), "The task's dependencies, in the format of the request"),
-      attempts: Optional(count("Number of attempts so far; absent before the first")),
+      attempts: count("Number of attempts so far"),
       startedAt: Optional(time("When the current or last attempt started")),
       finishedAt: Optional(time("When the task finished")),
       error: Optional(

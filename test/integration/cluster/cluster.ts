@@ -32,7 +32,7 @@ export interface ClusterSetup {
 }
 
 export interface GroupStatus {
-  readonly shardIdx: number;
+  readonly shard: number;
   readonly isLeader: boolean;
   readonly leaderId: string;
   readonly term: number;

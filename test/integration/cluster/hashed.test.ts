@@ -81,11 +81,11 @@ test("a task is found by its id through any node: reads are forwarded, writes ar
   );
   assert.deepEqual([status.numGroups, status.enabled], [3, false]);
   const { nodes, leader } = await json<{
-    nodes: { id: string; shards_led: number[]; http: string; is_leader: boolean }[];
+    nodes: { id: string; shardsLed: number[]; http: string; isLeader: boolean }[];
     leader: string;
   }>(await call(n3, "/cluster/nodes"), 200);
   assert.deepEqual(
-    nodes.map((node) => [node.id, node.shards_led, node.is_leader, node.http]),
+    nodes.map((node) => [node.id, node.shardsLed, node.isLeader, node.http]),
     cluster.nodes.map((node, i) => [node.id, [i], true, node.url]),
   );
   assert.equal(leader, "n1");
@@ -171,7 +171,7 @@ test("queues, lists and admin actions span the nodes", async () => {
   assert.equal((await call(n2, "/tasks/claim", { queues: ["many"] })).status, 204);
   await json(await call(n2, "/queues/many/resume", {}), 200);
   const purge = await call(n3, "/queues/many/purge", { states: ["ready"] });
-  assert.deepEqual(await json(purge, 200), { purged: 30 });
+  assert.deepEqual(await json(purge, 200), { purged: 30, more: false });
 });
 
 test("with routing: forward clients see no redirect, and every task is completed", async () => {

@@ -26,8 +26,8 @@ test("nodes with one, two and three processes lose nothing when a process is kil
   const load = new SdkLoad(cluster);
   await load.start();
   await load.progress();
-  for (const { shardIdx, voters } of await third.groups())
-    assert.deepEqual(voters.toSorted(), ["n1", "n2", "n3"], `shard ${shardIdx}`);
+  for (const { shard, voters } of await third.groups())
+    assert.deepEqual(voters.toSorted(), ["n1", "n2", "n3"], `shard ${shard}`);
 
   for (const node of [second, third]) {
     const server = present(node.server, "a running node");

@@ -33,7 +33,7 @@ class Forwarder(BaseHTTPRequestHandler):
         proxy.tokens += self.headers.get_all("authorization", [])
         if self.path == "/v1/cluster/nodes":
             nodes = [{"http": one.url} for one in proxy.members]
-            return self.respond(200, {"cluster_id": proxy.cluster_id, "nodes": nodes})
+            return self.respond(200, {"clusterId": proxy.cluster_id, "nodes": nodes})
         fault = proxy.faults.pop(0) if proxy.faults and self.path.endswith(proxy.route) else None
         if isinstance(fault, tuple):
             return self.respond(fault[0], {"code": fault[1], "error": "injected", **fault[2]})

@@ -383,7 +383,7 @@ describe("Retry-After", () => {
 });
 
 test("a health query sends the token only to an endpoint or a member", async () => {
-  const report = { status: "ok", node_id: "n", is_leader: true, uptime_seconds: 1, shards: [] };
+  const report = { status: "ok", nodeId: "n", isLeader: true, uptimeSeconds: 1, shards: [] };
   const healthy = inSequence({ status: 200, body: { ...report, warnings: [] } });
   const [member, stranger] = [await listen(healthy), await listen(healthy)];
   const endpoint = await listen((request, response, body) => {

@@ -89,7 +89,7 @@ export const taskBody = {
   state: "ready",
   attempts: 0,
   maxAttempts: 5,
-  tenantId: "default",
+  tenant: "default",
   createdAt: "2026-01-02T03:04:05.006Z",
   updatedAt: "2026-01-02T03:04:05.006Z",
 };

@@ -13,7 +13,7 @@ const task: TaskJson = {
   state: "ready",
   attempts: 0,
   maxAttempts: 5,
-  tenantId: "acme",
+  tenant: "acme",
   createdAt: at(0),
   updatedAt: at(0),
 };

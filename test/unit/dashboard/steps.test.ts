@@ -19,7 +19,7 @@ const task: TaskJson = {
   state: "delayed",
   attempts: 0,
   maxAttempts: 5,
-  tenantId: "acme",
+  tenant: "acme",
   createdAt: at(0),
   updatedAt: at(0),
 };

@@ -58,7 +58,7 @@ test("equal errors of all shards form a group, and its fingerprint redrives exac
   });
   assert.deepEqual(
     await api.call("POST /tasks/change", { body: { action: "redrive", ...filter } }),
-    { changed: 4 },
+    { changed: 4, more: false },
   );
   for (const id of group) assert.equal((await api.get(id)).state, "ready");
   assert.equal((await api.errors()).groups.length, 2);

@@ -123,6 +123,8 @@ describe("GET /queues", () => {
       paused: false,
       closed: false,
       oldestReadyAgeMs: 5,
+      openKeyBreakers: [],
+      blockedKeys: [],
       completedPerSecond: 0.25,
       failedPerSecond: 0,
       createdPerSecond: 0.5,
@@ -160,7 +162,11 @@ describe("admin actions", () => {
       { id: Buffer.from(idText(1).replaceAll("-", ""), "hex"), state: "failed" },
     ];
     const { body } = await http.post(`/v1/queues/mail/redrive`, { ids: [idText(1)] });
-    assert.deepEqual(body, { redriven: 3, notRedriven: [{ id: idText(1), state: "failed" }] });
+    assert.deepEqual(body, {
+      redriven: 3,
+      notRedriven: [{ id: idText(1), state: "failed" }],
+      more: false,
+    });
     http.admin.stubOthers = [];
     await http.post(`/v1/queues/mail/redrive`, { states: ["failed"] });
     const sent = http.admin.calls.at(-1)?.at(-1) as { readonly states: unknown };
@@ -202,13 +208,13 @@ describe("admin actions", () => {
     assert.deepEqual(
       responses.map(({ status, body }) => [status, body]),
       [
-        [200, { redriven: 3 }],
-        [200, { redriven: 3 }],
-        [200, { purged: 3 }],
-        [200, { purged: 3 }],
+        [200, { redriven: 3, more: false }],
+        [200, { redriven: 3, more: false }],
+        [200, { purged: 3, more: false }],
+        [200, { purged: 3, more: false }],
         [200, { paused: true }],
         [200, { paused: false }],
-        [200, { deleted: 3, before: "2026-01-02T03:04:05.678Z", limit: 7 }],
+        [200, { deleted: 3, before: "2026-01-02T03:04:05.678Z", limit: 7, more: false }],
       ],
     );
     const one = idBytes(1).toString("hex");
@@ -327,7 +333,7 @@ describe("admin actions", () => {
 });
 
 describe("the cluster", () => {
-  test("GET /raft/status has codeQ's names", async () => {
+  test("GET /raft/status has codeQ's names under /v1/codeq", async () => {
     const group = {
       shard: 0,
       isLeader: true,
@@ -347,13 +353,15 @@ describe("the cluster", () => {
       followers: [],
     };
     http.admin.stubRaft = { enabled: false, groups: [group] };
-    const { body } = await http.get("/v1/raft/status");
+    const { body } = await http.get("/v1/codeq/raft/status");
     const { shard, leaderHttp, ...same } = group;
     const shown = { shardIdx: shard, leaderHTTPAddr: leaderHttp, hasLeader: true, ...same };
     assert.deepEqual(body, { enabled: false, numGroups: 1, groups: [shown] });
+    const native = await http.get("/v1/raft/status");
+    assert.deepEqual(native.body["groups"], [{ ...group, hasLeader: true }]);
   });
 
-  test("GET /cluster/nodes works at the root and under /v1", async () => {
+  test("GET /cluster/nodes has codeQ's names at the root, and the native ones under /v1", async () => {
     const node = { id: "n1", address: "", http: "http://a:1", grpc: "a:2", version: "1.2.3" };
     const seen = {
       isLeader: true,
@@ -364,18 +372,18 @@ describe("the cluster", () => {
       timeZones: "2026f",
     };
     http.admin.stubNodes = { nodes: [{ ...node, ...seen }], leader: "n1" };
-    for (const prefix of ["", "/v1"]) {
-      const { body } = await http.get(`${prefix}/cluster/nodes`);
-      const shown = {
-        is_leader: true,
-        reachable: true,
-        last_contact_ms: 0,
-        shards_led: [0],
-        feature_level: 2,
-        time_zones: "2026f",
-      };
-      assert.deepEqual(body, { nodes: [{ ...node, ...shown }], leader: "n1", cluster_id: "c1" });
-    }
+    const { body } = await http.get("/cluster/nodes");
+    const shown = {
+      is_leader: true,
+      reachable: true,
+      last_contact_ms: 0,
+      shards_led: [0],
+      feature_level: 2,
+      time_zones: "2026f",
+    };
+    assert.deepEqual(body, { nodes: [{ ...node, ...shown }], leader: "n1", cluster_id: "c1" });
+    const native = await http.get("/v1/cluster/nodes");
+    assert.deepEqual(native.body, { ...http.admin.stubNodes, clusterId: "c1" });
   });
 });
 

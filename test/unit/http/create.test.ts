@@ -29,7 +29,7 @@ test("a create returns 202 with the task and its exact payload", async () => {
     state: "ready",
     attempts: 0,
     maxAttempts: 5,
-    tenantId: "default",
+    tenant: "default",
     createdAt: time,
     updatedAt: time,
   });

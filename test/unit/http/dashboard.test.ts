@@ -78,7 +78,7 @@ describe("GET /v1/identity", () => {
     const send = async (name: string) =>
       (await http.get("/v1/identity", { authorization: `Bearer ${token(name)}` })).body;
     assert.deepEqual(await send("both"), {
-      tenantId: "acme",
+      tenant: "acme",
       subject: "both",
       roles: ["producer", "worker"],
       queues: ["mail", "sms"],

@@ -46,5 +46,7 @@ test("a task includes its history, and its log has a separate route", async () =
   assert.deepEqual(log.body, { lines: [{ at, text: "hello" }], dropped: 3 });
   http.taskHistory = null;
   assert.deepEqual((await http.get(`${path}/log`)).body, { lines: [], dropped: 0 });
-  assert.equal(Object.hasOwn((await http.get(path)).body, "attemptHistory"), false);
+  assert.deepEqual((await http.get(path)).body["attemptHistory"], []);
+  const forCodeq = await http.get(path.replace("/v1", "/v1/codeq"));
+  assert.equal(Object.hasOwn(forCodeq.body, "attemptHistory"), false);
 });

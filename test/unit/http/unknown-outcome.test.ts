@@ -139,7 +139,7 @@ async function elect(node: Node): Promise<unknown> {
   for (;;) {
     const { elections } = await node.prepare("POST /elections/campaign");
     const { token, retryAfterMs } = present((elections as Fields[])[0], "a result");
-    if (token !== undefined) return token;
+    if (token !== 0) return token;
     await node.wait(Number(present(retryAfterMs, "a delay")));
   }
 }

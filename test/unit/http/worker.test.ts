@@ -56,7 +56,7 @@ test("a claimed task contains its lease", async () => {
     workerId: 'w "1"',
     leaseUntil: new Date(nowMs + 300_000).toISOString(),
     leaseToken: "4096",
-    tenantId: "default",
+    tenant: "default",
     createdAt: time,
     updatedAt: time,
   });

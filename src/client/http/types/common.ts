@@ -1,5 +1,7 @@
 /** Types that the HTTP client's calls share. */
 
+import type { TimeInput } from "../../../base/task/duration.ts";
+
 /** Options that every HTTP call accepts. */
 export interface CallOptions {
   /**
@@ -22,9 +24,7 @@ export interface PageOptions extends CallOptions {
   readonly cursor?: string | undefined;
 }
 
-/** A Date, Unix time in ms, or an RFC 3339 string with an offset, such as "2030-01-31T08:00:00Z". */
-// biome-ignore lint/style/noRestrictedGlobals: a type of the caller's values, not a clock
-export type TimeInput = Date | number | string;
+export type { TimeInput };
 
 /** The ends of a range of time. */
 export interface TimeRangeInput {

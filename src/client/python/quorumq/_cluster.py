@@ -85,7 +85,7 @@ class Cluster:
 
         Raises QuorumQError if the node belongs to another cluster, which must not get the token.
         """
-        found = listing.get("cluster_id") or ""
+        found = listing.get("clusterId") or ""
         if found != self._id and self._id:
             if not node.is_configured:
                 raise QuorumQError("unavailable", f"{node.url} is not a member of the cluster")

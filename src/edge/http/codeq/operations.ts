@@ -14,6 +14,8 @@ export interface Spelling {
   readonly values?: Readonly<Record<string, string>>;
   /** A response has the field under both names. */
   readonly keepsBoth?: true;
+  /** The JSON of a value with which a response omits the field. It is never the first field. */
+  readonly omits?: string;
   /** The fields of the value, which is an object or a list of objects. */
   readonly fields?: Spellings;
   /** The field occurs only in a failed item of a list, and names the invalid field. */
@@ -36,6 +38,7 @@ const finalStatus = { ...settledStatus, dead: "FAILED", canceled: "FAILED", expi
 
 const task: Spellings = {
   queue,
+  tenant: { name: "tenantId" },
   state: {
     name: "status",
     keepsBoth: true,
@@ -51,8 +54,11 @@ const result = {
 const requeued = {
   state: { name: "status", values: { ready: "requeued", delayed: "requeued", dead: "dlq" } },
 };
+const keyLists = { openKeyBreakers: { omits: "[]" }, blockedKeys: { omits: "[]" } };
+const isLeader = { name: "is_leader" };
 const queueStats: Spellings = {
   queue,
+  ...keyLists,
   leased: { name: "inProgress", keepsBoth: true },
   dead: { name: "dlq", keepsBoth: true },
 };
@@ -84,7 +90,7 @@ export const codeqOperations: Readonly<Record<string, CodeqOperation>> = {
     body: { tasks: { fields: { queue } } },
     response: { results: { fields: { task: { fields: task }, ...itemError } } },
   },
-  "GET /tasks/:id": { response: task },
+  "GET /tasks/:id": { response: { ...task, attemptHistory: { omits: "[]" } } },
   "GET /tasks/:id/result": { response: { task: { fields: task }, result: { fields: result } } },
 
   "POST /tasks/claim": { accepts: claimFields, body: claim, response: task },
@@ -114,13 +120,50 @@ export const codeqOperations: Readonly<Record<string, CodeqOperation>> = {
   },
   "POST /workers/subscriptions/:id/heartbeat": { accepts: ["ttlSeconds"] },
 
-  "GET /raft/status": {},
-  "POST /tasks/cleanup": { path: "/admin/tasks/cleanup", accepts: ["limit", "before"] },
-  "GET /queues": { path: "/admin/queues", response: { queues: { fields: { queue } } } },
+  "GET /raft/status": {
+    response: {
+      groups: { fields: { shard: { name: "shardIdx" }, leaderHttp: { name: "leaderHTTPAddr" } } },
+    },
+  },
+  "POST /tasks/cleanup": {
+    path: "/admin/tasks/cleanup",
+    accepts: ["limit", "before"],
+    response: { more: { omits: "false" } },
+  },
+  "GET /queues": {
+    path: "/admin/queues",
+    response: { queues: { fields: { queue, ...keyLists } } },
+  },
   "GET /queues/:queue/stats": { path: "/admin/queues/:queue", response: queueStats },
   "PUT /admin/topics/:queue": { accepts: topicFields },
   "GET /admin/topics/:queue": {},
   "DELETE /admin/topics/:queue": {},
+};
+
+/** The monitoring routes that have codeQ's spelling at the root, and the native one under /v1. */
+export const rootOperations: Readonly<Record<string, CodeqOperation>> = {
+  "GET /health": {
+    response: {
+      nodeId: { name: "node_id" },
+      isLeader,
+      uptimeSeconds: { name: "uptime_seconds" },
+      shards: { fields: { leaderId: { name: "leader_id" } } },
+    },
+  },
+  "GET /cluster/nodes": {
+    response: {
+      clusterId: { name: "cluster_id" },
+      nodes: {
+        fields: {
+          isLeader,
+          lastContactMs: { name: "last_contact_ms" },
+          featureLevel: { name: "feature_level" },
+          timeZones: { name: "time_zones" },
+          shardsLed: { name: "shards_led" },
+        },
+      },
+    },
+  },
 };
 
 /** The spellings of path parameters, whose names appear only in errors. */

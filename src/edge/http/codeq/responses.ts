@@ -102,6 +102,9 @@ export class ResponseTranslator {
     this.at = this.endOfString(from) + 1;
     const name = text.slice(from + 1, this.at - 2);
     const row = Object.hasOwn(names, name) ? names[name] : undefined;
+    if (row?.omits !== undefined && text.startsWith(row.omits, this.at)) {
+      this.replace(from - 1, this.at + row.omits.length, "");
+    }
     if (row?.name === undefined) return row;
     const native = row.keepsBoth ? `${text.slice(from, this.endOfValue())},` : "";
     this.replace(from, this.at, `${native}"${row.name}":`);

@@ -1,7 +1,7 @@
 /** Routes that claim tasks. They are hot, so they use callbacks instead of promises. */
 
 import type Type from "typebox";
-import { taskSchema } from "../../../api/schemas/tasks.ts";
+import { claimedTaskSchema } from "../../../api/schemas/tasks.ts";
 import { claimTaskBody, claimTasksBody, taskListSchema } from "../../../api/schemas/workers.ts";
 import type { Identity } from "../../../auth/authenticator.ts";
 import { constants, KiB } from "../../../base/constants/index.ts";
@@ -44,7 +44,7 @@ export const claimRoutes = [
     ...common,
     body: claimTaskBody,
     example: { queues: ["mail"], waitSeconds: 10, leaseSeconds: 60 },
-    response: [200, taskSchema, "The claimed task"],
+    response: [200, claimedTaskSchema, "The claimed task"],
     respond: (call) => claim(call, false),
   }),
   route({

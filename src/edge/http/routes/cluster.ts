@@ -165,20 +165,19 @@ export const clusterRoutes = [
       const roles = identityRoles.filter((role) => tryAuthenticate(call, role));
       // Authenticating as "any" yields the queues of all of the token's entries.
       const queues = (tryAuthenticate(call, "any") ? call.request.identity : call.identity)?.queues;
-      return { tenantId: tenant, subject, roles, ...(queues && { queues: [...queues] }) };
+      return { tenant, subject, roles, ...(queues && { queues: [...queues] }) };
     },
   }),
   route({
     id: "getNodes",
     endpoint: "GET /cluster/nodes",
     summary: "List the nodes of the cluster",
-    mount: "everywhere",
     // Clients look up the leader before their first request.
     role: "none",
     response: [200, clusterNodesSchema, "The nodes, as this node sees them"],
     async handle({ deps }) {
       const { nodes, leader } = deps.admin.clusterNodes();
-      return { nodes: nodes.map(nodeResponse), leader, cluster_id: deps.clusterId() };
+      return { nodes: nodes.map(nodeResponse), leader, clusterId: deps.clusterId() };
     },
   }),
 ];
@@ -231,13 +230,13 @@ function sendArchive({ request, reply }: HttpCall, archive: Readable & Recycler)
 
 export function raftGroupResponse(group: RaftGroupView): ResponseOf<typeof raftGroupSchema> {
   return {
-    shardIdx: group.shard,
+    shard: group.shard,
     isLeader: group.isLeader,
     selfId: group.selfId,
     selfAddr: group.selfAddr,
     leaderId: group.leaderId,
     leaderAddr: group.leaderAddr,
-    leaderHTTPAddr: group.leaderHttp,
+    leaderHttp: group.leaderHttp,
     hasLeader: group.leaderId !== "",
     term: group.term,
     commitIndex: group.commitIndex,
@@ -254,15 +253,15 @@ export function raftGroupResponse(group: RaftGroupView): ResponseOf<typeof raftG
 export function nodeResponse(node: ClusterNodeView): ResponseOf<typeof clusterNodeSchema> {
   return {
     id: node.id,
-    is_leader: node.isLeader,
+    isLeader: node.isLeader,
     address: node.address,
     http: node.http,
     grpc: node.grpc,
     reachable: node.reachable,
-    last_contact_ms: node.lastContactMs,
+    lastContactMs: node.lastContactMs,
     version: node.version,
-    feature_level: node.featureLevel,
-    time_zones: node.timeZones,
-    shards_led: node.shardsLed,
+    featureLevel: node.featureLevel,
+    timeZones: node.timeZones,
+    shardsLed: node.shardsLed,
   };
 }

@@ -1,5 +1,5 @@
 /**
- * Routes for monitoring, mounted at the root. Only /metrics requires a token, because metrics name
+ * Routes for monitoring. Only /metrics requires a token, because metrics name
  * tenants and queues. The separate metrics port requires none (metrics-server.ts).
  */
 
@@ -66,7 +66,7 @@ export const healthRoutes = [
     id: "getHealth",
     endpoint: "GET /health",
     summary: "Get the state of the node and its shards, with health warnings",
-    ...unauthenticated,
+    role: "none",
     response: [200, healthSchema, "The node's health"],
     async handle(call) {
       const { context, deps } = call;
@@ -74,12 +74,12 @@ export const healthRoutes = [
       await new Promise((done) => whenTokenReady(context, call.request, done, () => undefined));
       const health = deps.router.health();
       return {
-        status: health.ready && !context.isDraining ? "ok" : "unavailable",
-        node_id: context.options.nodeId,
-        is_leader: health.isLeader,
-        uptime_seconds: Math.floor((deps.clock.monotonicMs() - context.startedMs) / 1000),
+        status: health.ready && !context.isDraining ? ("ok" as const) : ("unavailable" as const),
+        nodeId: context.options.nodeId,
+        isLeader: health.isLeader,
+        uptimeSeconds: Math.floor((deps.clock.monotonicMs() - context.startedMs) / 1000),
         shards: health.shards.map(({ shard, role, term, leaderId, commit, applied, lag }) => {
-          return { shard, role, term, leader_id: leaderId, commit, applied, lag };
+          return { shard, role, term, leaderId, commit, applied, lag };
         }),
         warnings: visibleWarnings(call, deps.healthWarnings()),
       };

@@ -40,7 +40,7 @@ import {
   requestedQueue,
   requireCallableUrl,
 } from "../fields.ts";
-import { audited, pageQuery, paginate, runQueueAction } from "../handler-tools.ts";
+import { audited, pageQuery, paginate } from "../handler-tools.ts";
 import { preconditionHeaders, preconditionOf, sendETag } from "../preconditions.ts";
 import { checkSettingsChange, editQueueSettings } from "../queue-settings.ts";
 import { adminWrite, type HttpCall, type ResponseOf, routeFactory, routeTags } from "../route.ts";
@@ -144,10 +144,16 @@ function closeRoutes(action: "close" | "open", summary: string) {
   const closed = action === "close";
   const response = [200, closedSchema, "Whether new tasks are now rejected"] as const;
   const apply = (call: HttpCall, queue?: string) =>
-    runQueueAction(call, queue === undefined ? `${action} all` : action, queue, async () => {
-      await call.deps.admin.close(call.tenant, queue ?? null, closed);
-      return { closed };
-    });
+    audited(
+      call,
+      queue === undefined ? `${action} all` : action,
+      queue === undefined ? {} : { queue },
+      async () => {
+        await call.deps.admin.close(call.tenant, queue ?? null, closed);
+        return { closed };
+      },
+      (result) => result,
+    );
   return [
     route({
       id: `${action}Queue`,
@@ -173,9 +179,10 @@ function closeRoutes(action: "close" | "open", summary: string) {
 
 function setPaused(call: HttpCall, action: "pause" | "resume", forMs: number) {
   const queue = requestedQueue(call);
-  return runQueueAction(call, action, queue, async () => ({
+  const pause = async () => ({
     paused: await call.deps.admin.pause(call.tenant, queue, action === "pause", forMs),
-  }));
+  });
+  return audited(call, action, { queue }, pause, (result) => result);
 }
 
 /** @throws QueueError permission_denied, precondition_failed */
@@ -245,8 +252,8 @@ function queueStats(call: HttpCall, { queue, suspension, ...counters }: QueueVie
     ...counters,
     ...(pausedUntilMs > 0 && { pausedUntil: formatTime(pausedUntilMs) }),
     ...(restsUntilMs > 0 && { breakerOpenUntil: formatTime(restsUntilMs) }),
-    ...(restingKeys.length > 0 && { openKeyBreakers: restingKeys }),
-    ...(blockedKeys.length > 0 && { blockedKeys }),
+    openKeyBreakers: restingKeys,
+    blockedKeys,
   };
 }
 

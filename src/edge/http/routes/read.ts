@@ -6,6 +6,7 @@ import { apiField, emptyBody, naming, plain } from "../../../api/schemas/common.
 import { taskFilterBody } from "../../../api/schemas/queues.ts";
 import {
   errorGroupsSchema,
+  taskDetailsSchema,
   taskLogSchema,
   taskPageSchema,
   taskResultSchema,
@@ -140,7 +141,7 @@ export const readRoutes = [
       ...consistencyQuery,
     },
     rawQuery,
-    response: [200, taskSchema, "The task"],
+    response: [200, taskDetailsSchema, "The task"],
     handle(call) {
       const consistency = consistencyOf(call);
       const { idempotencyKey: key = "" } = call.query;
@@ -158,7 +159,7 @@ export const readRoutes = [
     link: "task",
     query: consistencyQuery,
     rawQuery,
-    response: [200, taskSchema, "The task"],
+    response: [200, taskDetailsSchema, "The task"],
     handle: (call) => taskWithHistory(call, consistencyOf(call), requestedId(call)),
   }),
   route({
