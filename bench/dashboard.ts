@@ -9,7 +9,7 @@
 import { readFileSync } from "node:fs";
 import { Agent, get } from "node:http";
 import type { Browser, Page } from "playwright-core";
-import { createHttpClient, type HttpClient } from "../src/client/index.ts";
+import { type Client, createClient } from "../src/client/index.ts";
 import { parseProcStatus } from "../src/platform/process-metrics.ts";
 import { openBrowser, openPages } from "./browser.ts";
 import { buildLoad } from "./load-build.ts";
@@ -56,43 +56,43 @@ async function repeat(stop: AbortSignal, step: (n: number) => Promise<unknown>):
   }
 }
 
-function produce(client: HttpClient, stop: AbortSignal): Promise<void> {
+function produce(client: Client, stop: AbortSignal): Promise<void> {
   return repeat(stop, async (n) => {
     const tasks = Array.from({ length: steady.tasks }, (_, i) => ({
       queue: `load-${i % 5}`,
       payload: { order: n * steady.tasks + i, to: "ada@example.org" },
     }));
-    await client.createBatch(tasks);
+    await client.tasks.enqueueMany(tasks);
     await sleep(steady.pauseMs);
   });
 }
 
-function work(client: HttpClient, stop: AbortSignal): Promise<void> {
+function work(client: Client, stop: AbortSignal): Promise<void> {
   const queues = Array.from({ length: 5 }, (_, i) => `load-${i}`);
   return repeat(stop, async () => {
-    const tasks = await client.claimBatch({ queues, count: 100, waitSeconds: 1 });
+    const tasks = await client.workers.claimMany({ queues, count: 100, waitSeconds: 1 });
     if (tasks.length === 0) return;
     const results = tasks.map(({ id, leaseToken }, i) => {
-      const failure = i % 50 === 0 ? { status: "FAILED" as const, error: "no such order" } : null;
+      const failure = i % 50 === 0 ? { state: "failed" as const, error: "no such order" } : null;
       return {
         taskId: id,
         leaseToken,
-        ...(failure ?? { status: "COMPLETED" as const, result: i }),
+        ...(failure ?? { state: "completed" as const, result: i }),
       };
     });
-    await client.resultBatch(results);
+    await client.workers.settleMany(results);
   });
 }
 
 /** Starts a task that runs until stopped and reports progress. Returns its ID. */
-async function runLong(client: HttpClient, stop: AbortSignal): Promise<string> {
-  const { id } = await client.create("film", { source: "launch.mov" });
-  const task = await client.claim({ queues: ["film"], leaseSeconds: 600 });
+async function runLong(client: Client, stop: AbortSignal): Promise<string> {
+  const { id } = await client.tasks.enqueue("film", { source: "launch.mov" });
+  const task = await client.workers.claim({ queues: ["film"], leaseSeconds: 600 });
   if (task === null) throw new Error("the long-running task could not be claimed");
   const { leaseToken } = task;
   void repeat(stop, async (n) => {
     const report = { progress: (n % 1000) / 1000, progressText: `frame ${n}`, log: [`frame ${n}`] };
-    await client.heartbeat(id, { leaseToken, extendSeconds: 600, ...report });
+    await client.workers.heartbeat(id, { leaseToken, extendSeconds: 600, ...report });
     await sleep(progressMs);
   });
   return id;
@@ -112,11 +112,11 @@ function slopeOf(values: readonly number[]): number {
 }
 
 async function memory(node: NodeProcess, browser: Browser, minutes: number): Promise<void> {
-  const client = createHttpClient({ endpoints: node.target.http, token: node.target.token });
+  const client = createClient(node.target.http, { transport: "http", token: node.target.token });
   const stop = new AbortController();
   // Keep finished tasks for only a minute. With the default retention they would fill the node.
   for (let i = 0; i < 5; i++) {
-    await client.setQueue(`load-${i}`, { doneRetentionSeconds: 60 });
+    await client.queues.set(`load-${i}`, { doneRetentionSeconds: 60 });
   }
   const loads = [produce(client, stop.signal), work(client, stop.signal)];
   const id = await runLong(client, stop.signal);
@@ -156,8 +156,8 @@ async function recordRequests(
   browser: Browser,
   node: NodeProcess,
 ): Promise<readonly RecordedRequest[]> {
-  const client = createHttpClient({ endpoints: node.target.http, token: node.target.token });
-  await client.create(queue, {});
+  const client = createClient(node.target.http, { transport: "http", token: node.target.token });
+  await client.tasks.enqueue(queue, {});
   const pages = await openPages(browser, node, ["", `#/queues/${queue}`]);
   await sleep(settleMs);
   const fromMs = performance.now();

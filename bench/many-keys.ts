@@ -98,7 +98,7 @@ async function measure(
 const keyOf = (n: number) => `customer-${(Math.imul(n, 0x9e37_79b1) >>> 0).toString(16)}-${n}`;
 
 async function fill({ target }: NodeProcess, count: (tasks: number) => void): Promise<void> {
-  const producer = sdk.createProducer({ endpoints: target.grpc, token: target.token });
+  const producer = sdk.createClient({ grpc: target.grpc, token: target.token });
   let next = 0;
   const send = async () => {
     while (next < tasks) {
@@ -108,9 +108,9 @@ async function fill({ target }: NodeProcess, count: (tasks: number) => void): Pr
       const some = Array.from({ length }, (_, i) => ({
         queue,
         payload: from + i,
-        key: keyOf(from + i),
+        fairnessKey: keyOf(from + i),
       }));
-      const failed = (await producer.enqueueBatch(some)).find((outcome) => "error" in outcome);
+      const failed = (await producer.tasks.enqueueMany(some)).find((outcome) => "error" in outcome);
       if (failed) throw new Error("a task was not created", { cause: failed });
       count(length);
     }
@@ -134,7 +134,7 @@ async function drain(node: NodeProcess, count: (tasks: number) => void): Promise
   };
   const { grpc: endpoints, token } = node.target;
   const options = { queues: [queue], concurrency: 512, batch: 128, handler };
-  const worker = sdk.createWorker({ endpoints, token }, options);
+  const worker = sdk.createClient({ grpc: endpoints, token }).createWorker(options);
   await worker.start();
   while (distinct < tasks && node.exitError === null && performance.now() - lastMs < stallMs)
     await sleep(100);

@@ -4,15 +4,14 @@
  */
 import { existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createProducer, createWorker } from "quorumq/client";
+import { createClient } from "quorumq/client";
 
-const cluster = { endpoints: process.env.GRPC_ADDRESS, token: process.env.QUORUMQ_TOKEN };
+const client = createClient({ grpc: process.env.GRPC_ADDRESS, token: process.env.QUORUMQ_TOKEN });
 const print = (line) => process.stdout.write(`${line}\n`);
 const missing = new Set();
-const producer = createProducer(cluster);
 while (!existsSync("/tmp/end")) {
   const fromMs = Date.now();
-  await producer.enqueue("trial", {}).then(
+  await client.tasks.enqueue("trial", {}).then(
     ({ id }) => {
       missing.add(id);
       print(`${Date.now() - fromMs} ms acknowledged`);
@@ -21,12 +20,11 @@ while (!existsSync("/tmp/end")) {
   );
   await sleep(100);
 }
-await producer.close();
 
 const acknowledged = missing.size;
 const handler = (task) => missing.delete(task.id);
-const worker = createWorker(cluster, { queues: ["trial"], concurrency: 100, handler });
+const worker = client.createWorker({ queues: ["trial"], concurrency: 100, handler });
 await worker.start();
 for (let seconds = 0; seconds < 60 && missing.size > 0; seconds++) await sleep(1000);
-await worker.stop();
+await client.close();
 print(`${acknowledged} tasks, ${missing.size} lost`);

@@ -43,14 +43,17 @@ function tasksOf({ payloadBytes, resultBytes, queues = 1, priorities = 1 }: Shap
 async function quorumq(node: Target, hasUniqueStream: boolean, shape: Shape): Promise<System> {
   const sdk = await connectSdk<Payload>(node);
   // Earlier builds have only this client for HTTP.
-  const http = (await importSdk()).createHttpClient({ endpoints: node.http, token: node.token });
+  const http = (await importSdk()).createClient(node.http, {
+    transport: "http",
+    token: node.token,
+  });
   const { names, queueOf, priorityOf, payloadOf, result } = tasksOf(shape);
   const { identity, keys, priorities } = shape;
   const usesHttp = identity === "unique over HTTP" || (identity === "unique" && !hasUniqueStream);
   return {
     add(number) {
       const [queue, payload] = [queueOf(number), payloadOf(number)];
-      if (usesHttp) return http.createUnique(queue, payload, { uniqueKey: randomUUID() });
+      if (usesHttp) return http.tasks.enqueue(queue, payload, { uniqueKey: randomUUID() });
       const options: Record<string, unknown> = {};
       if (identity) options[identity === "unique" ? "uniqueKey" : "idempotencyKey"] = randomUUID();
       if (keys) options["fairnessKey"] = `customer-${number % keys}`;
@@ -63,7 +66,7 @@ async function quorumq(node: Target, hasUniqueStream: boolean, shape: Shape): Pr
         return result;
       }),
     async unfinished() {
-      const queues = await Promise.all(names.map((name) => http.queue(name)));
+      const queues = await Promise.all(names.map((name) => http.queues.get(name)));
       return queues.reduce((sum, one) => sum + one.ready + one.delayed + one.leased + one.dead, 0);
     },
     ...(shape.batch && protobufClient(node, queueOf(0), shape.batch)),

@@ -11,7 +11,7 @@ import { fdatasyncSync, openSync, readFileSync, rmSync, writeSync } from "node:f
 import { connect, createServer } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import type { createProducer } from "../../src/client/deprecated/producer.ts";
+import type { createClient } from "../../src/client/index.ts";
 import { median } from "../measurement.ts";
 import { NodeProcess } from "../node-process.ts";
 import { distFolder } from "../paths.ts";
@@ -64,13 +64,13 @@ async function bare(): Promise<Candidate> {
 async function quorumq(name: string, dist: URL): Promise<Candidate> {
   const node = await NodeProcess.start({ folder, dist, env: {}, execArgv: [] });
   const client = (await import(new URL("client/index.js", dist).href)) as {
-    readonly createProducer: typeof createProducer;
+    readonly createClient: typeof createClient;
   };
-  const producer = client.createProducer({ endpoints: node.target.grpc, token: node.target.token });
+  const producer = client.createClient({ grpc: node.target.grpc, token: node.target.token });
   return {
     name,
     pid: node.pid,
-    call: () => producer.enqueue("bench", { text: "hello" }),
+    call: () => producer.tasks.enqueue("bench", { text: "hello" }),
     stop: () => producer.close().then(() => node.stop()),
   };
 }

@@ -4,7 +4,7 @@
  */
 import { connect, type Socket } from "node:net";
 import { Queue } from "bullmq";
-import { createHttpClient, createProducer, type Producer } from "../../src/client/index.ts";
+import { type Client, createClient } from "../../src/client/index.ts";
 import { freePort } from "../free-port.ts";
 import { NodeProcess } from "../node-process.ts";
 import { Daemon } from "./daemon.ts";
@@ -38,7 +38,7 @@ export const candidates: readonly Candidate[] = [
 class Quorumq implements SystemUnderTest {
   private readonly folder: string;
   private node: NodeProcess | null = null;
-  private producer: Producer | null = null;
+  private producer: Client | null = null;
 
   constructor(folder: string) {
     this.folder = folder;
@@ -50,20 +50,20 @@ class Quorumq implements SystemUnderTest {
     this.node.exitError = null;
     await this.node.launch();
     const { grpc, token } = this.node.target;
-    this.producer = createProducer({ endpoints: grpc, token });
+    this.producer = createClient({ grpc, token });
     this.producer.on("waiting", () => undefined);
   }
 
   async create(number: number): Promise<void> {
-    await this.producer?.enqueue(queueName, number);
+    await this.producer?.tasks.enqueue(queueName, number);
   }
 
   async storedTasks(): Promise<ReadonlySet<number>> {
     const found = new Set<number>();
     if (this.node === null) return found;
     const { http, token } = this.node.target;
-    const client = createHttpClient({ endpoints: http, token });
-    for await (const task of client.allTasks({ queue: queueName, limit: 1_000 })) {
+    const client = createClient(http, { transport: "http", token });
+    for await (const task of client.tasks.list({ queue: queueName, limit: 1_000 })) {
       found.add(Number(task.payload));
     }
     return found;

@@ -8,7 +8,7 @@
  * at a time, and one filled in batches.
  */
 
-import type { createWorker } from "../../src/client/deprecated/worker.ts";
+import type { createClient } from "../../src/client/index.ts";
 import type { createProducerStream } from "../../src/client/producer/producer-stream.ts";
 import { UsageSampler } from "../measure/process-usage.ts";
 import { type Measurement, median } from "../measurement.ts";
@@ -18,7 +18,7 @@ import { type BenchContext, durabilityText, withNode } from "./scenario.ts";
 
 interface Client {
   readonly createProducerStream: typeof createProducerStream;
-  readonly createWorker: typeof createWorker;
+  readonly createClient: typeof createClient;
 }
 
 interface FillPattern {
@@ -139,10 +139,9 @@ function work(
       const rate = (size * claims * 1000) / (performance.now() - fromMs);
       worker.stop().then(() => resolve(rate), reject);
     };
-    const worker = client.createWorker(
-      { endpoints, token },
-      { queues: [queue], concurrency: size, batch: size, handler },
-    );
+    const worker = client
+      .createClient({ grpc: endpoints, token })
+      .createWorker({ queues: [queue], concurrency: size, batch: size, handler });
     worker.start().catch(reject);
   });
 }

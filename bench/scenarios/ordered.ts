@@ -2,16 +2,14 @@
  * Measures the cost of strict order per key. The same queue is alternately ordered and unordered. In
  * each slice it is filled with tasks of 1,000 keys, and then drained by an SDK worker.
  */
-import type { createProducer } from "../../src/client/deprecated/producer.ts";
-import type { createWorker } from "../../src/client/deprecated/worker.ts";
+import type { createClient } from "../../src/client/index.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";
 import { distFolder } from "../paths.ts";
 import { type BenchContext, durabilityText, withNode } from "./scenario.ts";
 
 interface Client {
-  readonly createProducer: typeof createProducer;
-  readonly createWorker: typeof createWorker;
+  readonly createClient: typeof createClient;
 }
 
 const queue = "ledger";
@@ -69,10 +67,14 @@ async function timed(work: () => Promise<void>): Promise<number> {
 /** Creates one task per key at a time, as independent customers would. */
 async function fill(node: NodeProcess, client: Client, tasksPerKey: number): Promise<void> {
   const { grpc: endpoints, token } = node.target;
-  const producer = client.createProducer({ endpoints, token }, { timeoutMs: 120_000 });
+  const producer = client.createClient({ grpc: endpoints, token, timeoutMs: 120_000 });
   for (let payload = 0; payload < tasksPerKey; payload++) {
-    const items = Array.from({ length: keys }, (_, i) => ({ queue, payload, key: `k${i}` }));
-    const outcomes = await producer.enqueueBatch(items);
+    const items = Array.from({ length: keys }, (_, i) => ({
+      queue,
+      payload,
+      fairnessKey: `k${i}`,
+    }));
+    const outcomes = await producer.tasks.enqueueMany(items);
     if (outcomes.some(({ kind }) => kind !== "created")) throw new Error("tasks were rejected");
   }
   await producer.close();
@@ -90,10 +92,9 @@ function drain(node: NodeProcess, client: Client, tasks: number): Promise<number
       const ms = performance.now() - fromMs;
       worker.stop().then(() => resolve(ms), reject);
     };
-    const worker = client.createWorker(
-      { endpoints, token },
-      { queues: [queue], concurrency: 2 * batch, batch, handler },
-    );
+    const worker = client
+      .createClient({ grpc: endpoints, token })
+      .createWorker({ queues: [queue], concurrency: 2 * batch, batch, handler });
     worker.start().catch(reject);
   });
 }

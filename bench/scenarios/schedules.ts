@@ -1,5 +1,5 @@
 /** Measures bursts of many schedules that are due at the same time. */
-import type { createProducer } from "../../src/client/deprecated/producer.ts";
+import type { createClient } from "../../src/client/index.ts";
 import { sleep } from "../measure/sleep.ts";
 import { type Measurement, median } from "../measurement.ts";
 import type { NodeProcess } from "../node-process.ts";
@@ -7,7 +7,7 @@ import { distFolder } from "../paths.ts";
 import { type BenchContext, durabilityText, withNode } from "./scenario.ts";
 
 interface Client {
-  readonly createProducer: typeof createProducer;
+  readonly createClient: typeof createClient;
 }
 
 /** Number of schedules per burst. */
@@ -98,11 +98,11 @@ async function setSchedules(node: NodeProcess, startMs: number): Promise<void> {
 
 async function createUntil(endMs: number, node: NodeProcess, client: Client): Promise<Create[]> {
   const { grpc: endpoints, token } = node.target;
-  const producer = client.createProducer({ endpoints, token });
+  const producer = client.createClient({ grpc: endpoints, token });
   const creates: Create[] = [];
   for (let atMs = Date.now(); atMs < endMs; atMs = Date.now()) {
     const from = performance.now();
-    await producer.enqueue("bystander", {});
+    await producer.tasks.enqueue("bystander", {});
     creates.push({ atMs, tookMs: performance.now() - from });
     await sleep(pauseMs);
   }

@@ -126,7 +126,7 @@ export function readClientArguments(first: unknown, second: unknown): readonly C
 }
 
 /** @throws QuorumQError invalid_argument */
-export function checkClusterNames(all: readonly unknown[]): void {
+function checkClusterNames(all: readonly unknown[]): void {
   if (all.length === 0 || all.length > constants.clientClusters) {
     throw invalidArgument(`clusters: must have 1 to ${constants.clientClusters} entries`);
   }

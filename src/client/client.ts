@@ -28,7 +28,7 @@ import type {
 } from "./tasks/definition.ts";
 import type { TaskCreation } from "./tasks/enqueue.ts";
 import type { Worker, WorkerOptions } from "./worker/options.ts";
-import type { TaskContext, TaskOf, WorkerTask } from "./worker/worker-task.ts";
+import type { TaskContext, WorkerTask } from "./worker/worker-task.ts";
 
 /**
  * The second argument of a handler.
@@ -36,9 +36,9 @@ import type { TaskContext, TaskOf, WorkerTask } from "./worker/worker-task.ts";
  */
 export interface HandlerContext<Results = NoDependencies>
   extends TaskContext,
-    Pick<TaskOf<string, unknown>, "progress" | "log"> {
+    Pick<WorkerTask, "progress" | "log"> {
   /** The task that is being processed. */
-  readonly task: TaskOf<string, unknown>;
+  readonly task: WorkerTask;
   /** The results of the tasks in the definition's `after`, parsed by their schemas. */
   readonly results: Results;
   /** Stores the handler's progress with the task, and waits for times, signals and child tasks. */

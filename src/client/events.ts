@@ -2,7 +2,6 @@
 import type { WireNode } from "../api/protobuf/events.ts";
 import { namesOf } from "./check-options.ts";
 import type { QuorumQError } from "./errors.ts";
-import type { AnyTasks } from "./task-map.ts";
 import type { WorkerTask } from "./worker/worker-task.ts";
 
 /** A node of the cluster, as reported to clients. */
@@ -30,39 +29,39 @@ export interface ConnectionEvents {
   cluster: { readonly nodes: readonly ClusterMember[] };
 }
 
-export interface TaskEvent<Tasks extends object = AnyTasks> {
-  readonly task: WorkerTask<Tasks>;
+export interface TaskEvent {
+  readonly task: WorkerTask;
 }
 
-export interface EndEvent<Tasks extends object = AnyTasks> extends TaskEvent<Tasks> {
+export interface EndEvent extends TaskEvent {
   /** Time in ms from the start of the handler until the server acknowledged the task's outcome. */
   readonly durationMs: number;
 }
 
 /** The events of a worker, by name. Outcome events fire once the server has acknowledged them. */
-export interface WorkerEvents<Tasks extends object = AnyTasks> extends ConnectionEvents {
+export interface WorkerEvents extends ConnectionEvents {
   /** Emitted when a task arrives. Its handler may still have to wait for a free slot. */
-  claimed: TaskEvent<Tasks>;
+  claimed: TaskEvent;
   /** Emitted when a task's handler starts. */
-  started: TaskEvent<Tasks>;
+  started: TaskEvent;
   /** Emitted when a task has completed. */
-  completed: EndEvent<Tasks> & {
+  completed: EndEvent & {
     /** The value that the handler returned. */
     readonly result: unknown;
   };
   /** Emitted when a task has failed permanently, through `FailTask`. */
-  failed: EndEvent<Tasks> & {
+  failed: EndEvent & {
     /** The value that the handler threw. */
     readonly error: unknown;
   };
   /** Emitted when an attempt has failed and the task will be retried. */
-  retried: EndEvent<Tasks> & {
+  retried: EndEvent & {
     readonly error: unknown;
     /** Delay in ms until the task is ready again. */
     readonly delayMs: number;
   };
   /** Emitted when a task was deferred with `PostponeTask`. The attempt does not count. */
-  postponed: EndEvent<Tasks> & {
+  postponed: EndEvent & {
     readonly error: unknown;
     /** Delay in ms until the task is ready again. */
     readonly delayMs: number;
@@ -71,23 +70,23 @@ export interface WorkerEvents<Tasks extends object = AnyTasks> extends Connectio
    * Emitted when a task has given up its lease to wait for a sleep, a signal or other tasks. The
    * attempt does not count.
    */
-  suspended: EndEvent<Tasks>;
+  suspended: EndEvent;
   /**
    * Emitted when a handler exceeds its time limit and its signal is aborted. A separate event
    * reports the task's outcome.
    */
-  timedOut: TaskEvent<Tasks> & { readonly timeLimitSeconds: number };
+  timedOut: TaskEvent & { readonly timeLimitSeconds: number };
   /** Emitted when the last attempt has failed and the task has become a dead letter. */
-  dead: EndEvent<Tasks> & { readonly error: unknown };
+  dead: EndEvent & { readonly error: unknown };
   /** Emitted when `stop` has returned a task to its queue. The attempt does not count. */
-  abandoned: TaskEvent<Tasks>;
+  abandoned: TaskEvent;
   /**
    * Emitted when the worker has lost a task: its lease expired or its outcome was rejected. The
    * error is `unknown_outcome` if the outcome may have been stored without an acknowledgement.
    */
-  lost: TaskEvent<Tasks> & { readonly error: QuorumQError };
+  lost: TaskEvent & { readonly error: QuorumQError };
   /** Emitted when a task that the worker holds is canceled. */
-  canceled: TaskEvent<Tasks>;
+  canceled: TaskEvent;
   /** Emitted once per idle period, when the worker holds no task and none has arrived for 0.1 s. */
   drained: Record<never, never>;
   /** Emitted for errors outside handlers: lost connections and rejected outcomes. */

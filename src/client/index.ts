@@ -35,7 +35,6 @@ export type { ElectorLogger, LeaseOptions } from "./coordination/lease-holder.ts
 export * from "./coordination/owner.ts";
 export { createClient } from "./create-client.ts";
 export * from "./define-task.ts";
-export * from "./deprecated/index.ts";
 export type { Emits, Listener } from "./emitter.ts";
 export {
   type ClientErrorCode,
@@ -111,7 +110,6 @@ export {
 export type { ProducerStreamEvents } from "./producer/task-stream.ts";
 export type * from "./steps/api.ts";
 export type { ClientEffects } from "./system.ts";
-export * from "./task-map.ts";
 export type * from "./tasks/definition.ts";
 export type { EnqueueArguments, EnqueueResult, HandleOf, TaskCreation } from "./tasks/enqueue.ts";
 export type { TaskHandle, TaskRecordOf } from "./tasks/handle.ts";
@@ -131,7 +129,6 @@ export * from "./worker/worker-stream.ts";
 export type {
   TaskContext,
   TaskHandler,
-  TaskOf,
   TaskOutcome,
   TaskOutcomes,
   WorkerTask,

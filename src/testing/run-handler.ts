@@ -14,7 +14,7 @@ import {
 import { parseWith } from "../client/tasks/validate.ts";
 import { runDefinition } from "../client/worker/definition-handler.ts";
 import { extendContext } from "../client/worker/handler-context.ts";
-import type { TaskContext, TaskOf } from "../client/worker/worker-task.ts";
+import type { TaskContext, WorkerTask } from "../client/worker/worker-task.ts";
 import { MemorySteps, type RecordedStep, type StepOptions } from "./memory-steps.ts";
 
 export interface RunHandlerOptions extends StepOptions {
@@ -90,7 +90,7 @@ export function runHandler<Definition extends TaskDefinition>(
   return Object.assign(result as Promise<TaskResultOf<Definition>>, { progress, log, steps });
 }
 
-type Reporter = Pick<TaskOf<string, unknown>, "progress" | "log">;
+type Reporter = Pick<WorkerTask, "progress" | "log">;
 
 async function run(
   definition: TaskDefinition,
@@ -107,7 +107,7 @@ async function run(
       throw invalidArgument(`${name}: must be an integer, 1 or more`);
   }
   const bytes = Buffer.from(jsonOfValue("payload", payload ?? {}));
-  const task: TaskOf<string, unknown> = {
+  const task: WorkerTask = {
     id: "00000000-0000-7000-8000-000000000000",
     queue: definition.name,
     payload: bytes,

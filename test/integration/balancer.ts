@@ -1,5 +1,5 @@
 /** Workers behind a load balancer that closes every connection after a fixed age, as many do. */
-import { createHttpClient, createProducer, createWorker } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { FaultProxy } from "./fault-proxy.ts";
 import type { Server } from "./process.ts";
 
@@ -36,18 +36,25 @@ export async function workUnderCuts(server: Server, plan: CutWork): Promise<CutO
     await new Promise((resolve) => setTimeout(resolve, (1 + (n % 12)) * plan.unitMs));
   };
   const workers = ["a", "b"].map((workerId) =>
-    createWorker({ endpoints }, { workerId, queues: [queue], concurrency: 10, handler }),
+    createClient({ grpc: endpoints }).createWorker({
+      workerId,
+      queues: [queue],
+      concurrency: 10,
+      handler,
+    }),
   );
-  const producer = createProducer({ endpoints: `127.0.0.1:${server.ports.grpc}` });
-  const http = createHttpClient({ endpoints: server.url });
+  const producer = createClient({ grpc: `127.0.0.1:${server.ports.grpc}` });
+  const http = createClient(server.url, { transport: "http" });
   try {
     await Promise.all(workers.map((worker) => worker.start()));
     const payloads = Array.from({ length: plan.tasks }, (_, i) => i);
-    const outcomes = await producer.enqueueMany(queue, payloads);
-    const ids = outcomes.map((outcome) => (outcome.kind === "created" ? outcome.id : ""));
+    const outcomes = await producer.tasks.enqueueMany(
+      payloads.map((payload) => ({ queue, payload })),
+    );
+    const ids = outcomes.map((outcome) => (outcome.kind === "created" ? outcome.handle.id : ""));
     const states: string[] = [];
     for (const id of ids) {
-      const { task } = await http.getResult(id, { waitSeconds: 60 });
+      const { task } = await http.tasks.getResult(id, { waitSeconds: 60 });
       states.push(task.state);
     }
     return { begun, states, cuts };

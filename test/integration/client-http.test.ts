@@ -1,16 +1,16 @@
-/** Every call of the SDK's HTTP client, with the built server as a process. */
+/** The SDK's calls over HTTP, with the built server as a process. */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { createHttpClient, type HttpClient, QuorumQError } from "../../src/client/index.ts";
+import { type Client, createClient, QuorumQError } from "../../src/client/index.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
 const directory = makeDirectory();
 let server: Server;
-let http: HttpClient;
+let http: Client;
 
 before(async () => {
   server = await startServer(directory.path);
-  http = createHttpClient({ endpoints: server.url });
+  http = createClient(server.url, { transport: "http" });
 });
 
 after(async () => {
@@ -24,7 +24,7 @@ function codeIs(code: string): (error: unknown) => boolean {
 }
 
 async function claimed(queue: string) {
-  const task = await http.claim({ queues: [queue], leaseSeconds: 30 });
+  const task = await http.workers.claim({ queues: [queue], leaseSeconds: 30 });
   assert.ok(task !== null);
   return task;
 }
@@ -40,127 +40,135 @@ describe("tasks", () => {
       traceParent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01",
       traceState: "a=b",
     };
-    const task = await http.create("options", { n: 1 }, options);
+    const handle = await http.tasks.enqueue("options", { n: 1 }, options);
+    const task = await handle.get();
     assert.deepEqual(
-      [task.state, task.priority, task.maxAttempts, task.runAt, task.duplicate],
+      [task.state, task.priority, task.maxAttempts, task.runAt, handle.duplicate],
       ["delayed", 7, 2, options.runAt.toISOString(), false],
     );
-    const again = await http.create("options", { n: 1 }, options);
+    const again = await http.tasks.enqueue("options", { n: 1 }, options);
     assert.deepEqual([again.id, again.duplicate], [task.id, true]);
-    const { webhook, traceParent, traceState, payload } = await http.getTask(task.id);
+    const { webhook, traceParent, traceState, payload } = await http.tasks.get(task.id);
     const { webhook: w, traceParent: p, traceState: s } = options;
     assert.deepEqual([webhook, traceParent, traceState, payload], [w, p, s, { n: 1 }]);
-    const other = http.create("options", { n: 2 }, options);
+    const other = http.tasks.enqueue("options", { n: 2 }, options);
     await assert.rejects(other, codeIs("idempotency_conflict"));
   });
 
   test("are created as a batch, with one result per task", async () => {
-    const outcomes = await http.createBatch([
+    const outcomes = await http.tasks.enqueueMany([
       { queue: "batch", payload: 1 },
       { queue: "no name!", payload: 2 },
       { queue: "batch", payload: 3, priority: 9 },
     ]);
-    assert.deepEqual(
-      outcomes.map((one) => (one.kind === "created" ? one.task.payload : one.error.code)),
-      [1, "invalid_argument", 3],
+    const seen = outcomes.map(async (one) =>
+      one.kind === "created" ? (await one.handle.get()).payload : one.error.code,
     );
+    assert.deepEqual(await Promise.all(seen), [1, "invalid_argument", 3]);
   });
 
   test("are listed page by page, by state and queue", async () => {
     const items = Array.from({ length: 25 }, (_, payload) => ({ queue: "listed", payload }));
-    await http.createBatch(items);
-    const page = await http.listTasks({ queue: "listed", limit: 10 });
-    assert.equal(page.tasks.length, 10);
+    await http.tasks.enqueueMany(items);
+    const page = await http.tasks.list({ queue: "listed", limit: 10 });
+    assert.equal(page.items.length, 10);
     assert.ok(page.cursor !== undefined);
     const seen = new Set<unknown>();
-    for await (const task of http.allTasks({ queue: "listed", state: "ready", limit: 10 })) {
+    for await (const task of http.tasks.list({ queue: "listed", state: "ready", limit: 10 })) {
       seen.add(task.payload);
     }
     assert.equal(seen.size, 25);
-    for await (const task of http.allTasks({ queue: "listed", state: "dead" }))
+    for await (const task of http.tasks.list({ queue: "listed", state: "dead" }))
       assert.fail(task.id);
   });
 
   test("are canceled once, and read with each consistency", async () => {
-    const { id } = await http.create("cancel", 1);
-    assert.equal((await http.cancel(id)).state, "canceled");
+    const { id } = await http.tasks.enqueue("cancel", 1);
+    assert.equal((await http.tasks.cancel(id)).state, "canceled");
     for (const consistency of ["linearizable", "stale", "leader"] as const) {
-      assert.equal((await http.getTask(id, { consistency })).state, "canceled");
+      assert.equal((await http.tasks.get(id, { consistency })).state, "canceled");
     }
-    const { result } = await http.getResult(id, { waitSeconds: 1 });
-    assert.equal(result?.status, "FAILED");
-    await assert.rejects(http.getTask("0"), codeIs("not_found"));
+    const { result } = await http.tasks.getResult(id, { waitSeconds: 1 });
+    assert.equal(result?.state, "canceled");
+    await assert.rejects(http.tasks.get("0"), codeIs("not_found"));
   });
 });
 
 describe("work", () => {
   test("is claimed, extended and completed", async () => {
-    await http.create("work", { n: 1 });
+    await http.tasks.enqueue("work", { n: 1 });
     const task = await claimed("work");
     assert.deepEqual([task.state, task.attempts, task.payload], ["leased", 1, { n: 1 }]);
     const { leaseToken } = task;
-    const beat = await http.heartbeat(task.id, { leaseToken, extendSeconds: 600 });
+    const beat = await http.workers.heartbeat(task.id, { leaseToken, extendSeconds: 600 });
     assert.ok(beat.leaseUntil > task.leaseUntil);
-    const result = await http.complete(task.id, { leaseToken, result: { ok: true } });
-    assert.deepEqual([result.status, result.result], ["COMPLETED", { ok: true }]);
-    assert.deepEqual(await http.complete(task.id, { leaseToken, result: { ok: true } }), result);
-    const late = http.fail(task.id, { leaseToken, error: "no" });
+    const result = await http.workers.complete(task.id, { leaseToken, result: { ok: true } });
+    assert.deepEqual([result.state, result.result], ["completed", { ok: true }]);
+    assert.deepEqual(
+      await http.workers.complete(task.id, { leaseToken, result: { ok: true } }),
+      result,
+    );
+    const late = http.workers.fail(task.id, { leaseToken, error: "no" });
     await assert.rejects(late, codeIs("lease_lost"));
-    assert.equal(await http.claim({ queues: ["work"], waitSeconds: 1 }), null);
+    assert.equal(await http.workers.claim({ queues: ["work"], waitSeconds: 1 }), null);
   });
 
   test("is released, retried, and dead after its last attempt", async () => {
-    await http.create("back", 1, { maxAttempts: 2 });
+    await http.tasks.enqueue("back", 1, { maxAttempts: 2 });
     const first = await claimed("back");
-    await http.abandon(first.id, first);
+    await http.workers.abandon(first.id, { leaseToken: first.leaseToken });
     const second = await claimed("back");
     assert.equal(second.attempts, 1);
-    const retried = await http.nack(second.id, { ...second, delaySeconds: 0, reason: "soon" });
-    assert.deepEqual(retried, { status: "requeued", delaySeconds: 0 });
+    const retried = await http.workers.nack(second.id, {
+      leaseToken: second.leaseToken,
+      delaySeconds: 0,
+      error: "soon",
+    });
+    assert.deepEqual(retried, { state: "ready", delaySeconds: 0 });
     const third = await claimed("back");
-    assert.equal((await http.getTask(third.id)).attempts, 2);
-    const dead = await http.nack(third.id, { leaseToken: third.leaseToken, reason: "over" });
-    assert.equal(dead.status, "dlq");
-    assert.equal((await http.getTask(third.id)).state, "dead");
-    assert.deepEqual(await http.redrive("back"), { count: 1, more: false });
-    assert.equal((await http.getTask(third.id)).state, "ready");
+    assert.equal((await http.tasks.get(third.id)).attempts, 2);
+    const dead = await http.workers.nack(third.id, { leaseToken: third.leaseToken, error: "over" });
+    assert.equal(dead.state, "dead");
+    assert.equal((await http.tasks.get(third.id)).state, "dead");
+    assert.deepEqual(await http.queues.redrive("back"), { count: 1, more: false });
+    assert.equal((await http.tasks.get(third.id)).state, "ready");
   });
 
   test("is settled as a batch, with one result per task", async () => {
-    await http.createBatch([1, 2, 3].map((payload) => ({ queue: "settle", payload })));
-    const tasks = await http.claimBatch({ queues: ["settle"], count: 10 });
+    await http.tasks.enqueueMany([1, 2, 3].map((payload) => ({ queue: "settle", payload })));
+    const tasks = await http.workers.claimMany({ queues: ["settle"], count: 10 });
     assert.equal(tasks.length, 3);
     const [a, b, c] = tasks.map(({ id, leaseToken }) => ({ taskId: id, leaseToken }));
     assert.ok(a && b && c);
-    const outcomes = await http.resultBatch([
-      { ...a, status: "COMPLETED", result: "done" },
-      { ...b, status: "FAILED", error: "broken" },
-      { ...c, leaseToken: "1", status: "COMPLETED" },
+    const outcomes = await http.workers.settleMany([
+      { ...a, state: "completed", result: "done" },
+      { ...b, state: "failed", error: "broken" },
+      { ...c, leaseToken: "1", state: "completed" },
     ]);
     assert.deepEqual(
-      outcomes.map((one) => (one.kind === "settled" ? one.result.status : one.error.code)),
-      ["COMPLETED", "FAILED", "lease_lost"],
+      outcomes.map((one) => (one.kind === "settled" ? one.result.state : one.error.code)),
+      ["completed", "failed", "lease_lost"],
     );
-    const failed = await http.getResult(b.taskId);
+    const failed = await http.tasks.getResult(b.taskId);
     assert.equal(failed.result?.error, "broken");
-    assert.deepEqual(await http.claimBatch({ queues: ["settle"] }), []);
+    assert.deepEqual(await http.workers.claimMany({ queues: ["settle"] }), []);
   });
 });
 
 describe("admin", () => {
   test("queues are counted, paused, purged and cleaned up", async () => {
-    await http.createBatch([1, 2].map((payload) => ({ queue: "admin", payload })));
-    assert.deepEqual(await http.pause("admin"), { paused: true });
-    assert.equal(await http.claim({ queues: ["admin"] }), null);
-    const queue = await http.queue("admin");
+    await http.tasks.enqueueMany([1, 2].map((payload) => ({ queue: "admin", payload })));
+    assert.deepEqual(await http.queues.pause("admin"), { paused: true });
+    assert.equal(await http.workers.claim({ queues: ["admin"] }), null);
+    const queue = await http.queues.get("admin");
     assert.deepEqual([queue.queue, queue.ready, queue.paused], ["admin", 2, true]);
-    assert.deepEqual(await http.resume("admin"), { paused: false });
-    const purged = await http.purge("admin", { states: ["ready"] });
+    assert.deepEqual(await http.queues.resume("admin"), { paused: false });
+    const purged = await http.queues.purge("admin", { states: ["ready"] });
     assert.deepEqual(purged, { count: 2, more: false });
     const names = new Set<string>();
-    for await (const { queue: name } of http.allQueues({ limit: 2 })) names.add(name);
+    for await (const { queue: name } of http.queues.list({ limit: 2 })) names.add(name);
     assert.ok(names.has("admin") && names.size > 3);
-    const cleaned = await http.cleanup({ before: 0, limit: 5 });
+    const cleaned = await http.tasks.cleanup({ before: 0, limit: 5 });
     assert.deepEqual(cleaned, {
       count: 0,
       more: false,
@@ -170,19 +178,19 @@ describe("admin", () => {
   });
 
   test("the node reports its state", async () => {
-    const { enabled, groups } = await http.raftStatus();
+    const { enabled, groups } = await http.cluster.getRaftStatus();
     assert.deepEqual([enabled, groups.length, groups[0]?.isLeader], [false, 1, true]);
-    const { nodes, leader } = await http.clusterNodes();
+    const { nodes, leader } = await http.cluster.getNodes();
     assert.deepEqual([nodes.length, nodes[0]?.isLeader, leader], [1, true, nodes[0]?.id]);
-    const health = await http.health();
+    const health = await http.cluster.getHealth();
     assert.deepEqual([health.isReady, health.shards[0]?.role], [true, "leader"]);
-    assert.deepEqual(await http.ready(), { isReady: true, reason: undefined });
+    assert.deepEqual(await http.cluster.getReadiness(), { isReady: true, reason: undefined });
   });
 
   test("a single node cannot change its members", async () => {
     const member = { id: "n2", raft: "127.0.0.1:7000" };
-    await assert.rejects(http.addMember(member), codeIs("invalid_argument"));
-    await assert.rejects(http.removeMember("n2"), codeIs("invalid_argument"));
-    await assert.rejects(http.transferLeader(), codeIs("invalid_argument"));
+    await assert.rejects(http.cluster.addMember(member), codeIs("invalid_argument"));
+    await assert.rejects(http.cluster.removeMember("n2"), codeIs("invalid_argument"));
+    await assert.rejects(http.cluster.transferLeader(), codeIs("invalid_argument"));
   });
 });

@@ -3,13 +3,10 @@ import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { constants } from "../../src/base/constants/index.ts";
 import {
-  createHttpClient,
-  createProducer,
-  createWorker,
+  type Client,
+  createClient,
   createWorkerStream,
   FailTask,
-  type HttpClient,
-  type Producer,
   QuorumQError,
   type ReceivedTask,
   RetryTask,
@@ -22,14 +19,14 @@ import { freePorts, makeDirectory, type Server, startServer } from "./process.ts
 
 const directory = makeDirectory();
 let server: Server;
-let producer: Producer;
-let http: HttpClient;
+let producer: Client;
+let http: Client;
 const workers: Worker[] = [];
 
 before(async () => {
   server = await startServer(directory.path, {}, await freePorts());
-  producer = createProducer({ endpoints: endpoint() });
-  http = createHttpClient({ endpoints: server.url });
+  producer = createClient({ grpc: endpoint() });
+  http = createClient(server.url, { transport: "http" });
 });
 
 after(async () => {
@@ -49,28 +46,34 @@ async function work(
   handler: TaskHandler,
   options: Partial<WorkerOptions> = {},
 ): Promise<Worker> {
-  const worker = createWorker({ endpoints: endpoint() }, { queues: [queue], handler, ...options });
+  const worker = createClient({ grpc: endpoint() }).createWorker({
+    queues: [queue],
+    handler,
+    ...options,
+  });
   workers.push(worker);
   await worker.start();
   return worker;
 }
 
 function resultOf(id: string) {
-  return http.getResult(id, { waitSeconds: 20 });
+  return http.tasks.getResult(id, { waitSeconds: 20 });
 }
 
 test("a task is enqueued and handled, and its result is read", async () => {
   await work("way", (task) => ({ twice: Number(task.json()) * 2, attempt: task.attempt }));
-  const { id } = await producer.enqueue("way", 21);
+  const { id } = await producer.tasks.enqueue("way", 21);
   const { task, result } = await resultOf(id);
-  assert.deepEqual([task.state, result?.status], ["completed", "COMPLETED"]);
+  assert.deepEqual([task.state, result?.state], ["completed", "completed"]);
   assert.deepEqual(result?.result, { twice: 42, attempt: 1 });
 });
 
 test("a thousand tasks are handled once each", async () => {
   const seen = new Map<number, number>();
   const payloads = Array.from({ length: 1000 }, (_, i) => i);
-  const outcomes = await producer.enqueueMany("many", payloads);
+  const outcomes = await producer.tasks.enqueueMany(
+    payloads.map((payload) => ({ queue: "many", payload })),
+  );
   assert.ok(outcomes.every(({ kind }) => kind === "created"));
   await new Promise<void>((resolve, reject) => {
     work(
@@ -88,7 +91,9 @@ test("a thousand tasks are handled once each", async () => {
 
 test("a frame of 2 MiB becomes one block", async () => {
   const payloads = Array.from({ length: 128 }, () => "x".repeat(16 * 1024));
-  const outcomes = await producer.enqueueMany("large", payloads);
+  const outcomes = await producer.tasks.enqueueMany(
+    payloads.map((payload) => ({ queue: "large", payload })),
+  );
   assert.deepEqual(
     outcomes.filter(({ kind }) => kind !== "created"),
     [],
@@ -100,7 +105,7 @@ test("a retry follows after its delay, as the next attempt; FailTask ends the re
     if (task.attempt === 1) throw new RetryTask("once more", { delaySeconds: 0 });
     throw new FailTask("for good", { result: { attempt: task.attempt } });
   });
-  const { id } = await producer.enqueue("retry", null);
+  const { id } = await producer.tasks.enqueue("retry", {});
   const { task, result } = await resultOf(id);
   assert.deepEqual(
     [task.state, result?.error, result?.result],
@@ -109,11 +114,11 @@ test("a retry follows after its delay, as the next attempt; FailTask ends the re
 });
 
 test("a repeated key returns the same task, and a conflict for a different request", async () => {
-  const first = await producer.enqueue("key", { a: 1 }, { idempotencyKey: "k" });
-  const again = await producer.enqueue("key", { a: 1 }, { idempotencyKey: "k" });
-  assert.deepEqual(again, { id: first.id, duplicate: true });
+  const first = await producer.tasks.enqueue("key", { a: 1 }, { idempotencyKey: "k" });
+  const again = await producer.tasks.enqueue("key", { a: 1 }, { idempotencyKey: "k" });
+  assert.deepEqual([again.id, again.duplicate], [first.id, true]);
   await assert.rejects(
-    producer.enqueue("key", { a: 2 }, { idempotencyKey: "k" }),
+    producer.tasks.enqueue("key", { a: 2 }, { idempotencyKey: "k" }),
     (error) => error instanceof QuorumQError && error.code === "idempotency_conflict",
   );
 });
@@ -122,19 +127,19 @@ test("a handler is notified when its task is canceled", async () => {
   const reason = new Promise((resolve, reject) => {
     work("cancel", async (task, { signal }) => {
       const notified = new Promise((notified) => signal.addEventListener("abort", notified));
-      await http.cancel(task.id);
+      await http.tasks.cancel(task.id);
       await notified;
       resolve(signal.reason);
     }).catch(reject);
   });
-  const { id } = await producer.enqueue("cancel", 1);
+  const { id } = await producer.tasks.enqueue("cancel", 1);
   const error = await reason;
   assert.ok(error instanceof QuorumQError && error.code === "canceled");
-  assert.equal((await http.getTask(id)).state, "canceled");
+  assert.equal((await http.tasks.get(id)).state, "canceled");
 });
 
 test("another worker gets a stopped worker's tasks at once", async () => {
-  const { id } = await producer.enqueue("stop", 1);
+  const { id } = await producer.tasks.enqueue("stop", 1);
   let begun = (): void => undefined;
   const running = new Promise<void>((resolve) => {
     begun = resolve;
@@ -154,7 +159,11 @@ test("another worker gets a stopped worker's tasks at once", async () => {
 test("no task is lost when handlers block the event loop for longer than the ping timeout", async () => {
   const count = 4;
   const standMs = constants.clientPingMs + constants.clientPingTimeoutMs + 500;
-  await producer.enqueueMany("stand", Array(count).fill(null));
+  await producer.tasks.enqueueMany(
+    Array(count)
+      .fill({})
+      .map((payload) => ({ queue: "stand", payload })),
+  );
   const losses: string[] = [];
   let starts = 0;
   await new Promise<void>((resolve, reject) => {
@@ -178,9 +187,11 @@ test("no task is lost when handlers block the event loop for longer than the pin
 
 test("calls during a server's kill and restart create each task once", async () => {
   const calls = Array.from({ length: 40 }, (_, i) =>
-    producer.enqueueMany(
-      "killed",
-      Array.from({ length: 100 }, (_, k) => i * 100 + k),
+    producer.tasks.enqueueMany(
+      Array.from({ length: 100 }, (_, k) => i * 100 + k).map((payload) => ({
+        queue: "killed",
+        payload,
+      })),
     ),
   );
   await calls[0];
@@ -204,7 +215,7 @@ test("calls during a server's kill and restart create each task once", async () 
 });
 
 test("a last attempt counts only if its worker could start it", async () => {
-  const { id } = await producer.enqueue("once", 1, { maxAttempts: 1 });
+  const { id } = await producer.tasks.enqueue("once", 1, { maxAttempts: 1 });
   // The worker never processes the delivery: no heartbeat, no result, no connection.
   let unheard: WorkerStream | null = null;
   const lost = await new Promise<ReceivedTask>((resolve) => {
@@ -230,18 +241,18 @@ test("a last attempt counts only if its worker could start it", async () => {
     return attempt;
   });
   const { result } = await resultOf(id);
-  assert.deepEqual([result?.status, result?.result, begun], ["COMPLETED", 1, 1]);
+  assert.deepEqual([result?.state, result?.result, begun], ["completed", 1, 1]);
   await (unheard as WorkerStream | null)?.close();
 });
 
 test("the producer creates unique tasks with every outcome, and shares their keys with HTTP", async () => {
   const options = { uniqueKey: "ключ", uniqueFor: "waiting", delaySeconds: 600.5 } as const;
-  const first = await producer.enqueue("unique", 1, { ...options, priority: 3, tags: ["a"] });
+  const first = await producer.tasks.enqueue("unique", 1, { ...options, priority: 3, tags: ["a"] });
   assert.deepEqual([first.outcome, first.duplicate], ["created", false]);
-  const stored = await http.getTask(first.id);
+  const stored = await http.tasks.get(first.id);
   assert.deepEqual([stored.priority, stored.tags], [3, ["a"]]);
   assert.equal(Date.parse(stored.runAt ?? "") - Date.parse(stored.createdAt), 600_500);
-  const outcomes = await producer.enqueueBatch([
+  const outcomes = await producer.tasks.enqueueMany([
     { queue: "unique", payload: 2, ...options },
     { queue: "unique", payload: 3 },
     { queue: "unique", payload: 4, ...options, onDuplicate: "postpone" },
@@ -250,23 +261,23 @@ test("the producer creates unique tasks with every outcome, and shares their key
   ]);
   assert.deepEqual(
     outcomes.map((one) =>
-      one.kind === "created" ? [one.outcome, one.id === first.id] : one.error.code,
+      one.kind === "created" ? [one.handle.outcome, one.handle.id === first.id] : one.error.code,
     ),
     [
-      ["first", true],
+      ["kept", true],
       [undefined, false],
       ["postponed", true],
       "idempotency_conflict",
       ["replaced", false],
     ],
   );
-  const held = await http.create("unique", 7, options);
-  assert.deepEqual([held.outcome, held.duplicate, held.payload], ["first", true, 6]);
+  const held = await http.tasks.enqueue("unique", 7, options);
+  assert.deepEqual([held.outcome, held.duplicate, (await held.get()).payload], ["kept", true, 6]);
 });
 
-test("concurrent createUnique calls get the same tasks and errors as single ones", async () => {
+test("concurrent calls for unique tasks get the same tasks and errors as single ones", async () => {
   const create = (uniqueKey: string, more = {}) =>
-    http.createUnique("merged", { uniqueKey }, { uniqueKey, delaySeconds: 600, ...more });
+    http.tasks.enqueue("merged", { uniqueKey }, { uniqueKey, delaySeconds: 600, ...more });
   const [a, again, b, refused, invalid] = await Promise.all([
     create("a"),
     create("a"),
@@ -278,9 +289,6 @@ test("concurrent createUnique calls get the same tasks and errors as single ones
     [a.outcome, b.outcome, refused, invalid],
     ["created", "created", "idempotency_conflict", "onDuplicate"],
   );
-  assert.deepEqual(
-    [again.outcome, again.id, again.runAt, again.createdAt],
-    ["first", a.id, a.runAt, a.createdAt],
-  );
+  assert.deepEqual([again.outcome, again.id], ["kept", a.id]);
   assert.deepEqual(await create("a"), again);
 });

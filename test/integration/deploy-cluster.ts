@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import { mkdtempSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import { join } from "node:path";
-import { type ClientTls, createHttpClient, createProducer } from "../../src/client/index.ts";
+import { type ClientTls, createClient } from "../../src/client/index.ts";
 import { optional } from "../prerequisites.ts";
 import { read } from "./deploy.ts";
 import {
@@ -50,9 +50,9 @@ export async function assertAcceptsTasks(
     const access = { ...(token && { token }), ...(tls && { tls }) };
     for (const { ports } of servers) {
       const endpoints = `${tls ? "https" : "http"}://${host}:${ports.http}`;
-      await createHttpClient({ endpoints, ...access }).create("mail", 1);
-      const producer = createProducer({ endpoints: `${host}:${ports.grpc}`, ...access });
-      await producer.enqueue("mail", 2).finally(() => producer.close());
+      await createClient(endpoints, { transport: "http", ...access }).tasks.enqueue("mail", 1);
+      const producer = createClient({ grpc: `${host}:${ports.grpc}`, ...access });
+      await producer.tasks.enqueue("mail", 2).finally(() => producer.close());
     }
     await check?.(servers);
   } finally {

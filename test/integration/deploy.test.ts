@@ -9,7 +9,7 @@ import { chmodSync, existsSync, mkdirSync, readFileSync, writeFileSync } from "n
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { parseAllDocuments } from "yaml";
-import { createProducer } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { program, requires } from "../prerequisites.ts";
 import { Cluster, type ClusterNode } from "./cluster/cluster.ts";
 import {
@@ -381,8 +381,8 @@ describe("nginx in front of a cluster", requires(program("nginx", "-v")), () => 
       return response.status;
     };
     for (let i = 0; i < 6; i++) assert.equal(await create(), 202);
-    const producer = createProducer({ endpoints: `127.0.0.1:${ports.grpc}` });
-    assert.match((await producer.enqueue("mail", 2)).id, /^[0-9a-f-]{36}$/);
+    const producer = createClient({ grpc: `127.0.0.1:${ports.grpc}` });
+    assert.match((await producer.tasks.enqueue("mail", 2)).id, /^[0-9a-f-]{36}$/);
     await producer.close();
     const leader = await cluster.leader();
     const follower = cluster.nodes.find((node) => node !== leader) as ClusterNode;

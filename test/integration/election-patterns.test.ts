@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 import {
-  createHttpClient,
+  createClient,
   createLeaderElector,
   type LeaderElector,
   type LeaderElectorOptions,
@@ -58,9 +58,9 @@ test("without channels an elector only elects: its callback sees one change, and
 test("any client can notify the leader: strings and objects arrive unchanged, exactly once", async () => {
   const got: unknown[] = [];
   await lead({ channels: [{ channel: "news", onNotification: (one) => void got.push(one) }] });
-  const http = createHttpClient({ endpoints: server.url });
+  const http = createClient(server.url, { transport: "http" });
   const sent = ["a text with 'quotes'", { nested: { list: [1, null] } }, 7, null];
-  for (const payload of sent) assert.ok(await http.notifyHolder(String(lock), "news", payload));
+  for (const payload of sent) assert.ok(await http.elections.notify(String(lock), "news", payload));
   await until("all have come", () => got.length >= sent.length);
   await until("all are taken", () => got.length === sent.length);
   assert.deepEqual(got, sent);

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, describe, test } from "node:test";
 import {
-  createHttpClient,
+  createClient,
   createLeaderElector,
   type LeaderElector,
   type LeaderElectorOptions,
@@ -116,22 +116,23 @@ describe("one node", () => {
     await a.notify(1, "bad");
     await a.notify(2, "good");
     await until("the other channel continues", () => got.length === 1);
-    const http = createHttpClient({ endpoints: server.url });
+    const http = createClient(server.url, { transport: "http" });
     await until("it is given up", () => warnings.length >= 5);
     assert.equal((warnings[0] as { err: Error }).err.message, "broken");
-    let dead = await http.deadNotices(String(lock));
-    while (dead.length === 0) dead = await http.deadNotices(String(lock));
+    let dead = (await http.elections.listNotifications(String(lock), { dead: true })).items;
+    while (dead.length === 0)
+      dead = (await http.elections.listNotifications(String(lock), { dead: true })).items;
     assert.deepEqual(
       dead.map(({ payload, error }) => [payload, error]),
       [[1, "broken"]],
     );
     isBroken = false;
-    assert.equal(await http.redriveNotices(String(lock)), 1);
+    assert.equal(await http.elections.redriveNotifications(String(lock)), 1);
     await until("it is handled after all", () => got.length === 2);
   });
 
   test("other clients read the holder's value and its changes; an admin ends a term", async () => {
-    const http = createHttpClient({ endpoints: server.url });
+    const http = createClient(server.url, { transport: "http" });
     const reasons: string[] = [];
     const a = elector({
       value: "a:1",
@@ -141,14 +142,14 @@ describe("one node", () => {
     const stop = new AbortController();
     const watching = (async () => {
       const { signal } = stop;
-      for await (const { value } of http.watchElection(String(lock), { signal }))
+      for await (const { value } of http.elections.watch(String(lock), { signal }))
         values.push(value);
     })().catch(() => undefined);
     void a.start();
     await until("a's value is seen", () => values.at(-1) === "a:1");
     const b = elector({ value: "b:2" });
     await b.start();
-    await http.depose(String(lock));
+    await http.elections.depose(String(lock));
     await until("b's value is seen", () => values.at(-1) === "b:2");
     assert.deepEqual(reasons, ["elected", "deposed"]);
     stop.abort();

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { createHttpClient, type HttpClient } from "../../src/client/index.ts";
+import { type Client, createClient } from "../../src/client/index.ts";
 import { needsPostgres, startPostgres } from "./postgres.ts";
 import { type Env, makeDirectory, type Server, startServer } from "./process.ts";
 
@@ -20,11 +20,11 @@ const taken = new Set<string>();
 describe("src/client/examples", () => {
   const directory = makeDirectory();
   let server: Server;
-  let http: HttpClient;
+  let http: Client;
 
   before(async () => {
     server = await startServer(join(directory.path, "data"));
-    http = createHttpClient({ endpoints: server.url });
+    http = createClient(server.url, { transport: "http" });
   });
 
   after(async () => {
@@ -63,8 +63,8 @@ describe("src/client/examples", () => {
       "the same task: true, reported as a duplicate: true",
       "3 thumbnails",
     ]);
-    await http.create("mail", { to: "nobody", subject: "x" });
-    await http.create("mail", { to: "eve@busy.example.org", subject: "patience" });
+    await http.tasks.enqueue("mail", { to: "nobody", subject: "x" });
+    await http.tasks.enqueue("mail", { to: "eve@busy.example.org", subject: "patience" });
     const child = start("work");
     assert.ok(child.stdout !== null);
     const ended = once(child, "exit");
@@ -82,7 +82,7 @@ describe("src/client/examples", () => {
     assert.match(output, /^\S+ again in 0 ms$/m);
     assert.match(output, /^thumbnail \S+ completed \{"image":"owl.png","width":640\}$/m);
     assert.match(output, /^stopped$/m);
-    const { delayed, ready, leased } = await http.queue("mail");
+    const { delayed, ready, leased } = await http.queues.get("mail");
     assert.deepEqual({ delayed, ready, leased }, { delayed: 1, ready: 0, leased: 0 });
   });
 
@@ -97,7 +97,7 @@ describe("src/client/examples", () => {
     assert.deepEqual(await linesOf("import-lines", file), [
       "created 0, duplicates 5000, rejected 0",
     ]);
-    assert.equal((await http.queue("imported")).ready, 5000);
+    assert.equal((await http.queues.get("imported")).ready, 5000);
   });
 
   test("steps follow each other and keep their trace", async () => {
@@ -156,7 +156,10 @@ describe("src/client/examples", () => {
         insert into outbox (part, queue, payload)
         select n % 4, 'outbox', to_jsonb(n) from generate_series(1, 400) n`);
         const children = [1, 2].map(() => start("outbox", [], postgres.env));
-        while ((await http.queue("outbox")).ready < 400 || postgres.sql("table outbox") !== "") {
+        while (
+          (await http.queues.get("outbox")).ready < 400 ||
+          postgres.sql("table outbox") !== ""
+        ) {
           await new Promise((resolve) => setTimeout(resolve, 50));
         }
         const ends = children.map((child) => once(child, "exit"));
@@ -165,7 +168,7 @@ describe("src/client/examples", () => {
           [0, null],
           [0, null],
         ]);
-        assert.equal((await http.queue("outbox")).ready, 400);
+        assert.equal((await http.queues.get("outbox")).ready, 400);
       } finally {
         postgres.stop();
       }

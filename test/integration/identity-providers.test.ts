@@ -13,7 +13,7 @@ import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import { SignJWT } from "jose";
 import { parse } from "yaml";
-import { createHttpClient, createProducer, createWorker } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { ForwardProxy, listenLocally } from "../forward-proxy.ts";
 import { makeKey, type TestKey } from "../unit/auth/issuer.ts";
 import { runCli } from "./cli/run.ts";
@@ -192,7 +192,7 @@ async function entraTokenOf(bytes: number): Promise<string> {
 test("Entra ID: a token of 16 KiB works on every node, with the SDK and the command line", async () => {
   const token = await entraTokenOf(16_384);
   for (const node of cluster.nodes) await expectCreate(token, /^tenant default$/, node);
-  const grpc = { endpoints: `127.0.0.1:${nodeAt(1).ports.grpc}`, token };
+  const grpc = { grpc: `127.0.0.1:${nodeAt(1).ports.grpc}`, token };
   const env = { QUORUMQ_URL: urlOf(nodeAt(2)) };
   const file = save("entra-token", `${token}\n`);
   for (const source of [{ QUORUMQ_TOKEN_FILE: file }, { QUORUMQ_TOKEN_COMMAND: `cat ${file}` }]) {
@@ -201,14 +201,14 @@ test("Entra ID: a token of 16 KiB works on every node, with the SDK and the comm
     });
     assert.equal(code, 0, stderr);
   }
-  const producer = createProducer(grpc);
-  const worker = createWorker(grpc, { queues: ["large"], handler: () => "done" });
+  const producer = createClient(grpc);
+  const worker = createClient(grpc).createWorker({ queues: ["large"], handler: () => "done" });
   try {
-    const { id } = await producer.enqueue("large", 1, { idempotencyKey: "large" });
+    const { id } = await producer.tasks.enqueue("large", 1, { idempotencyKey: "large" });
     await worker.start();
-    const http = createHttpClient({ endpoints: env.QUORUMQ_URL, token });
+    const http = createClient(env.QUORUMQ_URL, { transport: "http", token });
     const deadline = performance.now() + 60_000;
-    while ((await http.getTask(id)).state !== "completed") {
+    while ((await http.tasks.get(id)).state !== "completed") {
       assert.ok(performance.now() < deadline, "the task is not completed");
       await delay(100);
     }
@@ -228,8 +228,11 @@ test("Entra ID: a larger token is rejected for its size", async () => {
     QUORUMQ_TOKEN_FILE: save("large-token", token),
   };
   assert.match((await runCli(["enqueue", "mail", "1"], { env })).stderr, reason);
-  const producer = createProducer({ endpoints: `127.0.0.1:${nodeAt(0).ports.grpc}`, token: huge });
-  await assert.rejects(producer.enqueue("mail", 1), { code: "unauthenticated", message: /large/ });
+  const producer = createClient({ grpc: `127.0.0.1:${nodeAt(0).ports.grpc}`, token: huge });
+  await assert.rejects(producer.tasks.enqueue("mail", 1), {
+    code: "unauthenticated",
+    message: /large/,
+  });
   await producer.close();
 });
 

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import S3rver from "s3rver";
-import { createHttpClient } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { ForwardProxy, listenLocally } from "../forward-proxy.ts";
 import {
   canary,
@@ -69,11 +69,11 @@ after(async () => {
 });
 
 test("a webhook is delivered through the proxy, unless its address is private", async () => {
-  const http = createHttpClient({ endpoints: server.url });
-  const blocked = http.create("mail", 1, { webhook: "https://10.0.0.1/private" });
+  const http = createClient(server.url, { transport: "http" });
+  const blocked = http.tasks.enqueue("mail", 1, { webhook: "https://10.0.0.1/private" });
   await assert.rejects(blocked, /webhooks\.allow/u);
-  const { id } = await http.create("mail", 1, { webhook: "https://93.184.216.34/public" });
-  await http.cancel(id);
+  const { id } = await http.tasks.enqueue("mail", 1, { webhook: "https://93.184.216.34/public" });
+  await http.tasks.cancel(id);
   const deadline = performance.now() + 60_000;
   while (calls.length === 0) {
     assert.ok(performance.now() < deadline, `calls: ${calls}; proxy: ${proxy.requests}`);

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 import {
-  createHttpClient,
+  createClient,
   createOwner,
   type Owner,
   type OwnerOptions,
@@ -94,16 +94,16 @@ test("a third member gets its share with the minimum of moves, and work continue
 });
 
 test("resources are paused, resumed, added and removed while members work", async () => {
-  const http = createHttpClient({ endpoints: server.url });
+  const http = createClient(server.url, { transport: "http" });
   const group = `group-${number}`;
   const a = member("a", { resources: names(3) });
   const standby = member("s", { standby: true });
   void a.start();
   void standby.start();
   await until("a owns all", () => owns(a, 3));
-  assert.equal(await http.editResources(group, "pause", ["part-1"]), 1);
+  assert.equal(await http.groups.pauseResources(group, ["part-1"]), 1);
   await until("nobody owns it", () => !working.has("part-1"));
-  const { resourceList, memberList } = await http.group(group);
+  const { resourceList, memberList } = await http.groups.get(group);
   assert.deepEqual(
     resourceList.map(({ resource, isPaused }) => [resource, isPaused]),
     [
@@ -113,9 +113,9 @@ test("resources are paused, resumed, added and removed while members work", asyn
     ],
   );
   assert.equal(memberList.length, 2);
-  assert.equal(await http.editResources(group, "resume", ["part-1"]), 1);
-  assert.equal(await http.editResources(group, "add", ["part-3"]), 1);
-  assert.equal(await http.editResources(group, "remove", ["part-0"]), 1);
+  assert.equal(await http.groups.resumeResources(group, ["part-1"]), 1);
+  assert.equal(await http.groups.addResources(group, ["part-3"]), 1);
+  assert.equal(await http.groups.removeResources(group, ["part-0"]), 1);
   await until("a owns what there is", () => a.owned().join() === "part-1,part-2,part-3");
   await a.stop();
   await until("the standby takes over", () => owns(standby, 3) && working.size === 3);

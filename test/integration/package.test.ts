@@ -78,12 +78,12 @@ after(async () => {
 });
 
 /** Creates a task and prints its id. */
-const program = `import { createProducer } from "quorumq/client";
-const producer = createProducer({ endpoints: process.env.GRPC }, { timeoutMs: 10000 });
-producer
+const program = `import { createClient } from "quorumq/client";
+const client = createClient({ grpc: process.env.GRPC, timeoutMs: 10000 });
+client.tasks
   .enqueue("mail", { to: "ada@example.org" })
   .then(({ id }) => console.log("created", id))
-  .finally(() => producer.close());
+  .finally(() => client.close());
 `;
 
 describe("an installed package", () => {
@@ -123,8 +123,7 @@ console.log(same, createRequire(import.meta.url)("quorumq/package.json").name);`
   test("has types for TypeScript from 5.0 on, in every moduleResolution", () => {
     write(
       "types.ts",
-      `import { createHttpClient, createProducer, createWorker, FailTask, type TaskOf } from "quorumq";
-import { createClient, defineTask } from "quorumq";
+      `import { createClient, defineTask, FailTask, type WorkerTask } from "quorumq";
 const cut = defineTask({ name: "cut", handler: (video: { id: number }) => ({ url: \`/\${video.id}\` }) });
 const show = defineTask({ name: "show", after: { cut }, handler: (_, { results }) => results.cut.url });
 const client = createClient();
@@ -132,19 +131,14 @@ export const url: Promise<{ url: string }> = client.tasks.enqueue(cut, { id: 1 }
 export const workflow = client.workflows.create({ tasks: { cut: cut.with({ id: 1 }), show: show.with({}) } });
 // @ts-expect-error a missing dependency
 client.workflows.create({ tasks: { show: show.with({}) } });
-import { createProducer as same } from "quorumq/client";
-interface Tasks { mail: { readonly to: string } }
-const grpc = { endpoints: "127.0.0.1:9092" };
-export const isSame: boolean = same === createProducer;
-export const id: Promise<string> = createProducer<Tasks>(grpc).enqueue("mail", { to: "a" }).then((task) => task.id);
-export const http = createHttpClient({ endpoints: "http://127.0.0.1:8080" });
-function send(task: TaskOf<"mail", Tasks["mail"]>): string { return task.json().to; }
-export const worker = createWorker<Tasks>(grpc, {
+import { createClient as same } from "quorumq/client";
+export const isSame: boolean = same === createClient;
+export const worker = client.createWorker({
   queues: ["mail"],
-  handler: (task) => { if (task.queue === "mail") return send(task); throw new FailTask("no"); },
+  handler: (task: WorkerTask) => { if (task.queue === "mail") return task.json(); throw new FailTask("no"); },
 });
 // @ts-expect-error a payload of another type
-createProducer<Tasks>(grpc).enqueue("mail", { to: 1 });
+client.tasks.enqueue(cut, { id: "1" });
 `,
     );
     const options = ["--noEmit", "--strict", "--target", "es2022", "--types", "node", "types.ts"];
@@ -167,14 +161,14 @@ createProducer<Tasks>(grpc).enqueue("mail", { to: 1 });
   test("loads in Jest and in Vitest", () => {
     write(
       "sdk.jest.js",
-      `const { createProducer } = require("quorumq/client");
-test("the SDK is there", () => expect(typeof createProducer).toBe("function"));`,
+      `const { createClient } = require("quorumq/client");
+test("the SDK is there", () => expect(typeof createClient).toBe("function"));`,
     );
     write(
       "sdk.vitest.mjs",
-      `import { createProducer } from "quorumq";
+      `import { createClient } from "quorumq";
 import { expect, test } from "vitest";
-test("the SDK is there", () => expect(typeof createProducer).toBe("function"));`,
+test("the SDK is there", () => expect(typeof createClient).toBe("function"));`,
     );
     tool("jest/bin/jest.js", ["--testMatch", "**/*.jest.js"]);
     write("vitest.config.mjs", 'export default { test: { include: ["*.vitest.mjs"] } };');

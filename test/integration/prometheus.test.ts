@@ -8,14 +8,12 @@ import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { parse } from "yaml";
 import {
-  createHttpClient,
+  type Client,
+  createClient,
   createLeaderElector,
   createOwner,
-  createProducer,
-  createWorker,
   type LeaderElector,
   type Owner,
-  type Producer,
 } from "../../src/client/index.ts";
 import { program, requires } from "../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
@@ -51,8 +49,8 @@ after(async () => {
 });
 
 /** Leaves a task with a worker. */
-async function hold(producer: Producer): Promise<void> {
-  await producer.enqueue("held", 1);
+async function hold(producer: Client): Promise<void> {
+  await producer.tasks.enqueue("held", 1);
   const response = await fetch(`${server.url}/v1/tasks/claim`, {
     method: "POST",
     headers: { "content-type": "application/json" },
@@ -63,13 +61,13 @@ async function hold(producer: Producer): Promise<void> {
 
 /** Runs an operation of every kind, leaves one task ready, and bids for an election over HTTP. */
 async function work(): Promise<void> {
-  const connect = { endpoints: `127.0.0.1:${server.ports.grpc}` };
-  const producer = createProducer(connect);
+  const connect = { grpc: `127.0.0.1:${server.ports.grpc}` };
+  const producer = createClient(connect);
   let isDone = (): void => undefined;
   const done = new Promise<void>((resolve) => {
     isDone = resolve;
   });
-  const worker = createWorker(connect, {
+  const worker = createClient(connect).createWorker({
     queues: ["work"],
     concurrency: 1,
     handler: async (task) => {
@@ -77,10 +75,12 @@ async function work(): Promise<void> {
     },
   });
   await worker.start();
-  await producer.enqueueMany("work", [1, 2, 3, "last"]);
+  await producer.tasks.enqueueMany(
+    [1, 2, 3, "last"].map((payload) => ({ queue: "work", payload })),
+  );
   await done;
   await worker.stop();
-  await producer.enqueue("ready", 1);
+  await producer.tasks.enqueue("ready", 1);
   await hold(producer);
   await producer.close();
   const bids = { elections: [{ election: "work", candidate: "one" }] };
@@ -90,7 +90,7 @@ async function work(): Promise<void> {
     body: JSON.stringify(bids),
   });
   assert.equal(reply.status, 200);
-  await createHttpClient({ endpoints: server.url }).setLimit("api", { concurrency: 5 });
+  await createClient(server.url, { transport: "http" }).limits.set("api", { concurrency: 5 });
 }
 
 interface AlertCases {

@@ -7,7 +7,7 @@ import assert from "node:assert/strict";
 import { chmodSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { createProducer, createWorker } from "../../src/client/index.ts";
+import { createClient, type Worker } from "../../src/client/index.ts";
 import { canary, makeDirectory, runQuorumq, type Server, startServer } from "./process.ts";
 
 const long = "x".repeat(32);
@@ -94,31 +94,31 @@ describe("secrets", () => {
   });
 
   test("stay out of stream statuses and of errors on streams", async () => {
-    const wrong = createProducer({ endpoints: `127.0.0.1:${server.ports.grpc}`, token: unknown });
-    await assert.rejects(wrong.enqueue("q", 1), (error: Error) => !String(error).includes(canary));
+    const wrong = createClient({ grpc: `127.0.0.1:${server.ports.grpc}`, token: unknown });
+    await assert.rejects(
+      wrong.tasks.enqueue("q", 1),
+      (error: Error) => !String(error).includes(canary),
+    );
     await wrong.close().catch(() => undefined);
-    const connect = { endpoints: `127.0.0.1:${server.ports.grpc}` };
+    const connect = { grpc: `127.0.0.1:${server.ports.grpc}` };
     const done = new Promise<void>((resolve) => {
-      const work = createWorker(
-        { ...connect, token: worker },
-        {
-          queues: ["stream"],
-          handler: async () => {
-            resolve();
-            return { secret: canary };
-          },
+      const work = createClient({ ...connect, token: worker }).createWorker({
+        queues: ["stream"],
+        handler: async () => {
+          resolve();
+          return { secret: canary };
         },
-      );
+      });
       running = work;
     });
     await running?.start();
-    const good = createProducer({ ...connect, token: producer });
-    await good.enqueue("stream", { secret: canary });
+    const good = createClient({ ...connect, token: producer });
+    await good.tasks.enqueue("stream", { secret: canary });
     await done;
     await good.close();
     await running?.stop();
   });
-  let running: ReturnType<typeof createWorker> | null = null;
+  let running: Worker | null = null;
 
   test("stay out of metrics, health and the cluster's status", async () => {
     const from = responseTexts.length;

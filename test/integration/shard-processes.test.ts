@@ -5,12 +5,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { afterEach, beforeEach, test } from "node:test";
 import { homeShardOfKey } from "../../src/base/task/home-shard.ts";
-import {
-  createProducer,
-  createWorker,
-  type Producer,
-  type WorkerOptions,
-} from "../../src/client/index.ts";
+import { type Client, createClient, type WorkerOptions } from "../../src/client/index.ts";
 import { program, requires } from "../prerequisites.ts";
 import { createFeatureState } from "./feature-state.ts";
 import { launchServer, makeDirectory, runQuorumq, startServer } from "./process.ts";
@@ -41,7 +36,7 @@ afterEach(async () => {
   directory.remove();
 });
 
-async function start(): Promise<[Producer, Producer, Producer]> {
+async function start(): Promise<[Client, Client, Client]> {
   node = await startMultiProcess(`${directory.path}/data`);
   const producers = await producersOf(node);
   closers.push(...producers.map((producer) => () => producer.close()));
@@ -49,7 +44,7 @@ async function start(): Promise<[Producer, Producer, Producer]> {
 }
 
 async function work(endpoints: string, options: WorkerOptions): Promise<void> {
-  const worker = createWorker({ endpoints }, options);
+  const worker = createClient({ grpc: endpoints }).createWorker(options);
   closers.push(() => worker.stop({ graceSeconds: 0 }));
   await worker.start();
 }
@@ -103,7 +98,7 @@ test("HTTP reaches the tasks of every process without a redirect, by priority", 
   const producers = await start();
   const ids: string[] = [];
   for (const [i, producer] of producers.entries()) {
-    ids.push((await producer.enqueue("mail", i, { priority: 9 - i })).id);
+    ids.push((await producer.tasks.enqueue("mail", i, { priority: 9 - i })).id);
   }
   for (const id of ids) {
     await call(node, `/v1/tasks/${id}?consistency=leader`);
@@ -125,9 +120,9 @@ test("a claim routed to an empty shard by a stale report gets the tasks of anoth
   assert.equal(await claim(), null);
   for (const body of [{}, { waitSeconds: 20 }]) {
     // The primary process learns of an urgent task in shard 1, but not of its cancellation.
-    const { id } = await first.enqueue("mail", "urgent", { priority: 9 });
+    const { id } = await first.tasks.enqueue("mail", "urgent", { priority: 9 });
     await call(node, `/v1/tasks/${id}/cancel`, {});
-    await front.enqueue("mail", "plain");
+    await front.tasks.enqueue("mail", "plain");
     assert.equal((await claim(body))?.payload, "plain");
   }
 });
@@ -139,8 +134,10 @@ test("a key in another process is served despite a local backlog, keyed or not",
     ["keyed", { fairnessKey: keyIn(0) }],
     ["mixed", {}],
   ] as const) {
-    await front.enqueueMany(queue, numbers(200), options);
-    await first.enqueueMany(queue, numbers(10), { fairnessKey: keyIn(1) });
+    await front.tasks.enqueueMany(numbers(200).map((payload) => ({ queue, payload, ...options })));
+    await first.tasks.enqueueMany(
+      numbers(10).map((payload) => ({ queue, payload, fairnessKey: keyIn(1) })),
+    );
     let served = 0;
     for (const _ of numbers(30)) {
       const { fairnessKey: key } = await call<{ fairnessKey?: string }>(node, "/v1/tasks/claim", {
@@ -175,7 +172,11 @@ test("a worker gets the tasks of all processes once, within a limit, and is noti
     });
   }
   const payloads = Array.from({ length: 30 }, (_, i) => i);
-  await Promise.all(producers.map((producer) => producer.enqueueMany("mail", payloads)));
+  await Promise.all(
+    producers.map((producer) =>
+      producer.tasks.enqueueMany(payloads.map((payload) => ({ queue: "mail", payload }))),
+    ),
+  );
   await until("all tasks", () => seen.length >= 90);
   assert.equal(new Set(seen).size, seen.length);
   assert.ok(max <= 2, `${max} at a time`);
@@ -190,7 +191,7 @@ test("a worker gets the tasks of all processes once, within a limit, and is noti
     },
   });
   for (const producer of producers.slice(1)) {
-    const { id } = await producer.enqueue("long", 1);
+    const { id } = await producer.tasks.enqueue("long", 1);
     await until("the task runs", () => signals.has(id));
     const { worker } = await call<{ worker: { address: string } }>(node, `/v1/tasks/${id}/worker`);
     assert.equal(worker.address, "127.0.0.1");
@@ -235,16 +236,13 @@ test("the whole node exits, whichever process is killed or stopped, and loses no
   const cameAgain: string[] = [];
   let isOver = false;
   const producing = producers.map(async (producer) => {
-    while (!isOver) created.add((await producer.enqueue("load", created.size)).id);
+    while (!isOver) created.add((await producer.tasks.enqueue("load", created.size)).id);
   });
-  const worker = createWorker(
-    { endpoints: node.endpoints[0] },
-    {
-      queues: ["load"],
-      leaseSeconds: 1,
-      handler: ({ id }) => void (completed.has(id) && cameAgain.push(id)),
-    },
-  );
+  const worker = createClient({ grpc: node.endpoints[0] }).createWorker({
+    queues: ["load"],
+    leaseSeconds: 1,
+    handler: ({ id }) => void (completed.has(id) && cameAgain.push(id)),
+  });
   worker.on("completed", ({ task }) => completed.add(task.id)).on("error", () => undefined);
   closers.push(() => worker.stop({ graceSeconds: 0 }));
   await worker.start();
@@ -290,11 +288,9 @@ test("a hung process makes the node unready and gets no connections until it res
     await until("unready", async () => /shard process 1 is not responding/.test(await readiness()));
     assert.equal((await fetch(`${node.url}/livez`)).status, 503);
     assert.match(await metrics(), /^quorumq_tasks_total\{op="create"\} 3$/m, "no counter falls");
-    const producer = createProducer({
-      endpoints: node.endpoints[2].replace("127.0.0.1", "localhost"),
-    });
+    const producer = createClient({ grpc: node.endpoints[2].replace("127.0.0.1", "localhost") });
     closers.push(() => producer.close());
-    await producer.enqueue("meanwhile", 1, { timeoutMs: 1_500 });
+    await producer.tasks.enqueue("meanwhile", 1, { timeoutMs: 1_500 });
   } finally {
     process.kill(hanging, "SIGCONT");
   }
@@ -420,7 +416,11 @@ test("a tenant's quotas hold for all processes together", async () => {
   node = await startMultiProcess(`${directory.path}/data`, quotas);
   const producers = await producersOf(node);
   closers.push(...producers.map((producer) => () => producer.close()));
-  await producers[0].enqueueMany("second", Array(20).fill(0));
+  await producers[0].tasks.enqueueMany(
+    Array(20)
+      .fill(0)
+      .map((payload) => ({ queue: "second", payload })),
+  );
   // These workflows never fit. They go to all shards, and each error states the remaining capacity.
   const steps = Array.from({ length: 31 }, (_, i) => ({
     name: `s${i}`,
@@ -453,9 +453,9 @@ test("a tenant's rate limit holds for all processes together", async () => {
     QUORUMQ_TENANTS_BYTES_PER_SECOND: "1000",
   });
   // The first connection goes to a shard process, and the primary serves HTTP.
-  const producer = createProducer({ endpoints: node.endpoints[0] });
+  const producer = createClient({ grpc: node.endpoints[0] });
   closers.push(() => producer.close());
-  await producer.enqueue("large", "x".repeat(100_000));
+  await producer.tasks.enqueue("large", "x".repeat(100_000));
   await until("the primary has charged the bytes", async () => {
     const response = await fetch(`${node.url}/v1/queues/large/stats`);
     return response.status === 429;

@@ -1,7 +1,7 @@
 /** A node with a process for each of three shards, and a way to reach each of its processes. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { type ConnectOptions, createProducer, type Producer } from "../../src/client/index.ts";
+import { type Client, type ConnectOptions, createClient } from "../../src/client/index.ts";
 import { type Env, freePort, freePorts, type Server, startServer } from "./process.ts";
 
 export const shards = 3;
@@ -39,10 +39,12 @@ export async function startMultiProcess(path: string, env: Env = {}): Promise<Mu
 export async function producersOf(
   node: MultiProcessNode,
   options: Partial<ConnectOptions> = {},
-): Promise<[Producer, Producer, Producer]> {
-  const producers = node.endpoints.map((endpoints) => createProducer({ endpoints, ...options }));
-  for (const producer of producers) await producer.enqueue("first", 0);
-  return producers as [Producer, Producer, Producer];
+): Promise<[Client, Client, Client]> {
+  const producers = node.endpoints.map((endpoints) =>
+    createClient({ grpc: endpoints, ...options }),
+  );
+  for (const producer of producers) await producer.tasks.enqueue("first", 0);
+  return producers as [Client, Client, Client];
 }
 
 export function childrenOf({ pid }: Server): number[] {

@@ -5,7 +5,7 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { createHttpClient, createProducer, createWorker } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { makeKey, sign } from "../unit/auth/issuer.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
@@ -41,21 +41,24 @@ after(async () => {
 
 test("signed tokens are accepted on streams and over HTTP, and others are rejected", async () => {
   const endpoints = `127.0.0.1:${server.ports.grpc}`;
-  const producer = createProducer({ endpoints, token: () => tokenOf("p", ["producer"]) });
-  const { id } = await producer.enqueue("mail", { to: "a" });
+  const producer = createClient({ grpc: endpoints, token: () => tokenOf("p", ["producer"]) });
+  const { id } = await producer.tasks.enqueue("mail", { to: "a" });
   let worked: (payload: unknown) => void;
   const done = new Promise<unknown>((resolve) => {
     worked = resolve;
   });
-  const worker = createWorker(
-    { endpoints, token: () => tokenOf("w", ["worker"]) },
-    { queues: ["mail"], handler: (task) => worked(task.json()) },
-  );
+  const worker = createClient({
+    grpc: endpoints,
+    token: () => tokenOf("w", ["worker"]),
+  }).createWorker({ queues: ["mail"], handler: (task) => worked(task.json()) });
   await worker.start();
   assert.deepEqual(await done, { to: "a" });
   await worker.stop();
-  const http = createHttpClient({ endpoints: server.url, token: () => tokenOf("r", ["producer"]) });
-  assert.equal((await http.getTask(id)).id, id);
+  const http = createClient(server.url, {
+    transport: "http",
+    token: () => tokenOf("r", ["producer"]),
+  });
+  assert.equal((await http.tasks.get(id)).id, id);
   await producer.close();
 
   const asked = async (token: string): Promise<number> => {

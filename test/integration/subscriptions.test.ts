@@ -1,7 +1,7 @@
 /** A worker's URL is called when there is work, also after the node was killed and started again. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createHttpClient } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { makeDirectory, startServer } from "./process.ts";
 import { WebhookReceiver } from "./webhook-receiver.ts";
@@ -18,11 +18,11 @@ test("a subscriber is notified of work until it unsubscribes", async () => {
   const directory = makeDirectory();
   const receiver = await WebhookReceiver.start(() => 204);
   const first = await startServer(directory.path);
-  const http = createHttpClient({ endpoints: first.url });
+  const http = createClient(first.url, { transport: "http" });
   const terms = { minIntervalSeconds: 1 };
-  const { subscriptionId } = await http.subscribe(receiver.url, ["mail"], terms);
-  await http.create("other", 1);
-  await http.create("mail", 1);
+  const { subscriptionId } = await http.workers.subscribe(receiver.url, ["mail"], terms);
+  await http.tasks.enqueue("other", 1);
+  await http.tasks.enqueue("mail", 1);
   await until(() => receiver.calls > 0, "a call");
   assert.match(String(receiver.last?.body), /"type":"queue\.ready".*"eventType":"mail"/u);
   first.signal("SIGKILL");
@@ -30,10 +30,10 @@ test("a subscriber is notified of work until it unsubscribes", async () => {
   const before = receiver.calls;
   const second = await startServer(directory.path);
   await until(() => receiver.calls > before, "a call by the next process");
-  const again = createHttpClient({ endpoints: second.url });
-  await again.renewSubscription(subscriptionId);
-  await again.unsubscribe(subscriptionId);
-  await assert.rejects(again.renewSubscription(subscriptionId), /no such subscription/u);
+  const again = createClient(second.url, { transport: "http" });
+  await again.workers.renewSubscription(subscriptionId);
+  await again.workers.unsubscribe(subscriptionId);
+  await assert.rejects(again.workers.renewSubscription(subscriptionId), /no such subscription/u);
   second.signal("SIGTERM");
   await second.ended;
   await receiver.stop();

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { createProducer, createWorker } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { DocumentBlocks } from "./document-blocks.ts";
 import { OtlpReceiver } from "./otlp-receiver.ts";
 import { type Env, makeDirectory, type Server, startServer } from "./process.ts";
@@ -41,13 +41,16 @@ async function run(
   receiver.metrics.clear();
   const server = await startServer(join(directory.path, name), env);
   const endpoints = `127.0.0.1:${server.ports.grpc}`;
-  const producer = createProducer({ endpoints });
+  const producer = createClient({ grpc: endpoints });
   const tasks = [parentOf("a"), parentOf("b"), parentOf("c", "00")];
-  await producer.enqueueBatch(
+  await producer.tasks.enqueueMany(
     tasks.map((traceParent) => ({ queue: "mail", payload: 1, traceParent })),
   );
   const ended: unknown[] = [];
-  const worker = createWorker({ endpoints }, { queues: ["mail"], handler: () => undefined });
+  const worker = createClient({ grpc: endpoints }).createWorker({
+    queues: ["mail"],
+    handler: () => undefined,
+  });
   await new Promise<void>((resolve) => {
     worker.on("completed", () => ended.push(1) === tasks.length && resolve());
     void worker.start();

@@ -3,13 +3,7 @@ import assert from "node:assert/strict";
 import { copyFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import {
-  createHttpClient,
-  createLeaderElector,
-  createProducer,
-  createWorker,
-  type TlsSource,
-} from "../../src/client/index.ts";
+import { createClient, createLeaderElector, type TlsSource } from "../../src/client/index.ts";
 import { TlsLoader } from "../../src/client/tls.ts";
 import { runCli, startCli } from "./cli/run.ts";
 import { freePorts, launchServer, makeDirectory, type Ports, runQuorumq } from "./process.ts";
@@ -73,13 +67,12 @@ test("every kind of client follows a change of certificate, key and CA", async (
   });
   let stopServer = await serve("old", ports);
   const timeout = { timeoutMs: deadlineMs };
-  const http = createHttpClient({ endpoints: url, tls: files, ...timeout });
-  const producer = createProducer({ endpoints: grpc, tls: read }, timeout);
-  const worker = createWorker(
-    { clusters: [{ name: "east", endpoints: grpc }], tls: files },
+  const http = createClient(url, { transport: "http", tls: files, ...timeout });
+  const producer = createClient({ grpc, tls: read, ...timeout });
+  const worker = createClient({ clusters: [{ name: "east", url, grpc }], tls: files }).createWorker(
     { queues: ["sdk"], handler: () => "done", onError: () => undefined },
   );
-  await http.clusterNodes();
+  await http.cluster.getNodes();
   const cli = startCli(["--url", url, ...flagsOf(files), "work", "cli", "--exec", "echo done"]);
   const elector = createLeaderElector({ endpoints: url, tls: read, lock: "l", ttlSeconds: 5 });
   t.after(async () => {
@@ -91,8 +84,8 @@ test("every kind of client follows a change of certificate, key and CA", async (
   await worker.start();
   const assertWorking = async () => {
     for (const queue of ["sdk", "cli"]) {
-      const { id } = await producer.enqueue(queue, 1);
-      const { result } = await http.getResult(id, { waitSeconds: 30 });
+      const { id } = await producer.tasks.enqueue(queue, 1);
+      const { result } = await http.tasks.getResult(id, { waitSeconds: 30 });
       assert.equal(result?.result, "done", cli.output.stderr);
     }
     await until("the elector leads", () => elector.isLeader());
@@ -138,7 +131,11 @@ test("a client that cannot connect says why", async (t) => {
   t.after(await serve("old", ports));
   const files = install("old", "why");
   const url = `https://127.0.0.1:${ports.http}`;
-  await createHttpClient({ endpoints: url, tls: files, timeoutMs: deadlineMs }).clusterNodes();
+  await createClient(url, {
+    transport: "http",
+    tls: files,
+    timeoutMs: deadlineMs,
+  }).cluster.getNodes();
   const foreign = { ...install("new", "foreign"), caFile: files.caFile };
   const mismatched = { ...files, keyFile: foreign.keyFile };
   const cases = [
@@ -151,7 +148,10 @@ test("a client that cannot connect says why", async (t) => {
   const reports = cases.map(([tls, reason]) => {
     let said = "";
     const endpoints = `127.0.0.1:${ports.grpc}`;
-    const worker = createWorker({ endpoints, tls }, { queues: ["a"], handler: () => undefined });
+    const worker = createClient({ grpc: endpoints, tls }).createWorker({
+      queues: ["a"],
+      handler: () => undefined,
+    });
     worker.on("waiting", ({ error }) => {
       said += error.message;
     });
@@ -160,8 +160,8 @@ test("a client that cannot connect says why", async (t) => {
     return until(String(reason), () => reason.test(said));
   });
   await Promise.all(reports);
-  const anonymous = createHttpClient({ endpoints: url, tls: { caFile: files.caFile } });
-  await assert.rejects(anonymous.health(), /may require a client certificate/u);
+  const anonymous = createClient(url, { transport: "http", tls: { caFile: files.caFile } });
+  await assert.rejects(anonymous.cluster.getHealth(), /may require a client certificate/u);
   const { code, stderr } = await runCli(["--url", url, ...flagsOf(mismatched), "status"]);
   assert.equal(code, 78);
   assert.match(stderr, /is not the key of/u);

@@ -3,13 +3,7 @@ import assert from "node:assert/strict";
 import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import {
-  type ClientTls,
-  createHttpClient,
-  createProducer,
-  createWorker,
-  type HttpClient,
-} from "../../src/client/index.ts";
+import { type Client, type ClientTls, createClient } from "../../src/client/index.ts";
 import {
   type Env,
   freePort,
@@ -34,9 +28,9 @@ function envOf(name: string, more: Env = {}): Env {
   };
 }
 
-function clientOf(server: Server, given: ClientTls = tls): HttpClient {
+function clientOf(server: Server, given: ClientTls = tls): Client {
   const endpoints = server.url.replace("http:", "https:");
-  return createHttpClient({ endpoints, tls: given, timeoutMs: deadlineMs });
+  return createClient(endpoints, { transport: "http", tls: given, timeoutMs: deadlineMs });
 }
 
 async function until(what: string, holds: () => Promise<boolean>): Promise<void> {
@@ -71,7 +65,10 @@ describe("one node", () => {
       join(directory.path, "one"),
       envOf("n1", { QUORUMQ_TLS_CLIENTS: "optional", AUTH_TOKENS_FILE: tokens }),
     );
-    await until("the node serves", async () => (await clientOf(server).health()).isReady);
+    await until(
+      "the node serves",
+      async () => (await clientOf(server).cluster.getHealth()).isReady,
+    );
   });
   after(() => stop([server]));
 
@@ -81,25 +78,25 @@ describe("one node", () => {
       cert: readFileSync(pem("billing")),
       key: readFileSync(pem("billing-key")),
     };
-    await assert.rejects(clientOf(server).create("a", 1), { code: "unauthenticated" });
-    const { id } = await clientOf(server, billing).create("a", 1);
+    await assert.rejects(clientOf(server).tasks.enqueue("a", 1), { code: "unauthenticated" });
+    const { id } = await clientOf(server, billing).tasks.enqueue("a", 1);
     const endpoints = `127.0.0.1:${server.ports.grpc}`;
-    const producer = createProducer({ endpoints, tls: billing });
-    const second = await producer.enqueue("a", 2);
+    const producer = createClient({ grpc: endpoints, tls: billing });
+    const second = await producer.tasks.enqueue("a", 2);
     const seen: unknown[] = [];
-    const worker = createWorker(
-      { endpoints, tls: billing },
-      { queues: ["a"], handler: (task) => void seen.push(task.json()) },
-    );
+    const worker = createClient({ grpc: endpoints, tls: billing }).createWorker({
+      queues: ["a"],
+      handler: (task) => void seen.push(task.json()),
+    });
     await worker.start();
     for (const one of [id, second.id]) {
-      await clientOf(server, billing).getResult(one, { waitSeconds: 20 });
+      await clientOf(server, billing).tasks.getResult(one, { waitSeconds: 20 });
     }
     assert.deepEqual(seen.sort(), [1, 2]);
     await worker.stop();
     await producer.close();
-    const untrusting = createProducer({ endpoints, tls }, { timeoutMs: 5_000 });
-    await assert.rejects(untrusting.enqueue("a", 3), { code: "unauthenticated" });
+    const untrusting = createClient({ grpc: endpoints, tls, timeoutMs: 5_000 });
+    await assert.rejects(untrusting.tasks.enqueue("a", 3), { code: "unauthenticated" });
     await untrusting.close();
   });
 
@@ -118,18 +115,15 @@ describe("one node", () => {
     }
     assert.equal((await fetch(`http://127.0.0.1:${server.ports.metrics}/metrics`)).status, 400);
     await assert.rejects(
-      createHttpClient({
-        endpoints: server.url.replace("http:", "https:"),
+      createClient(server.url.replace("http:", "https:"), {
+        transport: "http",
         tls: {},
         timeoutMs: 500,
-      }).health(),
+      }).cluster.getHealth(),
       /certificate/,
     );
-    const producer = createProducer(
-      { endpoints: `127.0.0.1:${server.ports.grpc}` },
-      { timeoutMs: 5_000 },
-    );
-    await assert.rejects(producer.enqueue("a", 3), /TLS/);
+    const producer = createClient({ grpc: `127.0.0.1:${server.ports.grpc}`, timeoutMs: 5_000 });
+    await assert.rejects(producer.tasks.enqueue("a", 3), /TLS/);
     await producer.close();
   });
 
@@ -144,7 +138,7 @@ describe("one node", () => {
     signal("SIGHUP");
     await untilLogged("certificates reloaded");
     // The name in the certificate is n2 now.
-    await clientOf(server, { ...tls, serverName: "n2" }).health();
+    await clientOf(server, { ...tls, serverName: "n2" }).cluster.getHealth();
     writeFileSync(pem("n1"), cert);
     writeFileSync(pem("n1-key"), key);
   });
@@ -170,11 +164,11 @@ test("three nodes form a cluster; one without TLS takes part while TLS is option
   ];
   const [first, , third] = servers as [Server, Server, Server];
   await until("all are voters", async () => {
-    const { groups } = await clientOf(first).raftStatus();
+    const { groups } = await clientOf(first).cluster.getRaftStatus();
     return groups.every(({ voters }) => voters.length === 3);
   });
   // In plaintext, because the leader may be the node without TLS.
-  await createHttpClient({ endpoints: first.url, timeoutMs: deadlineMs }).create("a", 1);
+  await createClient(first.url, { transport: "http", timeoutMs: deadlineMs }).tasks.enqueue("a", 1);
   assert.equal((await fetch(`${third.url}/readyz`)).status, 200);
   await stop(servers);
 });

@@ -1,7 +1,7 @@
 /** A claim that waits at one node gets a task that becomes claimable at another, with no producer. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createWorker } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster/cluster.ts";
 
 let cluster: Cluster;
@@ -123,7 +123,7 @@ const claimants: Record<string, (queue: string, node: ClusterNode) => Promise<un
       hasRun = true;
     };
     const options = { queues: ["unused", queue], concurrency: 1, prefetch: 4, handler };
-    const worker = createWorker({ endpoints: `127.0.0.1:${ports.grpc}` }, options);
+    const worker = createClient({ grpc: `127.0.0.1:${ports.grpc}` }).createWorker(options);
     worker.on("error", () => undefined);
     try {
       await worker.start();

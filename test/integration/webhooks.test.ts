@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { createHmac } from "node:crypto";
 import { test } from "node:test";
-import { createHttpClient, createProducer, createWorker } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { runCli } from "./cli/run.ts";
 import { producers, send, targetOf } from "./maxima/clients.ts";
@@ -31,31 +31,40 @@ test("every finished task is reported, and an unresponsive receiver delays no ot
   ]);
   const server = await startServer(directory.path, { WEBHOOK_HMAC_SECRET: "configured" });
   const endpoints = `127.0.0.1:${server.ports.grpc}`;
-  const http = createHttpClient({ endpoints: server.url });
-  await http.setQueue("$webhook", { backoffPolicy: "fixed", backoffSeconds: 0.05 });
-  const producer = createProducer({ endpoints });
-  const worker = createWorker(
-    { endpoints },
-    { queues: ["a"], concurrency: 50, handler: (task) => ({ got: task.json() }) },
-  );
+  const http = createClient(server.url, { transport: "http" });
+  await http.queues.set("$webhook", { backoffPolicy: "fixed", backoffSeconds: 0.05 });
+  const producer = createClient({ grpc: endpoints });
+  const worker = createClient({ grpc: endpoints }).createWorker({
+    queues: ["a"],
+    concurrency: 50,
+    handler: (task) => ({ got: task.json() }),
+  });
   const payloads = Array.from({ length: taskCount }, (_, i) => i);
-  await producer.enqueueMany("a", payloads, { webhook: silent.url });
-  const made = await producer.enqueueMany("a", payloads, { webhook: good.url });
+  await producer.tasks.enqueueMany(
+    payloads.map((payload) => ({ queue: "a", payload, webhook: silent.url })),
+  );
+  const made = await producer.tasks.enqueueMany(
+    payloads.map((payload) => ({ queue: "a", payload, webhook: good.url })),
+  );
   await worker.start();
   await until(() => good.delivered.size === taskCount, "all are delivered");
-  const ids = made.map((one) => ("id" in one ? one.id : ""));
+  const ids = made.map((one) => (one.kind === "created" ? one.handle.id : ""));
   assert.deepEqual([...good.delivered.keys()].sort(), ids.sort());
   const [body] = good.bodies;
   assert.deepEqual([body?.["type"], body?.["eventType"]], ["task.completed", "a"]);
   assert.ok(silent.calls > 0);
   const { headers = {}, body: text = "" } = good.last ?? {};
   // The calls were signed before this rotation.
-  const { previousSecret: secret = "" } = await http.rotateWebhookSecret();
+  const { previousSecret: secret = "" } = await http.webhooks.rotateSecret();
   const content = `${headers["webhook-id"]}.${headers["webhook-timestamp"]}.${text}`;
   const key = Buffer.from(secret.replace("whsec_", ""), "base64");
   const signature = createHmac("sha256", key).update(content).digest("base64");
   assert.ok(headers["webhook-signature"]?.includes(signature), "the tenant's secret has signed");
-  const { tasks } = await http.listTasks({ queue: "$webhook", state: "completed", limit: 1 });
+  const { items: tasks } = await http.tasks.list({
+    queue: "$webhook",
+    state: "completed",
+    limit: 1,
+  });
   assert.equal(tasks.length, 1);
   await Promise.all([producer.close(), worker.stop(), silent.stop()]);
   server.signal("SIGTERM");
@@ -76,8 +85,7 @@ test("a URL with a private address is rejected wherever it is submitted", async 
   const { http } = target;
   const env = { QUORUMQ_URL: target.url };
   const task = { queue: "a", payload: 1 };
-  const step = { name: "first", queue: "a", payload: 1 };
-  await http.createWorkflow([step], { key: "w" });
+  await http.workflows.create({ id: "w", tasks: { first: task } });
   const ways: ((webhook: string) => Promise<unknown>)[] = [
     ...Object.values(producers).flatMap((create) =>
       [1, 2].map(
@@ -89,12 +97,12 @@ test("a URL with a private address is rejected wherever it is submitted", async 
       ),
     ),
     (webhook) => send(target, "POST /codeq/tasks", { command: "a", payload: 1, webhook }),
-    (webhook) => http.createUnique("a", 1, { uniqueKey: "k", webhook }),
-    (webhook) => http.createWorkflow([{ ...step, webhook }]),
-    (webhook) => http.addWorkflowTasks("w", [{ ...step, name: "second", webhook }]),
+    (webhook) => http.tasks.enqueue("a", 1, { uniqueKey: "k", webhook }),
+    (webhook) => http.workflows.create({ tasks: { first: { ...task, webhook } } }),
+    (webhook) => http.workflows.addTasks("w", { second: { ...task, webhook } }),
     (webhook) => send(target, "PUT /schedules/s", { ...task, everySeconds: 3600, webhook }),
-    (webhook) => http.setQueue("a", { webhook }),
-    (url) => http.subscribe(url, ["idle"]),
+    (webhook) => http.queues.set("a", { webhook }),
+    (url) => http.workers.subscribe(url, ["idle"]),
     async (webhook) => {
       const { code, stderr } = await runCli(["enqueue", "a", "1", "--webhook", webhook], { env });
       if (code !== 0) throw new Error(stderr);

@@ -3,22 +3,19 @@
  * result of its dependencies plus one. Prints `ran <name> <lease token> <dependencies> <completed
  * dependencies>`.
  */
-import { createWorker } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 
 const [, , endpoints = "", queue = ""] = process.argv;
-const worker = createWorker(
-  { endpoints },
-  {
-    queues: [queue],
-    concurrency: 10,
-    leaseSeconds: 2,
-    handler: ({ step, leaseToken, results }) => {
-      const before = Object.values(results);
-      const completed = before.filter(({ state }) => state === "completed");
-      console.log(`ran ${step} ${leaseToken} ${before.length} ${completed.length}`);
-      return Math.max(0, ...before.map(({ result }) => Number(result))) + 1;
-    },
+const worker = createClient({ grpc: endpoints }).createWorker({
+  queues: [queue],
+  concurrency: 10,
+  leaseSeconds: 2,
+  handler: ({ workflowTask, leaseToken, results }) => {
+    const before = Object.values(results);
+    const completed = before.filter(({ state }) => state === "completed");
+    console.log(`ran ${workflowTask} ${leaseToken} ${before.length} ${completed.length}`);
+    return Math.max(0, ...before.map(({ result }) => Number(result))) + 1;
   },
-);
+});
 await worker.start();
 console.log("started");

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { createHttpClient, type WorkflowItem } from "../../src/client/index.ts";
+import { createClient } from "../../src/client/index.ts";
 import { Cluster } from "./cluster/cluster.ts";
 
 const script = fileURLToPath(new URL("workflow-child.ts", import.meta.url));
@@ -27,27 +27,34 @@ export async function runWorkflowUnderKills(runs: Runs): Promise<void> {
   cluster.onStop(() => workers.stop());
   try {
     await cluster.newestLevel();
-    const http = createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
+    const http = createClient(
+      cluster.nodes.map(({ url }) => url),
+      { transport: "http" },
+    );
     await Promise.all(queues.map((queue) => workers.start(queue)));
     const tasks = itemsOf(runs);
-    await http.createWorkflow(tasks, { key: "large" });
+    const workflowConfig = {
+      id: "large",
+      tasks: Object.fromEntries(tasks.map(({ name, ...task }) => [name, task])),
+    };
+    await http.workflows.create(workflowConfig);
     for (let i = 0; i < kills; i++) {
       const done = ((i + 1) * tasks.length) / (kills + 1);
       await cluster.until(
         `${done} tasks`,
-        async () => ((await http.workflow("large")).counts.completed >= done ? true : null),
+        async () => ((await http.workflows.get("large")).counts.completed >= done ? true : null),
         withinMs,
       );
       const leader = await cluster.leader(i % 2);
       await Promise.all([leader.kill(), workers.replace(queues[i % 2] ?? "")]);
-      const again = await http.createWorkflow(tasks, { key: "large" });
+      const again = await http.workflows.create(workflowConfig);
       assert.equal(again.duplicate, true);
       await leader.start();
     }
     const workflow = await cluster.until(
       "the end of the workflow",
       async () => {
-        const now = await http.workflow("large");
+        const now = await http.workflows.get("large");
         return now.state === "active" ? null : now;
       },
       withinMs,
@@ -57,17 +64,17 @@ export async function runWorkflowUnderKills(runs: Runs): Promise<void> {
     workers.check(runs);
     // Results propagated along every edge, so the last layer's result is the number of layers.
     const [last] = workflow.tasks.slice(-1);
-    const { result } = await http.getResult(last?.taskId ?? "");
+    const { result } = await http.tasks.getResult(last?.taskId ?? "");
     assert.equal(result?.result, layers);
     const made = [];
-    for await (const { id } of http.allTasks({ limit: 1000 })) made.push(id);
+    for await (const { id } of http.tasks.list({ limit: 1000 })) made.push(id);
     assert.equal(made.length, layers * width, "no task was made twice");
   } finally {
     await cluster.stop();
   }
 }
 
-function itemsOf({ layers, width }: Runs): WorkflowItem[] {
+function itemsOf({ layers, width }: Runs) {
   return Array.from({ length: layers * width }, (_, i) => {
     const layer = Math.floor(i / width);
     const before = Array.from({ length: layer === 0 ? 0 : width }, (_, n) => `t${layer - 1}.${n}`);

@@ -5,11 +5,6 @@ const MiB = 1024 * 1024;
 export const clientConstants = {
   /** Create frames sent and not yet acknowledged, and their payload bytes. */
   clientWindowFrames: 32,
-  /** The most HTTP calls that share a request, and the longest JSON of such a call. */
-  clientMergedCalls: 32,
-  clientMergedCallChars: 8192,
-  /** How long HTTP calls are sent one by one after a server has rejected a request with several. */
-  clientUnmergedMs: 60_000,
   /**
    * How long an idle HTTP connection is kept, as in fetch. It is below the usual timeouts of servers
    * and proxies, because a request on a connection that they are closing has an unknown outcome.

@@ -76,7 +76,7 @@ const ruleNames = [
 ] as const;
 
 /** The options of a schedule, without those of its tasks. */
-export const scheduleOptionNames = [
+const scheduleOptionNames = [
   ...ruleNames,
   "spreadSeconds",
   "overlap",

@@ -174,7 +174,7 @@ export function createWorkflowCalls(api: Api, owner: HandleOwner): WorkflowCalls
 }
 
 /** Creates a workflow, and returns the server's response. */
-export function createWorkflowRecord(
+function createWorkflowRecord(
   { http, calls }: Api,
   workflow: Omit<WorkflowConfig, "tasks"> & { readonly tasks: WorkflowTasks },
   options: CallOptions | undefined,

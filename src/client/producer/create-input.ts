@@ -22,7 +22,6 @@ import { invalidArgument } from "../errors.ts";
 import { isDate, isUint8Array, utf8Bytes } from "../host.ts";
 import type { TimeInput } from "../http/types/common.ts";
 import { rejectDataLoss, toJson } from "../json-loss.ts";
-import type { AnyTasks, QueueOf } from "../task-map.ts";
 
 /** The options of a task. Omitted options take the queue's or the server's default. */
 export interface TaskOptions extends TaskFieldsInput, UniqueFields {
@@ -45,16 +44,11 @@ export interface TaskOptions extends TaskFieldsInput, UniqueFields {
   readonly idempotencyKey?: string | undefined;
 }
 
-/** An item of `enqueueBatch`: a union with one member per queue of the task map. */
-export type EnqueueItem<Tasks extends object = AnyTasks> = {
-  readonly [Queue in QueueOf<Tasks>]: ItemOf<Queue, Tasks[Queue]>;
-}[QueueOf<Tasks>];
-
-/** A task to enqueue on one specific queue. */
-export interface ItemOf<Queue extends string, Payload> extends TaskOptions {
-  readonly queue: Queue;
+/** An item of `enqueueBatch`. */
+export interface EnqueueItem extends TaskOptions {
+  readonly queue: string;
   /** A Uint8Array is stored byte for byte; any other value is encoded as JSON. */
-  readonly payload: Payload;
+  readonly payload: unknown;
 }
 
 const fieldNames = taskFieldList.map(({ name }) => name);

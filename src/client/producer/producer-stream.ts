@@ -30,7 +30,6 @@ import {
   taskIdBytes,
   writeTaskId,
 } from "../../base/task/id.ts";
-import { withCurrentTaskNames } from "../deprecated/fields.ts";
 import { producerClosed, QuorumQError } from "../errors.ts";
 import {
   type ConnectOptions,
@@ -73,10 +72,6 @@ export interface ProducerStreamOptions extends ConnectOptions {
 export interface ProducerStream extends TaskStream {
   /** The number of unacknowledged frames. */
   readonly inFlight: number;
-  /** @deprecated Use `hasCapacity`. */
-  readonly hasRoom: boolean;
-  /** @deprecated Use `lastError`. */
-  readonly trouble: string;
   /** Connects now, and not only for the first frame. */
   connect(): void;
   /** Like `send`, for 1..256 payloads with the same options. */
@@ -185,7 +180,7 @@ class RawProducerStream implements ProducerStream {
           this.lost();
           events?.lost?.(error);
         },
-        outage: (error) => (events?.outage ?? events?.waits)?.call(events, error),
+        outage: (error) => events?.outage?.(error),
         refused: (error) => {
           this.failAll(error);
           events?.rejected?.(error);
@@ -197,14 +192,6 @@ class RawProducerStream implements ProducerStream {
   get hasCapacity(): boolean {
     const slots = this.frames.size - this.messages.piggybacked;
     return slots < this.window && this.bytesInFlight < constants.clientWindowBytes;
-  }
-
-  get hasRoom(): boolean {
-    return this.hasCapacity;
-  }
-
-  get trouble(): string {
-    return this.lastError;
   }
 
   get inFlight(): number {
@@ -221,7 +208,7 @@ class RawProducerStream implements ProducerStream {
 
   encodeOptions(queue: string, given: TaskOptions, known?: ReadonlySet<string>): EncodedOptions {
     const { clock } = this.connection.effects;
-    return encodeGrpcOptions(queue, withCurrentTaskNames(given), known, clock);
+    return encodeGrpcOptions(queue, given, known, clock);
   }
 
   send(parts: readonly StreamPart[], done: (outcome: FrameOutcome) => void): SentFrame {

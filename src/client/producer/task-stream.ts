@@ -19,8 +19,6 @@ export interface ProducerStreamEvents {
    * Called after several seconds without a working connection, with each address and its failure.
    */
   outage?(error: QuorumQError): void;
-  /** @deprecated Use `outage`. */
-  waits?(error: QuorumQError): void;
   /** Called when the server has rejected the client. The next frame connects again. */
   rejected?(error: QuorumQError): void;
 }

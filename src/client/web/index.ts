@@ -28,7 +28,7 @@ function needsNode(name: string): () => never {
 }
 
 const workerPlatform: WorkerPlatform = {
-  connectGrpc: needsNode("transport: gRPC"),
+  openGrpcTransport: needsNode("transport: gRPC"),
   createSandboxes: needsNode("sandbox"),
 };
 

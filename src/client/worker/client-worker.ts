@@ -24,7 +24,12 @@ import { type Worker, workerOptionNames } from "./options.ts";
 import { checkGrpcQueues } from "./permissions.ts";
 import { sandboxMark } from "./sandbox/messages.ts";
 import { StreamWorker } from "./stream-worker.ts";
-import type { WorkerConnection } from "./transport.ts";
+import type {
+  ClaimSettings,
+  TransportEvents,
+  WorkerConnection,
+  WorkerTransport,
+} from "./transport.ts";
 import { payloadValueOf, type TaskHandler } from "./worker-task.ts";
 
 /** The sandboxes of one definition. See sandbox/pool.ts. */
@@ -36,7 +41,11 @@ export interface Sandboxes {
 
 /** The parts of a worker that need Node.js. */
 export interface WorkerPlatform {
-  connectGrpc(connect: ConnectOptions): WorkerConnection;
+  openGrpcTransport(
+    connect: ConnectOptions,
+    settings: ClaimSettings,
+    events: TransportEvents,
+  ): WorkerTransport;
   /** @throws QuorumQError invalid_argument if the runtime has no sandboxes */
   createSandboxes(name: string, options: SandboxOptions, effects: ClientEffects): Sandboxes;
 }
@@ -124,7 +133,7 @@ function connectionOf(
         const grpc = await cluster.findGrpc();
         if (grpc !== null) {
           await checkGrpcQueues(cluster, settings.queues);
-          return platform.connectGrpc({ ...grpc, effects }).open(settings, events);
+          return platform.openGrpcTransport({ ...grpc, effects }, settings, events);
         }
         if (cluster.settings.transport !== "http") warnOfFallback(cluster, prefetch);
         return new HttpTransport(cluster, settings, events);

@@ -6,9 +6,7 @@ import { deferSuspension } from "../steps/link.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
 import { isBoundTask } from "../tasks/prepare.ts";
 import { parseOrFail } from "./definition-handler.ts";
-import type { TaskContext, TaskOf, TaskOutcome } from "./worker-task.ts";
-
-type CurrentTask = TaskOf<string, unknown>;
+import type { TaskContext, TaskOutcome, WorkerTask } from "./worker-task.ts";
 
 /** A context before its `results` are final. */
 export type OpenContext = {
@@ -18,7 +16,7 @@ export type OpenContext = {
 const noResults = Object.freeze({});
 
 /** Extends the worker's context in place, because a copy would evaluate its getters. */
-export function extendContext(base: TaskContext, task: CurrentTask, client: Client): OpenContext {
+export function extendContext(base: TaskContext, task: WorkerTask, client: Client): OpenContext {
   const context = base as OpenContext;
   context.task = task;
   context.progress = task.progress;
@@ -51,7 +49,7 @@ export async function readResults(
   return Object.fromEntries(await Promise.all(entries));
 }
 
-function outcomeOf({ results }: CurrentTask, name: string): TaskOutcome | undefined {
+function outcomeOf({ results }: WorkerTask, name: string): TaskOutcome | undefined {
   return Object.hasOwn(results, name) ? results[name] : undefined;
 }
 

@@ -167,7 +167,7 @@ export class LeasedTask implements ProgressReporter {
   }
 
   /** Creates the context for a handler that is about to start. */
-  context(leases: HeartbeatSender, parent: ClientLogger, stepHost: StepHost | null): TaskContext {
+  context(leases: HeartbeatSender, parent: ClientLogger, stepHost: StepHost): TaskContext {
     this.leases = leases;
     this.stepHost = stepHost;
     return createTaskContext(this, parent);
@@ -182,11 +182,10 @@ export class LeasedTask implements ProgressReporter {
     };
   }
 
-  /** @throws QuorumQError invalid_argument in a deprecated worker */
   stepLink(): LeaseLink {
     if (this.steps !== null) return this.steps;
-    if (this.stepHost === null) throw invalidArgument("step: needs client.createWorker");
-    this.steps = new LeaseLink(this, this.stepHost.batcher);
+    // Only a handler's context calls this, and `context` has set the host.
+    this.steps = new LeaseLink(this, (this.stepHost as StepHost).batcher);
     if (this.aborted !== null) this.steps.abort(this.aborted);
     return this.steps;
   }

@@ -6,7 +6,6 @@ import type { Emits } from "../emitter.ts";
 import { invalidArgument, type QuorumQError } from "../errors.ts";
 import type { WorkerEvents } from "../events.ts";
 import { checkQueueName } from "../producer/create-input.ts";
-import type { AnyTasks, QueueOf } from "../task-map.ts";
 import type { StopOptions } from "./shutdown.ts";
 import type { TaskHandler } from "./worker-task.ts";
 
@@ -26,10 +25,10 @@ export const workerOptionNames = [
 ] as const;
 
 /** @typeParam Tasks - the payload type of each queue; by default any queue has any payload */
-export interface WorkerOptions<Tasks extends object = AnyTasks> {
+export interface WorkerOptions {
   /** The queues to claim from. Defaults to all that the token allows. */
-  readonly queues?: readonly QueueOf<Tasks>[] | undefined;
-  readonly handler: TaskHandler<Tasks>;
+  readonly queues?: readonly string[] | undefined;
+  readonly handler: TaskHandler;
   /** The maximum number of handlers that run at the same time, 1..2000. Defaults to 10. */
   readonly concurrency?: number | undefined;
   /**
@@ -86,7 +85,7 @@ export interface WorkerOptions<Tasks extends object = AnyTasks> {
  * worker.on("dead", ({ task, error }) => alert(task.queue, error));
  * worker.once("drained", () => worker.stop());
  */
-export interface Worker<Tasks extends object = AnyTasks> extends Emits<WorkerEvents<Tasks>> {
+export interface Worker extends Emits<WorkerEvents> {
   /**
    * Connects and starts claiming tasks. Resolves once the first connection is established.
    * @throws QuorumQError, such as unauthenticated or permission_denied, if the server rejects the

@@ -60,7 +60,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
   private readonly settler: Settler;
   private readonly spans: WorkSpans | null;
   private readonly leases: LeaseRenewer;
-  private readonly stepHost: StepHost | null;
+  private readonly stepHost: StepHost;
   private readonly concurrency: number;
   private readonly capacity: number;
   private readonly batch: number;
@@ -145,7 +145,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
     const lose = (held: LeasedTask, reason: QuorumQError): void => this.lose(held, reason);
     this.leases = new LeaseRenewer({ effects, stream, settler, live, lose });
     const suspend: StepHost["suspend"] = (held, request) => this.suspend(held, request);
-    this.stepHost = connection.http ? { batcher: new StepBatcher(connection.http), suspend } : null;
+    this.stepHost = { batcher: new StepBatcher(connection.http), suspend };
   }
 
   start(): Promise<void> {
@@ -236,7 +236,7 @@ export class StreamWorker extends Emitter<WorkerEvents> implements Worker {
       this.warn(new QuorumQError("unknown_outcome", text));
     }
     this.settler.stop();
-    this.stepHost?.batcher.close();
+    this.stepHost.batcher.close();
     await this.stream.close();
     this.emit("stopped", {});
   }

@@ -122,8 +122,8 @@ export interface WorkerConnection {
   readonly effects: ClientEffects;
   readonly logger: ClientLogger;
   readonly tracer: ClientTracer | null;
-  /** Carries the steps of handlers. The deprecated workers have none. */
-  readonly http?: HttpRequester;
+  /** Carries the steps of handlers. */
+  readonly http: HttpRequester;
   /** Creates a transport, which does nothing until `connect` is called. */
   open(settings: ClaimSettings, events: TransportEvents): WorkerTransport;
 }

@@ -64,16 +64,12 @@ export interface WorkerStreamEvents extends Omit<TransportEvents, "tasks" | "res
   tasks(tasks: TaskFrame): void;
   /** Called with the acks for one frame of results, in the same order. */
   resultAcks(acks: ResultAckFrame): void;
-  /** @deprecated Use `outage`. */
-  waits?: TransportEvents["outage"];
 }
 
 /** A low-level worker stream. Messages sent while it is not open are dropped. */
 export interface WorkerStream extends WorkerTransport {
   /** Completes all tasks of a frame, without result values, in one message. */
   complete(tasks: TaskFrame): void;
-  /** @deprecated Use `beginShutdown`. */
-  hurry(): void;
 }
 
 /**
@@ -114,7 +110,7 @@ export function createWorkerStream(
     cluster: (nodes) => events.cluster?.(nodes),
     event: (event) => dispatch(session, event, events),
     lost: (error) => events.lost(error),
-    outage: (error) => (events.outage ?? events.waits)?.call(events, error),
+    outage: (error) => events.outage?.(error),
     refused: (error) => events.refused(error),
   });
   return {
@@ -136,7 +132,6 @@ export function createWorkerStream(
     abandon: ({ id, leaseToken }) => session.write(encodeAbandon(id, leaseToken)),
     move: (reason) => session.move(reason),
     beginShutdown: () => session.beginShutdown(),
-    hurry: () => session.beginShutdown(),
     close: () => new Promise((resolve) => session.close(resolve, encodeStop())),
   };
 }

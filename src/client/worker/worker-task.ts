@@ -7,12 +7,6 @@ import type { Duration } from "../../base/task/duration.ts";
 import type { TaskException } from "../../base/task/exception.ts";
 import { fieldValuesOf, type TaskFieldValues } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
-import {
-  type DeprecatedOutcomeFields,
-  type DeprecatedTaskFields,
-  withOldOutcomeFields,
-  withOldTaskFields,
-} from "../deprecated/fields.ts";
 import { describeThrown, truncateText } from "../error-text.ts";
 import {
   FailTask,
@@ -26,32 +20,19 @@ import { utf8Text } from "../host.ts";
 import { warnDataLoss } from "../json-loss.ts";
 import type { ClientLogger } from "../logger.ts";
 import { encodeValue } from "../producer/create-input.ts";
-import type { AnyTasks, JsonOf, QueueOf } from "../task-map.ts";
 import { exceptionOf } from "./exception.ts";
 
-/**
- * A claimed task as passed to the handler: a union with one member per queue of the task map,
- * discriminated by `queue`.
- *
- * @example if (task.queue === "mail") await send(task.json().to);
- */
-export type WorkerTask<Tasks extends object = AnyTasks> = {
-  readonly [Queue in QueueOf<Tasks>]: TaskOf<Queue, Tasks[Queue]>;
-}[QueueOf<Tasks>];
-
-/** A claimed task of one specific queue. */
-export interface TaskOf<Queue extends string, Payload>
-  extends TaskFieldValues,
-    DeprecatedTaskFields {
+/** A claimed task. */
+export interface WorkerTask extends TaskFieldValues {
   readonly id: string;
-  readonly queue: Queue;
+  readonly queue: string;
   /** The payload's bytes exactly as enqueued; empty for a null payload. In the web build it is a Uint8Array. */
   readonly payload: Buffer;
   /**
-   * Parses the payload as JSON. Its type comes from the task map and is not checked at run time.
+   * Parses the payload as JSON.
    * @throws SyntaxError if the payload is not JSON
    */
-  json(): JsonOf<Payload>;
+  json(): unknown;
   readonly priority: number;
   /** The number of this attempt, starting at 1. */
   readonly attempt: number;
@@ -62,7 +43,7 @@ export interface TaskOf<Queue extends string, Payload>
   /** A number that increases with every claim of the task. It can serve as a fencing token. */
   readonly leaseToken: number;
   /** The outcomes of the task's predecessors in its workflow, by name. */
-  readonly results: Readonly<Record<string, TaskOutcome & DeprecatedOutcomeFields>>;
+  readonly results: TaskOutcomes;
   /**
    * Reports the task's progress, which is shown when the task is read. Only the latest report is
    * sent, about once a second. A report may be lost if the connection breaks.
@@ -136,10 +117,7 @@ export interface TaskContext {
  * attempt, or `RetryTask` to choose the retry delay. Any other error fails the attempt with its
  * message, and the task is retried under the backoff policy while attempts remain.
  */
-export type TaskHandler<Tasks extends object = AnyTasks> = (
-  task: WorkerTask<Tasks>,
-  context: TaskContext,
-) => unknown;
+export type TaskHandler = (task: WorkerTask, context: TaskContext) => unknown;
 
 export type TaskSettlement =
   | { readonly kind: "complete"; readonly result: Uint8Array | null }
@@ -189,22 +167,21 @@ export function toWorkerTask(task: ReceivedTask, reporter: ProgressReporter): Wo
     progress: (share, text = "") => reporter.progress(share, text),
     log: (line) => reporter.log(line),
   };
-  return task.fields === null
-    ? view
-    : withOldTaskFields(Object.assign(view, fieldValuesOf(task.fields)));
+  return task.fields === null ? view : Object.assign(view, fieldValuesOf(task.fields));
 }
 
 const noResults = Object.freeze({});
 
 function outcomesOf(results: readonly DependencyResult[]): WorkerTask["results"] {
   const outcomes = results.map(({ name, taskId, state, result, error, isLeftOut }) => {
-    const known = {
+    const outcome = {
       taskId: taskId || undefined,
       state,
       error: error || undefined,
       omitted: isLeftOut,
+      result: jsonOrBytes(result),
     };
-    return [name, withOldOutcomeFields({ ...known, result: jsonOrBytes(result) })] as const;
+    return [name, outcome] as const;
   });
   return Object.fromEntries(outcomes);
 }

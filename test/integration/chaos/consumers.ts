@@ -1,9 +1,9 @@
 /** The workers, candidates and group members of a chaos run. They live through all of its faults. */
 import { setTimeout as sleep } from "node:timers/promises";
 import {
+  createClient,
   createLeaderElector,
   createOwner,
-  createWorker,
   type Worker,
   type WorkerTask,
 } from "../../../src/client/index.ts";
@@ -80,7 +80,7 @@ export class Consumers {
     };
     const shared = [streamed, limited, queues.workflow, queues.ordered];
     const options = { queues: shared, handler, concurrency: 3, leaseSeconds: leaseMs / 1000 };
-    const worker = createWorker({ endpoints }, options);
+    const worker = createClient({ grpc: endpoints }).createWorker(options);
     worker.on("completed", ({ task }) => {
       const settles = byLease.get(leaseOf(task))?.settles ?? [];
       if (settles[0]) settles[0] = { ...settles[0], outcome: "ok", endMs: recorder.now() };

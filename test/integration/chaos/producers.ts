@@ -1,5 +1,5 @@
 /** The producers of a chaos run, one per feature. Together they create about 12 tasks per second. */
-import { createProducer, type Producer, type QuorumQError } from "../../../src/client/index.ts";
+import { type Client, createClient, type QuorumQError } from "../../../src/client/index.ts";
 import { type NewTask, queues } from "./history.ts";
 import { Loops } from "./loops.ts";
 import type { Dice } from "./plan.ts";
@@ -13,7 +13,7 @@ export class Producers {
   private readonly recorder: Recorder;
   private readonly dice: Dice;
   private readonly loops: Loops;
-  private readonly stream: Producer;
+  private readonly stream: Client;
   /** The newest task of each key in the ordered queue. */
   private readonly tails = new Map<string, string>();
 
@@ -21,7 +21,7 @@ export class Producers {
   constructor(recorder: Recorder, dice: Dice, endpoints: readonly string[]) {
     this.recorder = recorder;
     this.dice = dice;
-    this.stream = createProducer({ endpoints });
+    this.stream = createClient({ grpc: endpoints });
     this.stream.on("waiting", () => undefined);
     this.loops = new Loops(recorder);
     this.loops.start(600, (n) => this.plain(n));
@@ -56,7 +56,7 @@ export class Producers {
     const { recorder } = this;
     const task = { queue: queues.streamed, name: `s${n}` };
     const startMs = recorder.now();
-    const result = await this.stream.enqueue(task.queue, task.name).then(
+    const result = await this.stream.tasks.enqueue(task.queue, task.name).then(
       ({ id }) => ({ outcome: "ok", id }) as const,
       ({ code, message }: QuorumQError) => recorder.failure(`enqueue (${message})`, { code }),
     );
@@ -105,7 +105,7 @@ export class Producers {
       after: after.map((before) => `${key}.${before}`),
     }));
     const items = tasks.map((task) => ({ ...requestOf(task), name: task.name, after: task.after }));
-    const reply = await this.recorder.send("POST /workflows", { key, tasks: items });
+    const reply = await this.recorder.send("POST /workflows", { id: key, tasks: items });
     for (const task of tasks) this.recorder.created(task, reply);
   }
 

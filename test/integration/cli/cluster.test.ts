@@ -1,7 +1,7 @@
 /** The command line with a cluster: nodes, members, leaders, and a node that is down. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { createHttpClient, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { type CliEnd, runCli } from "./run.ts";
 
@@ -49,30 +49,31 @@ test("status shows all nodes and shards with their leaders, through any node", a
 
 test("every node shows the address and the client of the worker that holds a task", async (t) => {
   const leader = await cluster.leader();
-  const http = createHttpClient({ endpoints: leader.url });
+  const http = createClient(leader.url, { transport: "http" });
   const post = (path: string, body: object, agent: string) =>
     fetch(`${leader.url}/v1/tasks${path}`, {
       method: "POST",
       headers: { "content-type": "application/json", "user-agent": agent },
       body: JSON.stringify(body),
     });
-  const { id } = await http.create("held", 1, { idempotencyKey: "held" });
+  const { id } = await http.tasks.enqueue("held", 1, { idempotencyKey: "held" });
   const expect = async (client: RegExp): Promise<void> => {
     for (const { url } of cluster.nodes) {
-      const worker = await createHttpClient({ endpoints: url }).getTaskWorker(id);
+      const worker = await createClient(url, { transport: "http" }).tasks.getWorker(id);
       assert.equal(worker?.address, "127.0.0.1");
       assert.match(worker.client, client);
     }
   };
-  assert.equal(await http.getTaskWorker(id), null);
+  assert.equal(await http.tasks.getWorker(id), null);
   await post("/claim", { queues: ["held"], workerId: "w", waitSeconds: 5 }, "x".repeat(500));
   await expect(/^x{128}$/u);
   await post(`/${id}/abandon`, { workerId: "w" }, "");
   // The same name, so that only the lease tells the two workers apart.
-  const worker = createWorker(
-    { endpoints: `127.0.0.1:${leader.ports.grpc}` },
-    { queues: ["held"], workerId: "w", handler: () => new Promise(() => undefined) },
-  );
+  const worker = createClient({ grpc: `127.0.0.1:${leader.ports.grpc}` }).createWorker({
+    queues: ["held"],
+    workerId: "w",
+    handler: () => new Promise(() => undefined),
+  });
   t.after(() => worker.stop({ graceSeconds: 0 }));
   await Promise.all([new Promise((resolve) => worker.on("started", resolve)), worker.start()]);
   await expect(/^quorumq-js\/\d/u);

@@ -2,17 +2,17 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { createHttpClient, type HttpClient } from "../../../src/client/index.ts";
+import { type Client, createClient } from "../../../src/client/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { reaching, runCli } from "./run.ts";
 
 const directory = makeDirectory();
 let server: Server;
-let http: HttpClient;
+let http: Client;
 
 before(async () => {
   server = await startServer(join(directory.path, "data"), { QUORUMQ_STORAGE_NUM_SHARDS: "4" });
-  http = createHttpClient({ endpoints: server.url });
+  http = createClient(server.url, { transport: "http" });
   await run("queue", "set", "ledger", "--ordered");
 });
 
@@ -30,12 +30,15 @@ async function run(...args: string[]): Promise<string> {
 
 test("a failed task blocks its key visibly, until it is skipped", async () => {
   const key = "account/7";
-  const first = await http.create("ledger", 1, { fairnessKey: key, idempotencyKey: "first" });
-  const second = await http.create("ledger", 2, { fairnessKey: key });
+  const first = await http.tasks.enqueue("ledger", 1, {
+    fairnessKey: key,
+    idempotencyKey: "first",
+  });
+  const second = await http.tasks.enqueue("ledger", 2, { fairnessKey: key });
   await runCli(["work", "ledger", "-n", "1", "--exec", "exit 100"], { env: reaching(server) });
-  const held = await http.getTask(second.id);
+  const held = await http.tasks.get(second.id);
   assert.deepEqual([held.state, held.waitsFor, held.runAt], ["delayed", "earlier task", undefined]);
-  assert.deepEqual((await http.queue("ledger")).blockedKeys, [key]);
+  assert.deepEqual((await http.queues.get("ledger")).blockedKeys, [key]);
   assert.match(
     await run("queue", "blocked", "ledger"),
     new RegExp(`${key} +${first.id} +failed .* 1`, "u"),
@@ -43,20 +46,20 @@ test("a failed task blocks its key visibly, until it is skipped", async () => {
   const metrics = await (await fetch(`${server.url}/metrics`)).text();
   assert.match(metrics, /^quorumq_blocked_keys\{.*queue="ledger".*\} 1$/mu);
   assert.ok((await run("queue", "skip", "ledger", key)).includes(first.id));
-  assert.equal((await http.getTask(second.id)).state, "ready");
-  assert.equal((await http.getTaskByKey("first")).state, "failed");
-  await assert.rejects(http.skipBlockingTask("ledger", key), { code: "not_found" });
+  assert.equal((await http.tasks.get(second.id)).state, "ready");
+  assert.equal((await http.tasks.getByIdempotencyKey("first")).state, "failed");
+  await assert.rejects(http.queues.skip("ledger", key), { code: "not_found" });
 });
 
 test("tasks that cannot be stored in their key's home shard are rejected", async () => {
-  await http.setQueue("source", { copyTo: ["ledger"] });
+  await http.queues.set("source", { copyTo: ["ledger"] });
   const key = "a";
-  const task = { command: "ledger", payload: 1, key };
+  const task = { queue: "ledger", payload: 1, fairnessKey: key };
   const requests = [
     ["POST", "tasks/unique", { ...task, uniqueKey: "u" }],
     ["POST", "workflows", { tasks: [{ ...task, name: "step" }] }],
     ["PUT", "schedules/hourly", { ...task, cron: "0 * * * *" }],
-    ["PUT", "schedules/hourly", { ...task, command: "source", cron: "0 * * * *" }],
+    ["PUT", "schedules/hourly", { ...task, queue: "source", cron: "0 * * * *" }],
   ] as const;
   for (const [method, path, body] of requests) {
     const headers = { "content-type": "application/json" };
@@ -65,7 +68,7 @@ test("tasks that cannot be stored in their key's home shard are rejected", async
       headers,
       body: JSON.stringify(body),
     });
-    assert.match(await response.text(), /key.* is not allowed for .* is ordered/u, path);
+    assert.match(await response.text(), /fairnessKey.* is not allowed for .* is ordered/u, path);
     assert.equal(response.status, 400);
   }
 });

@@ -1,7 +1,7 @@
 /** A queue has one circuit breaker across all shards and nodes. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type ClaimedRecord, createHttpClient } from "../../../src/client/index.ts";
+import { type ClaimedRecord, createClient } from "../../../src/client/index.ts";
 import { Cluster } from "./cluster.ts";
 
 const tasks = 24;
@@ -12,28 +12,33 @@ for (const [name, setup] of Object.entries(setups)) {
     const cluster = await Cluster.start(setup);
     t.after(() => cluster.stop());
     await cluster.newestLevel();
-    const http = createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
-    const claim = (waitSeconds: number) => http.claim({ queues: ["pay"], waitSeconds });
+    const http = createClient(
+      cluster.nodes.map(({ url }) => url),
+      { transport: "http" },
+    );
+    const claim = (waitSeconds: number) => http.workers.claim({ queues: ["pay"], waitSeconds });
     const take = async () => (await claim(20)) as ClaimedRecord;
     // Idempotency keys spread the tasks, so no shard has enough failures by itself.
     const fill = async (batch: string) => {
-      for (let i = 0; i < tasks; i++) await http.create("pay", i, { idempotencyKey: batch + i });
+      for (let i = 0; i < tasks; i++)
+        await http.tasks.enqueue("pay", i, { idempotencyKey: batch + i });
     };
-    await http.setQueue("pay", { breakerFailures: tasks, breakerSeconds: 2 });
+    await http.queues.set("pay", { breakerFailures: tasks, breakerSeconds: 2 });
     await fill("first");
     const held: ClaimedRecord[] = [];
     while (held.length < tasks) held.push(await take());
-    for (const { id, leaseToken } of held) await http.fail(id, { leaseToken, error: "down" });
+    for (const { id, leaseToken } of held)
+      await http.workers.fail(id, { leaseToken, error: "down" });
     await cluster.until("the breaker is half-open", async () => {
-      const { restsUntil = "" } = await http.queue("pay");
-      return Date.parse(restsUntil) < Date.now() || null;
+      const { breakerOpenUntil = "" } = await http.queues.get("pay");
+      return Date.parse(breakerOpenUntil) < Date.now() || null;
     });
     await fill("second");
     const { id, leaseToken } = await take();
     if ("shards" in setup) await (await cluster.leader()).kill();
     assert.equal(await claim(2), null, "no second task starts beside the trial");
-    await http.complete(id, { leaseToken });
+    await http.workers.complete(id, { leaseToken });
     for (let i = 1; i < tasks; i++) assert.ok(await take());
-    assert.equal((await http.queue("pay")).restsUntil, undefined);
+    assert.equal((await http.queues.get("pay")).breakerOpenUntil, undefined);
   });
 }

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { MiB } from "../../../src/base/constants/index.ts";
-import { createHttpClient, createProducer } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { runCli } from "../cli/run.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
 
@@ -14,22 +14,26 @@ let cluster: Cluster;
 
 afterEach(() => cluster.stop());
 
-const clientOf = ({ url }: ClusterNode) => createHttpClient({ endpoints: url });
+const clientOf = ({ url }: ClusterNode) => createClient(url, { transport: "http" });
 
 async function fillAndPurge(): Promise<void> {
   const endpoints = cluster.up.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
-  const producer = createProducer({ endpoints });
+  const producer = createClient({ grpc: endpoints });
   const payloads = new Array<Buffer>(4).fill(Buffer.alloc(MiB / 2, 1));
   for (let bytes = 0; bytes < removedBytes; bytes += 2 * MiB) {
-    await producer.enqueueMany("photos", payloads);
+    await producer.tasks.enqueueMany(payloads.map((payload) => ({ queue: "photos", payload })));
   }
   await producer.close();
-  const http = createHttpClient({ endpoints: cluster.up.map(({ url }) => url) });
-  await http.purge("photos", { states: ["ready"] });
+  const http = createClient(
+    cluster.up.map(({ url }) => url),
+    { transport: "http" },
+  );
+  await http.queues.purge("photos", { states: ["ready"] });
 }
 
 function untilSmall(node: ClusterNode): Promise<true> {
-  const poll = async () => (await clientOf(node).compaction()).diskBytes < remainingBytes || null;
+  const poll = async () =>
+    (await clientOf(node).cluster.getCompaction()).diskBytes < remainingBytes || null;
   return cluster.until(`the space of ${node.id}`, poll, 120_000);
 }
 

@@ -1,7 +1,7 @@
 /** R1, R2, R3, R11, R12, R28 of the catalogue of process faults. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createHttpClient, createProducer, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { isNightly, timeLimit } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { Ledger } from "./ledger.ts";
@@ -121,36 +121,36 @@ test("R28: a leader whose worker is busy for long transfers at once, and the wor
   cluster = await Cluster.start();
   const leader = await cluster.leader();
   const endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
-  const producer = createProducer({ endpoints });
+  const producer = createClient({ grpc: endpoints });
   cluster.onStop(() => void producer.close());
   let finish = (_result: string): void => undefined;
   const started = new Promise<void>((resolve) => {
-    const worker = createWorker(
-      { endpoints: `127.0.0.1:${leader.ports.grpc}` },
-      {
-        queues: ["long"],
-        handler: () =>
-          new Promise((done) => {
-            finish = done;
-            resolve();
-          }),
-      },
-    );
+    const worker = createClient({ grpc: `127.0.0.1:${leader.ports.grpc}` }).createWorker({
+      queues: ["long"],
+      handler: () =>
+        new Promise((done) => {
+          finish = done;
+          resolve();
+        }),
+    });
     cluster.onStop(() => void worker.stop({ graceSeconds: 0 }));
     void worker.start();
   });
-  const { id } = await producer.enqueue("long", 1);
+  const { id } = await producer.tasks.enqueue("long", 1);
   await started;
   const fromMs = performance.now();
   const ended = leader.end("SIGTERM");
-  await producer.enqueue("other", 1);
+  await producer.tasks.enqueue("other", 1);
   assert.equal(await ended, 0);
   // far below the 30 s that a single node gives its workers
   const tookMs = performance.now() - fromMs;
   assert.ok(tookMs < timeLimit(10_000), `${tookMs} ms`);
   finish("done");
-  const http = createHttpClient({ endpoints: cluster.up.map(({ url }) => url) });
-  const { task, result } = await http.getResult(id, { waitSeconds: 20 });
+  const http = createClient(
+    cluster.up.map(({ url }) => url),
+    { transport: "http" },
+  );
+  const { task, result } = await http.tasks.getResult(id, { waitSeconds: 20 });
   assert.deepEqual([result?.result, task.attempts], ["done", 1]);
 });
 
@@ -158,7 +158,7 @@ test("a purge that fails in one shard after it has changed another has an unknow
   cluster = await Cluster.start({ hashed: true });
   const [n1, , n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
   const create = async ({ url }: ClusterNode) =>
-    (await createHttpClient({ endpoints: url }).create("mail", 1)).id;
+    (await createClient(url, { transport: "http" }).tasks.enqueue("mail", 1)).id;
   const ids = [await create(n1), await create(n3)];
   await cluster.until("n1 reaches n3", async () => {
     return (await fetch(`${n1.url}/v1/tasks/${ids[1]}`)).ok || null;

@@ -1,7 +1,7 @@
 /** Exceptions, counts and idle workers on real nodes: in a cluster, and with a process per shard. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { makeDirectory } from "../process.ts";
 import { startMultiProcess, until } from "../shard-processes.ts";
 import { Cluster } from "./cluster.ts";
@@ -67,10 +67,11 @@ async function assertExplained(url: string, ids: readonly string[]): Promise<voi
 /** Connects an idle worker to each endpoint, and waits until the node at `url` lists them all. */
 async function assertIdleWorkersListed(url: string, endpoints: readonly string[]): Promise<void> {
   for (const [i, address] of endpoints.entries()) {
-    const worker = createWorker(
-      { endpoints: address },
-      { workerId: `idle-${i}`, queues: ["sms"], handler: () => 1 },
-    );
+    const worker = createClient({ grpc: address }).createWorker({
+      workerId: `idle-${i}`,
+      queues: ["sms"],
+      handler: () => 1,
+    });
     closers.push(() => worker.stop({ graceSeconds: 0 }));
     await worker.start();
   }

@@ -1,7 +1,7 @@
 /** Workers and producers of a cluster whose nodes each hold only some of the shards. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { type Client, createClient, createWorker, defineTask } from "../../../src/client/index.ts";
+import { type Client, createClient, defineTask } from "../../../src/client/index.ts";
 import { removeMember } from "./admin.ts";
 import { Cluster } from "./cluster.ts";
 
@@ -38,7 +38,10 @@ test("clients with the same URL spread over the nodes", async () => {
 test("one worker on one node completes the tasks of every shard, also while one moves", async (t) => {
   const completed = new Set<string>();
   const endpoints = `127.0.0.1:${cluster.node("n2").ports.grpc}`;
-  const worker = createWorker({ endpoints }, { queues: ["row"], handler: () => 1 });
+  const worker = createClient({ grpc: endpoints }).createWorker({
+    queues: ["row"],
+    handler: () => 1,
+  });
   t.after(() => worker.stop());
   worker.on("completed", (event) => completed.add(event.task.id));
   await worker.start();

@@ -1,7 +1,7 @@
 /** The hash-routed cluster: one unreplicated shard per node, with the same router. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createProducer, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { runQuorumq } from "../process.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { Ledger } from "./ledger.ts";
@@ -119,17 +119,17 @@ test("a stream to one node creates, claims and settles tasks on all of them", as
   await connected(cluster.nodes);
   const ids = new Set<string>();
   for (const node of cluster.nodes) ids.add((await create(node, "streamed", node.id)).id);
-  const producer = createProducer({ endpoints: `127.0.0.1:${n1.ports.grpc}` });
-  ids.add((await producer.enqueue("streamed", "by stream")).id);
+  const producer = createClient({ grpc: `127.0.0.1:${n1.ports.grpc}` });
+  ids.add((await producer.tasks.enqueue("streamed", "by stream")).id);
   const keyed = ["k1", "k2", "k3", "k4"];
   for (const idempotencyKey of keyed) {
-    ids.add((await producer.enqueue("streamed", 1, { idempotencyKey })).id);
+    ids.add((await producer.tasks.enqueue("streamed", 1, { idempotencyKey })).id);
   }
   const seen = new Set<string>();
-  const worker = createWorker(
-    { endpoints: `127.0.0.1:${n2.ports.grpc}` },
-    { queues: ["streamed"], handler: (task) => void seen.add(task.id) },
-  );
+  const worker = createClient({ grpc: `127.0.0.1:${n2.ports.grpc}` }).createWorker({
+    queues: ["streamed"],
+    handler: (task) => void seen.add(task.id),
+  });
   await worker.start();
   try {
     for (const id of ids) {

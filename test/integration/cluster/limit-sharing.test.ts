@@ -1,7 +1,7 @@
 /** Queues whose workers use different nodes share a limit by priority, and then in turn. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createHttpClient, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { Cluster } from "./cluster.ts";
 
 let cluster: Cluster;
@@ -11,12 +11,15 @@ afterEach(() => cluster.stop());
 test("queues with workers on different nodes share a limit across four shards", async () => {
   cluster = await Cluster.start({ shards: 4 });
   await cluster.newestLevel();
-  const http = createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
-  await http.setLimit("api", { rate: 8, periodSeconds: 2 });
+  const http = createClient(
+    cluster.nodes.map(({ url }) => url),
+    { transport: "http" },
+  );
+  await http.limits.set("api", { rate: 8, periodSeconds: 2 });
   const starts: string[] = [];
   const fill = (queue: string, length: number, priority: number) =>
-    http.createBatch(
-      Array.from({ length }, (_, i) => ({ queue, payload: i, priority, key: `k${i % 8}` })),
+    http.tasks.enqueueMany(
+      Array.from({ length }, (_, i) => ({ queue, payload: i, priority, fairnessKey: `k${i % 8}` })),
     );
   const countOf = (queue: string) => starts.filter((one) => one === queue).length;
   /** Returns the starts of the backlog between the queue's first and last task. */
@@ -26,9 +29,8 @@ test("queues with workers on different nodes share a limit across four shards", 
     return starts.lastIndexOf(queue) - starts.indexOf(queue) + 1 - 30;
   };
   for (const [i, queue] of ["backlog", "equal", "urgent"].entries()) {
-    await http.setQueue(queue, { limits: ["api"] });
-    const worker = createWorker(
-      { endpoints: `127.0.0.1:${cluster.nodes[i]?.ports.grpc}` },
+    await http.queues.set(queue, { limits: ["api"] });
+    const worker = createClient({ grpc: `127.0.0.1:${cluster.nodes[i]?.ports.grpc}` }).createWorker(
       { queues: [queue], concurrency: 10, handler: () => void starts.push(queue) },
     );
     await worker.start();

@@ -1,21 +1,19 @@
 /** Checks the guarantees of limits against a log kept by the workers, across leader changes. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import {
-  createHttpClient,
-  createProducer,
-  createWorker,
-  type HttpClient,
-} from "../../../src/client/index.ts";
+import { type Client, createClient } from "../../../src/client/index.ts";
 import { Cluster, type ClusterSetup } from "./cluster.ts";
 
 let cluster: Cluster;
-let http: HttpClient;
+let http: Client;
 
 async function begin(setup: ClusterSetup = {}): Promise<void> {
   cluster = await Cluster.start(setup);
   await cluster.newestLevel();
-  http = createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
+  http = createClient(
+    cluster.nodes.map(({ url }) => url),
+    { transport: "http" },
+  );
 }
 
 afterEach(() => cluster.stop());
@@ -24,14 +22,14 @@ const endpoints = () => cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc
 
 interface Item {
   readonly payload: number;
-  readonly key?: string;
+  readonly fairnessKey?: string;
   readonly idempotencyKey?: string;
 }
 
 async function fill(queue: string, items: readonly Item[]): Promise<void> {
-  const producer = createProducer({ endpoints: endpoints() });
+  const producer = createClient({ grpc: endpoints() });
   await Promise.all(
-    items.map(({ payload, ...options }) => producer.enqueue(queue, payload, options)),
+    items.map(({ payload, ...options }) => producer.tasks.enqueue(queue, payload, options)),
   );
   await producer.close();
 }
@@ -40,13 +38,14 @@ async function fill(queue: string, items: readonly Item[]): Promise<void> {
 function startWorkers(
   queue: string,
   { count, concurrency }: { readonly count: number; readonly concurrency: number },
-  work: (task: { readonly key?: string }) => Promise<void>,
+  work: (task: { readonly fairnessKey?: string }) => Promise<void>,
 ): void {
   for (let i = 0; i < count; i++) {
-    const worker = createWorker(
-      { endpoints: endpoints() },
-      { queues: [queue], concurrency, handler: work },
-    );
+    const worker = createClient({ grpc: endpoints() }).createWorker({
+      queues: [queue],
+      concurrency,
+      handler: work,
+    });
     worker.on("error", () => undefined);
     void worker.start();
     cluster.onStop(() => void worker.stop({ graceSeconds: 0 }));
@@ -57,8 +56,8 @@ const pause = (ms: number) => new Promise<void>((resolve) => setTimeout(resolve,
 
 test("a rate of 100 per second is reached and never exceeded while the leaders of four shards move", async () => {
   await begin({ shards: 4 });
-  await http.setLimit("api", { rate: 100, burst: 10 });
-  await http.setQueue("calls", { limits: ["api"] });
+  await http.limits.set("api", { rate: 100, burst: 10 });
+  await http.queues.set("calls", { limits: ["api"] });
   await fill(
     "calls",
     Array.from({ length: 1500 }, (_, payload) => ({ payload })),
@@ -71,7 +70,7 @@ test("a rate of 100 per second is reached and never exceeded while the leaders o
   const fromMs = performance.now();
   while (performance.now() < fromMs + 10_000) {
     await pause(2_500);
-    await http.transferLeader({ shard: starts.length % 4 });
+    await http.cluster.transferLeader({ shard: starts.length % 4 });
   }
   const counted = starts.filter((at) => at >= fromMs && at < fromMs + 10_000).length;
   // Workers count tasks on arrival, and a busy machine delivers some late, in bursts. The server's
@@ -85,19 +84,21 @@ test("a rate of 100 per second is reached and never exceeded while the leaders o
 
 test("concurrency limits of 25 in total and 4 per key hold across four shards while a leader is killed", async () => {
   await begin({ shards: 4 });
-  await http.setLimit("api", { concurrency: 25, keyConcurrency: 4 });
-  await http.setQueue("calls", { limits: ["api"] });
+  await http.limits.set("api", { concurrency: 25, keyConcurrency: 4 });
+  await http.queues.set("calls", { limits: ["api"] });
   await fill(
     "calls",
     Array.from({ length: 1000 }, (_, payload) => {
       // Every fourth task is stored in the shard of its idempotency key.
       const key = `customer-${payload % 10}`;
-      return payload % 4 === 0 ? { payload, key, idempotencyKey: `${payload}` } : { payload, key };
+      return payload % 4 === 0
+        ? { payload, fairnessKey: key, idempotencyKey: `${payload}` }
+        : { payload, fairnessKey: key };
     }),
   );
   let [running, max, mostOfKey, done] = [0, 0, 0, 0];
   const ofKeys = new Map<string, number>();
-  startWorkers("calls", { count: 10, concurrency: 10 }, async ({ key = "" }) => {
+  startWorkers("calls", { count: 10, concurrency: 10 }, async ({ fairnessKey: key = "" }) => {
     max = Math.max(max, ++running);
     const own = (ofKeys.get(key) ?? 0) + 1;
     ofKeys.set(key, own);
@@ -119,14 +120,14 @@ test("a key's ten tasks start within ten rounds, regardless of another key's bac
   await begin({ shards: 4 });
   await fill(
     "mail",
-    Array.from({ length: 5000 }, (_, payload) => ({ payload, key: "large" })),
+    Array.from({ length: 5000 }, (_, payload) => ({ payload, fairnessKey: "large" })),
   );
   await fill(
     "mail",
-    Array.from({ length: 10 }, (_, payload) => ({ payload, key: "small" })),
+    Array.from({ length: 10 }, (_, payload) => ({ payload, fairnessKey: "small" })),
   );
   const keys: (string | undefined)[] = [];
-  startWorkers("mail", { count: 1, concurrency: 1 }, async ({ key }) => {
+  startWorkers("mail", { count: 1, concurrency: 1 }, async ({ fairnessKey: key }) => {
     keys.push(key);
   });
   await cluster.until("all of the small one", async () =>
@@ -139,32 +140,32 @@ test("a key's ten tasks start within ten rounds, regardless of another key's bac
 
 test("a task reports the limit that blocks it, and a key's rule expires", async () => {
   await begin();
-  await http.setLimit("api", { concurrency: 5 });
-  await http.setQueue("calls", { limits: ["api"] });
-  const held = await http.setLimitKey("api", "ann", { concurrency: 0 }, { forSeconds: 2 });
-  assert.ok(held.full && held.until);
-  const { id } = await http.create("calls", {}, { fairnessKey: "ann" });
-  assert.equal((await http.getTask(id)).waitsFor, "api");
-  assert.equal((await http.claim({ queues: ["calls"] })) ?? null, null);
-  const claimed = await http.claim({ queues: ["calls"], waitSeconds: 10 });
+  await http.limits.set("api", { concurrency: 5 });
+  await http.queues.set("calls", { limits: ["api"] });
+  const held = await http.limits.setKey("api", "ann", { concurrency: 0, forSeconds: 2 });
+  assert.ok(held.full && held.expiresAt);
+  const { id } = await http.tasks.enqueue("calls", {}, { fairnessKey: "ann" });
+  assert.equal((await http.tasks.get(id)).waitsFor, "api");
+  assert.equal((await http.workers.claim({ queues: ["calls"] })) ?? null, null);
+  const claimed = await http.workers.claim({ queues: ["calls"], waitSeconds: 10 });
   assert.equal(claimed?.id, id);
 });
 
 test("a key gets tasks in proportion to its weight, and none while it is paused", async () => {
   await begin();
   const claim = async (waitSeconds = 0) =>
-    (await http.claim({ queues: ["mail"], waitSeconds }))?.key ?? null;
-  await http.setQueue("mail", { keyWeights: ["ann=3", "cid=0"] });
+    (await http.workers.claim({ queues: ["mail"], waitSeconds }))?.fairnessKey ?? null;
+  await http.queues.set("mail", { keyWeights: ["ann=3", "cid=0"] });
   for (const key of ["ann", "bob"]) {
-    for (let i = 0; i < 6; i++) await http.create("mail", i, { fairnessKey: key });
+    for (let i = 0; i < 6; i++) await http.tasks.enqueue("mail", i, { fairnessKey: key });
   }
-  await http.create("mail", {}, { fairnessKey: "cid" });
+  await http.tasks.enqueue("mail", {}, { fairnessKey: "cid" });
   const keys: (string | null)[] = [];
   for (let i = 0; i < 13; i++) keys.push(await claim());
   const ann = ["ann", "ann", "ann", "bob"];
   assert.deepEqual(keys, [...ann, ...ann, "bob", "bob", "bob", "bob", null]);
   const waiting = claim(20);
   await pause(300);
-  await http.setQueue("mail", {});
+  await http.queues.set("mail", {});
   assert.equal(await waiting, "cid");
 });

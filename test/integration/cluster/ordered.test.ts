@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, test } from "node:test";
 import { homeShardOfKey } from "../../../src/base/task/home-shard.ts";
-import { createHttpClient, createProducer } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { type Child, startChild } from "../storage-probes/machine.ts";
 import { Cluster, type ClusterSetup } from "./cluster.ts";
 
@@ -22,21 +22,24 @@ const endpoints = () => cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc
 async function begin(setup: ClusterSetup) {
   cluster = await Cluster.start(setup);
   await cluster.newestLevel();
-  const http = createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
+  const http = createClient(
+    cluster.nodes.map(({ url }) => url),
+    { transport: "http" },
+  );
   const retries = { maxAttempts: 100, backoffPolicy: "fixed", backoffSeconds: 0.05 } as const;
-  const set = () => http.setQueue("ledger", { ordered: true, ...retries }).catch(() => null);
+  const set = () => http.queues.set("ledger", { ordered: true, ...retries }).catch(() => null);
   await cluster.until("the queue is ordered", set);
   return http;
 }
 
 /** Enqueues without awaiting in between, with idempotency keys for a third of the tasks. */
 async function produce(from: number, to: number): Promise<void> {
-  const producer = createProducer({ endpoints: endpoints() }, { timeoutMs: withinMs });
+  const producer = createClient({ grpc: endpoints(), timeoutMs: withinMs });
   const calls: Promise<unknown>[] = [];
   for (let number = from; number < to; number++) {
     for (let i = 0; i < keys; i++) {
       const repeatable = number % 3 === 0 && { idempotencyKey: `${i}/${number}` };
-      calls.push(producer.enqueue("ledger", number, { fairnessKey: `k${i}`, ...repeatable }));
+      calls.push(producer.tasks.enqueue("ledger", number, { fairnessKey: `k${i}`, ...repeatable }));
     }
   }
   await Promise.all(calls);
@@ -86,7 +89,7 @@ test("1,000 keys stay in order while attempts fail, and leaders and workers are 
     await leader.start();
   }
   const isEmpty = async () => {
-    const queue = await http.queue("ledger").catch(() => null);
+    const queue = await http.queues.get("ledger").catch(() => null);
     return (queue && queue.ready + queue.delayed + queue.leased === 0) || null;
   };
   await cluster.until("all tasks have completed", isEmpty, withinMs);
@@ -118,11 +121,12 @@ for (const [mode, setup] of [
       [..."abcdefgh"].find((key) => homeShardOfKey(key, 3) === shard),
     );
     for (const idempotencyKey of ["1", "2", "3", "4", "5", "6"]) {
-      const create = (key = "") => http.create("ledger", 1, { fairnessKey: key, idempotencyKey });
+      const create = (key = "") =>
+        http.tasks.enqueue("ledger", 1, { fairnessKey: key, idempotencyKey });
       const { id } = await create(first);
       for (const key of others) await assert.rejects(create(key), { code: "idempotency_conflict" });
       assert.equal((await create(first)).id, id);
-      assert.equal((await http.getTaskByKey(idempotencyKey)).id, id);
+      assert.equal((await http.tasks.getByIdempotencyKey(idempotencyKey)).id, id);
     }
   });
 }

@@ -2,24 +2,22 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, test } from "node:test";
-import {
-  createHttpClient,
-  createWorker,
-  type HttpClient,
-  QuorumQError,
-} from "../../../src/client/index.ts";
+import { type Client, createClient, QuorumQError } from "../../../src/client/index.ts";
 import { type Claim, createWorkerStream } from "../../../src/client/worker/worker-stream.ts";
 import { until } from "../shard-processes.ts";
 import { Cluster } from "./cluster.ts";
 
 let cluster: Cluster;
-let http: HttpClient;
+let http: Client;
 let endpoints: string[];
 
 before(async () => {
   cluster = await Cluster.start({ shards: 4 });
   await cluster.newestLevel();
-  http = createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
+  http = createClient(
+    cluster.nodes.map(({ url }) => url),
+    { transport: "http" },
+  );
   endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
 });
 // Undefined if the nodes did not start.
@@ -27,17 +25,18 @@ after(() => (cluster as Cluster | undefined)?.stop());
 
 /** Creates tasks with the payloads 0 to count - 1. Idempotency keys spread them over the shards. */
 async function spread(queue: string, count: number): Promise<string[]> {
-  const create = (_: unknown, n: number) => http.create(queue, n, { idempotencyKey: queue + n });
+  const create = (_: unknown, n: number) =>
+    http.tasks.enqueue(queue, n, { idempotencyKey: queue + n });
   return (await Promise.all(Array.from({ length: count }, create))).map(({ id }) => id);
 }
 
 async function finalStates(ids: readonly string[]): Promise<string[]> {
-  const results = await Promise.all(ids.map((id) => http.getResult(id, { waitSeconds: 30 })));
+  const results = await Promise.all(ids.map((id) => http.tasks.getResult(id, { waitSeconds: 30 })));
   return results.map(({ task }) => task.state);
 }
 
 test("only the task that kills its worker dies, whichever shards the others are in", async (t) => {
-  await http.setQueue("videos", { maxCrashes: 2, backoffSeconds: 0.01 });
+  await http.queues.set("videos", { maxCrashes: 2, backoffSeconds: 0.01 });
   const ids = await spread("videos", 8);
   const held = new Map<number, Claim>();
   let crashes = 0;
@@ -79,54 +78,51 @@ test("only the task that kills its worker dies, whichever shards the others are 
 });
 
 test("a suspect that waits for a busy worker uses no permit, and obeys a pause", async (t) => {
-  await http.setLimit("codec", { concurrency: 1 });
-  await http.setQueue("clips", { limits: ["codec"], maxCrashes: 2, backoffSeconds: 0.01 });
-  const suspect = await http.create("clips", "suspect");
-  await http.claim({ queues: ["clips"], leaseSeconds: 1, waitSeconds: 30 });
-  const long = await http.create("films", "long");
+  await http.limits.set("codec", { concurrency: 1 });
+  await http.queues.set("clips", { limits: ["codec"], maxCrashes: 2, backoffSeconds: 0.01 });
+  const suspect = await http.tasks.enqueue("clips", "suspect");
+  await http.workers.claim({ queues: ["clips"], leaseSeconds: 1, waitSeconds: 30 });
+  const long = await http.tasks.enqueue("films", "long");
   const gate = new AbortController();
   const opened = once(gate.signal, "abort").then(() => null);
-  const worker = createWorker(
-    { endpoints },
-    { queues: ["clips", "films"], handler: ({ id }) => (id === long.id ? opened : null) },
-  );
+  const worker = createClient({ grpc: endpoints }).createWorker({
+    queues: ["clips", "films"],
+    handler: ({ id }) => (id === long.id ? opened : null),
+  });
   t.after(() => {
     gate.abort();
     return worker.stop();
   });
   await worker.start();
-  await until("it is a suspect", async () => (await http.getTask(suspect.id)).state === "ready");
-  assert.equal((await http.listLimits()).limits.find(({ name }) => name === "codec")?.running, 0);
-  await http.pause("clips");
+  await until("it is a suspect", async () => (await http.tasks.get(suspect.id)).state === "ready");
+  assert.equal((await http.limits.list()).items.find(({ name }) => name === "codec")?.running, 0);
+  await http.queues.pause("clips");
   gate.abort();
   assert.deepEqual(await finalStates(await spread("films", 1)), ["completed"]);
-  const { state, attempts } = await http.getTask(suspect.id);
+  const { state, attempts } = await http.tasks.get(suspect.id);
   assert.deepEqual([state, attempts], ["ready", 1]);
-  await http.resume("clips");
+  await http.queues.resume("clips");
   assert.deepEqual(await finalStates([suspect.id]), ["completed"]);
 });
 
 test("a worker prefetches from an unlimited queue, but not from a limited one", async (t) => {
-  await http.setLimit("api", { concurrency: 100 });
-  await http.setQueue("calls", { limits: ["api"] });
+  await http.limits.set("api", { concurrency: 100 });
+  await http.queues.set("calls", { limits: ["api"] });
   const ids = [...(await spread("calls", 12)), ...(await spread("mails", 40))];
   const buffered = { calls: 0, mails: 0 };
   const claimedAt = new Map<string, number>();
   let finished = 0;
-  const worker = createWorker(
-    { endpoints },
-    {
-      queues: ["calls", "mails"],
-      concurrency: 2,
-      prefetch: 8,
-      async handler({ id, queue }) {
-        // A task was buffered if it had to wait for another handler to finish.
-        if (claimedAt.get(id) !== finished) buffered[queue as keyof typeof buffered]++;
-        await new Promise(setImmediate);
-        finished++;
-      },
+  const worker = createClient({ grpc: endpoints }).createWorker({
+    queues: ["calls", "mails"],
+    concurrency: 2,
+    prefetch: 8,
+    async handler({ id, queue }) {
+      // A task was buffered if it had to wait for another handler to finish.
+      if (claimedAt.get(id) !== finished) buffered[queue as keyof typeof buffered]++;
+      await new Promise(setImmediate);
+      finished++;
     },
-  );
+  });
   worker.on("claimed", ({ task }) => claimedAt.set(task.id, finished));
   t.after(() => worker.stop());
   await worker.start();
@@ -136,27 +132,24 @@ test("a worker prefetches from an unlimited queue, but not from a limited one", 
 });
 
 test("a purged task's key is free only once its handler has ended", async (t) => {
-  await http.setLimit("sites", { keyConcurrency: 1 });
-  await http.setQueue("deployments", { limits: ["sites"] });
+  await http.limits.set("sites", { keyConcurrency: 1 });
+  await http.queues.set("deployments", { limits: ["sites"] });
   const events: string[] = [];
-  const first = await http.create("deployments", "first", { fairnessKey: "site-7" });
-  const second = await http.create("deployments", "second", { fairnessKey: "site-7" });
-  const worker = createWorker(
-    { endpoints },
-    {
-      queues: ["deployments"],
-      async handler(task, { signal }) {
-        events.push(`${task.json()} starts`);
-        if (task.id !== first.id) return;
-        await Promise.all([
-          once(signal, "abort"),
-          http.purge("deployments", { states: ["leased"] }),
-        ]);
-        const other = await http.claim({ queues: ["deployments"] });
-        events.push(other === null ? "first ends" : "the key was free");
-      },
+  const first = await http.tasks.enqueue("deployments", "first", { fairnessKey: "site-7" });
+  const second = await http.tasks.enqueue("deployments", "second", { fairnessKey: "site-7" });
+  const worker = createClient({ grpc: endpoints }).createWorker({
+    queues: ["deployments"],
+    async handler(task, { signal }) {
+      events.push(`${task.json()} starts`);
+      if (task.id !== first.id) return;
+      await Promise.all([
+        once(signal, "abort"),
+        http.queues.purge("deployments", { states: ["leased"] }),
+      ]);
+      const other = await http.workers.claim({ queues: ["deployments"] });
+      events.push(other === null ? "first ends" : "the key was free");
     },
-  );
+  });
   t.after(() => worker.stop());
   await worker.start();
   assert.deepEqual(await finalStates([second.id]), ["completed"]);

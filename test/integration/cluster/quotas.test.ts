@@ -1,7 +1,7 @@
 /** A tenant's quotas hold for the whole deployment, whichever node or process admits its work. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createHttpClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
 import { untilSettled } from "./placement.ts";
 
@@ -52,12 +52,12 @@ for (const [name, setup] of Object.entries(setups)) {
     cluster = await Cluster.start(setup);
     const { nodes } = cluster;
     const [first] = nodes as [ClusterNode];
-    const clientOf = ({ url }: ClusterNode) => createHttpClient({ endpoints: url });
+    const clientOf = ({ url }: ClusterNode) => createClient(url, { transport: "http" });
     const http = clientOf(first);
     const retry = (what: string, call: () => Promise<unknown>) =>
       cluster.until(what, () => call().catch(() => null));
     const stored = async () => {
-      const { queues } = await http.listQueues();
+      const { items: queues } = await http.queues.list();
       return { queues: queues.length, tasks: queues.reduce((sum, { ready }) => sum + ready, 0) };
     };
     /** Creates tasks through each node in turn, until each rejects one. */
@@ -95,14 +95,16 @@ for (const [name, setup] of Object.entries(setups)) {
         null
       );
     });
-    await retry("a schedule", () => http.setSchedule("s", "n1-0", 1, { everySeconds: 1 }));
+    await retry("a schedule", () =>
+      http.schedules.set("s", { queue: "n1-0", payload: 1 }, { everySeconds: 1 }),
+    );
     const untilBlocked = async () => {
       for (const node of cluster.up) {
         await cluster.until(`${node.id} reports the blocked schedule`, async () => {
           const page = await clientOf(node)
-            .listSchedules()
+            .schedules.list()
             .catch(() => null);
-          const [schedule] = page?.schedules ?? [];
+          const [schedule] = page?.items ?? [];
           const isBlocked = schedule?.state === "blocked";
           return (isBlocked && schedule.blockedReason?.includes("tenants.tasks")) || null;
         });
@@ -113,10 +115,10 @@ for (const [name, setup] of Object.entries(setups)) {
     if (!setup.hashed) await Promise.all(nodes.slice(0, 2).map((node) => node.start()));
     await untilBlocked();
 
-    await retry("a purge", () => http.purge("n1-0", { states: ["ready"] }));
+    await retry("a purge", () => http.queues.purge("n1-0", { states: ["ready"] }));
     await cluster.until("the schedule resumes", async () => {
-      const schedule = await http.schedule("s").catch(() => null);
-      return (schedule?.state === "active" && schedule.runsMade > 0) || null;
+      const schedule = await http.schedules.get("s").catch(() => null);
+      return (schedule?.state === "active" && schedule.runCount > 0) || null;
     });
   });
 }

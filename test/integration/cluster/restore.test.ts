@@ -1,7 +1,7 @@
 /** Restores beside a running cluster, on several nodes, and repeatedly. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createProducer } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { runQuorumq } from "../process.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { isEven, shardsOnDisk, untilSettled } from "./placement.ts";
@@ -77,9 +77,9 @@ test("restored nodes do not serve beside another cluster, and the others join on
     return warnings.some(({ kind }) => kind === "foreign_cluster") || null;
   });
   const endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
-  const producer = createProducer({ endpoints });
+  const producer = createClient({ grpc: endpoints });
   try {
-    await producer.enqueue("other", 1);
+    await producer.tasks.enqueue("other", 1);
   } finally {
     await producer.close();
   }

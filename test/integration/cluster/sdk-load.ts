@@ -4,15 +4,7 @@
  * nodes; only its duration may change.
  */
 import assert from "node:assert/strict";
-import {
-  createHttpClient,
-  createProducer,
-  createWorker,
-  type HttpClient,
-  type Producer,
-  QuorumQError,
-  type Worker,
-} from "../../../src/client/index.ts";
+import { type Client, createClient, QuorumQError, type Worker } from "../../../src/client/index.ts";
 import type { Cluster } from "./cluster.ts";
 
 const clientCount = 8;
@@ -32,10 +24,10 @@ export class SdkLoad {
   readonly lost: string[] = [];
   /** Slowest create over gRPC or HTTP, ms. */
   slowestMs = 0;
-  readonly producer: Producer;
+  readonly producer: Client;
   readonly worker: Worker;
   /** Can be replaced before `start`. */
-  http: Pick<HttpClient, "create" | "getResult">;
+  http: Pick<Client["tasks"], "enqueue" | "getResult">;
   private readonly cluster: Cluster;
   private readonly running: Promise<void>[] = [];
   private readonly pauseMs: number;
@@ -50,23 +42,23 @@ export class SdkLoad {
     this.cluster = cluster;
     const nodes = cluster.nodes.slice(0, known);
     const endpoints = nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
-    this.producer = createProducer({ endpoints });
-    this.http = createHttpClient({ endpoints: nodes.map(({ url }) => url) });
-    this.worker = createWorker(
-      { endpoints },
-      {
-        queues: ["sdk"],
-        concurrency: 50,
-        prefetch: 50,
-        leaseSeconds: 5,
-        handler: (task) => {
-          const payload = String(task.json());
-          const ids = this.handled.get(payload) ?? new Set();
-          this.handled.set(payload, ids.add(task.id));
-          return payload;
-        },
+    this.producer = createClient({ grpc: endpoints });
+    this.http = createClient(
+      nodes.map(({ url }) => url),
+      { transport: "http" },
+    ).tasks;
+    this.worker = createClient({ grpc: endpoints }).createWorker({
+      queues: ["sdk"],
+      concurrency: 50,
+      prefetch: 50,
+      leaseSeconds: 5,
+      handler: (task) => {
+        const payload = String(task.json());
+        const ids = this.handled.get(payload) ?? new Set();
+        this.handled.set(payload, ids.add(task.id));
+        return payload;
       },
-    );
+    });
     this.worker.on("completed", ({ task }) => this.completed.add(task.id));
     this.worker.on("lost", ({ task, error }) => this.lost.push(`${task.id} ${error.code}`));
     cluster.onStop(() => void this.end());
@@ -83,7 +75,7 @@ export class SdkLoad {
       const payload = `${lane}-${n}`;
       const key = n % 4 === 0 ? { idempotencyKey: payload } : {};
       await this.timed("enqueue", async () => {
-        const { id } = await this.producer.enqueue("sdk", payload, key);
+        const { id } = await this.producer.tasks.enqueue("sdk", payload, key);
         this.created.set(payload, id);
       });
       if (this.pauseMs > 0) await new Promise((resolve) => setTimeout(resolve, this.pauseMs));
@@ -94,7 +86,7 @@ export class SdkLoad {
     for (let n = 0; !this.isOver; n++) {
       const payload = `http-${n}`;
       await this.timed("create", async () => {
-        const { id } = await this.http.create("sdk", payload, { idempotencyKey: payload });
+        const { id } = await this.http.enqueue("sdk", payload, { idempotencyKey: payload });
         this.created.set(payload, id);
       });
       // If the node died while it delivered the task, the result takes until the lease expires.

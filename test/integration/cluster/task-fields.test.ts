@@ -11,13 +11,7 @@ import {
   taskFieldList,
   taskFields,
 } from "../../../src/base/task/fields.ts";
-import {
-  createClient,
-  createHttpClient,
-  createProducer,
-  createWorker,
-  type Worker,
-} from "../../../src/client/index.ts";
+import { createClient, type Worker } from "../../../src/client/index.ts";
 import { exampleOf, serverFields } from "../../task-fields.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 
@@ -54,26 +48,28 @@ function fieldsOf(task: TaskFields | undefined): TaskFields | null {
 }
 
 test("fields set over HTTP appear in every response and reach the worker", async () => {
-  const http = createHttpClient({ endpoints: owner.url });
-  const elsewhere = createHttpClient({ endpoints: other.url });
-  const created = await http.create("fields", 1, sentFields);
+  const http = createClient(owner.url, { transport: "http" });
+  const elsewhere = createClient(other.url, { transport: "http" });
+  const task = { queue: "fields", payload: 1, ...sentFields };
+  const created = JSON.parse(await post("/tasks", JSON.stringify(task), owner));
   assert.deepEqual(fieldsOf(created), sentFields);
-  const [item] = await http.createBatch([{ queue: "fields", payload: 2, ...sentFields }]);
-  if (item?.kind !== "created") throw item?.error ?? new Error("no outcome");
-  assert.deepEqual(fieldsOf(item.task), sentFields);
+  const { results } = JSON.parse(
+    await post("/tasks/bulk", JSON.stringify({ tasks: [task] }), owner),
+  );
+  assert.deepEqual(fieldsOf(results[0].task), sentFields);
   for (const client of [http, elsewhere]) {
-    assert.deepEqual(fieldsOf(await client.getTask(created.id)), sentFields);
-    const { tasks } = await client.listTasks({ queue: "fields" });
+    assert.deepEqual(fieldsOf(await client.tasks.get(created.id)), sentFields);
+    const { items: tasks } = await client.tasks.list({ queue: "fields" });
     assert.deepEqual(tasks.map(fieldsOf), [sentFields, sentFields]);
     const tag = sentFields.tags?.at(-1) ?? "";
-    assert.equal((await client.listTasks({ tag })).tasks.length, 2);
-    assert.equal((await client.listTasks({ tag: `${tag}x` })).tasks.length, 0);
+    assert.equal((await client.tasks.list({ tag })).items.length, 2);
+    assert.equal((await client.tasks.list({ tag: `${tag}x` })).items.length, 0);
   }
-  const claimed = await elsewhere.claim({ queues: ["fields"], waitSeconds: 10 });
+  const claimed = await elsewhere.workers.claim({ queues: ["fields"], waitSeconds: 10 });
   assert.deepEqual(fieldsOf(claimed ?? undefined), sentFields);
   const seen = await new Promise<TaskFields>((resolve, reject) => {
     const handler = (task: TaskFields) => resolve(task);
-    worker = createWorker({ endpoints: grpcOf(other) }, { queues: ["fields"], handler });
+    worker = createClient({ grpc: grpcOf(other) }).createWorker({ queues: ["fields"], handler });
     worker.start().catch(reject);
   });
   await worker?.stop();
@@ -81,19 +77,19 @@ test("fields set over HTTP appear in every response and reach the worker", async
 });
 
 test("fields set over gRPC are shown over HTTP", async () => {
-  const producer = createProducer({ endpoints: grpcOf(owner) });
-  const { id } = await producer.enqueue("streamed", 1, sentFields);
+  const producer = createClient({ grpc: grpcOf(owner) });
+  const { id } = await producer.tasks.enqueue("streamed", 1, sentFields);
   await producer.close();
-  const shown = await createHttpClient({ endpoints: other.url }).getTask(id);
+  const shown = await createClient(other.url, { transport: "http" }).tasks.get(id);
   assert.deepEqual(fieldsOf(shown), sentFields);
 });
 
 test("a repeated key conflicts only if a compared field differs", async () => {
-  const http = createHttpClient({ endpoints: owner.url });
+  const http = createClient(owner.url, { transport: "http" });
   const first = { ...sentFields, idempotencyKey: "one" };
-  const { id } = await http.create("keyed", 1, first);
+  const { id } = await http.tasks.enqueue("keyed", 1, first);
   for (const field of settable) {
-    const again = http.create("keyed", 1, {
+    const again = http.tasks.enqueue("keyed", 1, {
       ...first,
       ...fieldValuesOf({ [field.name]: exampleOf(field, 2) }),
     });
@@ -102,9 +98,9 @@ test("a repeated key conflicts only if a compared field differs", async () => {
   }
 });
 
-async function post(path: string, body: string): Promise<string> {
+async function post(path: string, body: string, node = other): Promise<string> {
   const headers = { "content-type": "application/json" };
-  return (await fetch(`${other.url}/v1${path}`, { method: "POST", headers, body })).text();
+  return (await fetch(`${node.url}/v1${path}`, { method: "POST", headers, body })).text();
 }
 
 test("attributes keep their text, and invalid ones or an external id name their field", async () => {
@@ -118,9 +114,9 @@ test("attributes keep their text, and invalid ones or an external id name their 
 
 test("tasks with large attributes are split into frames, and can be updated in their block", async () => {
   const client = createClient({ url: other.url });
-  const producer = createProducer({ endpoints: grpcOf(owner) });
+  const producer = createClient({ grpc: grpcOf(owner) });
   const attributes = { text: "x".repeat(200_000) };
-  const enqueue = (payload: number) => producer.enqueue("large", payload, { attributes });
+  const enqueue = (payload: number) => producer.tasks.enqueue("large", payload, { attributes });
   const ids = (await Promise.all(Array.from({ length: 30 }, (_, i) => enqueue(i)))).map(
     ({ id }) => id,
   );
@@ -149,9 +145,12 @@ test("every node shows when a single-shard queue's task started, and cancels it 
     body: JSON.stringify({ queue: "single", payload: 1 }),
   });
   const { id } = (await created.json()) as { id: string };
-  await createHttpClient({ endpoints: other.url }).claim({ queues: ["single"], waitSeconds: 10 });
+  await createClient(other.url, { transport: "http" }).workers.claim({
+    queues: ["single"],
+    waitSeconds: 10,
+  });
   for (const { url } of cluster.nodes) {
-    const task = await createHttpClient({ endpoints: url }).getTask(id);
+    const task = await createClient(url, { transport: "http" }).tasks.get(id);
     assert.equal(task.startedAt, task.updatedAt);
   }
   assert.equal((await client.tasks.cancel(id)).state, "canceled");

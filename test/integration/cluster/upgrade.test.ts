@@ -45,7 +45,10 @@ async function replace(node: ClusterNode, script: string, env: Env = {}): Promis
  */
 async function earlierHttpClient(cluster: Cluster, script: string): Promise<SdkLoad["http"]> {
   const sdk = await import(new URL("client/index.js", pathToFileURL(script)).href);
-  const http = sdk.createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
+  const http = sdk.createClient(
+    cluster.nodes.map(({ url }) => url),
+    { transport: "http" },
+  ).tasks;
   const repeated =
     (name: string) =>
     (...args: unknown[]) =>
@@ -54,7 +57,7 @@ async function earlierHttpClient(cluster: Cluster, script: string): Promise<SdkL
         () => http[name](...args).catch(() => null),
         60_000,
       );
-  return { create: repeated("create"), getResult: repeated("getResult") };
+  return { enqueue: repeated("enqueue"), getResult: repeated("getResult") };
 }
 
 /** The feature level of all shards, as each node reports it. */

@@ -5,23 +5,20 @@
  */
 import { once } from "node:events";
 import { createInterface } from "node:readline";
-import { createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 
 const [, , endpoints = "", workerId = "", leaseSeconds = ""] = process.argv;
 const lines = createInterface({ input: process.stdin });
-const worker = createWorker(
-  { endpoints: endpoints.split(",") },
-  {
-    queues: ["r25"],
-    workerId,
-    concurrency: 1,
-    leaseSeconds: Number(leaseSeconds),
-    handler: async (task) => {
-      console.log(`got ${task.id} ${task.leaseToken}`);
-      await once(lines, "line");
-    },
+const worker = createClient({ grpc: endpoints.split(",") }).createWorker({
+  queues: ["r25"],
+  workerId,
+  concurrency: 1,
+  leaseSeconds: Number(leaseSeconds),
+  handler: async (task) => {
+    console.log(`got ${task.id} ${task.leaseToken}`);
+    await once(lines, "line");
   },
-);
+});
 worker.on("completed", ({ task }) => console.log(`completed ${task.id}`));
 worker.on("lost", ({ task, error }) => console.log(`lost ${task.id} ${error.code}`));
 await worker.start();

@@ -3,7 +3,7 @@
  */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createProducer } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { timeLimit } from "../../prerequisites.ts";
 import { type Child, Cleanup, lineOf, startChild } from "../storage-probes/machine.ts";
 import { Cluster } from "./cluster.ts";
@@ -30,10 +30,10 @@ function startWorker(name: string): Child {
 }
 
 async function enqueue(payload: string): Promise<string> {
-  const producer = createProducer({
-    endpoints: cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`),
+  const producer = createClient({
+    grpc: cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`),
   });
-  const { id } = await producer.enqueue("r25", payload);
+  const { id } = await producer.tasks.enqueue("r25", payload);
   await producer.close();
   return id;
 }

@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { after, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import { createHttpClient, createProducer, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { requires } from "../../prerequisites.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
 import { makeDirectory } from "../process.ts";
@@ -84,13 +84,14 @@ describe("containers", needsDocker, () => {
   });
 
   test("a paused leader blocks no SDK call for long", async (t) => {
-    const producer = createProducer({ endpoints: grpc });
-    const client = createHttpClient({ endpoints: http });
+    const producer = createClient({ grpc });
+    const client = createClient(http, { transport: "http" });
     const handled = new Set<string>();
-    const worker = createWorker(
-      { endpoints: grpc },
-      { queues: ["mail"], concurrency: 20, handler: (task) => void handled.add(task.id) },
-    );
+    const worker = createClient({ grpc }).createWorker({
+      queues: ["mail"],
+      concurrency: 20,
+      handler: (task) => void handled.add(task.id),
+    });
     await worker.start();
     const slowest = { enqueue: 0, create: 0 };
     const made: string[] = [];
@@ -107,11 +108,11 @@ describe("containers", needsDocker, () => {
       }
     };
     const load = [
-      each("enqueue", () => producer.enqueue("mail", {})),
+      each("enqueue", () => producer.tasks.enqueue("mail", {})),
       // Without an idempotency key, a create with an unknown outcome would not be retried.
-      each("create", (n) => client.create("mail", {}, { idempotencyKey: `${n}` })),
+      each("create", (n) => client.tasks.enqueue("mail", {}, { idempotencyKey: `${n}` })),
     ];
-    const { leader } = await client.clusterNodes();
+    const { leader } = await client.cluster.getNodes();
     const compose = "docker compose -f deploy/compose.yaml";
     await run(`${compose} pause ${leader}`);
     await new Promise((resolve) => setTimeout(resolve, pauseMs));

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { createProducer } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { mountPermission, requires } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { Ledger } from "../cluster/ledger.ts";
@@ -38,14 +38,14 @@ test(
     };
     for (const node of cluster.nodes) void supervise(node);
     const endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
-    const producer = createProducer({ endpoints });
+    const producer = createClient({ grpc: endpoints });
     let slowestMs = 0;
     const stalls: number[] = [];
     /** Measures the latency of sequential creates. */
     const watch = async (): Promise<void> => {
       while (!isOver) {
         const from = performance.now();
-        await producer.enqueue("watched", {});
+        await producer.tasks.enqueue("watched", {});
         slowestMs = Math.max(slowestMs, performance.now() - from);
         await new Promise((resolve) => setTimeout(resolve, 10));
       }

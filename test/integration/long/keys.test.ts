@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
-import { createHttpClient, createProducer } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
 const perCall = 5_000;
@@ -13,15 +13,16 @@ const perCall = 5_000;
 const memoryMax = 900;
 
 async function fill(server: Server, count: number, key: string): Promise<void> {
-  const producer = createProducer(
-    { endpoints: `127.0.0.1:${server.ports.grpc}` },
-    { timeoutMs: 300_000 },
-  );
+  const producer = createClient({ grpc: `127.0.0.1:${server.ports.grpc}`, timeoutMs: 300_000 });
   for (let from = 0; from < count; from += perCall) {
     const length = Math.min(perCall, count - from);
-    const items = Array.from({ length }, (_, i) => ({ queue: "mail", payload: from + i, key }));
-    const outcomes = await producer.enqueueBatch(items);
-    assert.ok(outcomes.every(({ kind }) => kind !== "refused"));
+    const items = Array.from({ length }, (_, i) => ({
+      queue: "mail",
+      payload: from + i,
+      fairnessKey: key,
+    }));
+    const outcomes = await producer.tasks.enqueueMany(items);
+    assert.ok(outcomes.every(({ kind }) => kind !== "rejected"));
   }
   await producer.close();
 }
@@ -37,9 +38,10 @@ test("ten tasks of a key start within ten rounds behind 1,000,000 of another one
   try {
     await fill(server, 1_000_000, "large");
     await fill(server, 10, "small");
-    const http = createHttpClient({ endpoints: server.url });
+    const http = createClient(server.url, { transport: "http" });
     const keys: (string | undefined)[] = [];
-    for (let i = 0; i < 21; i++) keys.push((await http.claim({ queues: ["mail"] }))?.key);
+    for (let i = 0; i < 21; i++)
+      keys.push((await http.workers.claim({ queues: ["mail"] }))?.fairnessKey);
     assert.equal(keys.filter((key) => key === "small").length, 10, keys.join());
     assert.ok(memoryOf(server) < memoryMax, `${memoryOf(server)} MB`);
   } finally {

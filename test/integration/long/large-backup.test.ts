@@ -9,7 +9,7 @@ import { once } from "node:events";
 import { readFileSync, rmSync, statSync } from "node:fs";
 import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createProducer, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { requires } from "../../prerequisites.ts";
 import { reaching } from "../cli/run.ts";
 import { type Env, entry, launchServer, makeDirectory, type Server } from "../process.ts";
@@ -59,13 +59,16 @@ function payloadOf(number: number): Buffer {
 
 /** @returns ms of the slowest create */
 async function fill(server: Server): Promise<number> {
-  const producer = createProducer({ endpoints: `127.0.0.1:${server.ports.grpc}` });
+  const producer = createClient({ grpc: `127.0.0.1:${server.ports.grpc}` });
   let next = 0;
   let slowestMs = 0;
   const create = async () => {
     for (let number = next++; number < tasks; number = next++) {
       const fromMs = performance.now();
-      await producer.enqueue(number % sampledIn === 0 ? "samples" : "bulk", payloadOf(number));
+      await producer.tasks.enqueue(
+        number % sampledIn === 0 ? "samples" : "bulk",
+        payloadOf(number),
+      );
       slowestMs = Math.max(slowestMs, performance.now() - fromMs);
     }
   };
@@ -103,18 +106,15 @@ async function countIntactSamples(server: Server): Promise<number> {
   const intact = new Set<number>();
   const events = new EventTarget();
   let left = samples;
-  const worker = createWorker(
-    { endpoints: `127.0.0.1:${server.ports.grpc}` },
-    {
-      queues: ["samples"],
-      concurrency: 16,
-      handler: (task) => {
-        const number = Buffer.from(task.payload).readUInt32BE();
-        if (payloadOf(number).equals(task.payload)) intact.add(number);
-        if (--left === 0) events.dispatchEvent(new Event("end"));
-      },
+  const worker = createClient({ grpc: `127.0.0.1:${server.ports.grpc}` }).createWorker({
+    queues: ["samples"],
+    concurrency: 16,
+    handler: (task) => {
+      const number = Buffer.from(task.payload).readUInt32BE();
+      if (payloadOf(number).equals(task.payload)) intact.add(number);
+      if (--left === 0) events.dispatchEvent(new Event("end"));
     },
-  );
+  });
   await Promise.all([once(events, "end"), worker.start()]);
   await worker.stop();
   return intact.size;

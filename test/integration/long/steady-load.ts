@@ -1,5 +1,5 @@
 /** A steady load: each client creates a task, waits for the response, pauses and repeats. */
-import { createProducer, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import type { Cluster } from "../cluster/cluster.ts";
 
 const clientCount = 8;
@@ -18,9 +18,13 @@ export class SteadyLoad {
 
   constructor(cluster: Cluster) {
     const endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
-    const producer = createProducer({ endpoints });
+    const producer = createClient({ grpc: endpoints });
     const handler = () => ({ done: true });
-    const worker = createWorker({ endpoints }, { queues: ["mail"], concurrency: 20, handler });
+    const worker = createClient({ grpc: endpoints }).createWorker({
+      queues: ["mail"],
+      concurrency: 20,
+      handler,
+    });
     worker.on("completed", ({ task }) => this.completed.push(task.id));
     this.running.push(worker.start());
     for (let lane = 0; lane < clientCount; lane++) {
@@ -28,7 +32,7 @@ export class SteadyLoad {
         this.each(async (n) => {
           // Every third task goes to a queue without workers.
           const queue = n % 3 === 0 ? "later" : "mail";
-          this.made.push((await producer.enqueue(queue, { lane, n })).id);
+          this.made.push((await producer.tasks.enqueue(queue, { lane, n })).id);
         }),
       );
     }

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createHttpClient, createProducer, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { WebhookReceiver } from "../webhook-receiver.ts";
 
@@ -19,21 +19,34 @@ test("each webhook is delivered while leaders and the receiver die", async () =>
     WebhookReceiver.start(() => 0),
   ]);
   const endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
-  const http = createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
+  const http = createClient(
+    cluster.nodes.map(({ url }) => url),
+    { transport: "http" },
+  );
   const settings = { backoffPolicy: "exp_full_jitter", backoffMaxSeconds: 2 } as const;
-  await http.setQueue("$webhook", { ...settings, backoffSeconds: 0.2, maxAttempts: 1_000 });
-  const producer = createProducer({ endpoints }, { timeoutMs: 120_000 });
-  const worker = createWorker({ endpoints }, { queues: ["a"], concurrency: 200, handler: () => 1 });
+  await http.queues.set("$webhook", { ...settings, backoffSeconds: 0.2, maxAttempts: 1_000 });
+  const producer = createClient({ grpc: endpoints, timeoutMs: 120_000 });
+  const worker = createClient({ grpc: endpoints }).createWorker({
+    queues: ["a"],
+    concurrency: 200,
+    handler: () => 1,
+  });
   const startMs = performance.now();
   const made = new Set<string>();
   try {
-    await producer.enqueueMany("a", Array(200).fill(0), { webhook: silent.url });
+    await producer.tasks.enqueueMany(
+      Array(200)
+        .fill(0)
+        .map((payload) => ({ queue: "a", payload, webhook: silent.url })),
+    );
     await worker.start();
     const making = (async () => {
       while (made.size < count) {
         const payloads = Array.from({ length: Math.min(500, count - made.size) }, (_, i) => i);
-        const outcomes = await producer.enqueueMany("a", payloads, { webhook: half.url });
-        for (const one of outcomes) if ("id" in one) made.add(one.id);
+        const outcomes = await producer.tasks.enqueueMany(
+          payloads.map((payload) => ({ queue: "a", payload, webhook: half.url })),
+        );
+        for (const one of outcomes) if (one.kind === "created") made.add(one.handle.id);
       }
     })();
     for (let round = 0; made.size < count || half.delivered.size < count; round++) {

@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createHttpClient, createProducer, createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { FaultProxy } from "../fault-proxy.ts";
 
@@ -31,9 +31,8 @@ test("no task starts twice while its first run is alive, and no lease remains", 
   const begun = new Map<string, number>();
   const lost: string[] = [];
   const workers = ["a", "b"].map((workerId) =>
-    createWorker(
-      { endpoints },
-      {
+    createClient({ grpc: endpoints })
+      .createWorker({
         workerId,
         queues: ["storm"],
         concurrency: 20,
@@ -46,11 +45,14 @@ test("no task starts twice while its first run is alive, and no lease remains", 
           await sleep(1_000 + Math.random() * 11_000);
           running.delete(id);
         },
-      },
-    ).on("lost", ({ task, error }) => lost.push(`${task.id} ${error.code}`)),
+      })
+      .on("lost", ({ task, error }) => lost.push(`${task.id} ${error.code}`)),
   );
-  const producer = createProducer({ endpoints }, { timeoutMs: 60_000 });
-  const http = createHttpClient({ endpoints: cluster.nodes.map(({ url }) => url) });
+  const producer = createClient({ grpc: endpoints, timeoutMs: 60_000 });
+  const http = createClient(
+    cluster.nodes.map(({ url }) => url),
+    { transport: "http" },
+  );
   const cutter = setInterval(() => {
     for (const balancer of balancers) balancer.reset();
   }, cutEveryMs);
@@ -60,7 +62,7 @@ test("no task starts twice while its first run is alive, and no lease remains", 
     const made: string[] = [];
     const making = (async () => {
       while (performance.now() < endMs) {
-        made.push((await producer.enqueue("storm", made.length)).id);
+        made.push((await producer.tasks.enqueue("storm", made.length)).id);
         await sleep(makeEveryMs);
       }
     })();
@@ -76,10 +78,10 @@ test("no task starts twice while its first run is alive, and no lease remains", 
     await making;
     const states = new Map<string, number>();
     for (const id of made) {
-      const { task } = await http.getResult(id, { waitSeconds: 60 });
+      const { task } = await http.tasks.getResult(id, { waitSeconds: 60 });
       states.set(task.state, (states.get(task.state) ?? 0) + 1);
     }
-    const { tasks: leased } = await http.listTasks({ queue: "storm", state: "leased" });
+    const { items: leased } = await http.tasks.list({ queue: "storm", state: "leased" });
     const again = [...begun.values()].filter((times) => times > 1).length;
     console.log(`${made.length} tasks, ${again} begun again after their run, lost: ${lost.length}`);
     assert.deepEqual(twice, []);

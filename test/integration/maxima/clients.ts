@@ -5,22 +5,20 @@ import { fileURLToPath } from "node:url";
 import * as grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import {
-  createHttpClient,
-  createProducer,
-  createWorker,
-  type EnqueueItem,
-  type HttpClient,
+  type Client,
+  createClient,
   type TaskOutcomes,
+  type UntypedTask,
 } from "../../../src/client/index.ts";
 
 export interface Target {
   readonly url: string;
   readonly grpc: string;
-  readonly http: HttpClient;
+  readonly http: Client;
 }
 
 export function targetOf(url: string, grpcPort: number): Target {
-  return { url, grpc: `127.0.0.1:${grpcPort}`, http: createHttpClient({ endpoints: url }) };
+  return { url, grpc: `127.0.0.1:${grpcPort}`, http: createClient(url, { transport: "http" }) };
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: JSON, and messages as proto-loader makes them
@@ -84,7 +82,7 @@ export function checkAck({ ok, code, errorMessage }: Message): void {
 }
 
 /** Creates the tasks in one call. Throws `code: message` for the first that is rejected. */
-export type Create = (target: Target, tasks: readonly EnqueueItem[]) => Promise<void>;
+export type Create = (target: Target, tasks: readonly UntypedTask[]) => Promise<void>;
 
 const protoNames: Readonly<Record<string, string>> = { queue: "command" };
 
@@ -115,10 +113,10 @@ export const producers: Readonly<Record<string, Create>> = {
       }
     }),
   async SDK(target, items) {
-    const producer = createProducer({ endpoints: target.grpc });
+    const producer = createClient({ grpc: target.grpc });
     try {
-      for (const outcome of await producer.enqueueBatch(items)) {
-        if (outcome.kind === "refused") throw outcome.error;
+      for (const outcome of await producer.tasks.enqueueMany(items)) {
+        if (outcome.kind === "rejected") throw outcome.error;
       }
     } catch (error) {
       throw new Error(`${(error as Message).code}: ${(error as Error).message}`);
@@ -152,16 +150,16 @@ export const workers = {
   async HTTP({ http }, { queues, count, result = 1, log }) {
     const all: Received[] = [];
     while (all.length < count) {
-      const tasks = await http.claimBatch({ queues, count: 1000, waitSeconds: 5 });
+      const tasks = await http.workers.claimMany({ queues, count: 1000, waitSeconds: 5 });
       if (tasks.length === 0) continue;
       for (const { id, leaseToken } of log ? tasks : []) {
-        await http.heartbeat(id, { leaseToken, log });
+        await http.workers.heartbeat(id, { leaseToken, log });
       }
       const items = tasks.map(({ id: taskId, leaseToken }) => {
-        return { taskId, leaseToken, status: "COMPLETED", result } as const;
+        return { taskId, leaseToken, state: "completed", result } as const;
       });
-      for (const outcome of await http.resultBatch(items)) {
-        if (outcome.kind === "refused")
+      for (const outcome of await http.workers.settleMany(items)) {
+        if (outcome.kind === "rejected")
           throw new Error(`${outcome.error.code}: ${outcome.error.message}`);
       }
       all.push(...tasks.map((task) => ({ ...task })));
@@ -190,18 +188,15 @@ export const workers = {
     }),
   async SDK(target, { queues, count, result = 1, log = [] }) {
     const all: Received[] = [];
-    const worker = createWorker(
-      { endpoints: target.grpc },
-      {
-        queues,
-        concurrency: 1000,
-        batch: 1000,
-        handler(task) {
-          for (const line of log) task.log(line);
-          return result;
-        },
+    const worker = createClient({ grpc: target.grpc }).createWorker({
+      queues,
+      concurrency: 1000,
+      batch: 1000,
+      handler(task) {
+        for (const line of log) task.log(line);
+        return result;
       },
-    );
+    });
     try {
       await new Promise<void>((resolve, reject) => {
         worker.on("error", ({ error }) => reject(new Error(`${error.code}: ${error.message}`)));

@@ -45,12 +45,12 @@ test("each node of a cluster applies its own limits, and delivers any task", asy
   const create = producers["SDK"] ?? assert.fail();
   await assertRejected(create(small, [{ queue: "a", payload }]), "payload", MiB);
   for (let i = 0; i < 3; i++)
-    await assertRejected(small.http.create("a", payload), "body", MiB + 320 * 1024);
+    await assertRejected(small.http.tasks.enqueue("a", payload), "body", MiB + 320 * 1024);
   // Together they exceed a frame between nodes.
   const tasks = Array.from({ length: 3 }, () => ({ queue: "a", payload }));
-  await large.http.createBatch(tasks);
+  await large.http.tasks.enqueueMany(tasks);
   let listed = 0;
-  for await (const _ of small.http.allTasks({ queue: "a" })) listed++;
+  for await (const _ of small.http.tasks.list({ queue: "a" })) listed++;
   assert.equal(listed, 3);
   const received = await workers.SDK(small, { queues: ["a"], count: 3 });
   assert.ok(received.every((task) => task.payload === payload));

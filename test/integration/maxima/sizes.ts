@@ -1,7 +1,7 @@
 /** Payloads and results of exactly a configured `limits.payloadBytes`, on every path. */
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
-import { createHttpClient, createProducer } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { runCli, startCli } from "../cli/run.ts";
 import { WebhookReceiver } from "../webhook-receiver.ts";
 import { assertRejected, producers, send, type Target, workers } from "./clients.ts";
@@ -32,10 +32,10 @@ export const sizeRows: Readonly<Record<string, SizeRow>> = {
   async "every worker returns the largest result, and no larger one"(target, bytes) {
     for (const [name, work] of Object.entries(workers)) {
       const [queue, result] = [`result.${name}`, json(bytes)];
-      const { id } = await target.http.create(queue, 1);
+      const { id } = await target.http.tasks.enqueue(queue, 1);
       await work(target, { queues: [queue], count: 1, result });
-      assert.ok((await target.http.getResult(id)).result?.result === result, name);
-      await target.http.create(queue, 2);
+      assert.ok((await target.http.tasks.getResult(id)).result?.result === result, name);
+      await target.http.tasks.enqueue(queue, 2);
       const above = work(target, { queues: [queue], count: 1, result: json(bytes + 1) });
       await assertRejected(above, "result", bytes);
     }
@@ -43,40 +43,42 @@ export const sizeRows: Readonly<Record<string, SizeRow>> = {
 
   async "the SDK sends an HTTP batch that exceeds the body limit in parts"({ http }, bytes) {
     const payloads = [json(bytes), 1, json(bytes + 1), 2, json(bytes)];
-    const outcomes = await http.createBatch(
+    const outcomes = await http.tasks.enqueueMany(
       payloads.map((payload) => ({ queue: "parts", payload })),
     );
-    const codes = outcomes.map((one) => (one.kind === "refused" ? one.error.code : "ok"));
+    const codes = outcomes.map((one) => (one.kind === "rejected" ? one.error.code : "ok"));
     assert.deepEqual(codes, ["ok", "ok", "payload_too_large", "ok", "ok"]);
     let listed = 0;
-    for await (const _ of http.allTasks({ queue: "parts" })) listed++;
+    for await (const _ of http.tasks.list({ queue: "parts" })) listed++;
     assert.equal(listed, 4);
   },
 
   async "clients of several clusters create the largest payload"(target, bytes) {
-    const producer = createProducer({ clusters: [{ name: "a", endpoints: target.grpc }] });
-    await producer.enqueue("clusters", json(bytes)).finally(() => producer.close());
+    const producer = createClient({
+      clusters: [{ name: "a", url: target.url, grpc: target.grpc }],
+    });
+    await producer.tasks.enqueue("clusters", json(bytes)).finally(() => producer.close());
     await expectTask(target, "clusters", bytes);
-    const http = createHttpClient({ clusters: [{ name: "a", endpoints: target.url }] });
-    await http.create("clusters", json(bytes));
+    const http = createClient({ transport: "http", clusters: [{ name: "a", url: target.url }] });
+    await http.tasks.enqueue("clusters", json(bytes));
     await expectTask(target, "clusters", bytes);
   },
 
   async "unique tasks, workflows and schedules have the same limit"(target, bytes) {
     const { http } = target;
-    const unique = (size: number) => http.createUnique("unique", json(size), { uniqueKey: "k" });
+    const unique = (size: number) => http.tasks.enqueue("unique", json(size), { uniqueKey: "k" });
     await assertRejected(unique(bytes + 1), "payload", bytes);
     await unique(bytes);
     await expectTask(target, "unique", bytes);
 
-    const first = { name: "first", queue: "flow", payload: json(bytes) };
+    const first = { queue: "flow", payload: json(bytes) };
     await assertRejected(
-      http.createWorkflow([{ ...first, payload: json(bytes + 1) }]),
+      http.workflows.create({ tasks: { first: { ...first, payload: json(bytes + 1) } } }),
       "payload",
       bytes,
     );
-    const { key } = await http.createWorkflow([first]);
-    await http.addWorkflowTasks(key, [{ ...first, name: "second", after: ["first"] }]);
+    const { id } = await http.workflows.create({ tasks: { first } });
+    await http.workflows.addTasks(id, { second: { ...first, after: ["first"] } });
     await workers.SDK(target, { queues: ["flow"], count: 2, result: json(bytes) });
 
     const scheduled = Math.min(bytes, 64 * 1024);
@@ -93,16 +95,20 @@ export const sizeRows: Readonly<Record<string, SizeRow>> = {
     const { http } = target;
     const receiver = await WebhookReceiver.start(() => 200);
     try {
-      await http.setQueue("origin", { copyTo: ["copy"], deadLetterQueue: "dead", maxAttempts: 1 });
-      const { id } = await http.create("origin", json(bytes), { webhook: receiver.url });
+      await http.queues.set("origin", {
+        copyTo: ["copy"],
+        deadLetterQueue: "dead",
+        maxAttempts: 1,
+      });
+      const { id } = await http.tasks.enqueue("origin", json(bytes), { webhook: receiver.url });
       const claim = async () =>
-        (await http.claim({ queues: ["origin"], waitSeconds: 30 })) ?? assert.fail();
-      await http.nack(id, await claim());
+        (await http.workers.claim({ queues: ["origin"], waitSeconds: 30 })) ?? assert.fail();
+      await http.workers.nack(id, { leaseToken: (await claim()).leaseToken });
       for (const queue of ["copy", "dead"]) await expectTask(target, queue, bytes);
-      await http.replay("origin", { from: new Date(0), to: new Date(Date.now() + 60_000) });
+      await http.queues.replay("origin", { from: new Date(0), to: new Date(Date.now() + 60_000) });
       // Every character of this error is escaped.
       const outcome = { error: "\u0001".repeat(MiB), result: json(bytes) };
-      await http.fail(id, { ...(await claim()), ...outcome });
+      await http.workers.fail(id, { leaseToken: (await claim()).leaseToken, ...outcome });
       const reported = () => receiver.bodies.find(({ type }) => type === "task.failed");
       while (!reported()) await sleep(20);
       assert.ok(
@@ -120,7 +126,9 @@ export const sizeRows: Readonly<Record<string, SizeRow>> = {
     assert.equal(created.code, 0, created.stderr);
     const worker = startCli(["work", "cli", "--exec", "cat; echo"], { env });
     try {
-      const { result } = await target.http.getResult(created.stdout.trim(), { waitSeconds: 60 });
+      const { result } = await target.http.tasks.getResult(created.stdout.trim(), {
+        waitSeconds: 60,
+      });
       assert.ok(result?.result === json(bytes), result?.error);
     } finally {
       worker.child.kill("SIGTERM");

@@ -5,7 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { EnqueueItem, WorkflowItem } from "../../../src/client/index.ts";
+import type { UntypedTask } from "../../../src/client/index.ts";
 import { runCli, startCli } from "../cli/run.ts";
 import {
   assertRejected,
@@ -89,7 +89,7 @@ const taskRows: Row[] = [
   ...forEach(producers, "the largest task reaches every worker", async (target, id, create) => {
     for (const [i, work] of Object.values(workers).entries()) {
       const task = { ...largestFields, queue: nameOf(id, i), priority: 9, maxAttempts: 1000 };
-      await create(target, [task as EnqueueItem]);
+      await create(target, [task as UntypedTask]);
       const [received] = await work(target, { queues: [task.queue], count: 1 });
       for (const [name, value] of Object.entries(task))
         assert.deepEqual(received?.[name], value, name);
@@ -123,18 +123,18 @@ const taskRows: Row[] = [
     assert.equal((await work(target, { queues: [id], count: 5 })).length, 5);
   }),
   ...forEach(workers, "a result has 1 MiB", async (target, id, work) => {
-    const { id: taskId } = await target.http.create(id, 1);
+    const { id: taskId } = await target.http.tasks.enqueue(id, 1);
     await work(target, { queues: [id], count: 1, result: json(MiB) });
-    assert.equal((await target.http.getResult(taskId)).result?.result, json(MiB));
-    await target.http.create(id, 2);
+    assert.equal((await target.http.tasks.getResult(taskId)).result?.result, json(MiB));
+    await target.http.tasks.enqueue(id, 2);
     const above = work(target, { queues: [id], count: 1, result: json(MiB + 1) });
     await assertRejected(above, "result", MiB);
   }),
   ...forEach(workers, "a log keeps 1,000 lines and 64 KiB", async (target, id, work) => {
     const logOf = async (log: readonly string[]) => {
-      const { id: taskId } = await target.http.create(id, 1);
+      const { id: taskId } = await target.http.tasks.enqueue(id, 1);
       await work(target, { queues: [id], count: 1, log });
-      return (await target.http.getTaskLog(taskId)).lines.map((line) => line.text);
+      return (await target.http.tasks.getLog(taskId)).lines.map((line) => line.text);
     };
     // A stream takes more lines than are kept.
     const short = names("line", work === workers.HTTP ? 1000 : 1999, 16);
@@ -164,10 +164,11 @@ const taskRows: Row[] = [
     name: "an error has 1 MiB, and a list of such tasks is paged",
     async run(target, id) {
       const { http } = target;
-      await http.createBatch(range(6).map((payload) => ({ queue: id, payload })));
+      await http.tasks.enqueueMany(range(6).map((payload) => ({ queue: id, payload })));
       for (const i of range(3)) {
-        const task = await http.claim({ queues: [id], waitSeconds: 5 });
-        const fail = (error: string) => http.fail(task?.id ?? "", { ...task, error });
+        const task = await http.workers.claim({ queues: [id], waitSeconds: 5 });
+        const fail = (error: string) =>
+          http.workers.fail(task?.id ?? "", { leaseToken: task?.leaseToken, error });
         if (i === 0) await assertRejected(fail(text(MiB + 1)), "error", MiB);
         await fail(text(MiB));
       }
@@ -183,9 +184,9 @@ const taskRows: Row[] = [
           await fail(text(MiB));
         }
       });
-      assert.ok((await http.listTasks({ queue: id, limit: 1000 })).tasks.length < 6);
+      assert.ok((await http.tasks.list({ queue: id, limit: 1000 })).items.length < 6);
       const sizes: unknown[] = [];
-      for await (const { error } of http.allTasks({ queue: id })) sizes.push(error?.length);
+      for await (const { error } of http.tasks.list({ queue: id })) sizes.push(error?.length);
       assert.deepEqual(sizes, range(6).fill(MiB));
     },
   },
@@ -200,7 +201,9 @@ const taskRows: Row[] = [
       assert.equal(created.code, 0, created.stderr);
       const worker = startCli(["work", id, "--exec", "cat"], { env });
       try {
-        const { result } = await target.http.getResult(created.stdout.trim(), { waitSeconds: 30 });
+        const { result } = await target.http.tasks.getResult(created.stdout.trim(), {
+          waitSeconds: 30,
+        });
         assert.equal(result?.result, json(MiB));
       } finally {
         worker.child.kill("SIGTERM");
@@ -212,28 +215,37 @@ const taskRows: Row[] = [
 
 // Workflows
 
+type WorkflowItem = UntypedTask & { readonly name: string; readonly after?: readonly string[] };
+
+const byName = (items: readonly WorkflowItem[]) =>
+  Object.fromEntries(items.map(({ name, ...task }) => [name, task]));
+
 const step = (name: string, queue: string, more: Partial<WorkflowItem> = {}): WorkflowItem => {
   return { name, queue, payload: 1, ...more };
 };
 
 /** Creates a workflow in requests of 1,000 tasks. */
 async function createWorkflow({ http }: Target, key: string, tasks: readonly WorkflowItem[]) {
-  await http.createWorkflow(tasks.slice(0, 1000), { key });
-  if (tasks.length > 1000) await http.addWorkflowTasks(key, tasks.slice(1000));
+  await http.workflows.create({ id: key, tasks: byName(tasks.slice(0, 1000)) });
+  if (tasks.length > 1000) await http.workflows.addTasks(key, byName(tasks.slice(1000)));
 }
 
 async function runJoin(target: Target, id: string, work: Work): Promise<void> {
   const after = names("part", 1999);
   const join = step("join", `${id}.join`, { after, payload: json(MiB) });
   await createWorkflow(target, id, [...after.map((name) => step(name, id)), join]);
-  await assertRejected(target.http.addWorkflowTasks(id, [step("more", id)]), "tasks", 2000);
+  await assertRejected(
+    target.http.workflows.addTasks(id, byName([step("more", id)])),
+    "tasks",
+    2000,
+  );
   await workers.gRPC(target, { queues: [id], count: 1999, result: json(256) });
   const [task] = await work(target, { queues: [join.queue], count: 1 });
   const results = after.map((name) => task?.results[name]);
   // 256 KiB hold exactly 1,024 of the results.
   assert.ok(results.slice(0, 1024).every((one) => one?.result === json(256)));
   assert.ok(results.slice(1024).every((one) => one?.omitted));
-  assert.equal((await target.http.workflow(id)).state, "completed");
+  assert.equal((await target.http.workflows.get(id)).state, "completed");
 }
 
 async function runDense(target: Target, id: string, work: Work): Promise<void> {
@@ -242,18 +254,18 @@ async function runDense(target: Target, id: string, work: Work): Promise<void> {
     const after = range(20).map((n) => first[(i + n) % 1000] as string);
     return step(nameOf("second", i), `${id}.second`, { after, fairnessKey: `k${i}` });
   });
-  await target.http.createWorkflow(
-    first.map((name) => step(name, id, { fairnessKey: name })),
-    { key: id },
-  );
-  await target.http.addWorkflowTasks(id, second.slice(1));
+  await target.http.workflows.create({
+    id,
+    tasks: byName(first.map((name) => step(name, id, { fairnessKey: name }))),
+  });
+  await target.http.workflows.addTasks(id, byName(second.slice(1)));
   const above = { ...(second[0] as WorkflowItem), after: first.slice(0, 21) };
-  await assertRejected(target.http.addWorkflowTasks(id, [above]), "tasks", 20_000);
-  await target.http.addWorkflowTasks(id, second.slice(0, 1));
+  await assertRejected(target.http.workflows.addTasks(id, byName([above])), "tasks", 20_000);
+  await target.http.workflows.addTasks(id, byName(second.slice(0, 1)));
   await work(target, { queues: [id], count: 1000 });
   const tasks = await work(target, { queues: [`${id}.second`], count: 1000 });
   assert.ok(tasks.every(({ results }) => Object.keys(results).length === 20));
-  assert.equal((await target.http.workflow(id)).state, "completed");
+  assert.equal((await target.http.workflows.get(id)).state, "completed");
 }
 
 const workflowRows: Row[] = [
@@ -265,9 +277,9 @@ const workflowRows: Row[] = [
       const tasks = range(1001).map((i) =>
         step(`t${i}`, `${id}.${i}`, { fairnessKey: `k${i}`, cost: i + 1 }),
       );
-      await assertRejected(target.http.createWorkflow(tasks), "tasks", 1000);
-      const made = await target.http.createWorkflow(tasks.slice(0, 1000), { key: id });
-      assert.equal(new Set(made.tasks.map(({ taskId }) => taskId)).size, 1000);
+      await assertRejected(target.http.workflows.create({ tasks: byName(tasks) }), "tasks", 1000);
+      const made = await target.http.workflows.create({ id, tasks: byName(tasks.slice(0, 1000)) });
+      assert.equal(new Set(Object.values(made.tasks).map((task) => task.id)).size, 1000);
       for (const [i, work] of [workers.HTTP, workers.gRPC, workers.SDK, workers.gRPC].entries()) {
         const queues = tasks.slice(250 * i, 250 * (i + 1)).map(({ queue }) => queue);
         for (const { fairnessKey: key, cost, queue } of await work(target, {
@@ -277,16 +289,16 @@ const workflowRows: Row[] = [
           assert.deepEqual([key, queue], [`k${Number(cost) - 1}`, `${id}.${Number(cost) - 1}`]);
         }
       }
-      assert.equal((await target.http.workflow(id)).state, "completed");
+      assert.equal((await target.http.workflows.get(id)).state, "completed");
     },
   },
   {
     name: "the payloads of a workflow request total 4 MiB",
     async run(target, id) {
       const tasks = range(4).map((i) => step(`t${i}`, id, { payload: json(MiB) }));
-      const above = target.http.createWorkflow([...tasks, step("more", id)]);
+      const above = target.http.workflows.create({ tasks: byName([...tasks, step("more", id)]) });
       await assertRejected(above, "tasks", 4 * MiB);
-      await target.http.createWorkflow(tasks);
+      await target.http.workflows.create({ tasks: byName(tasks) });
       await workers.gRPC(target, { queues: [id], count: 4 });
     },
   },
@@ -294,7 +306,7 @@ const workflowRows: Row[] = [
     name: "a task depends on at most 1,999 others",
     run: ({ http }, id) =>
       assertRejected(
-        http.createWorkflow([step("a", id, { after: names("t", 2000, 8) })]),
+        http.workflows.create({ tasks: byName([step("a", id, { after: names("t", 2000, 8) })]) }),
         "after",
         1999,
       ),
@@ -390,7 +402,7 @@ const requestRows = requests.map(
     name: `${endpoint} takes ${field} up to ${max}`,
     async run(target, id) {
       const request = (size: number) => send(target, endpoint.replace("$", id), body(size, id));
-      await target.http.create(id, 1);
+      await target.http.tasks.enqueue(id, 1);
       await assertRejected(request(max + 1), field, max);
       assert.doesNotMatch(JSON.stringify(await request(max)), /"code":/u);
     },
@@ -403,11 +415,11 @@ const featureRows: Row[] = [
     async run(target, id) {
       const { http } = target;
       const [copyTo, limits] = [names(id, 8), names(id, 9)];
-      for (const name of limits) await http.setLimit(name, { concurrency: 10_000 });
-      await assertRejected(http.setQueue(id, { limits }), "limits", 8);
-      await http.setQueue(id, { copyTo });
-      for (const queue of copyTo) await http.setQueue(queue, { limits: limits.slice(1) });
-      await http.createBatch(
+      for (const name of limits) await http.limits.set(name, { concurrency: 10_000 });
+      await assertRejected(http.queues.set(id, { limits }), "limits", 8);
+      await http.queues.set(id, { copyTo });
+      for (const queue of copyTo) await http.queues.set(queue, { limits: limits.slice(1) });
+      await http.tasks.enqueueMany(
         range(300).map((i) => ({ queue: id, payload: i, fairnessKey: `k${i}` })),
       );
       const copies = await workers.gRPC(target, { queues: copyTo, count: 2400 });
@@ -419,11 +431,12 @@ const featureRows: Row[] = [
     async run(target, id) {
       const { http } = target;
       const tags = names("tag", 16, 64);
-      await http.setQueue(id, { deadLetterQueue: `${id}.dead` });
+      await http.queues.set(id, { deadLetterQueue: `${id}.dead` });
       for (const work of Object.values(workers)) {
-        const dead = await http.create(id, json(MiB), { tags, maxAttempts: 1 });
-        const { leaseToken } = (await http.claim({ queues: [id], waitSeconds: 5 })) ?? {};
-        const nack = (bytes: number) => http.nack(dead.id, { leaseToken, reason: text(bytes) });
+        const dead = await http.tasks.enqueue(id, json(MiB), { tags, maxAttempts: 1 });
+        const { leaseToken } = (await http.workers.claim({ queues: [id], waitSeconds: 5 })) ?? {};
+        const nack = (bytes: number) =>
+          http.workers.nack(dead.id, { leaseToken, error: text(bytes) });
         await assertRejected(nack(4 * KiB + 1), "error", 4 * KiB);
         await nack(4 * KiB);
         const [copy] = await work(target, { queues: [`${id}.dead`], count: 1 });
@@ -435,7 +448,11 @@ const featureRows: Row[] = [
     name: "a backfill creates 1,000 tasks of 64 KiB",
     isHeavy: true,
     async run(target, id) {
-      await target.http.setSchedule(id, id, json(64 * KiB), { cron: "0 0 * * *" });
+      await target.http.schedules.set(
+        id,
+        { queue: id, payload: json(64 * KiB) },
+        { cron: "0 0 * * *" },
+      );
       const period = { from: "2020-01-01T00:00:00Z", to: "2025-01-01T00:00:00Z" };
       const { runs } = await send(target, `POST /schedules/${id}/backfill`, period);
       assert.equal(runs.length, 1000);
@@ -447,10 +464,11 @@ const featureRows: Row[] = [
     isHeavy: true,
     async run({ http }, id) {
       const all = names(id, 1000).sort();
-      const set = (name: string) => http.setSchedule(name, id, json(64 * KiB), { cron: "@yearly" });
+      const set = (name: string) =>
+        http.schedules.set(name, { queue: id, payload: json(64 * KiB) }, { cron: "@yearly" });
       for (const i of range(20)) await Promise.all(all.slice(50 * i, 50 * (i + 1)).map(set));
       const listed: string[] = [];
-      for await (const { name, queue } of http.allSchedules({ limit: 1000 })) {
+      for await (const { name, queue } of http.schedules.list({ limit: 1000 })) {
         if (queue === id) listed.push(name);
       }
       assert.deepEqual(listed, all);
@@ -461,8 +479,8 @@ const featureRows: Row[] = [
     isHeavy: true,
     async run(target, id) {
       const { http } = target;
-      for (const i of range(10)) await http.editResources(id, "add", names(`r${i}`, 1000));
-      assert.equal((await http.group(id)).resourceList.length, 10_000);
+      for (const i of range(10)) await http.groups.addResources(id, names(`r${i}`, 1000));
+      assert.equal((await http.groups.get(id)).resourceList.length, 10_000);
       const above = send(target, `POST /groups/${id}/add`, { resources: ["more"] });
       await assert.rejects(above, /overloaded: .*10000 resources/u);
     },

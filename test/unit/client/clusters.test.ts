@@ -3,10 +3,10 @@ import assert from "node:assert/strict";
 import { afterEach, beforeEach, describe, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
 import {
-  type ClustersOptions,
-  createProducer,
-  createWorker,
-  type Producer,
+  type ClientLifecycle,
+  createClient,
+  type MultiClusterClient,
+  type MultiClusterOptions,
   QuorumQError,
   type Worker,
 } from "../../../src/client/index.ts";
@@ -18,11 +18,13 @@ import {
 import { timeLimit } from "../../prerequisites.ts";
 import { FakeServer } from "./fake-server.ts";
 
+/** The fake servers speak only gRPC. */
+const url = "http://127.0.0.1:1";
 let east: FakeServer;
 let west: FakeServer;
-let connect: ClustersOptions;
+let connect: MultiClusterOptions;
 let endpoints: string[];
-const producers: Producer[] = [];
+const producers: ClientLifecycle[] = [];
 const workers: Worker[] = [];
 
 beforeEach(async () => {
@@ -32,8 +34,8 @@ beforeEach(async () => {
   endpoints = [await east.listen(), await west.listen()];
   connect = {
     clusters: [
-      { name: "east", endpoints: endpoints[0] as string },
-      { name: "west", endpoints: endpoints[1] as string },
+      { name: "east", url, grpc: endpoints[0] as string },
+      { name: "west", url, grpc: endpoints[1] as string },
     ],
   };
 });
@@ -45,8 +47,8 @@ afterEach(async () => {
   west.close();
 });
 
-function produce(timeoutMs?: number): Producer {
-  const producer = createProducer(connect, timeoutMs === undefined ? {} : { timeoutMs });
+function produce(timeoutMs?: number): MultiClusterClient {
+  const producer = createClient({ ...connect, timeoutMs });
   producer.on("waiting", () => undefined); // A listener suppresses the stderr warning.
   producers.push(producer);
   return producer;
@@ -56,7 +58,7 @@ describe("a producer for several clusters", () => {
   test("spreads tasks and reports the cluster of each", async () => {
     const producer = produce();
     const created = [];
-    for (let i = 0; i < 10; i++) created.push(await producer.enqueue("mail", i));
+    for (let i = 0; i < 10; i++) created.push(await producer.tasks.enqueue("mail", i));
     assert.deepEqual([east.created.size, west.created.size], [5, 5]);
     for (const { id, cluster } of created) {
       assert.ok((cluster === "east" ? east : west).created.has(id));
@@ -67,11 +69,11 @@ describe("a producer for several clusters", () => {
     west.close();
     const producer = produce();
     const begin = performance.now();
-    const calls = Array.from({ length: 20 }, (_, i) => producer.enqueue("mail", i));
+    const calls = Array.from({ length: 20 }, (_, i) => producer.tasks.enqueue("mail", i));
     for (const { cluster } of await Promise.all(calls)) assert.equal(cluster, "east");
     assert.ok(performance.now() - begin < timeLimit(1_000));
     const later = performance.now();
-    await producer.enqueue("mail", 20);
+    await producer.tasks.enqueue("mail", 20);
     assert.ok(performance.now() - later < timeLimit(300), "it is not asked again and again");
   });
 
@@ -79,8 +81,8 @@ describe("a producer for several clusters", () => {
     west.holdAcks = true;
     const producer = produce(1_500);
     const calls = await Promise.allSettled([
-      producer.enqueue("mail", 1),
-      producer.enqueue("mail", 2),
+      producer.tasks.enqueue("mail", 1),
+      producer.tasks.enqueue("mail", 2),
     ]);
     const failed = calls.filter((call) => call.status === "rejected");
     assert.deepEqual(
@@ -94,16 +96,18 @@ describe("a producer for several clusters", () => {
     west.rejectCreates = "queue_closed";
     const producer = produce();
     for (let i = 0; i < 6; i++) {
-      const { cluster } = await producer.enqueue("mail", i, { idempotencyKey: `k${i}` });
+      const { cluster } = await producer.tasks.enqueue("mail", i, { idempotencyKey: `k${i}` });
       assert.equal(cluster, "east");
     }
-    const many = await producer.enqueueMany("mail", [6, 7]);
+    const many = await producer.tasks.enqueueMany(
+      [6, 7].map((payload) => ({ queue: "mail", payload })),
+    );
     assert.deepEqual(
       many.map(({ kind }) => kind),
       ["created", "created"],
     );
     east.rejectCreates = "queue_closed";
-    await assert.rejects(producer.enqueue("mail", 8), { code: "queue_closed" });
+    await assert.rejects(producer.tasks.enqueue("mail", 8), { code: "queue_closed" });
   });
 
   test("sends all tasks of a unique key to one cluster", async () => {
@@ -112,9 +116,11 @@ describe("a producer for several clusters", () => {
     const homes = new Set<string | undefined>();
     for (let i = 0; i < 8; i++) {
       const options = { uniqueKey: `key-${i}` };
-      const { cluster } = await producer.enqueue("mail", 1, options);
-      const [again] = await producer.enqueueMany("mail", [2], options);
-      assert.equal(again?.kind === "created" && again.cluster, cluster);
+      const { cluster } = await producer.tasks.enqueue("mail", 1, options);
+      const [again] = await producer.tasks.enqueueMany(
+        [2].map((payload) => ({ queue: "mail", payload, ...options })),
+      );
+      assert.equal(again?.kind === "created" && again.handle.cluster, cluster);
       homes.add(cluster);
     }
     assert.equal(homes.size, 2);
@@ -125,8 +131,8 @@ describe("a producer for several clusters", () => {
     const items = Array.from({ length: 8 }, (_, i) => {
       return { queue: "mail", payload: i, idempotencyKey: `key-${i}` };
     });
-    const first = await producer.enqueueBatch(items);
-    const again = await produce().enqueueBatch(items);
+    const first = await producer.tasks.enqueueMany(items);
+    const again = await produce().tasks.enqueueMany(items);
     assert.ok(west.created.size > 0 && east.created.size > 0);
     for (const [i, outcome] of again.entries()) {
       assert.deepEqual(outcome, { ...first[i], duplicate: true });
@@ -138,7 +144,7 @@ describe("a worker for several clusters", () => {
   test("claims from all clusters, settles at the source, and respects its concurrency", async () => {
     let running = 0;
     let most = 0;
-    const worker = createWorker(connect, {
+    const worker = createClient(connect).createWorker({
       concurrency: 3,
       async handler(task) {
         most = Math.max(most, ++running);
@@ -168,7 +174,7 @@ describe("a worker for several clusters", () => {
 
   test("keeps working for the other clusters while one is down", async () => {
     west.close();
-    const worker = createWorker(connect, { handler: () => 1 });
+    const worker = createClient(connect).createWorker({ handler: () => 1 });
     worker.on("waiting", () => undefined);
     workers.push(worker);
     const completed = new Promise<void>((resolve) => worker.once("completed", () => resolve()));
@@ -180,17 +186,17 @@ describe("a worker for several clusters", () => {
 
 describe("endpoints of different clusters", () => {
   test("are rejected when a single cluster is expected", async () => {
-    const producer = createProducer({ endpoints });
+    const producer = createClient({ grpc: endpoints });
     producers.push(producer);
     for (let i = 0; i < 2; i++) {
-      await assert.rejects(producer.enqueue("mail", 1), (error: unknown) => {
+      await assert.rejects(producer.tasks.enqueue("mail", 1), (error: unknown) => {
         assert.ok(error instanceof QuorumQError);
         assert.match(error.message, /belong to different clusters; pass them as "clusters"/);
         return error.code === "invalid_argument";
       });
     }
     assert.equal(east.created.size + west.created.size, 0);
-    const worker = createWorker({ endpoints }, { handler: () => 1 });
+    const worker = createClient({ grpc: endpoints }).createWorker({ handler: () => 1 });
     workers.push(worker);
     await assert.rejects(worker.start(), { code: "invalid_argument" });
   });
@@ -200,16 +206,16 @@ describe("endpoints of different clusters", () => {
     const dead = new FakeServer();
     const gone = await dead.listen();
     dead.close();
-    const producer = createProducer({ endpoints: [...endpoints, gone] });
+    const producer = createClient({ grpc: [...endpoints, gone] });
     producers.push(producer);
-    await producer.enqueue("mail", 1);
+    await producer.tasks.enqueue("mail", 1);
   });
 
   test("invalid cluster options are rejected", () => {
     const [one] = connect.clusters;
     assert.ok(one);
     for (const clusters of [[], [one, one], [{ ...one, name: "" }]]) {
-      assert.throws(() => createProducer({ clusters }), { code: "invalid_argument" });
+      assert.throws(() => createClient({ clusters }), { code: "invalid_argument" });
     }
   });
 });

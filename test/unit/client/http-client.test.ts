@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createHttpClient, QuorumQError } from "../../../src/client/index.ts";
+import { createClient, QuorumQError } from "../../../src/client/index.ts";
 import { closeServers, codeIs, deadUrl, json, listen, taskBody, taskId } from "./http-server.ts";
 import { ManualEffects } from "./manual-effects.ts";
 
@@ -11,7 +11,7 @@ afterEach(closeServers);
 
 test("a task is read with the token", async () => {
   const node = await listen((_, response) => json(response, 200, task));
-  const found = await createHttpClient({ endpoints: node.url, token: "t" }).getTask(id);
+  const found = await createClient(node.url, { transport: "http", token: "t" }).tasks.get(id);
   assert.deepEqual([found.id, found.queue, found.payload], [id, "mail", { to: "a" }]);
   const [{ path, authorization } = {}] = node.seen;
   assert.deepEqual([path, authorization], [`/v1/tasks/${id}`, "Bearer t"]);
@@ -24,9 +24,9 @@ test("a result is null until the task has finished", async () => {
     { task, result },
   ];
   const node = await listen((_, response) => json(response, 200, bodies.shift()));
-  const client = createHttpClient({ endpoints: node.url });
-  assert.equal((await client.getResult(id)).result, null);
-  assert.equal((await client.getResult(id, { waitSeconds: 5 })).result?.result, 7);
+  const client = createClient(node.url, { transport: "http" });
+  assert.equal((await client.tasks.getResult(id)).result, null);
+  assert.equal((await client.tasks.getResult(id, { waitSeconds: 5 })).result?.result, 7);
   assert.equal(node.seen[1]?.path, `/v1/tasks/${id}/result?waitSeconds=5`);
 });
 
@@ -37,9 +37,9 @@ test("a long poll that a stopping node cuts short is resumed", async () => {
     { task, result },
   ];
   const node = await listen((_, response) => json(response, 200, bodies.shift()));
-  const client = createHttpClient({ endpoints: node.url });
-  const fetched = await client.getResult(id, { waitSeconds: 60 });
-  assert.equal(fetched.result?.status, "COMPLETED");
+  const client = createClient(node.url, { transport: "http" });
+  const fetched = await client.tasks.getResult(id, { waitSeconds: 60 });
+  assert.equal(fetched.result?.state, "completed");
   assert.match(node.seen[1]?.path ?? "", /waitSeconds=5[0-9]$/u);
 });
 
@@ -47,7 +47,7 @@ test("the error has the code from the response body, and the request is not retr
   const node = await listen((_, response) =>
     json(response, 409, { error: "it has ended", code: "already_settled" }),
   );
-  const call = createHttpClient({ endpoints: node.url }).cancel(id);
+  const call = createClient(node.url, { transport: "http" }).tasks.cancel(id);
   await assert.rejects(call, codeIs("already_settled"));
   assert.equal(node.seen.length, 1);
 });
@@ -59,11 +59,11 @@ test("a redirect to a member is followed with the token; one to another host is 
     if (request.url === "/cluster/nodes") json(response, 200, { nodes, leader: null });
     else json(response, 307, {}, { location: `${other.url}${request.url}` });
   });
-  const client = createHttpClient({ endpoints: first.url, token: "t", timeoutMs: 500 });
-  await assert.rejects(client.cancel(id), /is not a member of the cluster/u);
+  const client = createClient(first.url, { transport: "http", token: "t", timeoutMs: 500 });
+  await assert.rejects(client.tasks.cancel(id), /is not a member of the cluster/u);
   assert.equal(other.seen.length, 0);
   nodes.push({ id: "n2", http: other.url });
-  await client.cancel(id);
+  await client.tasks.cancel(id);
   assert.deepEqual(
     other.seen.map((seen) => [seen.path.split("/").at(-1), seen.authorization]),
     [
@@ -79,8 +79,8 @@ test("a redirect to an unreachable leader is ignored, and the endpoints are trie
     json(response, 307, { code: "not_leader" }, { location: `${gone}${request.url}` }),
   );
   const leader = await listen((_, response) => json(response, 200, task));
-  const client = createHttpClient({ endpoints: [follower.url, leader.url] });
-  await client.cancel(id);
+  const client = createClient([follower.url, leader.url], { transport: "http" });
+  await client.tasks.cancel(id);
   assert.deepEqual([follower.seen.length > 0, leader.seen.length], [true, 1]);
 });
 
@@ -94,14 +94,14 @@ test("an endless response is canceled and not retried indefinitely", async () =>
     response.writeHead(200).on("drain", more);
     more();
   });
-  const call = createHttpClient({ endpoints: node.url }).getTask(id);
+  const call = createClient(node.url, { transport: "http" }).tasks.get(id);
   await assert.rejects(call, codeIs("internal"));
   assert.ok(node.seen.length <= 2 && sent < 200, `${sent} MiB in ${node.seen.length} responders`);
 });
 
 test("the error names the unreachable address and the reason", async () => {
   const gone = await deadUrl();
-  const call = createHttpClient({ endpoints: gone, timeoutMs: 200 }).getTask(id);
+  const call = createClient(gone, { transport: "http", timeoutMs: 200 }).tasks.get(id);
   await assert.rejects(call, (error) => {
     return (
       error instanceof QuorumQError && error.message.includes(`${gone} did not respond: connect`)
@@ -121,7 +121,7 @@ test("at most three redirects are followed", async () => {
     if (delayMs < 1_000) setImmediate(() => effects.advance(30_000));
     return timer;
   };
-  const call = createHttpClient({ endpoints: node.url, effects }).cancel(id);
+  const call = createClient(node.url, { transport: "http", effects }).tasks.cancel(id);
   await assert.rejects(call, (error) => {
     assert.ok(codeIs("timeout")(error));
     return error instanceof QuorumQError && codeIs("not_leader")(error.cause);
@@ -136,18 +136,18 @@ test("the client skips a node without a leader, and a dead one", async () => {
   );
   const good = await listen((_, response) => json(response, 200, task));
   const endpoints = [gone, waiting.url, good.url];
-  assert.equal((await createHttpClient({ endpoints }).getTask(id)).id, id);
+  assert.equal((await createClient(endpoints, { transport: "http" }).tasks.get(id)).id, id);
 });
 
 test("a node that never responds causes a timeout", async () => {
   const node = await listen(() => undefined);
-  const call = createHttpClient({ endpoints: node.url, timeoutMs: 50 }).getTask(id);
+  const call = createClient(node.url, { transport: "http", timeoutMs: 50 }).tasks.get(id);
   await assert.rejects(call, codeIs("timeout"));
 });
 
 test("an invalid URL is rejected", () => {
   assert.throws(
-    () => createHttpClient({ endpoints: "127.0.0.1:8080" }),
+    () => createClient("127.0.0.1:8080", { transport: "http" }),
     codeIs("invalid_argument"),
   );
 });
@@ -156,30 +156,32 @@ test("a failed leadership transfer is not retried, because writes pause during e
   const node = await listen((_, response) =>
     json(response, 408, { error: "n2 did not take over; n1 leads on", code: "timeout" }),
   );
-  const call = createHttpClient({ endpoints: node.url }).transferLeader({ to: "n2" });
+  const call = createClient(node.url, { transport: "http" }).cluster.transferLeader({ to: "n2" });
   await assert.rejects(call, codeIs("timeout"));
   assert.equal(node.seen.length, 1);
 });
 
 test("unknown options are rejected before anything is sent", async () => {
   const node = await listen((_, response) => json(response, 200, task));
-  const client = createHttpClient({ endpoints: node.url });
+  const client = createClient(node.url, { transport: "http" });
   const wrong = { delay: 5 } as object;
   const named = { code: "invalid_argument", message: /\bdelay: unknown option; use/u };
   const item = { queue: "mail", payload: 1, ...wrong };
-  await assert.rejects(client.create("mail", 1, wrong), named);
-  await assert.rejects(client.createBatch([item]), named);
-  await assert.rejects(client.createUnique("mail", 1, { uniqueKey: "a", ...wrong }), named);
-  await assert.rejects(client.createWorkflow([{ name: "a", ...item }]), named);
+  await assert.rejects(client.tasks.enqueue("mail", 1, wrong), named);
+  await assert.rejects(client.tasks.enqueueMany([item]), named);
+  await assert.rejects(client.tasks.enqueue("mail", 1, { uniqueKey: "a", ...wrong }), named);
+  await assert.rejects(client.workflows.create({ tasks: { a: item } }), named);
   const schedule = (more: object) =>
-    client.setSchedule("a", "mail", 1, { everySeconds: 1, ...more });
+    client.schedules.set("a", { queue: "mail", payload: 1 }, { everySeconds: 1, ...more });
   await assert.rejects(schedule(wrong), /delay: unknown option/u);
   await assert.rejects(schedule({ tz: "Asia/Tokyo" }), /tz: unknown option; use timeZone/u);
   await assert.rejects(schedule({ uniqueKey: "a" }), /uniqueKey: unknown option/u);
-  const ship = { name: "ship", queue: "ship", payload: 1, dependsOn: ["pay"] };
-  await assert.rejects(client.createWorkflow([ship]), /dependsOn: unknown option; use after/u);
-  assert.throws(() => createHttpClient(undefined as never), codeIs("invalid_argument"));
+  const ship = { queue: "ship", payload: 1, dependsOn: ["pay"] };
+  await assert.rejects(
+    client.workflows.create({ tasks: { ship } }),
+    /dependsOn: unknown option; use after/u,
+  );
   const endpoints = "http://user:secret@127.0.0.1:8080";
-  assert.throws(() => createHttpClient({ endpoints }), codeIs("invalid_argument"));
+  assert.throws(() => createClient(endpoints, { transport: "http" }), codeIs("invalid_argument"));
   assert.equal(node.seen.length, 0);
 });

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, describe, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
-import { createHttpClient, type HttpClient, QuorumQError } from "../../../src/client/index.ts";
+import { type Client, createClient, QuorumQError } from "../../../src/client/index.ts";
 import {
   closeServers,
   codeIs,
@@ -18,13 +18,15 @@ import { ManualEffects } from "./manual-effects.ts";
 
 afterEach(closeServers);
 
-const created = { status: 202, body: taskBody };
+const created = { status: 200, body: { results: [{ task: taskBody }] } };
+/** The task of a first attempt may have released this key already. */
+const unique = { uniqueKey: "k" };
 const result = { taskId, state: "completed", finishedAt: taskBody.createdAt };
 
-describe("a create without a key", () => {
+describe("a create that is not repeatable", () => {
   test("is not retried after an unknown outcome", async () => {
     const node = await listen(inSequence(errorResponse(504, "unknown_outcome"), created));
-    const call = createHttpClient({ endpoints: node.url }).create("mail", 1);
+    const call = createClient(node.url, { transport: "http" }).tasks.enqueue("mail", 1, unique);
     await assert.rejects(call, codeIs("unknown_outcome"));
     assert.equal(node.seen.length, 1);
   });
@@ -33,7 +35,7 @@ describe("a create without a key", () => {
     const node = await listen((request) => void request.socket.destroy());
     const other = await listen(inSequence(created));
     const endpoints = [node.url, other.url];
-    const call = createHttpClient({ endpoints }).create("mail", 1);
+    const call = createClient(endpoints, { transport: "http" }).tasks.enqueue("mail", 1, unique);
     await assert.rejects(call, codeIs("unknown_outcome"));
     assert.equal(node.seen.length, 1);
     assert.equal(other.seen.length, 0);
@@ -41,7 +43,7 @@ describe("a create without a key", () => {
 
   test("is not retried when a proxy lost its node", async () => {
     const node = await listen((_, response) => void response.writeHead(502).end("<html>"));
-    const call = createHttpClient({ endpoints: node.url }).create("mail", 1);
+    const call = createClient(node.url, { transport: "http" }).tasks.enqueue("mail", 1, unique);
     await assert.rejects(call, codeIs("unknown_outcome"));
     assert.equal(node.seen.length, 1);
   });
@@ -49,7 +51,11 @@ describe("a create without a key", () => {
   test("is retried while no node listens and while there is no leader", async () => {
     const node = await listen(inSequence(errorResponse(503, "no_leader"), created));
     const endpoints = [await deadUrl(), node.url];
-    const task = await createHttpClient({ endpoints }).create("mail", 1);
+    const task = await createClient(endpoints, { transport: "http" }).tasks.enqueue(
+      "mail",
+      1,
+      unique,
+    );
     assert.deepEqual([task.id, task.duplicate], [taskId, false]);
     assert.equal(node.seen.length, 2);
   });
@@ -57,15 +63,23 @@ describe("a create without a key", () => {
   test("times out with unknown_outcome if it was sent, otherwise with timeout", async () => {
     const silent = await listen(() => undefined);
     const options = { timeoutMs: 50 };
-    const sent = createHttpClient({ endpoints: silent.url, ...options }).create("mail", 1);
+    const sent = createClient(silent.url, { transport: "http", ...options }).tasks.enqueue(
+      "mail",
+      1,
+      unique,
+    );
     await assert.rejects(sent, codeIs("unknown_outcome"));
-    const unsent = createHttpClient({ endpoints: await deadUrl(), ...options }).create("mail", 1);
+    const unsent = createClient(await deadUrl(), { transport: "http", ...options }).tasks.enqueue(
+      "mail",
+      1,
+      unique,
+    );
     await assert.rejects(unsent, codeIs("timeout"));
   });
 
   test("fails immediately when the disk is full", async () => {
     const node = await listen(inSequence(errorResponse(507, "insufficient_storage"), created));
-    const call = createHttpClient({ endpoints: node.url }).create("mail", 1);
+    const call = createClient(node.url, { transport: "http" }).tasks.enqueue("mail", 1, unique);
     await assert.rejects(call, codeIs("insufficient_storage"));
   });
 });
@@ -74,27 +88,35 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
   test("a create with a key", async () => {
     const node = await listen(
       inSequence(errorResponse(504, "unknown_outcome"), {
-        status: 202,
-        body: { ...taskBody, duplicate: true },
+        status: 200,
+        body: { results: [{ task: { ...taskBody, duplicate: true } }] },
       }),
     );
-    const client = createHttpClient({ endpoints: node.url });
-    const task = await client.create("mail", { n: 1 }, { idempotencyKey: "k", priority: 3 });
+    const client = createClient(node.url, { transport: "http" });
+    const task = await client.tasks.enqueue("mail", { n: 1 }, { idempotencyKey: "k", priority: 3 });
     assert.equal(task.duplicate, true);
     const body = { queue: "mail", priority: 3, idempotencyKey: "k", payload: { n: 1 } };
     assert.deepEqual(
       node.seen.map((seen) => seen.body),
-      [body, body],
+      [{ tasks: [body] }, { tasks: [body] }],
     );
+  });
+
+  test("a create without a key, under the key that the client has added", async () => {
+    const node = await listen(inSequence(errorResponse(504, "unknown_outcome"), created));
+    await createClient(node.url, { transport: "http" }).tasks.enqueue("mail", 1);
+    const [first, second] = node.seen.map(({ body }) => JSON.stringify(body));
+    assert.match(first ?? "", /"idempotencyKey":"[0-9a-f]+-0"/u);
+    assert.equal(second, first);
   });
 
   test("a result with a lease token", async () => {
     const node = await listen(
       inSequence(errorResponse(504, "unknown_outcome"), { status: 200, body: result }),
     );
-    const client = createHttpClient({ endpoints: node.url });
-    const record = await client.complete(taskId, { leaseToken: 7, result: [1] });
-    assert.equal(record.status, "COMPLETED");
+    const client = createClient(node.url, { transport: "http" });
+    const record = await client.workers.complete(taskId, { leaseToken: 7, result: [1] });
+    assert.equal(record.state, "completed");
     assert.deepEqual(node.seen[1]?.body, { state: "completed", leaseToken: "7", result: [1] });
   });
 
@@ -102,13 +124,15 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
     const node = await listen(
       inSequence(errorResponse(504, "unknown_outcome"), { status: 200, body: result }),
     );
-    const call = createHttpClient({ endpoints: node.url }).complete(taskId, { workerId: "w" });
+    const call = createClient(node.url, { transport: "http" }).workers.complete(taskId, {
+      workerId: "w",
+    });
     await assert.rejects(call, codeIs("unknown_outcome"));
   });
 
   test("a read, once, after an internal error", async () => {
     const node = await listen(inSequence(errorResponse(500, "internal")));
-    const call = createHttpClient({ endpoints: node.url }).getTask(taskId);
+    const call = createClient(node.url, { transport: "http" }).tasks.get(taskId);
     await assert.rejects(call, codeIs("internal"));
     assert.equal(node.seen.length, 2);
   });
@@ -117,47 +141,47 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
 describe("after an unknown outcome", () => {
   const unknown = errorResponse(504, "unknown_outcome");
   const range = { from: 0, to: 1 };
-  type Calls = Record<string, (client: HttpClient) => Promise<unknown>>;
+  type Calls = Record<string, (client: Client) => Promise<unknown>>;
 
   const unsafe: Calls = {
-    "a unique task": (http) => http.createUnique("q", 1, { uniqueKey: "k" }),
+    "a unique task": (http) => http.tasks.enqueue("q", 1, { uniqueKey: "k" }),
     "a unique task with a short window": (http) =>
-      http.createUnique("q", 1, { uniqueKey: "k", uniqueSeconds: 5 }),
-    "a redrive": (http) => http.redrive("q"),
-    "a replay": (http) => http.replay("q", range),
-    "a purge with a limit": (http) => http.purge("q", { states: ["ready"], limit: 5 }),
-    "a workflow's redrive": (http) => http.redriveWorkflow("w"),
-    "a deposal": (http) => http.depose("e"),
+      http.tasks.enqueue("q", 1, { uniqueKey: "k", uniqueSeconds: 5 }),
+    "a redrive": (http) => http.queues.redrive("q"),
+    "a replay": (http) => http.queues.replay("q", range),
+    "a purge with a limit": (http) => http.queues.purge("q", { states: ["ready"], limit: 5 }),
+    "a workflow's redrive": (http) => http.workflows.redrive("w"),
+    "a deposal": (http) => http.elections.depose("e"),
   };
   for (const [what, call] of Object.entries(unsafe)) {
     test(`${what} is not sent again`, async () => {
       const node = await listen(inSequence(unknown, errorResponse(400, "invalid_argument")));
-      const http = createHttpClient({ endpoints: node.url });
+      const http = createClient(node.url, { transport: "http" });
       await assert.rejects(call(http), codeIs("unknown_outcome"));
       assert.equal(node.seen.length, 1);
     });
   }
 
   const retried: [string, string, Calls[string]][] = [
-    ["not_found", "unknown_outcome", (http) => http.deleteSchedule("s")],
-    ["already_settled", "unknown_outcome", (http) => http.cancel(taskId)],
-    ["lease_lost", "unknown_outcome", (http) => http.nack(taskId, { leaseToken: 7 })],
-    ["lease_lost", "lease_lost", (http) => http.complete(taskId, { leaseToken: 7 })],
+    ["not_found", "unknown_outcome", (http) => http.schedules.delete("s")],
+    ["already_settled", "unknown_outcome", (http) => http.tasks.cancel(taskId)],
+    ["lease_lost", "unknown_outcome", (http) => http.workers.nack(taskId, { leaseToken: 7 })],
+    ["lease_lost", "lease_lost", (http) => http.workers.complete(taskId, { leaseToken: 7 })],
     [
       "insufficient_storage",
       "unknown_outcome",
-      (http) => http.create("q", 1, { idempotencyKey: "k" }),
+      (http) => http.tasks.enqueue("q", 1, { idempotencyKey: "k" }),
     ],
     [
       "queue_closed",
       "queue_closed",
-      (http) => http.createUnique("q", 1, { uniqueKey: "k", uniqueSeconds: 60 }),
+      (http) => http.tasks.enqueue("q", 1, { uniqueKey: "k", uniqueSeconds: 60 }),
     ],
   ];
   for (const [code, reported, call] of retried) {
     test(`a retry's ${code} is reported as ${reported}`, async () => {
       const node = await listen(inSequence(unknown, errorResponse(409, code)));
-      await assert.rejects(call(createHttpClient({ endpoints: node.url })), codeIs(reported));
+      await assert.rejects(call(createClient(node.url, { transport: "http" })), codeIs(reported));
       assert.equal(node.seen.length, 2);
     });
   }
@@ -166,13 +190,13 @@ describe("after an unknown outcome", () => {
     const results = [{ error: "full", code: "insufficient_storage" }];
     const node = await listen(inSequence(unknown, { status: 200, body: { results } }));
     const items = [{ queue: "q", payload: 1, idempotencyKey: "k" }];
-    const [outcome] = await createHttpClient({ endpoints: node.url }).createBatch(items);
-    assert.equal(outcome?.kind === "refused" && outcome.error.code, "unknown_outcome");
+    const [outcome] = await createClient(node.url, { transport: "http" }).tasks.enqueueMany(items);
+    assert.equal(outcome?.kind === "rejected" && outcome.error.code, "unknown_outcome");
   });
 });
 
 describe("a batch", () => {
-  const item = (n: number) => ({ task: { ...taskBody, payload: n } });
+  const item = (n: number) => ({ task: { ...taskBody, id: `id-${n}` } });
   const refused = (code: string) => ({ error: code, code });
 
   test("retries items with a retryable error and keeps the other results", async () => {
@@ -185,13 +209,13 @@ describe("a batch", () => {
         { status: 200, body: { results: [item(1)] } },
       ),
     );
-    const client = createHttpClient({ endpoints: node.url });
-    const items = [0, 1, 2].map((payload) => ({ queue: "mail", payload }));
-    const outcomes = await client.createBatch(items);
-    assert.deepEqual(node.seen[1]?.body, { tasks: [{ queue: "mail", payload: 1 }] });
+    const client = createClient(node.url, { transport: "http" });
+    const items = [0, 1, 2].map((n) => ({ queue: "mail", payload: n, idempotencyKey: `k${n}` }));
+    const outcomes = await client.tasks.enqueueMany(items);
+    assert.deepEqual(node.seen[1]?.body, { tasks: [items[1]] });
     assert.deepEqual(
-      outcomes.map((one) => (one.kind === "created" ? one.task.payload : one.error.code)),
-      [0, 1, "invalid_argument"],
+      outcomes.map((one) => (one.kind === "created" ? one.handle.id : one.error.code)),
+      ["id-0", "id-1", "invalid_argument"],
     );
   });
 
@@ -202,11 +226,12 @@ describe("a batch", () => {
       const items = [0, 1].map((i) => ({
         queue: "mail",
         payload: 1,
-        ...((isKeyed || i === 0) && { idempotencyKey: `k${i}` }),
+        ...(isKeyed || i === 0 ? { idempotencyKey: `k${i}` } : unique),
       }));
-      const call = createHttpClient({ endpoints: node.url }).createBatch(items);
-      if (isKeyed) assert.equal((await call).length, 2);
-      else await assert.rejects(call, codeIs("unknown_outcome"));
+      const outcomes = await createClient(node.url, { transport: "http" }).tasks.enqueueMany(items);
+      const expected = isKeyed ? "created" : "unknown_outcome";
+      const kinds = outcomes.map((one) => (one.kind === "created" ? one.kind : one.error.code));
+      assert.deepEqual(kinds, [expected, expected]);
       assert.equal(node.seen.length, isKeyed ? 2 : 1);
     }
   });
@@ -215,9 +240,9 @@ describe("a batch", () => {
     const node = await listen(
       inSequence({ status: 200, body: { results: [refused("unknown_outcome")] } }),
     );
-    const client = createHttpClient({ endpoints: node.url });
-    const [outcome] = await client.createBatch([{ queue: "mail", payload: 1 }]);
-    assert.equal(outcome?.kind === "refused" && outcome.error.code, "unknown_outcome");
+    const client = createClient(node.url, { transport: "http" });
+    const [outcome] = await client.tasks.enqueueMany([{ queue: "mail", payload: 1, ...unique }]);
+    assert.equal(outcome?.kind === "rejected" && outcome.error.code, "unknown_outcome");
     assert.equal(node.seen.length, 1);
   });
 
@@ -228,12 +253,12 @@ describe("a batch", () => {
         errorResponse(403, "permission_denied"),
       ),
     );
-    const client = createHttpClient({ endpoints: node.url });
+    const client = createClient(node.url, { transport: "http" });
     const items = [0, 1].map((n) => ({ queue: "mail", payload: n, idempotencyKey: `k${n}` }));
-    const [first, second] = await client.createBatch(items);
+    const [first, second] = await client.tasks.enqueueMany(items);
     assert.equal(first?.kind, "created");
     // The error belongs to the second attempt. The first may have created the task.
-    assert.equal(second?.kind === "refused" && second.error.code, "unknown_outcome");
+    assert.equal(second?.kind === "rejected" && second.error.code, "unknown_outcome");
   });
 });
 
@@ -241,7 +266,9 @@ test("a signal cancels a call, also between attempts", async () => {
   const reason = new Error("enough");
   const silent = await listen(() => undefined);
   const stop = new AbortController();
-  const call = createHttpClient({ endpoints: silent.url }).getTask(taskId, { signal: stop.signal });
+  const call = createClient(silent.url, { transport: "http" }).tasks.get(taskId, {
+    signal: stop.signal,
+  });
   stop.abort(reason);
   await assert.rejects(call, reason);
 
@@ -250,8 +277,8 @@ test("a signal cancels a call, also between attempts", async () => {
     json(response, 429, errorResponse(429, "rate_limited").body, { "retry-after": "1000" });
     setImmediate(() => later.abort(reason));
   });
-  const waiting = createHttpClient({ endpoints: endless.url, timeoutMs: 10_000_000 });
-  await assert.rejects(waiting.getTask(taskId, { signal: later.signal }), reason);
+  const waiting = createClient(endless.url, { transport: "http", timeoutMs: 10_000_000 });
+  await assert.rejects(waiting.tasks.get(taskId, { signal: later.signal }), reason);
 });
 
 test("the node that responded last is tried first", async () => {
@@ -259,35 +286,45 @@ test("the node that responded last is tried first", async () => {
   const moved = await listen((request, response) =>
     json(response, 307, {}, { location: `${good.url}${request.url}` }),
   );
-  const client = createHttpClient({ endpoints: [moved.url, good.url] });
-  await client.cancel(taskId);
-  await client.cancel(taskId);
+  const client = createClient([moved.url, good.url], { transport: "http" });
+  await client.tasks.cancel(taskId);
+  await client.tasks.cancel(taskId);
   assert.deepEqual([moved.seen.length, good.seen.length], [1, 2]);
 });
 
 test("bytes are sent verbatim as JSON, and rejected if they are not JSON", async () => {
   const node = await listen(inSequence(created));
-  const client = createHttpClient({ endpoints: node.url });
-  await client.create("mail", Buffer.from('{"n": 1}'));
-  assert.deepEqual(node.seen[0]?.body, { queue: "mail", payload: { n: 1 } });
+  const client = createClient(node.url, { transport: "http" });
+  await client.tasks.enqueue("mail", Buffer.from('{"n": 1}'), { idempotencyKey: "k" });
+  const task = { queue: "mail", idempotencyKey: "k", payload: { n: 1 } };
+  assert.deepEqual(node.seen[0]?.body, { tasks: [task] });
   for (const text of ['1,"priority":9', "{", "", "\ufeff1"]) {
-    await assert.rejects(client.create("mail", Buffer.from(text)), codeIs("invalid_argument"));
+    await assert.rejects(
+      client.tasks.enqueue("mail", Buffer.from(text)),
+      codeIs("invalid_argument"),
+    );
   }
-  await assert.rejects(client.create("mail", Buffer.of(34, 255, 34)), codeIs("invalid_argument"));
-  await assert.rejects(client.create("mail", null), codeIs("invalid_argument"));
   await assert.rejects(
-    client.create("mail", () => 1),
+    client.tasks.enqueue("mail", Buffer.of(34, 255, 34)),
+    codeIs("invalid_argument"),
+  );
+  await assert.rejects(client.tasks.enqueue("mail", null), codeIs("invalid_argument"));
+  await assert.rejects(
+    client.tasks.enqueue("mail", () => 1),
     codeIs("invalid_argument"),
   );
 });
 
 test("an error names the field and the request", async () => {
-  const body = { error: "priority must be <= 9", code: "invalid_argument", field: "priority" };
+  const body = { error: "limit must be <= 1000", code: "invalid_argument", field: "limit" };
   const node = await listen(inSequence({ status: 400, body: { ...body, requestId: "r-7" } }));
-  const call = createHttpClient({ endpoints: node.url }).create("mail", 1, { priority: 10 });
+  const call = createClient(node.url, { transport: "http" }).tasks.cleanup({
+    before: 0,
+    limit: 1001,
+  });
   await assert.rejects(call, (error) => {
     assert.ok(error instanceof QuorumQError);
-    assert.deepEqual([error.field, error.requestId], ["priority", "r-7"]);
+    assert.deepEqual([error.field, error.requestId], ["limit", "r-7"]);
     return true;
   });
 });
@@ -296,12 +333,12 @@ test("a node's health is returned, good or bad, and an unresponsive node causes 
   const unwell = await listen((_, response) =>
     json(response, 503, { status: "not ready", reason: "no leader" }),
   );
-  const client = createHttpClient({ endpoints: await deadUrl(), token: "t" });
-  const reported = await client.ready({ endpoint: unwell.url });
+  const client = createClient(await deadUrl(), { transport: "http", token: "t" });
+  const reported = await client.cluster.getReadiness({ url: unwell.url });
   assert.deepEqual(reported, { isReady: false, reason: "no leader" });
-  await assert.rejects(client.ready(), codeIs("draining"));
+  await assert.rejects(client.cluster.getReadiness(), codeIs("draining"));
   const silent = await listen(() => undefined);
-  const late = client.ready({ endpoint: silent.url, timeoutMs: 30 });
+  const late = client.cluster.getReadiness({ url: silent.url, timeoutMs: 30 });
   await assert.rejects(late, codeIs("timeout"));
 });
 
@@ -310,14 +347,14 @@ describe("a request that may be sent twice", () => {
     timeout: 8_000,
   }, async () => {
     const silent = await listen(() => undefined);
-    const other = await listen((_, response) => json(response, 202, taskBody));
-    const client = createHttpClient({ endpoints: [silent.url, other.url], token: "t" });
-    await client.create("mail", 1, { idempotencyKey: "k" });
+    const other = await listen((_, response) => json(response, 200, created.body));
+    const client = createClient([silent.url, other.url], { transport: "http", token: "t" });
+    await client.tasks.enqueue("mail", 1, { idempotencyKey: "k" });
     assert.deepEqual(
       silent.seen.map(({ path }) => path),
-      ["/v1/tasks", "/livez"],
+      ["/v1/tasks/bulk", "/livez"],
     );
-    await client.create("mail", 2, { idempotencyKey: "l" });
+    await client.tasks.enqueue("mail", 2, { idempotencyKey: "l" });
     assert.equal(silent.seen.length, 2);
   });
 
@@ -325,25 +362,28 @@ describe("a request that may be sent twice", () => {
     let respond = (): void => undefined;
     let asked = 0;
     const busy = await listen((request, response) => {
-      if (request.url !== "/livez") respond = () => json(response, 202, taskBody);
+      if (request.url !== "/livez") respond = () => json(response, 200, created.body);
       else {
         json(response, 200, {});
         if (++asked === 2) respond();
       }
     });
-    const other = await listen((_, response) => json(response, 202, taskBody));
-    const client = createHttpClient({ endpoints: [busy.url, other.url], token: "t" });
-    await client.create("mail", 1, { idempotencyKey: "k" });
+    const other = await listen((_, response) => json(response, 200, created.body));
+    const client = createClient([busy.url, other.url], { transport: "http", token: "t" });
+    await client.tasks.enqueue("mail", 1, { idempotencyKey: "k" });
     assert.equal(other.seen.length, 0);
   });
 });
 
 test("a request that must not be sent twice keeps waiting for an unresponsive node", async () => {
   const silent = await listen(() => undefined);
-  const other = await listen((_, response) => json(response, 202, taskBody));
-  const client = createHttpClient({ endpoints: [silent.url, other.url], token: "t" });
+  const other = await listen((_, response) => json(response, 200, created.body));
+  const client = createClient([silent.url, other.url], { transport: "http", token: "t" });
   const timeoutMs = 3 * constants.clientProbeMs;
-  await assert.rejects(client.create("mail", 1, { timeoutMs }), codeIs("unknown_outcome"));
+  await assert.rejects(
+    client.tasks.enqueue("mail", 1, { ...unique, timeoutMs }),
+    codeIs("unknown_outcome"),
+  );
   assert.deepEqual([silent.seen.length, other.seen.length], [1, 0]);
 });
 
@@ -364,7 +404,7 @@ describe("Retry-After", () => {
       }
       return after(ms, callback);
     };
-    await createHttpClient({ endpoints: node.url, effects }).getTask(taskId);
+    await createClient(node.url, { transport: "http", effects }).tasks.get(taskId);
     return effects.nowMs - startMs;
   }
   const dated = {
@@ -394,10 +434,10 @@ test("a health query sends the token only to an endpoint or a member", async () 
   const liar = await listen((_, response) =>
     json(response, 307, { nodes: [{ http: stranger.url }] }, { location: stranger.url }),
   );
-  const client = createHttpClient({ endpoints: endpoint.url, token: "secret" });
-  for (const { url } of [endpoint, member, stranger]) await client.health({ endpoint: url });
-  await client.ready({ endpoint: stranger.url });
-  await assert.rejects(client.health({ endpoint: liar.url }));
+  const client = createClient(endpoint.url, { transport: "http", token: "secret" });
+  for (const { url } of [endpoint, member, stranger]) await client.cluster.getHealth({ url });
+  await client.cluster.getReadiness({ url: stranger.url });
+  await assert.rejects(client.cluster.getHealth({ url: liar.url }));
   const tokensAt = ({ seen }: typeof member) =>
     seen.filter(({ path }) => path !== "/cluster/nodes").map((one) => one.authorization);
   assert.deepEqual([endpoint, member, stranger, liar].map(tokensAt), [
@@ -408,18 +448,17 @@ test("a health query sends the token only to an endpoint or a member", async () 
   ]);
 });
 
-describe("concurrent createUnique calls", () => {
+describe("concurrent calls for unique tasks", () => {
   const task = { ...taskBody, outcome: "created" };
-  const alone = { status: 202, body: task };
   const batchOf = (...codes: (string | null)[]) => {
     const results = codes.map((code) => (code === null ? { task } : { error: code, code }));
     return { status: 200, body: { results } };
   };
   /** Returns a function that makes `count` calls, and resolves with their outcomes or errors. */
   const callerOf = (endpoints: string, options = {}) => {
-    const http = createHttpClient({ endpoints });
+    const http = createClient(endpoints, { transport: "http" });
     const call = (_: unknown, i: number) =>
-      http.createUnique("q", 1, { uniqueKey: `k${i}`, ...options }).then(
+      http.tasks.enqueue("q", 1, { uniqueKey: `k${i}`, ...options }).then(
         ({ outcome }) => outcome,
         ({ code }: QuorumQError) => code,
       );
@@ -428,11 +467,11 @@ describe("concurrent createUnique calls", () => {
 
   test("share a request, and only those that had no effect are sent again", async () => {
     const codes = ["idempotency_conflict", "unknown_outcome"];
-    const node = await listen(inSequence(batchOf(null, "no_leader", ...codes), alone));
+    const node = await listen(inSequence(batchOf(null, "no_leader", ...codes), batchOf(null)));
     assert.deepEqual(await callerOf(node.url)(4), ["created", "created", ...codes]);
     assert.deepEqual(
       node.seen.map(({ path }) => path),
-      ["/v1/tasks/bulk", "/v1/tasks/unique"],
+      ["/v1/tasks/bulk", "/v1/tasks/bulk"],
     );
   });
 
@@ -448,16 +487,4 @@ describe("concurrent createUnique calls", () => {
     const outcomes = await callerOf(node.url, { uniqueSeconds: 3600 })(2);
     assert.deepEqual([outcomes, node.seen.length], [["created", "unknown_outcome"], 2]);
   });
-
-  for (const [server, response] of [
-    ["an older server", batchOf("invalid_argument", "invalid_argument")],
-    ["a proxy that forbids batches", errorResponse(403, "permission_denied")],
-  ] as const) {
-    test(`are sent one by one to ${server}`, async () => {
-      const node = await listen(inSequence(response, alone));
-      const call = callerOf(node.url);
-      for (let i = 0; i < 2; i++) assert.deepEqual(await call(2), ["created", "created"]);
-      assert.equal(node.seen.filter(({ path }) => path === "/v1/tasks/bulk").length, 1);
-    });
-  }
 });

@@ -6,14 +6,15 @@ import { afterEach, beforeEach, describe, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
 import { parseTaskId, shardOfTaskId } from "../../../src/base/task/id.ts";
 import type { GrpcDiscovery } from "../../../src/client/grpc/verified-opener.ts";
-import {
-  createProducer,
-  createWorker,
-  type Producer,
-  type Worker,
-} from "../../../src/client/index.ts";
+import { HttpRequester } from "../../../src/client/http/request.ts";
+import { type Client, createClient, type Worker } from "../../../src/client/index.ts";
+import { silentLogger } from "../../../src/client/logger.ts";
+import { createClientEffects } from "../../../src/client/system.ts";
+import { openGrpcTransport } from "../../../src/client/worker/grpc-transport.ts";
+import { StreamWorker } from "../../../src/client/worker/stream-worker.ts";
 import { FakeServer } from "./fake-server.ts";
 import { ManualEffects } from "./manual-effects.ts";
+import { openProducer } from "./stream-producer.ts";
 
 let first: FakeServer;
 let second: FakeServer;
@@ -37,18 +38,18 @@ afterEach(async () => {
   second.close();
 });
 
-function produce(effects?: ManualEffects): Producer {
-  const producer = createProducer({ endpoints: endpoints.slice(0, 1), ...withEffects(effects) });
+function produce(effects?: ManualEffects): Client {
+  const producer = createClient({ grpc: endpoints.slice(0, 1), ...withEffects(effects) });
   open.push(producer);
   return producer;
 }
 
 async function work(effects?: ManualEffects): Promise<Worker & { readonly errors: string[] }> {
   const errors: string[] = [];
-  const worker = createWorker(
-    { endpoints: endpoints.slice(0, 1), ...withEffects(effects) },
-    { handler: () => 1, leaseSeconds: 30, onError: ({ code }) => errors.push(code) },
-  );
+  const worker = createClient({
+    grpc: endpoints.slice(0, 1),
+    ...withEffects(effects),
+  }).createWorker({ handler: () => 1, leaseSeconds: 30, onError: ({ code }) => errors.push(code) });
   open.push({ close: () => worker.stop({ graceSeconds: 0 }) });
   await worker.start();
   return Object.assign(worker, { errors });
@@ -99,15 +100,15 @@ describe("a stream that is lost repeatedly", () => {
   test("reconnects quickly as long as it creates tasks in between", async () => {
     const effects = new ManualEffects();
     const producer = produce(effects);
-    await producer.enqueue("mail", 0);
-    const use = () => producer.enqueue("mail", 1);
+    await producer.tasks.enqueue("mail", 0);
+    const use = () => producer.tasks.enqueue("mail", 1);
     assert.equal(await losses(20, effects, isProducerOpen, use), 20);
   });
 
   test("backs off further while it is idle", async () => {
     const effects = new ManualEffects();
     const producer = produce(effects);
-    await producer.enqueue("mail", 0);
+    await producer.tasks.enqueue("mail", 0);
     const few = await losses(20, effects, isProducerOpen, () => Promise.resolve());
     assert.ok(few < 10, `${few} at once`);
   });
@@ -120,7 +121,7 @@ describe("a stream that is lost repeatedly", () => {
       const other = { leader_id: `n${2 - i}`, leader_grpc_addr: endpoints[1 - i] };
       server.leaderHint = { shard: 0, ...other };
     });
-    const enqueued = produce(effects).enqueue("mail", 1);
+    const enqueued = produce(effects).tasks.enqueue("mail", 1);
     for (let waitedMs = 0; waitedMs < 3_000; waitedMs++) {
       effects.advance(1);
       await nextIteration();
@@ -180,10 +181,11 @@ describe("a worker with several tasks", () => {
     const finished = new Promise<void>((resolve) => {
       finish = resolve;
     });
-    const worker = createWorker(
-      { endpoints: endpoints.slice(0, 1), effects },
-      { handler: () => finished, leaseSeconds: 30, concurrency: 5 },
-    );
+    const worker = createClient({ grpc: endpoints.slice(0, 1), effects }).createWorker({
+      handler: () => finished,
+      leaseSeconds: 30,
+      concurrency: 5,
+    });
     open.push({
       close: () => {
         finish();
@@ -226,14 +228,14 @@ describe("a worker with several tasks", () => {
 describe("a producer", () => {
   test("leaves a node that repeatedly reports no leader, and keeps its run id", async () => {
     first.rejectCreates = "no_leader";
-    await produce().enqueue("mail", 1);
+    await produce().tasks.enqueue("mail", 1);
     assert.equal(first.frames.length, constants.clientNoLeaderAttempts);
     assert.deepEqual(second.frames[0]?.run_id, first.frames[0]?.run_id);
   });
 
   test("stays with a node whose election finishes in time", async () => {
     first.rejectCreates = "no_leader";
-    const call = produce().enqueue("mail", 1);
+    const call = produce().tasks.enqueue("mail", 1);
     await first.until(() => first.frames.length === constants.clientNoLeaderAttempts - 1);
     first.rejectCreates = null;
     await call;
@@ -243,9 +245,9 @@ describe("a producer", () => {
   test("soon leaves a node that accepts the connection and sends nothing", async () => {
     first.isDeaf = true;
     const effects = new ManualEffects();
-    const producer = createProducer({ endpoints, effects });
+    const producer = createClient({ grpc: endpoints, effects });
     open.push(producer);
-    const call = producer.enqueue("mail", 1);
+    const call = producer.tasks.enqueue("mail", 1);
     await first.until(() => first.hellos.length === 1);
     effects.advance(constants.clientHelloMs - 1);
     assert.equal(second.hellos.length, 0);
@@ -258,12 +260,12 @@ describe("a producer", () => {
   test("tracks the shards that its node leads", async () => {
     first.shards = 4;
     const producer = produce();
-    await producer.enqueue("mail", 1);
+    await producer.tasks.enqueue("mail", 1);
     first.sendNodes([{ id: "n1", grpc_addr: endpoints[0], shards_led: [2] }]);
     await new Promise<void>((resolve) => {
       producer.once("cluster", () => resolve());
     });
-    const ids = [await producer.enqueue("mail", 2), await producer.enqueue("mail", 3)];
+    const ids = [await producer.tasks.enqueue("mail", 2), await producer.tasks.enqueue("mail", 3)];
     assert.deepEqual(
       ids.map(({ id }) => shardOf(id, 4)),
       [2, 2],
@@ -308,12 +310,12 @@ describe("an unresponsive node", () => {
   test("is abandoned for the new leader long before its connection times out", async () => {
     const line = await silencable(endpoints[0] as string);
     first.nodes = nodes(0);
-    const producer = createProducer({ endpoints: line.endpoint });
+    const producer = createClient({ grpc: line.endpoint });
     open.unshift(producer);
-    await producer.enqueue("mail", 1);
+    await producer.tasks.enqueue("mail", 1);
     second.nodes = nodes(1);
     line.pause();
-    await producer.enqueue("mail", 2, {
+    await producer.tasks.enqueue("mail", 2, {
       timeoutMs: constants.clientPingMs + constants.clientPingTimeoutMs,
     });
     assert.equal(second.created.size, 1);
@@ -323,11 +325,11 @@ describe("an unresponsive node", () => {
     const line = await silencable(endpoints[0] as string);
     first.nodes = nodes(0);
     second.nodes = nodes(0);
-    const producer = createProducer({ endpoints: line.endpoint });
+    const producer = createClient({ grpc: line.endpoint });
     open.unshift(producer);
-    await producer.enqueue("mail", 1);
+    await producer.tasks.enqueue("mail", 1);
     line.pause();
-    const call = producer.enqueue("mail", 2, { timeoutMs: 1_500 });
+    const call = producer.tasks.enqueue("mail", 2, { timeoutMs: 1_500 });
     await assert.rejects(call, { code: "unknown_outcome" });
     assert.ok(second.hellos.length > 0, "it was asked");
     assert.equal(second.created.size, 0);
@@ -358,7 +360,7 @@ describe("in a large cluster", () => {
   }
 
   test("a producer moves to the node that discovery chooses, between two frames", async () => {
-    const producer = createProducer(connection().options);
+    const producer = openProducer(connection().options);
     open.push(producer);
     await producer.enqueue("q", 1);
     await producer.enqueue("q", 2);
@@ -366,7 +368,17 @@ describe("in a large cluster", () => {
   });
 
   test("a worker moves there instead of asking for tasks", async () => {
-    const worker = createWorker(connection().options, { handler: () => 1 });
+    const { options } = connection();
+    const worker = new StreamWorker(
+      {
+        http: new HttpRequester({ endpoints: "http://127.0.0.1:1" }),
+        effects: createClientEffects(),
+        logger: silentLogger,
+        tracer: null,
+        open: (settings, events) => openGrpcTransport(options, settings, events),
+      },
+      { handler: () => 1 },
+    );
     open.push({ close: () => worker.stop({ graceSeconds: 0 }) });
     await worker.start();
     await second.until(() => second.readys.length === 1);
@@ -375,7 +387,7 @@ describe("in a large cluster", () => {
 
   test("a producer keeps its stream if that node cannot be reached", async () => {
     const { checked, options } = connection(endpoints[1]);
-    const producer = createProducer(options);
+    const producer = openProducer(options);
     open.push(producer);
     for (let i = 0; i < 3; i++) await producer.enqueue("q", i);
     assert.deepEqual([first.hellos.length, checked], [1, endpoints]);

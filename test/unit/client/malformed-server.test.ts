@@ -11,7 +11,7 @@ import type { WorkerClientEvent } from "../../../src/api/protobuf/events.ts";
 import { producerService, workerService } from "../../../src/api/protobuf/services.ts";
 import { ByteWriter } from "../../../src/base/bytes.ts";
 import { Endpoints } from "../../../src/client/grpc/endpoints.ts";
-import { createProducer, createWorker, type TaskHandler } from "../../../src/client/index.ts";
+import { createClient, type TaskHandler } from "../../../src/client/index.ts";
 import { createClientEffects } from "../../../src/client/system.ts";
 
 /** Encodes a field: a number as a varint, and anything else as the bytes of its parts. */
@@ -58,7 +58,7 @@ async function serve(t: TestContext) {
   // The reconnect backoff is random, and 0 makes it as short as possible.
   const real = createClientEffects();
   const effects = { ...real, random: { ...real.random, unit: () => 0 } };
-  return { accept, connect: { endpoints: `127.0.0.1:${port}`, effects } };
+  return { accept, connect: { grpc: `127.0.0.1:${port}`, effects } };
 }
 
 async function startWorker(t: TestContext, handler: TaskHandler = () => undefined) {
@@ -66,7 +66,7 @@ async function startWorker(t: TestContext, handler: TaskHandler = () => undefine
   const reports = new EventEmitter();
   const errors = on(reports, "report");
   const onError = (error: Error) => reports.emit("report", error.message);
-  const worker = createWorker(connect, { handler, onError });
+  const worker = createClient(connect).createWorker({ handler, onError });
   worker.start().catch(() => undefined);
   const nextError = async (): Promise<string> => (await errors.next()).value[0];
   return { accept, worker, nextError };
@@ -123,10 +123,10 @@ for (const [name, part] of Object.entries(undecodable)) {
 
 async function startProducer(t: TestContext) {
   const { accept, connect } = await serve(t);
-  const producer = createProducer(connect);
+  const producer = createClient(connect);
   const lost = new EventEmitter();
   producer.on("disconnected", ({ error }) => lost.emit("lost", error.message));
-  return { accept, producer, lost: once(lost, "lost"), created: producer.enqueue("mail", 1) };
+  return { accept, producer, lost: once(lost, "lost"), created: producer.tasks.enqueue("mail", 1) };
 }
 
 const createAck = (...fields: Buffer[]) => field(4, field(1, field(1, 1), ...fields));

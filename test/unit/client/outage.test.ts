@@ -5,7 +5,7 @@ import { type AddressInfo, createServer, type Server, type Socket } from "node:n
 import { test } from "node:test";
 import { Outage } from "../../../src/client/grpc/outage.ts";
 import { diagnoseEndpoint } from "../../../src/client/grpc/probe.ts";
-import { createProducer, createWorker, QuorumQError } from "../../../src/client/index.ts";
+import { createClient, QuorumQError } from "../../../src/client/index.ts";
 import { createClientEffects } from "../../../src/client/system.ts";
 import { FakeServer } from "./fake-server.ts";
 import { ManualEffects } from "./manual-effects.ts";
@@ -122,14 +122,17 @@ test("a probe has no diagnosis for a healthy node or a closed port", async () =>
 
 test("a producer's error and a worker's event name the failing address and the reason", async () => {
   const endpoints = "127.0.0.1:9";
-  const producer = createProducer({ endpoints }, { timeoutMs: 300 });
+  const producer = createClient({ grpc: endpoints, timeoutMs: 300 });
   await assert.rejects(
-    producer.enqueue("mail", 1),
+    producer.tasks.enqueue("mail", 1),
     (error) =>
       error instanceof QuorumQError && /127\.0\.0\.1:9: connect ECONNREFUSED/u.test(error.message),
   );
   await producer.close();
-  const worker = createWorker({ endpoints }, { queues: ["mail"], handler: () => undefined });
+  const worker = createClient({ grpc: endpoints }).createWorker({
+    queues: ["mail"],
+    handler: () => undefined,
+  });
   const starting = worker.start();
   const reported = await new Promise<string>((resolve) => {
     worker.on("waiting", ({ error }) => resolve(error.message));

@@ -6,20 +6,23 @@ import assert from "node:assert/strict";
 import { afterEach, beforeEach, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
 import {
-  createProducer,
-  type EnqueueItem,
-  type EnqueueOutcome,
-  type Producer,
+  type Client,
+  createClient,
+  type EnqueueResult,
   QuorumQError,
+  type UntypedTask,
 } from "../../../src/client/index.ts";
 import { FakeServer } from "./fake-server.ts";
+import { openProducer } from "./stream-producer.ts";
 
 let server: FakeServer;
-let producer: Producer;
+let endpoints: string;
+let producer: Client;
 
 beforeEach(async () => {
   server = new FakeServer();
-  producer = createProducer({ endpoints: await server.listen() });
+  endpoints = await server.listen();
+  producer = createClient({ grpc: endpoints });
 });
 
 afterEach(async () => {
@@ -33,7 +36,7 @@ function codeIs(code: string): (error: unknown) => boolean {
   return (error) => error instanceof QuorumQError && error.code === code;
 }
 
-function* items(count: number, read: number[] = []): Generator<EnqueueItem> {
+function* items(count: number, read: number[] = []): Generator<UntypedTask> {
   for (let i = 0; i < count; i++) {
     read.push(i);
     yield { queue: "mail", payload: i };
@@ -44,13 +47,13 @@ async function nextIteration(): Promise<void> {
   await new Promise(setImmediate);
 }
 
-function ids(outcomes: readonly EnqueueOutcome[]): string[] {
-  return outcomes.map((outcome) => (outcome.kind === "created" ? outcome.id : ""));
+function ids(outcomes: readonly EnqueueResult[]): string[] {
+  return outcomes.map((outcome) => (outcome.kind === "created" ? outcome.handle.id : ""));
 }
 
 test("a stream's outcomes arrive in the order of its source, each task once", async () => {
-  const outcomes: EnqueueOutcome[] = [];
-  for await (const outcome of producer.enqueueStream(items(3_000))) outcomes.push(outcome);
+  const outcomes: EnqueueResult[] = [];
+  for await (const outcome of producer.tasks.enqueueMany(items(3_000))) outcomes.push(outcome);
   const payloads = ids(outcomes).map((id) => server.created.get(id));
   assert.deepEqual(
     payloads,
@@ -63,7 +66,7 @@ test("a stream's outcomes arrive in the order of its source, each task once", as
 test("a stream reads its source no faster than the server accepts tasks", async () => {
   server.holdAcks = true;
   const read: number[] = [];
-  const stream = producer.enqueueStream(items(100_000, read))[Symbol.asyncIterator]();
+  const stream = producer.tasks.enqueueMany(items(100_000, read))[Symbol.asyncIterator]();
   const first = stream.next();
   await server.until(() => server.frames.length >= 2);
   for (let i = 0; i < 50; i++) await nextIteration();
@@ -82,13 +85,13 @@ test("a stream of large tasks is bounded by their bytes", async () => {
   server.holdAcks = true;
   let read = 0;
   const payload = Buffer.alloc(512 * 1024);
-  function* large(): Generator<EnqueueItem> {
+  function* large(): Generator<UntypedTask> {
     for (;;) {
       read++;
       yield { queue: "mail", payload };
     }
   }
-  const stream = producer.enqueueStream(large())[Symbol.asyncIterator]();
+  const stream = producer.tasks.enqueueMany(large())[Symbol.asyncIterator]();
   const first = stream.next();
   await server.until(() => server.frames.length >= 8);
   for (let i = 0; i < 50; i++) await nextIteration();
@@ -103,14 +106,14 @@ test("a stream of large tasks is bounded by their bytes", async () => {
 
 test("a slow source does not delay the outcomes of earlier tasks", async () => {
   let give = (): void => undefined;
-  async function* slow(): AsyncGenerator<EnqueueItem> {
+  async function* slow(): AsyncGenerator<UntypedTask> {
     yield { queue: "mail", payload: 1 };
     await new Promise<void>((resolve) => {
       give = resolve;
     });
     yield { queue: "mail", payload: 2 };
   }
-  const stream = producer.enqueueStream(slow())[Symbol.asyncIterator]();
+  const stream = producer.tasks.enqueueMany(slow())[Symbol.asyncIterator]();
   assert.equal((await stream.next()).value?.kind, "created");
   const second = stream.next();
   await nextIteration();
@@ -120,15 +123,15 @@ test("a slow source does not delay the outcomes of earlier tasks", async () => {
 });
 
 test("a source that fails ends the stream after the outcomes of its tasks", async () => {
-  function* failing(): Generator<EnqueueItem> {
+  function* failing(): Generator<UntypedTask> {
     yield { queue: "mail", payload: 1 };
     yield { queue: "no name!", payload: 2 };
     throw new Error("the source broke");
   }
   const codes: string[] = [];
   const reading = async (): Promise<void> => {
-    for await (const outcome of producer.enqueueStream(failing())) {
-      codes.push(outcome.kind === "refused" ? outcome.error.code : outcome.kind);
+    for await (const outcome of producer.tasks.enqueueMany(failing())) {
+      codes.push(outcome.kind === "rejected" ? outcome.error.code : outcome.kind);
     }
   };
   await assert.rejects(reading, /the source broke/u);
@@ -137,31 +140,32 @@ test("a source that fails ends the stream after the outcomes of its tasks", asyn
 
 test("a stream closes its source when the loop exits, and ends when the producer is closed", async () => {
   let isReleased = false;
-  function* held(): Generator<EnqueueItem> {
+  function* held(): Generator<UntypedTask> {
     try {
       yield* items(10_000);
     } finally {
       isReleased = true;
     }
   }
-  for await (const outcome of producer.enqueueStream(held())) {
+  for await (const outcome of producer.tasks.enqueueMany(held())) {
     assert.equal(outcome.kind, "created");
     break;
   }
   assert.equal(isReleased, true);
 
   await producer.close();
-  const late = producer.enqueueStream(items(10))[Symbol.asyncIterator]();
+  const late = producer.tasks.enqueueMany(items(10))[Symbol.asyncIterator]();
   await assert.rejects(late.next(), codeIs("closed"));
 });
 
 test("ready waits while the buffer is full, and every enqueued task is created", async () => {
   server.holdAcks = true;
-  await producer.ready();
+  const inner = openProducer({ endpoints });
+  await inner.ready();
   const payloads = new Array<Buffer>(80).fill(Buffer.alloc(1024 * 1024 - 100));
-  const many = producer.enqueueMany("mail", payloads);
+  const many = inner.enqueueBatch(payloads.map((payload) => ({ queue: "mail", payload })));
   let isReady = false;
-  const ready = producer.ready().then(() => {
+  const ready = inner.ready().then(() => {
     isReady = true;
   });
   await server.until(() => server.frames.length >= 16);
@@ -170,22 +174,28 @@ test("ready waits while the buffer is full, and every enqueued task is created",
   server.holdAcks = false;
   server.reset();
   await ready;
-  await producer.enqueue("mail", 1);
+  await inner.enqueue("mail", 1);
   assert.ok((await many).every(({ kind }) => kind === "created"));
+  await inner.close();
 });
 
 test("close resolves when every call has finished, and rejects calls that wait for capacity", async () => {
   server.holdAcks = true;
+  const inner = openProducer({ endpoints });
   const calls = [1, 2, 3].map((n) =>
-    producer.enqueueMany("mail", new Array<Buffer>(40).fill(Buffer.alloc(512 * 1024, n))),
+    inner.enqueueBatch(
+      new Array<Buffer>(40)
+        .fill(Buffer.alloc(512 * 1024, n))
+        .map((payload) => ({ queue: "mail", payload })),
+    ),
   );
-  const waiting = producer.ready();
+  const waiting = inner.ready();
   let isClosed = false;
-  const closed = producer.close().then(() => {
+  const closed = inner.close().then(() => {
     isClosed = true;
   });
   await assert.rejects(waiting, codeIs("closed"));
-  await assert.rejects(producer.ready(), codeIs("closed"));
+  await assert.rejects(inner.ready(), codeIs("closed"));
   await server.until(() => server.frames.length >= 2);
   await nextIteration();
   assert.equal(isClosed, false);
@@ -194,7 +204,7 @@ test("close resolves when every call has finished, and rejects calls that wait f
   const outcomes = (await Promise.all(calls)).flat();
   assert.ok(outcomes.every(({ kind }) => kind === "created"));
   await closed;
-  assert.equal(new Set(ids(outcomes)).size, 120);
+  assert.equal(new Set(outcomes.map((one) => one.kind === "created" && one.id)).size, 120);
 });
 
 test("a producer reports its connections and the nodes", async () => {
@@ -202,10 +212,10 @@ test("a producer reports its connections and the nodes", async () => {
   producer.on("connected", ({ nodeId }) => reported.push(nodeId));
   producer.on("disconnected", ({ error }) => reported.push(error.code));
   producer.on("cluster", ({ nodes }) => reported.push(nodes.map(({ id }) => id).join()));
-  await producer.enqueue("mail", 1);
+  await producer.tasks.enqueue("mail", 1);
   server.sendNodes([{ id: "n1" }, { id: "n2" }]);
   while (reported.length < 3) await nextIteration();
   server.reset();
-  await producer.enqueue("mail", 2);
+  await producer.tasks.enqueue("mail", 2);
   assert.deepEqual(reported, ["n1", "", "n1,n2", "draining", "n1", ""]);
 });

@@ -3,18 +3,19 @@ import { afterEach, beforeEach, test } from "node:test";
 import { status } from "@grpc/grpc-js";
 import { shardOfTaskId } from "../../../src/base/task/id.ts";
 import {
-  createProducer,
-  createWorker,
-  type Producer,
+  type Client,
+  type ClientOptions,
+  createClient,
   QuorumQError,
 } from "../../../src/client/index.ts";
 import { FakeServer } from "./fake-server.ts";
 import { ManualEffects } from "./manual-effects.ts";
+import { openProducer } from "./stream-producer.ts";
 
 let server: FakeServer;
 let endpoint: string;
 let effects: ManualEffects;
-const producers: Producer[] = [];
+const producers: Client[] = [];
 
 beforeEach(async () => {
   server = new FakeServer();
@@ -29,12 +30,12 @@ afterEach(async () => {
 });
 
 function connect(
-  options: Parameters<typeof createProducer>[1] = {},
+  options: ClientOptions = {},
   endpoints: string | string[] = endpoint,
   manual?: ManualEffects,
-): Producer {
+): Client {
   const world = manual === undefined ? {} : { effects: manual };
-  const producer = createProducer({ endpoints, token: "secret", ...world }, options);
+  const producer = createClient({ grpc: endpoints, token: "secret", ...world, ...options });
   producers.push(producer);
   return producer;
 }
@@ -49,8 +50,8 @@ function bodies(): string[][] {
 
 test("a task's payload arrives as JSON, bytes arrive unchanged", async () => {
   const producer = connect();
-  const { id, duplicate } = await producer.enqueue("mail", { to: "a" }, { priority: 3 });
-  await producer.enqueue("mail", Buffer.from([0, 255]));
+  const { id, duplicate } = await producer.tasks.enqueue("mail", { to: "a" }, { priority: 3 });
+  await producer.tasks.enqueue("mail", Buffer.from([0, 255]));
   assert.equal(server.created.get(id), 'mail {"to":"a"}');
   assert.equal(duplicate, false);
   assert.equal(server.frames[0]?.tasks[0]?.priority, 3);
@@ -59,15 +60,15 @@ test("a task's payload arrives as JSON, bytes arrive unchanged", async () => {
 
 test("options that are null count as absent", async () => {
   const unset = { priority: null, runAt: null, idempotencyKey: null, tags: null, timeoutMs: null };
-  const producer = connect({ window: null, timeoutMs: null } as object);
-  await producer.enqueue("mail", null, unset as object);
-  await producer.enqueueBatch([{ queue: "mail", payload: null, ...(unset as object) }]);
-  assert.deepEqual(bodies(), [["null"], ["null"]]);
+  const producer = connect({ timeoutMs: null } as object);
+  await producer.tasks.enqueue("mail", 1, unset as object);
+  await producer.tasks.enqueueMany([{ queue: "mail", payload: 2, ...(unset as object) }]);
+  assert.deepEqual(bodies(), [["1"], ["2"]]);
 });
 
 test("a rejected resend does not deny that the first attempt may have succeeded", async () => {
   server.holdAcks = true;
-  const failed = assert.rejects(connect().enqueue("mail", 1), codeIs("unknown_outcome"));
+  const failed = assert.rejects(connect().tasks.enqueue("mail", 1), codeIs("unknown_outcome"));
   await server.until(() => server.frames.length === 1);
   server.holdAcks = false;
   server.rejectCreates = "insufficient_storage";
@@ -77,7 +78,7 @@ test("a rejected resend does not deny that the first attempt may have succeeded"
 
 test("a rejected reconnection does not deny that a sent task may exist", async () => {
   server.holdAcks = true;
-  const failed = assert.rejects(connect().enqueue("mail", 1), codeIs("unknown_outcome"));
+  const failed = assert.rejects(connect().tasks.enqueue("mail", 1), codeIs("unknown_outcome"));
   await server.until(() => server.frames.length === 1);
   server.rejectHello = { code: 3, details: "malformed message" };
   server.reset();
@@ -85,14 +86,14 @@ test("a rejected reconnection does not deny that a sent task may exist", async (
 });
 
 test("hello carries the token and asks to follow the leader", async () => {
-  await connect().enqueue("mail", 1);
+  await connect().tasks.enqueue("mail", 1);
   assert.equal(server.hellos[0].token, "secret");
   assert.equal(server.hellos[0].follow_leader, true);
 });
 
 test("calls in one event-loop iteration share one frame with a run id, in order", async () => {
   const producer = connect();
-  const calls = Array.from({ length: 100 }, (_, i) => producer.enqueue("mail", i));
+  const calls = Array.from({ length: 100 }, (_, i) => producer.tasks.enqueue("mail", i));
   const ids = (await Promise.all(calls)).map((task) => task.id);
   assert.deepEqual(bodies(), [Array.from({ length: 100 }, (_, i) => String(i))]);
   assert.equal(server.frames[0]?.run_id.length, 16);
@@ -102,12 +103,11 @@ test("calls in one event-loop iteration share one frame with a run id, in order"
 test("a frame has at most 256 tasks, of one queue and priority, each with its own run id", async () => {
   const producer = connect();
   await Promise.all([
-    producer.enqueueMany(
-      "a",
-      Array.from({ length: 300 }, (_, i) => i),
+    producer.tasks.enqueueMany(
+      Array.from({ length: 300 }, (_, i) => i).map((payload) => ({ queue: "a", payload })),
     ),
-    producer.enqueueMany("b", [1, 2]),
-    producer.enqueue("a", "high", { priority: 9 }),
+    producer.tasks.enqueueMany([1, 2].map((payload) => ({ queue: "b", payload }))),
+    producer.tasks.enqueue("a", "high", { priority: 9 }),
   ]);
   const sizes = server.frames.map((frame) => frame.tasks.length).sort((x, y) => x - y);
   assert.deepEqual(sizes, [1, 2, 44, 256]);
@@ -122,7 +122,7 @@ test("a frame has at most 256 tasks, of one queue and priority, each with its ow
 
 test("tasks with keys are sent without a run id, the others of the batch with one", async () => {
   const producer = connect();
-  const outcomes = await producer.enqueueBatch([
+  const outcomes = await producer.tasks.enqueueMany([
     { queue: "a", payload: 1, idempotencyKey: "k1" },
     { queue: "a", payload: 2 },
     { queue: "b", payload: 3, idempotencyKey: "k2" },
@@ -136,17 +136,17 @@ test("tasks with keys are sent without a run id, the others of the batch with on
     server.frames.map((frame) => frame.run_id.length),
     [0, 16],
   );
-  const contents = outcomes.map((o) => o.kind === "created" && server.created.get(o.id));
+  const contents = outcomes.map((o) => o.kind === "created" && server.created.get(o.handle.id));
   assert.deepEqual(contents, ["a 1", "a 2", "b 3", "a 4"]);
 });
 
 test("a repeated key returns the first task as a duplicate", async () => {
   const producer = connect();
-  const first = await producer.enqueue("a", 1, { idempotencyKey: "k" });
-  const second = await producer.enqueue("a", 1, { idempotencyKey: "k" });
+  const first = await producer.tasks.enqueue("a", 1, { idempotencyKey: "k" });
+  const second = await producer.tasks.enqueue("a", 1, { idempotencyKey: "k" });
   assert.deepEqual(second, { id: first.id, duplicate: true });
   await assert.rejects(
-    producer.enqueue("a", 2, { idempotencyKey: "k" }),
+    producer.tasks.enqueue("a", 2, { idempotencyKey: "k" }),
     codeIs("idempotency_conflict"),
   );
 });
@@ -154,9 +154,11 @@ test("a repeated key returns the first task as a duplicate", async () => {
 test("unacknowledged frames are sent again with the same run id after a reset", async () => {
   server.shards = 8;
   const producer = connect();
-  await producer.enqueue("mail", "warm");
+  await producer.tasks.enqueue("mail", "warm");
   server.holdAcks = true;
-  const call = producer.enqueueMany("mail", ["x", "y"]);
+  const call = producer.tasks.enqueueMany(
+    ["x", "y"].map((payload) => ({ queue: "mail", payload })),
+  );
   await server.until(() => server.frames.length === 2);
   server.holdAcks = false;
   server.reset();
@@ -165,7 +167,7 @@ test("unacknowledged frames are sent again with the same run id after a reset", 
   assert.deepEqual(server.frames[2], server.frames[1]);
   assert.equal(server.created.size, 3);
   assert.deepEqual(
-    outcomes.map((o) => o.kind === "created" && o.duplicate),
+    outcomes.map((o) => o.kind === "created" && o.handle.duplicate),
     [false, false],
   );
 });
@@ -174,14 +176,14 @@ test("run ids hash to a shard that the node leads", async () => {
   server.shards = 8;
   server.nodes = [{ id: "n1", grpc_addr: endpoint, http_addr: "", shards_led: [2, 5] }];
   const producer = connect();
-  for (let i = 0; i < 4; i++) await producer.enqueue("mail", i);
+  for (let i = 0; i < 4; i++) await producer.tasks.enqueue("mail", i);
   const shards = server.frames.map((frame) => shardOfTaskId(frame.run_id, 0, 8));
   assert.deepEqual(shards, [2, 5, 2, 5]);
 });
 
 test("while the window is full, calls wait and then share a frame", async () => {
   server.holdAcks = true;
-  const producer = connect({ window: 1, timeoutMs: 60_000 });
+  const producer = openProducer({ endpoints: endpoint, window: 1 });
   const first = producer.enqueue("mail", 0);
   await server.until(() => server.frames.length === 1);
   const rest: Promise<unknown>[] = [];
@@ -193,6 +195,7 @@ test("while the window is full, calls wait and then share a frame", async () => 
   server.holdAcks = false;
   server.reset();
   await Promise.all([first, ...rest]);
+  await producer.close();
   assert.deepEqual(bodies().slice(1), [["0"], ["1", "2", "3", "4", "5"]]);
 });
 
@@ -200,8 +203,8 @@ test("a call beyond the buffer's limit fails with overloaded, the earlier ones s
   server.isDeaf = true;
   const producer = connect({ timeoutMs: 300 });
   const payloads = new Array<Buffer>(100).fill(Buffer.alloc(1024 * 1024));
-  const first = producer.enqueueMany("mail", payloads);
-  const second = producer.enqueue("mail", 1);
+  const first = producer.tasks.enqueueMany(payloads.map((payload) => ({ queue: "mail", payload })));
+  const second = producer.tasks.enqueue("mail", 1);
   await assert.rejects(second, codeIs("overloaded"));
   await assert.rejects(first, codeIs("timeout"));
 });
@@ -209,20 +212,22 @@ test("a call beyond the buffer's limit fails with overloaded, the earlier ones s
 test("a rejected task of a batch does not affect the other tasks of its call", async () => {
   const producer = connect();
   const big = Buffer.alloc(9 * 1024 * 1024);
-  const [small, large] = await producer.enqueueMany("mail", ["a", big]);
+  const [small, large] = await producer.tasks.enqueueMany(
+    ["a", big].map((payload) => ({ queue: "mail", payload })),
+  );
   assert.equal(small?.kind, "created");
-  assert.ok(large?.kind === "refused" && large.error.code === "payload_too_large");
+  assert.ok(large?.kind === "rejected" && large.error.code === "payload_too_large");
 });
 
 test("a permanent error rejects the call with its code", async () => {
   server.rejectCreates = "permission_denied";
-  await assert.rejects(connect().enqueue("mail", 1), codeIs("permission_denied"));
+  await assert.rejects(connect().tasks.enqueue("mail", 1), codeIs("permission_denied"));
   assert.equal(server.frames.length, 1);
 });
 
 test("after a retryable error the same frame is sent again", async () => {
   server.rejectCreates = "no_leader";
-  const call = connect().enqueue("mail", 1);
+  const call = connect().tasks.enqueue("mail", 1);
   await server.until(() => server.frames.length === 2);
   server.rejectCreates = null;
   await call;
@@ -232,7 +237,7 @@ test("after a retryable error the same frame is sent again", async () => {
 
 test("a call that was rejected until its deadline had no effect and fails with timeout", async () => {
   server.rejectCreates = "no_leader";
-  const call = connect({ timeoutMs: 50 }, endpoint, effects).enqueue("mail", 1);
+  const call = connect({ timeoutMs: 50 }, endpoint, effects).tasks.enqueue("mail", 1);
   await server.until(() => server.frames.length === 1);
   // Three timers: the deadline, the outage monitor, and the backoff after the error.
   while (effects.pending < 3) await new Promise(setImmediate);
@@ -245,7 +250,7 @@ test("a call that was rejected until its deadline had no effect and fails with t
 
 test("a call that was sent and got no response fails with unknown_outcome", async () => {
   server.holdAcks = true;
-  const call = connect({}, endpoint, effects).enqueue("mail", 1);
+  const call = connect({}, endpoint, effects).tasks.enqueue("mail", 1);
   await server.until(() => server.frames.length === 1);
   effects.advance(29_999);
   assert.equal(server.producers.size, 1);
@@ -256,9 +261,9 @@ test("a call that was sent and got no response fails with unknown_outcome", asyn
 test("a stream without an ack for a call's whole timeout is closed", async () => {
   server.holdAcks = true;
   const producer = connect({}, endpoint, effects);
-  const lost = producer.enqueue("mail", "lost");
+  const lost = producer.tasks.enqueue("mail", "lost");
   await server.until(() => server.frames.length === 1);
-  const patient = producer.enqueue("mail", "patient", { timeoutMs: 60_000 });
+  const patient = producer.tasks.enqueue("mail", "patient", { timeoutMs: 60_000 });
   await server.until(() => server.frames.length === 2);
   effects.advance(30_000);
   await assert.rejects(lost, codeIs("unknown_outcome"));
@@ -270,23 +275,23 @@ test("a stream without an ack for a call's whole timeout is closed", async () =>
 
 test("a call that was never sent fails with timeout", async () => {
   server.close();
-  await assert.rejects(connect({ timeoutMs: 200 }).enqueue("mail", 1), codeIs("timeout"));
+  await assert.rejects(connect({ timeoutMs: 200 }).tasks.enqueue("mail", 1), codeIs("timeout"));
 });
 
 test("an invalid token fails every call at once", async () => {
   server.rejectHello = { code: status.UNAUTHENTICATED, details: "unknown token" };
   const producer = connect();
-  const calls = [producer.enqueue("a", 1), producer.enqueue("b", 1)];
+  const calls = [producer.tasks.enqueue("a", 1), producer.tasks.enqueue("b", 1)];
   for (const call of calls) await assert.rejects(call, codeIs("unauthenticated"));
   server.rejectHello = null;
-  await producer.enqueue("a", 1);
+  await producer.tasks.enqueue("a", 1);
 });
 
 test("the next endpoint is tried when one does not respond", async () => {
   const dead = new FakeServer();
   const deadEndpoint = await dead.listen();
   dead.close();
-  await connect({}, [deadEndpoint, endpoint, deadEndpoint]).enqueue("mail", 1);
+  await connect({}, [deadEndpoint, endpoint, deadEndpoint]).tasks.enqueue("mail", 1);
   assert.equal(server.created.size, 1);
 });
 
@@ -300,7 +305,7 @@ test("not_leader moves the frame to the leader, under the same run id", async ()
   server.nodes = nodes;
   server.rejectCreates = "not_leader";
   server.leaderHint = { shard: 0, leader_id: "n2", leader_grpc_addr: leaderEndpoint };
-  await connect().enqueue("mail", 1);
+  await connect().tasks.enqueue("mail", 1);
   assert.equal(server.created.size, 0);
   assert.deepEqual(leader.frames[0]?.run_id, server.frames[0]?.run_id);
   await producers.splice(0)[0]?.close();
@@ -312,7 +317,7 @@ test("a leader that is in no member list does not get the token", async () => {
   const outsiderEndpoint = await outsider.listen();
   server.rejectCreates = "not_leader";
   server.leaderHint = { shard: 0, leader_id: "x", leader_grpc_addr: outsiderEndpoint };
-  const call = connect().enqueue("mail", 1);
+  const call = connect().tasks.enqueue("mail", 1);
   await server.until(() => server.hellos.length === 2);
   server.rejectCreates = null;
   await call;
@@ -322,9 +327,9 @@ test("a leader that is in no member list does not get the token", async () => {
 
 test("close waits for running calls and rejects new ones", async () => {
   const producer = connect();
-  const call = producer.enqueue("mail", 1);
+  const call = producer.tasks.enqueue("mail", 1);
   const closed = producer.close();
-  await assert.rejects(producer.enqueue("mail", 2), codeIs("closed"));
+  await assert.rejects(producer.tasks.enqueue("mail", 2), codeIs("closed"));
   await call;
   await closed;
   assert.equal(server.producers.size, 0);
@@ -333,13 +338,13 @@ test("close waits for running calls and rejects new ones", async () => {
 test("values that the server would clamp are rejected before they are sent", async () => {
   const producer = connect();
   const wrong = [
-    producer.enqueue("no spaces", 1),
-    producer.enqueue("a", undefined),
-    producer.enqueue("a", 1n),
-    producer.enqueue("a", 1, { priority: 10 }),
-    producer.enqueue("a", 1, { maxAttempts: 0 }),
-    producer.enqueue("a", 1, { delaySeconds: -1 }),
-    producer.enqueue("a", 1, { idempotencyKey: "" }),
+    producer.tasks.enqueue("no spaces", 1),
+    producer.tasks.enqueue("a", undefined),
+    producer.tasks.enqueue("a", 1n),
+    producer.tasks.enqueue("a", 1, { priority: 10 }),
+    producer.tasks.enqueue("a", 1, { maxAttempts: 0 }),
+    producer.tasks.enqueue("a", 1, { delaySeconds: -1 }),
+    producer.tasks.enqueue("a", 1, { idempotencyKey: "" }),
   ];
   for (const call of wrong) await assert.rejects(call, codeIs("invalid_argument"));
   assert.equal(server.frames.length, 0);
@@ -348,8 +353,8 @@ test("values that the server would clamp are rejected before they are sent", asy
 test("a delay in whole seconds is timed by the server; a fractional one becomes a run time", async () => {
   const producer = connect();
   const before = Date.now();
-  await producer.enqueue("a", 1, { delaySeconds: 5 });
-  await producer.enqueue("a", 1, { delaySeconds: 0.5 });
+  await producer.tasks.enqueue("a", 1, { delaySeconds: 5 });
+  await producer.tasks.enqueue("a", 1, { delaySeconds: 0.5 });
   assert.equal(server.frames[0]?.tasks[0]?.delay_seconds, 5);
   const runAt = server.frames[1]?.tasks[0]?.run_at;
   const ms = (runAt?.seconds ?? 0) * 1000 + (runAt?.nanos ?? 0) / 1e6;
@@ -361,35 +366,34 @@ test("arguments of the wrong type are rejected by name", async () => {
   const errorResponse = (run: () => unknown) =>
     assert.rejects(async () => run(), codeIs("invalid_argument"));
   const wrong = { delay: 60_000 } as object;
-  await assert.rejects(producer.enqueue("mail", 1, wrong), {
+  await assert.rejects(producer.tasks.enqueue("mail", 1, wrong), {
     message: "delay: unknown option; use delaySeconds",
   });
-  await errorResponse(() => producer.enqueueMany("mail", [1], wrong));
-  await errorResponse(() => producer.enqueueBatch([{ queue: "mail", payload: 1, ...wrong }]));
+  await errorResponse(() => producer.tasks.enqueueMany([{ queue: "mail", payload: 1, ...wrong }]));
   const handler = () => undefined;
-  await errorResponse(() => createWorker({ endpoints: endpoint }, { queues: ["mail"] } as never));
   await errorResponse(() =>
-    createWorker({ endpoints: endpoint }, { handler, queues: "mail" } as never),
+    createClient({ grpc: endpoint }).createWorker({ queues: ["mail"] } as never),
   );
-  await errorResponse(() => createProducer("mail" as never));
-  await errorResponse(() => createProducer({} as never));
-  await errorResponse(() => producer.enqueueMany("mail", { to: "a" } as never));
-  await errorResponse(() => producer.enqueueBatch({ queue: "mail", payload: 1 } as never));
-  await errorResponse(() => producer.enqueue("mail", 1, { runAt: "2027-01-01" } as never));
-  await errorResponse(() => producer.enqueue("mail", 1, { idempotencyKey: 7 } as never));
-  await errorResponse(() => producer.enqueue("mail", 1, { timeoutMs: Number.NaN }));
-  await errorResponse(() => producer.enqueue("mail", 1, { runAt: 1_800_000_000 }));
-  await errorResponse(() => producer.enqueue(undefined as never, 1));
+  await errorResponse(() =>
+    createClient({ grpc: endpoint }).createWorker({ handler, queues: "mail" } as never),
+  );
+  await errorResponse(() => createClient("mail" as never));
+  await errorResponse(() => producer.tasks.enqueueMany({ queue: "mail", payload: 1 } as never));
+  await errorResponse(() => producer.tasks.enqueue("mail", 1, { runAt: "2027-01-01" } as never));
+  await errorResponse(() => producer.tasks.enqueue("mail", 1, { idempotencyKey: 7 } as never));
+  await errorResponse(() => producer.tasks.enqueue("mail", 1, { timeoutMs: Number.NaN }));
+  await errorResponse(() => producer.tasks.enqueue("mail", 1, { runAt: 1_800_000_000 }));
+  await errorResponse(() => producer.tasks.enqueue(undefined as never, 1));
   assert.equal(server.frames.length, 0);
   const unset = { delaySeconds: 1, timeoutMs: 5_000, delay: undefined };
-  await producer.enqueue("mail", 1, unset);
+  await producer.tasks.enqueue("mail", 1, unset);
 });
 
 test("an unknown option is rejected, with a suggestion if there is one", async () => {
   const producer = connect();
-  const enqueue = (options: object) => async () => producer.enqueue("mail", 1, options);
+  const enqueue = (options: object) => async () => producer.tasks.enqueue("mail", 1, options);
   const work = (options: object) => async () =>
-    createWorker({ endpoints: endpoint }, { handler: () => undefined, ...options });
+    createClient({ grpc: endpoint }).createWorker({ handler: () => undefined, ...options });
   for (const [call, message] of [
     [enqueue({ colour: 1 }), "colour: unknown option"],
     [enqueue({ priorty: 1 }), "priorty: unknown option; did you mean priority?"],
@@ -407,8 +411,8 @@ test("an unknown option is rejected, with a suggestion if there is one", async (
 
 test("a unique task is not sent to a server that would ignore its key", async () => {
   const producer = connect();
-  await assert.rejects(producer.enqueue("mail", 1, { uniqueKey: "k" }), codeIs("upgrading"));
-  await producer.enqueue("mail", 2);
+  await assert.rejects(producer.tasks.enqueue("mail", 1, { uniqueKey: "k" }), codeIs("upgrading"));
+  await producer.tasks.enqueue("mail", 2);
   assert.equal(server.frames.length, 1);
 });
 
@@ -416,7 +420,7 @@ test("a unique task is resent with its run id, unless the next server is older",
   server.knowsUniqueTasks = true;
   server.holdAcks = true;
   const failed = assert.rejects(
-    connect().enqueue("mail", 1, { uniqueKey: "k" }),
+    connect().tasks.enqueue("mail", 1, { uniqueKey: "k" }),
     codeIs("unknown_outcome"),
   );
   await server.until(() => server.frames.length === 1);
@@ -441,7 +445,7 @@ test("invalid unique options are rejected before anything is sent", async () => 
     [{ uniqueKey: "k", runAt: 0 }, /^runAt: /],
     [{ uniqueKey: "k", delaySeconds: -1 }, /^delaySeconds: /],
   ] as const) {
-    await assert.rejects(connect().enqueue("mail", 1, options), {
+    await assert.rejects(connect().tasks.enqueue("mail", 1, options), {
       code: "invalid_argument",
       message,
     });
@@ -454,8 +458,8 @@ for (const multipleRuns of [false, true]) {
     const expected = { code: "upgrading", message: /^batchId: /u };
     for (const options of [{ batchId: "b" }, { batchId: "b", idempotencyKey: "k" }]) {
       await Promise.all([
-        assert.rejects(producer.enqueue("mail", 1, options), expected),
-        producer.enqueue("mail", 2),
+        assert.rejects(producer.tasks.enqueue("mail", 1, options), expected),
+        producer.tasks.enqueue("mail", 2),
       ]);
     }
     assert.deepEqual(bodies(), [["2"], ["2"]]);
@@ -463,10 +467,10 @@ for (const multipleRuns of [false, true]) {
 }
 
 /** Returns a producer that is connected to a server which knows `starts_run`. */
-async function connectWithRuns(): Promise<Producer> {
+async function connectWithRuns(): Promise<Client> {
   server.multipleRuns = true;
   const producer = connect();
-  await producer.enqueue("mail", "first");
+  await producer.tasks.enqueue("mail", "first");
   server.frames.length = 0;
   server.created.clear();
   return producer;
@@ -475,7 +479,7 @@ async function connectWithRuns(): Promise<Producer> {
 test("tasks of different keys share a message, beyond the window of frames", async () => {
   const producer = await connectWithRuns();
   const calls = Array.from({ length: 300 }, (_, i) =>
-    producer.enqueue("mail", i, { fairnessKey: `k${i % 150}` }),
+    producer.tasks.enqueue("mail", i, { fairnessKey: `k${i % 150}` }),
   );
   for (const [i, { id }] of (await Promise.all(calls)).entries()) {
     assert.equal(server.created.get(id), `mail ${i}`);
@@ -490,7 +494,7 @@ test("a shared message has the tasks of one shard", async () => {
   server.shards = 4;
   const producer = await connectWithRuns();
   await Promise.all(
-    Array.from({ length: 40 }, (_, i) => producer.enqueue("q", i, { fairnessKey: `${i}` })),
+    Array.from({ length: 40 }, (_, i) => producer.tasks.enqueue("q", i, { fairnessKey: `${i}` })),
   );
   const shards = server.frames.map(({ tasks }) => [
     ...new Set(tasks.map(({ starts_run }) => shardOfTaskId(starts_run, 0, 4))),
@@ -502,7 +506,7 @@ test("a lost shared message is resent as frames with the same ids, also to an ol
   const producer = await connectWithRuns();
   server.holdAcks = true;
   const calls = Promise.all(
-    ["a", "b", "a"].map((key, i) => producer.enqueue("q", i, { fairnessKey: key })),
+    ["a", "b", "a"].map((key, i) => producer.tasks.enqueue("q", i, { fairnessKey: key })),
   );
   await server.until(() => server.frames.length === 1);
   server.holdAcks = false;
@@ -517,7 +521,7 @@ test("a rejected frame of a shared message is retried alone, and delays no other
   const producer = await connectWithRuns();
   server.rejectCreates = "overloaded";
   server.rejectedQueue = "a";
-  const [a, b] = [producer.enqueue("a", 1), producer.enqueue("b", 2)];
+  const [a, b] = [producer.tasks.enqueue("a", 1), producer.tasks.enqueue("b", 2)];
   assert.equal(server.created.get((await b).id), "b 2");
   server.rejectCreates = null;
   assert.equal(server.created.get((await a).id), "a 1");
@@ -526,8 +530,8 @@ test("a rejected frame of a shared message is retried alone, and delays no other
 
 test("a call that times out does not take the acks of its shared message with it", async () => {
   const producer = await connectWithRuns();
-  const hasty = producer.enqueue("a", 1, { timeoutMs: 0 }).catch(() => null);
-  const patient = producer.enqueue("b", 2);
+  const hasty = producer.tasks.enqueue("a", 1, { timeoutMs: 0 }).catch(() => null);
+  const patient = producer.tasks.enqueue("b", 2);
   assert.equal(server.created.get((await patient).id), "b 2");
   await hasty;
 });

@@ -67,7 +67,7 @@ test("a full window rejects another frame until one is acknowledged", async () =
   const options = stream.encodeOptions("mail", {});
   assert.throws(() => stream.sendBatch(options, payloads, () => undefined), codeIs("overloaded"));
   await Promise.all([first, second]);
-  assert.deepEqual([stream.hasCapacity, stream.hasRoom], [true, true]);
+  assert.equal(stream.hasCapacity, true);
   assert.equal(server.frames.length, 2);
 });
 

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
-import { createHttpClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { TokenCache } from "../../../src/client/token.ts";
 import { closeServers, json, listen, taskBody } from "./http-server.ts";
 import { ManualEffects } from "./manual-effects.ts";
@@ -67,14 +67,14 @@ describe("a token from a function", () => {
       else json(response, 401, { code: "unauthenticated", error: "over" });
     });
     let calls = 0;
-    const client = createHttpClient({
-      endpoints: server.url,
+    const client = createClient(server.url, {
+      transport: "http",
       token: async () => `t${++calls}`,
       effects,
     });
-    await assert.rejects(client.create("mail", 1), { code: "unauthenticated" });
+    await assert.rejects(client.tasks.enqueue("mail", 1), { code: "unauthenticated" });
     effects.nowMs += constants.clientTokenMs;
-    await client.create("mail", 1);
+    await client.tasks.enqueue("mail", 1);
     assert.deepEqual(seen, ["Bearer t1", "Bearer t1", "Bearer t2"]);
     closeServers();
   });

@@ -10,9 +10,8 @@ import {
   TracerProvider,
 } from "@opentelemetry/sdk-trace";
 import {
-  createProducer,
-  createWorker,
-  type Producer,
+  type Client,
+  createClient,
   RetryTask,
   type TaskHandler,
   type TracingOptions,
@@ -28,7 +27,7 @@ let server: FakeServer;
 let endpoints: string;
 let exporter: InMemorySpanExporter;
 let provider: TracerProvider;
-const producers: Producer[] = [];
+const producers: Client[] = [];
 const workers: Worker[] = [];
 
 beforeEach(async () => {
@@ -44,15 +43,18 @@ afterEach(async () => {
   server.close();
 });
 
-function produce(): Producer {
-  const producer = createProducer({ endpoints, tracing: { api, tracerProvider: provider } });
+function produce(): Client {
+  const producer = createClient({ grpc: endpoints, tracing: { api, tracerProvider: provider } });
   producers.push(producer);
   return producer;
 }
 
 async function work(handler: TaskHandler, more: Partial<TracingOptions> = {}): Promise<Worker> {
   const tracing = { api, tracerProvider: provider, ...more };
-  const worker = createWorker({ endpoints, tracing }, { queues: ["mail"], handler });
+  const worker = createClient({ grpc: endpoints, tracing }).createWorker({
+    queues: ["mail"],
+    handler,
+  });
   workers.push(worker);
   await worker.start();
   return worker;
@@ -78,7 +80,7 @@ test("a task carries its enqueue span, which is a child of the caller's span", a
   const producer = produce();
   const caller = provider.getTracer("test").startSpan("request");
   const { id } = await api.context.with(api.trace.setSpan(api.context.active(), caller), () =>
-    producer.enqueue("mail", 1),
+    producer.tasks.enqueue("mail", 1),
   );
   const span = (await spans(1)).get("enqueue mail");
   assert.equal(span?.kind, api.SpanKind.PRODUCER);
@@ -96,7 +98,7 @@ test("a task carries its enqueue span, which is a child of the caller's span", a
 
 test("thousands of calls in one event-loop iteration share one span and their frames", async () => {
   const producer = produce();
-  await Promise.all(Array.from({ length: 5000 }, (_, i) => producer.enqueue("mail", i)));
+  await Promise.all(Array.from({ length: 5000 }, (_, i) => producer.tasks.enqueue("mail", i)));
   const span = (await spans(1)).get("enqueue mail");
   assert.equal(span?.attributes["messaging.batch.message_count"], 5000);
   assert.equal(server.frames.length, Math.ceil(5000 / 256));
@@ -109,7 +111,7 @@ test("requests served in one event-loop iteration get separate spans", async () 
   await Promise.all(
     requests.map((span) =>
       api.context.with(api.trace.setSpan(api.context.active(), span), () =>
-        producer.enqueue("mail", 1),
+        producer.tasks.enqueue("mail", 1),
       ),
     ),
   );
@@ -122,7 +124,7 @@ test("requests served in one event-loop iteration get separate spans", async () 
 });
 
 test("a trace that the caller set is kept, and the span links to it", async () => {
-  await produce().enqueue("mail", 1, { traceParent });
+  await produce().tasks.enqueue("mail", 1, { traceParent });
   const [link] = (await spans(1)).get("enqueue mail")?.links ?? [];
   assert.equal(link?.context.spanId, origin.spanId);
   const [task] = server.frames[0]?.tasks ?? [];
@@ -131,7 +133,7 @@ test("a trace that the caller set is kept, and the span links to it", async () =
 
 test("a rejected task marks its span as failed", async () => {
   server.rejectCreates = "invalid_argument";
-  await assert.rejects(produce().enqueue("mail", 1));
+  await assert.rejects(produce().tasks.enqueue("mail", 1));
   const span = (await spans(1)).get("enqueue mail");
   assert.equal(span?.status.code, api.SpanStatusCode.ERROR);
   assert.equal(span?.attributes["error.type"], "invalid_argument");
@@ -199,11 +201,11 @@ test("the settlements of a batch share one span, with links to the attempts", as
 });
 
 test("without a registered provider tasks carry the caller's trace and nothing else changes", async () => {
-  const producer = createProducer({ endpoints, tracing: { api } });
+  const producer = createClient({ grpc: endpoints, tracing: { api } });
   producers.push(producer);
   const caller = api.trace.setSpanContext(api.context.active(), { ...origin, traceFlags: 0 });
-  await api.context.with(caller, () => producer.enqueue("mail", 1));
-  await producer.enqueue("mail", 2);
+  await api.context.with(caller, () => producer.tasks.enqueue("mail", 1));
+  await producer.tasks.enqueue("mail", 2);
   const parents = server.frames.map(({ tasks: [task] }) => (task as object as Fields).trace_parent);
   assert.deepEqual(parents, [traceParent.replace(/01$/u, "00"), ""]);
 });

@@ -2,7 +2,7 @@
 import { afterEach, beforeEach } from "node:test";
 import {
   type ClientLogger,
-  createWorker,
+  createClient,
   QuorumQError,
   type TaskHandler,
   type Worker,
@@ -46,19 +46,16 @@ export async function start(
   } = {},
 ): Promise<Worker> {
   const { manual, logger, ...rest } = options;
-  const worker = createWorker(
-    {
-      endpoints: endpoint,
-      ...(manual === true ? { effects } : {}),
-      ...(logger === undefined ? {} : { logger }),
-    },
-    {
-      queues: ["mail"],
-      handler,
-      onError: ({ code }, taskId) => errors.push({ code, taskId }),
-      ...rest,
-    },
-  );
+  const worker = createClient({
+    grpc: endpoint,
+    ...(manual === true ? { effects } : {}),
+    ...(logger === undefined ? {} : { logger }),
+  }).createWorker({
+    queues: ["mail"],
+    handler,
+    onError: ({ code }, taskId) => errors.push({ code, taskId }),
+    ...rest,
+  });
   workers.push(worker);
   await worker.start();
   return worker;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { status } from "@grpc/grpc-js";
-import { createWorker, type TaskHandler } from "../../../src/client/index.ts";
+import { createClient, type TaskHandler } from "../../../src/client/index.ts";
 import { FakeServer } from "./fake-server.ts";
 import {
   code,
@@ -353,7 +353,7 @@ test("after a retryable error the result is sent again", async () => {
 
 test("start fails when the server rejects the token, and can be called again", async () => {
   server.rejectHello = { code: status.UNAUTHENTICATED, details: "unknown token" };
-  const worker = createWorker({ endpoints: endpoint }, { handler: () => undefined });
+  const worker = createClient({ grpc: endpoint }).createWorker({ handler: () => undefined });
   workers.push(worker);
   await assert.rejects(worker.start(), (error) => code(error) === "unauthenticated");
   server.rejectHello = null;
@@ -367,7 +367,7 @@ test("options out of range are rejected", () => {
   const options = [{ concurrency: 0 }, { batch: 1001 }, { leaseSeconds: 0.5 }, { queues: unset }];
   for (const wrong of options) {
     assert.throws(
-      () => createWorker({ endpoints: endpoint }, { handler, ...wrong }),
+      () => createClient({ grpc: endpoint }).createWorker({ handler, ...wrong }),
       (error) => code(error) === "invalid_argument",
     );
   }

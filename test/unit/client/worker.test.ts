@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createWorker, FailTask, QuorumQError, RetryTask } from "../../../src/client/index.ts";
+import { createClient, FailTask, QuorumQError, RetryTask } from "../../../src/client/index.ts";
 import {
   effects,
   errors,
@@ -14,11 +14,11 @@ import {
 test("stop before the first connection causes no unhandled rejection if start is not awaited", async () => {
   const nowhere = "127.0.0.1:1";
   const clusters = [
-    { name: "east", endpoints: nowhere },
-    { name: "west", endpoints: nowhere },
+    { name: "east", url: `http://${nowhere}`, grpc: nowhere },
+    { name: "west", url: `http://${nowhere}`, grpc: nowhere },
   ];
-  for (const connect of [{ endpoints: nowhere }, { clusters }]) {
-    const worker = createWorker(connect, { queues: ["mail"], handler: () => undefined });
+  for (const client of [createClient({ grpc: nowhere }), createClient({ clusters })]) {
+    const worker = client.createWorker({ queues: ["mail"], handler: () => undefined });
     // The runner fails a test that leaves an unhandled rejection.
     void worker.start();
     await worker.stop();

@@ -2,15 +2,18 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { QueueError } from "../../../src/base/errors.ts";
-import { createWorker } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { startServer } from "./harness.ts";
 
 for (const code of ["issuer_unavailable", "overloaded", "draining"] as const) {
   test(`the SDK distinguishes ${code} from the other errors with the status UNAVAILABLE`, async (t) => {
     const server = await startServer();
     server.authenticator.prepare = () => Promise.reject(new QueueError(code, "not now"));
-    const connect = { endpoints: server.address, token: "worker" };
-    const worker = createWorker(connect, { queues: ["mail"], handler: () => undefined });
+    const connect = { grpc: server.address, token: "worker" };
+    const worker = createClient(connect).createWorker({
+      queues: ["mail"],
+      handler: () => undefined,
+    });
     t.after(() => worker.stop().then(() => server.stop()));
     const reported = await new Promise((resolve) => {
       worker.on("error", ({ error }) => error.message.includes("not now") && resolve(error.code));

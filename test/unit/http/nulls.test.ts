@@ -1,7 +1,7 @@
 /** `null` means absent, for every field of every request that the OpenAPI document declares. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { createHttpClient } from "../../../src/client/index.ts";
+import { createClient } from "../../../src/client/index.ts";
 import { requestUnder } from "./fakes/codeq-client.ts";
 import { granted, taskView } from "./fakes/router.ts";
 import { assertRejected, closeAll, type Harness, startHttp } from "./harness.ts";
@@ -131,15 +131,20 @@ test("the SDK ignores options that are null, and leaves payloads alone", async (
   const unset = (...names: string[]) =>
     Object.fromEntries(names.map((name) => [name, null])) as object;
   const endpoints = `http://127.0.0.1:${http.port}`;
-  const client = createHttpClient({ endpoints, ...unset("token", "tls", "clusters") });
+  const client = createClient(endpoints, { transport: "http", ...unset("token", "tls") });
   const options = unset("runAt", "idempotencyKey", "tags", "priority", "signal");
   const payload = { to: null };
-  assert.deepEqual((await client.create("q", payload, options)).payload, payload);
-  const [outcome] = await client.createBatch([{ queue: "q", payload, ...options }]);
-  assert.deepEqual(outcome?.kind === "created" && outcome.task.payload, payload);
-  await client.listTasks(unset("state", "from", "limit", "cursor", "consistency"));
-  await client.complete(taskView().id, { workerId: "w", ...unset("leaseToken") });
-  await client.createWorkflow([{ name: "a", queue: "q", payload, ...unset("after", "key") }]);
-  await client.closeQueue(null, null as never);
+  await client.tasks.enqueue("q", payload, options);
+  const [outcome] = await client.tasks.enqueueMany([{ queue: "q", payload, ...options }]);
+  assert.equal(outcome?.kind, "created");
+  for (const item of http.router.created.slice(-2)) {
+    assert.deepEqual(JSON.parse(String(item.payload)), payload);
+  }
+  await client.tasks.list(unset("state", "from", "limit", "cursor", "consistency"));
+  await client.workers.complete(taskView().id, { workerId: "w", ...unset("leaseToken") });
+  await client.workflows.create({
+    tasks: { a: { queue: "q", payload, ...unset("after", "fairnessKey") } },
+  });
+  await client.queues.closeAll(null as never);
   assert.deepEqual(http.admin.calls.at(-1), ["close", "default", null, true]);
 });

@@ -5,7 +5,7 @@ import type { ClientErrorCode } from "../../errors.ts";
 import { FailTask, isStoredFailure, PostponeTask, RetryTask } from "../../errors.ts";
 import type { StepOp } from "../../steps/link.ts";
 import { exceptionOf } from "../exception.ts";
-import { encodeResultValue, type TaskContext, type TaskOf } from "../worker-task.ts";
+import { encodeResultValue, type TaskContext, type WorkerTask } from "../worker-task.ts";
 
 /** The property of a definition that serves it in a sandbox (serve.ts). */
 export const serveKey = "quorumq.serveSandbox";
@@ -21,7 +21,7 @@ export interface ErrorCopy {
 export type ToSandbox = { readonly run: number } & (
   | {
       readonly kind: "run";
-      readonly task: Omit<TaskOf<string, unknown>, "json" | "progress" | "log" | "payload">;
+      readonly task: Omit<WorkerTask, "json" | "progress" | "log" | "payload">;
       readonly payload: Uint8Array;
       readonly results: Readonly<Record<string, unknown>>;
       readonly trace: TaskContext["trace"];

@@ -217,11 +217,3 @@ test("a client retains an elector only while it runs", async () => {
   await client.close();
   assert.deepEqual(stops, ["stopped", "restarted", "restarted"]);
 });
-
-test("the deprecated enqueueMany rejects a queue or payload among its options", async () => {
-  const producer = sdk.createProducer({ endpoints: "127.0.0.1:1" });
-  for (const options of [{ queue: "other" }, { payload: 2 }]) {
-    await assert.rejects(producer.enqueueMany("mail", [1], options as object), /unknown option/u);
-  }
-  await producer.close();
-});

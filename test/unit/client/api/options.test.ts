@@ -65,7 +65,7 @@ test("every call of every namespace rejects an unknown option", async () => {
 });
 
 test("constructors reject unknown options, also in nested objects", async () => {
-  const { createClient, createHttpClient, createProducer, createWorker, defineTask } = sdk;
+  const { createClient, defineTask } = sdk;
   const [url, endpoints, handler] = [node.url, "127.0.0.1:1", () => 1];
   const cases: readonly (readonly [() => unknown, string | RegExp])[] = [
     [() => createClient(url, loose({ tokn: "a" })), "tokn: unknown option; did you mean token?"],
@@ -80,10 +80,11 @@ test("constructors reject unknown options, also in nested objects", async () => 
     [() => defineTask({ name: "a", options: loose({ attempts: 1 }) }), /use maxAttempts$/u],
     [() => defineTask({ name: "a", payload: loose({ to: "string" }) }), /Standard Schema/u],
     [() => defineTask({ name: "a", sandbox: loose({ memory: 1 }) }), /^sandbox\.memory: /u],
-    [() => createProducer(loose({ endpoints, timeoutMs: 1 })), /belongs in the second argument/u],
-    [() => createWorker(loose({ endpoints, queues: [] }), { handler }), /^queues: unknown/u],
-    [() => createWorker({ endpoints }, loose({ handler, limiter: {} })), /create a limit/u],
-    [() => createHttpClient(loose({ endpoints: url, timeout: 1 })), /use timeoutMs$/u],
+    [
+      () => createClient({ grpc: endpoints }).createWorker(loose({ handler, limiter: {} })),
+      /create a limit/u,
+    ],
+    [() => createClient(url, loose({ timeout: 1 })), /use timeoutMs$/u],
     [() => sdk.createProducerStream(loose({ endpoints, windows: 1 })), /did you mean window\?/u],
     [
       () => sdk.createWorkerStream(loose({ endpoints, tokn: "a" }), loose({})),
@@ -148,8 +149,11 @@ test("workers and clients reject unknown events, and stop rejects unknown option
 test("a token that no header can carry is rejected at once", async () => {
   const message = /^token: has a line break/u;
   await assertRejected(() => sdk.createClient(node.url, { token: "secret\n" }), message);
-  await assertRejected(() => sdk.createHttpClient({ endpoints: node.url, token: "a\n" }), message);
-  await assertRejected(() => sdk.createProducer({ endpoints: "a:1", token: "a\r\n" }), message);
+  await assertRejected(
+    () => sdk.createClient(node.url, { transport: "http", token: "a\n" }),
+    message,
+  );
+  await assertRejected(() => sdk.createClient({ grpc: "a:1", token: "a\r\n" }), message);
   const lazy = sdk.createClient(node.url, { token: async () => "secret\n" });
   await assertRejected(() => lazy.queues.get("mail"), message);
   await assertRejected(() => lazy.tasks.enqueue("mail", 1), message);
