@@ -3,6 +3,8 @@
  * little CPU. Free space is checked elsewhere. The decision follows the debounced health warnings
  * of `quorumq status`, so it takes half a minute to change.
  */
+
+import { encodeJson } from "../base/codec.ts";
 import type { Effects, TimerHandle } from "../base/effects.ts";
 import {
   type HealthWarning,
@@ -12,7 +14,6 @@ import {
 import { type BroadcastDeps, broadcast } from "../router/remote/broadcast.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
-import { encodeJson } from "../shard/queries/wire.ts";
 
 const checkMs = 5_000;
 /** Peers that must report the same problem. If only two nodes disagree, either may be at fault. */

@@ -9,13 +9,14 @@
  * A follower cannot reject what its leader logs. A member whose heap is nearly full therefore asks
  * the other members to reject new work too, for as long as it repeats the request.
  */
+
+import { decodeJson } from "../base/codec.ts";
 import type { MachineLimits } from "../base/constants/budget.ts";
 import { MiB } from "../base/constants/index.ts";
 import type { Effects, TimerHandle } from "../base/effects.ts";
 import type { HealthWarning } from "../base/health-warning.ts";
 import type { MemoryProbe } from "../platform/memory.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
-import { decodeJson } from "../shard/queries/wire.ts";
 
 const sampleMs = 200;
 /**

@@ -1,5 +1,6 @@
 /** Creates the client rate limiter, and registers the metrics of rate limits and tenant quotas. */
 import { ClientRateLimiter, type RateLimitScope } from "../base/client-rate-limiter.ts";
+import { decodeJson, encodeJson } from "../base/codec.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Timers } from "../base/effects.ts";
 import type { ProcessLink } from "../cluster/processes/link.ts";
@@ -9,7 +10,6 @@ import { broadcast } from "../router/remote/broadcast.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
 import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import type { ShardRouter } from "../router/shard-router.ts";
-import { decodeJson, encodeJson } from "../shard/queries/wire.ts";
 
 export function createRateLimiter(
   { tenants, addresses }: Config,

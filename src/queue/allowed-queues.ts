@@ -4,7 +4,7 @@
  * is applied. The command therefore carries the token's queues
  * (router/shard-client.ts), and checks the object that it actually finds.
  */
-import { field, listOf } from "./field-codec.ts";
+import { field, listOf } from "../base/codec.ts";
 import type { CommandType, Kinded } from "./module.ts";
 import type { State } from "./state/state.ts";
 

@@ -11,8 +11,8 @@
 
 import type { ByteReader, ByteWriter } from "../base/bytes.ts";
 import type { Calendar } from "../base/calendar.ts";
+import { structCodec } from "../base/codec.ts";
 import type { BatchMembers } from "./batch-members.ts";
-import { structCodec } from "./field-codec.ts";
 import type { Footprint, JobAdmission } from "./footprint.ts";
 import type { RedriveGuard } from "./guard.ts";
 import type { KeyOrder } from "./key-order.ts";

@@ -1,5 +1,6 @@
 /** The commands of batches. Clients change a record; reconcile.ts submits the other commands. */
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
+import { encodeRow, enumOf, field, nullable, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { type ErrorCode, errorCodes } from "../../base/errors.ts";
 import { rulesIn } from "../../base/task/metadata.ts";
@@ -7,14 +8,6 @@ import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { createBlock } from "../../queue/commands/create.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
 import { prefetchBlock } from "../../queue/commands/task-refs.ts";
-import {
-  encodeRow,
-  enumOf,
-  field,
-  nullable,
-  recordOf,
-  structCodec,
-} from "../../queue/field-codec.ts";
 import { footprintOfBytes, noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,

@@ -1,7 +1,7 @@
 /** Derives the rows of parts from the blocks, for `quorumq recover` and for the invariant checks. */
 import { assert } from "../../base/assert.ts";
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
-import { encodeRow, type FieldCodec } from "../../queue/field-codec.ts";
+import { type Codec, encodeRow } from "../../base/codec.ts";
 import type { BlockRebuilder, PutRow } from "../../queue/module.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { decodeBlock } from "../../queue/state/block-codec.ts";
@@ -54,7 +54,7 @@ export class BatchRebuilder implements BlockRebuilder {
   }
 }
 
-const keptRows = new Map<string, FieldCodec<unknown>>([
+const keptRows = new Map<string, Codec<unknown>>([
   [batchPrefixes.revisions, batchRevisionsCodec],
   [batchPrefixes.part, batchPartCodec],
   [batchPrefixes.record, batchRecordCodec],
@@ -74,7 +74,7 @@ export function checkBatches(state: State, rows: ReadonlyMap<string, Uint8Array>
     if (!key.startsWith(prefixes.block)) continue;
     rebuilder.add(decodeBlock(key.slice(1), asBuffer(row), (id) => state.queues.get(id)));
   }
-  const matches = <T>(codec: FieldCodec<T>, value: T, row: Uint8Array | undefined) =>
+  const matches = <T>(codec: Codec<T>, value: T, row: Uint8Array | undefined) =>
     row !== undefined && encodeRow(codec, value).equals(row);
   for (const key of rebuilder.parts.keys()) assert(parts.has(key), "a member has a part", key);
   for (const [key, part] of parts) {

@@ -13,11 +13,11 @@
  * Records and parts are in memory. Everything that grows with the tasks stays on disk.
  */
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
+import { encodeRow, enumOf, field, listOf, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { fnvModOfString } from "../../base/fnv1a64.ts";
 import type { BatchMembers } from "../../queue/batch-members.ts";
-import { encodeRow, enumOf, field, listOf, recordOf } from "../../queue/field-codec.ts";
 import { type NamedObject, NamedSet, namedKey, parseNamedKey } from "../../queue/named-objects.ts";
 import { type Pool, stringBytes } from "../../queue/pools.ts";
 import { isFinished, type TaskBlock, taskState } from "../../queue/state/block.ts";

@@ -2,10 +2,11 @@
  * Cancels, redrives, removes or detaches the tasks of a part. The leader logs one bounded command after
  * another, and the part's cursor records how far they have come, so a new leader continues there.
  */
+
+import { field, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { cancelTask } from "../../queue/commands/admin.ts";
 import { prefetchBlock } from "../../queue/commands/task-refs.ts";
-import { field, structCodec } from "../../queue/field-codec.ts";
 import { type Footprint, type JobAdmission, noFootprint } from "../../queue/footprint.ts";
 import type { TaskGroup } from "../../queue/guard.ts";
 import {

@@ -6,9 +6,9 @@
  * The `kind` strings say "notice", as does the HTTP API.
  */
 
+import { field, listOf, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { field, listOf, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { footprintOfBytes } from "../../queue/footprint.ts";
 import type { CommandType, ResultCodec } from "../../queue/module.ts";
 import { stringBytes, sumGrowth } from "../../queue/pools.ts";

@@ -16,9 +16,9 @@
  */
 
 import type { ByteReader } from "../../base/bytes.ts";
+import { encodeRow, field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { heldUntil } from "../../queue/commands/time-anchor.ts";
-import { encodeRow, field, recordOf } from "../../queue/field-codec.ts";
 import {
   childKey,
   type NamedObject,

@@ -6,9 +6,9 @@
  * holder that times a slightly shorter lease from the send therefore always stops first.
  */
 
+import { field, listOf, nullable, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
 import type { CommandType, LeaderJob, LogPosition, ResultCodec } from "../../queue/module.ts";
 import { omitGrowing, sumGrowth } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";

@@ -6,11 +6,11 @@
  * log is idle, the leader logs `openLimits`.
  */
 
+import { field, listOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import type { LimitRule, LimitSettings } from "../../base/limit-rules.ts";
 import { limitETag } from "../../base/settings-etag.ts";
-import { field, listOf, structCodec } from "../../queue/field-codec.ts";
 import {
   type CommandType,
   type DoneResult,

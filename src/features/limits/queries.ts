@@ -1,11 +1,11 @@
 /** Queries on limits. Arguments and results are JSON, so property names are wire names. */
 
+import { field, jsonOf } from "../../base/codec.ts";
 import { firstByName, mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import type { LimitRule, LimitSettings } from "../../base/limit-rules.ts";
 import { interleaveTenants } from "../../queue/pools.ts";
 import type { State } from "../../queue/state/state.ts";
 import { pagePart, type Query } from "../../shard/queries/query.ts";
-import { wire } from "../../shard/queries/wire.ts";
 import { type KeyAllocationsView, viewKeys } from "./allocation/key-queries.ts";
 import type { QueueBacklog } from "./allocation/planner.ts";
 import type { Allocation, LedgerEntry, ShardDemand } from "./allocation/state.ts";
@@ -189,12 +189,12 @@ export const limitsQuery: Query<LimitsArgs, readonly LimitView[]> = {
   run: ({ state }, args) => viewLimits(state, args),
 };
 
-const allocationsCodec = wire.json<readonly AllocationView[]>();
+const allocationsCodec = jsonOf<readonly AllocationView[]>();
 
 /** Reads the shard's allocations of the limits of all tenants. */
 export const allocationsQuery: Query<null, readonly AllocationView[]> = {
   number: 14,
-  args: wire.none,
+  args: field.none,
   result: {
     // Only the leader of a key's home shard needs the key's ledger, and it reads its own replica.
     write: (out, views) =>

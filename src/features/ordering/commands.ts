@@ -1,8 +1,8 @@
 /** The commands of ordered queues. Creates, claims and settles reach state.ts through its hooks. */
 
+import { field, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
-import { field, structCodec } from "../../queue/field-codec.ts";
 import type { RedriveGuard } from "../../queue/guard.ts";
 import {
   type CommandType,

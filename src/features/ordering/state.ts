@@ -17,10 +17,10 @@
  * in memory: those that the leader job must advance, and the first blocked ones.
  */
 import { asBuffer, ByteReader, latin1Bytes } from "../../base/bytes.ts";
+import { encodeRow, field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { homeShardOfKey } from "../../base/task/home-shard.ts";
 import type { ActiveState } from "../../queue/active-state.ts";
-import { encodeRow, field, recordOf } from "../../queue/field-codec.ts";
 import type { BlockedQueue, KeyOrder } from "../../queue/key-order.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../../queue/state/block.ts";

@@ -2,7 +2,7 @@
 
 import { assert } from "../../base/assert.ts";
 import { ByteReader, DecodeError } from "../../base/bytes.ts";
-import { enumOf, field, listOf, recordOf, structCodec } from "../../queue/field-codec.ts";
+import { enumOf, field, listOf, recordOf, structCodec } from "../../base/codec.ts";
 import {
   type CommandType,
   type QueueModule,
@@ -144,7 +144,7 @@ const editResources: CommandType<EditResourcesCommand, ResourcesResult> = {
   ...structCodec<EditResourcesCommand>("editResources", {
     tenant: field.latin1,
     group: field.latin1,
-    action: enumOf(resourceActions, "resume"),
+    action: enumOf(resourceActions),
     resources: listOf(field.latin1),
   }),
   number: 53,

@@ -3,7 +3,7 @@
  * table as opaque bytes, and only orders the changes.
  */
 import { ByteReader } from "../../base/bytes.ts";
-import { encodeRow, field, recordOf, structCodec } from "../../queue/field-codec.ts";
+import { encodeRow, field, recordOf, structCodec } from "../../base/codec.ts";
 import { type CommandType, type QueueModule, recoverIfValid } from "../../queue/module.ts";
 import type { State } from "../../queue/state/state.ts";
 

@@ -7,11 +7,11 @@
  */
 
 import { ByteReader, type ByteWriter } from "../../base/bytes.ts";
+import { enumOf, field, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { confinedToQueues, type WithAllowedQueues } from "../../queue/allowed-queues.ts";
 import { checkQueuePriority } from "../../queue/commands/queue-checks.ts";
-import { enumOf, field, recordOf, structCodec } from "../../queue/field-codec.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -195,7 +195,7 @@ const changeSchedule: CommandType<ChangeScheduleCommand, ScheduleResult> = {
   ...structCodec<ChangeScheduleCommand>("changeSchedule", {
     tenant: field.latin1,
     name: field.latin1,
-    action: enumOf(scheduleActions, "pause"),
+    action: enumOf(scheduleActions),
     fromMs: field.u48,
   }),
   number: 33,

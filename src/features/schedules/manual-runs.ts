@@ -3,12 +3,12 @@
  * the schedule's shard, so that the overlap policy sees them and applies to them.
  */
 
+import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import type { WithAllowedQueues } from "../../queue/allowed-queues.ts";
 import { prefetchCreate } from "../../queue/commands/create.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
-import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { type Footprint, noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,

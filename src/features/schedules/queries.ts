@@ -1,3 +1,4 @@
+import { field, listOf, recordOf } from "../../base/codec.ts";
 import { firstByName } from "../../base/fair-scheduler.ts";
 import { pageArgsCodec } from "../../shard/queries/core-queries.ts";
 import {
@@ -6,7 +7,6 @@ import {
   type Query,
   subtypedQueryNumber,
 } from "../../shard/queries/query.ts";
-import { wire } from "../../shard/queries/wire.ts";
 import { encodedDefinition, encodeRunProgress, type Schedule, schedulesOf } from "./state.ts";
 
 /** The two stored rows of a schedule. */
@@ -22,7 +22,7 @@ export const scheduleRowBytes = ({ definition, progress }: ScheduleRows): number
 export const schedulesQuery: Query<PageArgs, readonly ScheduleRows[]> = {
   number: 7,
   args: pageArgsCodec,
-  result: wire.list(wire.struct<ScheduleRows>({ definition: wire.sized, progress: wire.sized })),
+  result: listOf(recordOf<ScheduleRows>({ definition: field.sized, progress: field.sized })),
   *run({ state }, page) {
     const schedules = schedulesOf(state);
     const found =

@@ -6,9 +6,9 @@
  */
 
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
+import { enumOf, field, listOf, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
-import { enumOf, field, listOf, recordOf } from "../../queue/field-codec.ts";
 import { type Pool, type PoolLedger, stringBytes } from "../../queue/pools.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
 import type { State } from "../../queue/state/state.ts";

@@ -8,8 +8,8 @@
  * follow from the rows alone.
  */
 import { ByteReader } from "../../base/bytes.ts";
+import { encodeRow, enumOf, field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import { encodeRow, enumOf, field, recordOf } from "../../queue/field-codec.ts";
 import type { BlockRebuilder, PutRow } from "../../queue/module.ts";
 import { fixedSize } from "../../queue/pools.ts";
 import {

@@ -1,11 +1,12 @@
 /** What a worker can do to the steps of a task that it holds. Every change can be repeated. */
+
+import type { Codec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../../base/errors.ts";
 import { internalItems, rulesIn, withItem } from "../../base/task/metadata.ts";
 import { stepKinds } from "../../base/task/steps.ts";
 import { createBlock } from "../../queue/commands/create.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
-import type { FieldCodec } from "../../queue/field-codec.ts";
 import { col, taskState, untilResumed } from "../../queue/state/block.ts";
 import type { State } from "../../queue/state/state.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
@@ -51,7 +52,7 @@ export interface StepChange extends StepTaskAddress {
 }
 
 /** Written out, because saves are hot. */
-export const changeCodec: FieldCodec<StepChange> = {
+export const changeCodec: Codec<StepChange> = {
   write(out, change) {
     out.u8(change.op);
     out.latin1(change.blockKey);

@@ -2,6 +2,8 @@
  * Durable steps: results, waits and children that are stored with a task, so that its handler can be
  * run again without repeating them. A suspended task is an ordinary delayed task.
  */
+
+import { type Codec, field, listOf, nullable, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../../base/errors.ts";
 import {
@@ -10,14 +12,6 @@ import {
   withAllowedCodec,
 } from "../../queue/allowed-queues.ts";
 import { prefetchBlock } from "../../queue/commands/task-refs.ts";
-import {
-  type FieldCodec,
-  field,
-  listOf,
-  nullable,
-  recordOf,
-  structCodec,
-} from "../../queue/field-codec.ts";
 import { type Footprint, footprintOfBytes, noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
@@ -90,7 +84,7 @@ export interface StepsChangedResult {
   readonly outcomes: readonly ChangeOutcome[];
 }
 
-export const stepErrorCodec: FieldCodec<QueueError> = {
+export const stepErrorCodec: Codec<QueueError> = {
   write(out, error) {
     out.u8(errorCodes[error.code].number);
     out.utf8(error.message);

@@ -8,7 +8,7 @@
  *   [value]
  */
 import { ByteReader, type ByteWriter, DecodeError } from "../../base/bytes.ts";
-import type { FieldCodec } from "../../queue/field-codec.ts";
+import type { Codec } from "../../base/codec.ts";
 
 /** Indexes into `stepKinds` and `stepStates` (base/task/steps.ts), except for a received signal. */
 export const entryKind = {
@@ -57,7 +57,7 @@ export const stateMask = 63;
 const provisionalBit = 64;
 const awaitedBit = 128;
 
-export const entryCodec: FieldCodec<StepEntry> = {
+export const entryCodec: Codec<StepEntry> = {
   write(out: ByteWriter, entry) {
     const from = out.length;
     out.u32(0);

@@ -1,10 +1,11 @@
 /** Reads of the steps and signals of tasks. Entries are returned as `viewOfEntry` converts them. */
+
+import { listOf, nullable, recordOf } from "../../base/codec.ts";
 import type { QueueError } from "../../base/errors.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
 import { type Query, subtypedQueryNumber } from "../../shard/queries/query.ts";
 import { findBlock } from "../../shard/queries/task-reads.ts";
-import { wire } from "../../shard/queries/wire.ts";
 import { checkHolder, stepErrorCodec } from "./commands.ts";
 import { anyEntry } from "./directory.ts";
 import { entryCodec, entryKind, type StepEntry } from "./entry.ts";
@@ -38,10 +39,10 @@ const stepJsonBytes = 200;
 export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
   number: subtypedQueryNumber,
   subtype: "loadSteps",
-  result: wire.list(
-    wire.struct<LoadedSteps>({
-      error: wire.nullable(stepErrorCodec),
-      steps: wire.list(entryCodec),
+  result: listOf(
+    recordOf<LoadedSteps>({
+      error: nullable(stepErrorCodec),
+      steps: listOf(entryCodec),
     }),
   ),
   *run(shard, { tenant, allowed: queues, tasks, bytesMax }): Steps<LoadedSteps[]> {
@@ -109,7 +110,7 @@ interface TaskStepsArgs extends StepTaskAddress {
 export const taskStepsQuery: Query<TaskStepsArgs, readonly StepEntry[] | null> = {
   number: subtypedQueryNumber,
   subtype: "taskSteps",
-  result: wire.nullable(wire.list(entryCodec)),
+  result: nullable(listOf(entryCodec)),
   run(shard, { tenant, allowed, blockKey, offset, name }) {
     const { state } = shard;
     const block = findBlock(shard, blockKey);

@@ -3,10 +3,11 @@
  * stops at its budget, or at a transaction that must see the follow-ups of earlier ones. The next one
  * continues from there, and the session's progress (sessions.ts) keeps all of them exactly-once.
  */
+
+import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { type ClaimCommand, settleOps } from "../../queue/command.ts";
 import { ClaimPlanner, claim } from "../../queue/commands/claim.ts";
-import { enumOf, field, listOf, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { type Footprint, footprintOfTasks, noFootprint } from "../../queue/footprint.ts";
 import type { TaskGroup } from "../../queue/guard.ts";
 import type { CommandType, LogPosition, QueueModule } from "../../queue/module.ts";

@@ -1,6 +1,7 @@
 /** The reads of a single-shard queue that can wait: its event log, and whether it has work. */
 import { JsonReader } from "../../api/json/reader.ts";
 import { ByteReader } from "../../base/bytes.ts";
+import { field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { splitResult } from "../../base/task/artifacts.ts";
@@ -17,7 +18,6 @@ import {
 import type { State } from "../../queue/state/state.ts";
 import { claimableTopic } from "../../router/watches.ts";
 import { subtypedQueryNumber, type WaitingQuery } from "../../shard/queries/query.ts";
-import { wire } from "../../shard/queries/wire.ts";
 import { type QueueName, requireSingleShardQueue } from "./single-shard.ts";
 
 /** The parts of a cursor. The epoch 0 is that of a queue which has had no event yet. */
@@ -111,12 +111,12 @@ function eventJson({ home }: State, event: StoredEvent, cursor: string): string 
 export const eventLogQuery: WaitingQuery<EventLogArgs, EventLogRead> = {
   number: subtypedQueryNumber,
   subtype: "eventLog",
-  result: wire.struct<EventLogRead>({
-    epoch: wire.varint,
-    number: wire.varint,
-    json: wire.utf8,
-    isTruncated: wire.boolean,
-    isAtEnd: wire.boolean,
+  result: recordOf<EventLogRead>({
+    epoch: field.varint,
+    number: field.varint,
+    json: field.utf8,
+    isTruncated: field.bool,
+    isAtEnd: field.bool,
   }),
   run: ({ state }, args) => readEventLog(state, args),
   topicOf: ({ tenant, queue }) => eventLogTopic(tenant, queue),

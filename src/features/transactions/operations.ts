@@ -1,13 +1,6 @@
 /** Transactions as they are logged. The edge has validated them and resolved all names (request.ts). */
 import { DecodeError } from "../../base/bytes.ts";
-import {
-  enumOf,
-  type FieldCodec,
-  field,
-  listOf,
-  nullable,
-  recordOf,
-} from "../../queue/field-codec.ts";
+import { type Codec, enumOf, field, listOf, nullable, recordOf } from "../../base/codec.ts";
 
 /** Where a task is stored in its shard. */
 export interface TaskAddress {
@@ -125,12 +118,12 @@ export interface LoggedTransaction {
 
 type FieldsByKind<T extends { readonly kind: string }> = {
   readonly [One in T as One["kind"]]: {
-    readonly [Name in Exclude<keyof One, "kind">]: FieldCodec<One[Name]>;
+    readonly [Name in Exclude<keyof One, "kind">]: Codec<One[Name]>;
   };
 };
 
 /** Returns the codec of a union: the position of the kind in `kinds` as a byte, and then its fields. */
-function unionOf<T extends { readonly kind: string }>(kinds: FieldsByKind<T>): FieldCodec<T> {
+function unionOf<T extends { readonly kind: string }>(kinds: FieldsByKind<T>): Codec<T> {
   const numbers = new Map(Object.keys(kinds).map((kind, number) => [kind, number]));
   const codecs = Object.entries<object>(kinds).map(([kind, fields]) => {
     const implied = { write: () => undefined, read: () => kind };
@@ -151,11 +144,11 @@ function unionOf<T extends { readonly kind: string }>(kinds: FieldsByKind<T>): F
 }
 
 /** Block keys rarely repeat, and would only displace the names that `field.latin1` caches. */
-const blockKey: FieldCodec<string> = {
+const blockKey: Codec<string> = {
   write: (out, value) => out.latin1(value),
   read: (input) => input.string(input.varint()),
 };
-const signed: FieldCodec<number> = {
+const signed: Codec<number> = {
   write: (out, value) => out.f64(value),
   read: (input) => input.f64(),
 };

@@ -1,6 +1,7 @@
 /** Reads tasks of a single-shard queue. The replica serializes them, so they are copied only once. */
 import { JsonReader } from "../../api/json/reader.ts";
 import { latin1Bytes } from "../../base/bytes.ts";
+import { field, listOf, nullable } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
@@ -22,7 +23,6 @@ import {
   readTask,
   type TaskRead,
 } from "../../shard/queries/task-reads.ts";
-import { wire } from "../../shard/queries/wire.ts";
 import type { TaskAddress } from "./operations.ts";
 import { findSingleShardQueue, type QueueName, requireSingleShardQueue } from "./single-shard.ts";
 import { valuesQuery } from "./value-queries.ts";
@@ -130,7 +130,7 @@ function* serializeTasks(
 export const queueTasksQuery: Query<QueueTasksArgs, readonly (string | null)[]> = {
   number: subtypedQueryNumber,
   subtype: "queueTasks",
-  result: wire.list(wire.nullable(wire.utf8)),
+  result: listOf(nullable(field.utf8)),
   run: readQueueTasks,
 };
 
@@ -143,7 +143,7 @@ interface QueueReadArgs extends QueueName {
 export const queueReadQuery: Query<QueueReadArgs, string> = {
   number: subtypedQueryNumber,
   subtype: "queueRead",
-  result: wire.utf8,
+  result: field.utf8,
   async run(shard, args) {
     const queue = requireSingleShardQueue(shard.state, args);
     const nowMs = Math.floor(

@@ -1,4 +1,6 @@
 /** Lists and counts the tasks in a section of a single-shard queue. */
+
+import { field, listOf, nullable, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import { prefixes, readU64, readyPrefixChars } from "../../queue/state/keys.ts";
@@ -7,7 +9,6 @@ import { rankMax } from "../../queue/state/ranks.ts";
 import { decodeSectionRow, sectionCounts, sectionKeyOf } from "../../queue/state/section-index.ts";
 import { type Query, type ShardData, subtypedQueryNumber } from "../../shard/queries/query.ts";
 import { findBlock } from "../../shard/queries/task-reads.ts";
-import { wire } from "../../shard/queries/wire.ts";
 import { readQueueTasks, type TaskAddress, type TaskDetail } from "./queries.ts";
 import {
   type SectionBatch,
@@ -94,9 +95,9 @@ function* locate(
 export const sectionPageQuery: Query<SectionPageArgs, SectionPageView> = {
   number: subtypedQueryNumber,
   subtype: "sectionPage",
-  result: wire.struct<SectionPageView>({
-    tasks: wire.list(wire.utf8),
-    next: wire.nullable(wire.struct<SectionCursor>({ after: wire.latin1, offset: wire.varint })),
+  result: recordOf<SectionPageView>({
+    tasks: listOf(field.utf8),
+    next: nullable(recordOf<SectionCursor>({ after: field.latin1, offset: field.varint })),
   }),
   async run(shard, args) {
     const queue = requireSingleShardQueue(shard.state, args);

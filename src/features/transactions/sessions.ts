@@ -3,8 +3,8 @@
  * a value of the queue under a reserved key, which expires after `constants.sessionMs`.
  */
 import { ByteReader } from "../../base/bytes.ts";
+import { encodeRow, field, listOf, nullable, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import { encodeRow, field, listOf, nullable, recordOf } from "../../queue/field-codec.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import type { State } from "../../queue/state/state.ts";
 import { type TaskAddress, taskAddressCodec } from "./operations.ts";

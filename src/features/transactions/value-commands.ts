@@ -1,8 +1,8 @@
 /** Deletes the rows of values that have expired, or whose queue is no longer a single-shard queue. */
 import { assert } from "../../base/assert.ts";
 import { ByteReader } from "../../base/bytes.ts";
+import { encodeRow, field, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import { encodeRow, field, structCodec } from "../../queue/field-codec.ts";
 import {
   type CommandType,
   type DoneResult,

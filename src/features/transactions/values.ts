@@ -4,8 +4,8 @@
  * row later.
  */
 import { asBuffer, ByteReader, ByteWriter } from "../../base/bytes.ts";
+import { encodeRow, field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import { encodeRow, field, recordOf } from "../../queue/field-codec.ts";
 import { DueIndex } from "../../queue/state/due-index.ts";
 import { readU32, u32String } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";

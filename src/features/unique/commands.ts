@@ -5,6 +5,7 @@
  */
 
 import { asBuffer, ByteReader, ByteWriter, DecodeError, latin1Bytes } from "../../base/bytes.ts";
+import { encodeRow, enumOf, field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { taskFields } from "../../base/task/fields.ts";
@@ -19,7 +20,6 @@ import {
 } from "../../base/task/unique.ts";
 import { create, createBlock } from "../../queue/commands/create.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
-import { encodeRow, enumOf, field, recordOf } from "../../queue/field-codec.ts";
 import { type Footprint, noFootprint } from "../../queue/footprint.ts";
 import type { RedriveGuard } from "../../queue/guard.ts";
 import {
@@ -101,7 +101,7 @@ const decodeHolder = (row: Uint8Array) => holderRow.read(new ByteReader(asBuffer
 const resultOf = (code: number, blockKey = "", outcome: UniqueOutcome = "kept") =>
   ({ kind: "unique", code, outcome, blockKey, createdAtMs: 0, runAtMs: 0 }) as const;
 
-const outcomeField = enumOf(uniqueOutcomes, "kept");
+const outcomeField = enumOf(uniqueOutcomes);
 const noBytes = Buffer.alloc(0);
 
 /** The names under which `state.tally` counts the outcomes. */

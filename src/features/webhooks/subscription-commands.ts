@@ -4,10 +4,10 @@
  * expires unless it is renewed.
  */
 
+import { type Codec, field, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
-import { type FieldCodec, field, structCodec } from "../../queue/field-codec.ts";
 import { footprintOfBytes, noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
@@ -119,7 +119,7 @@ export interface SubscribeResult {
 const resultOf = (code: number, endsMs = 0) => ({ kind: "subscribed", code, endsMs }) as const;
 
 /** The terms as JSON, or "" for null. */
-const termsCodec: FieldCodec<SubscriptionTerms | null> = {
+const termsCodec: Codec<SubscriptionTerms | null> = {
   write: (out, terms) => out.utf8(terms === null ? "" : JSON.stringify(terms)),
   read: (input) => JSON.parse(input.utf8() || "null") as SubscriptionTerms | null,
 };

@@ -3,8 +3,9 @@
  * The edge checks the workflow that it has read. The command checks again,
  * because the workflow may have grown or been replaced in between.
  */
+
+import { field, listOf, nullable, recordOf } from "../../base/codec.ts";
 import { QueueError } from "../../base/errors.ts";
-import { field, listOf, nullable, recordOf } from "../../queue/field-codec.ts";
 import type { NewWorkflowTask } from "./new-tasks.ts";
 
 /** The rights of a caller. In both lists, null means every queue. */

@@ -5,10 +5,10 @@
  */
 
 import { ByteReader } from "../../base/bytes.ts";
+import { enumOf, field, nullable, recordOf, structCodec } from "../../base/codec.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
-import { enumOf, field, nullable, recordOf, structCodec } from "../../queue/field-codec.ts";
 import { noFootprint } from "../../queue/footprint.ts";
 import {
   type CommandType,
@@ -304,7 +304,7 @@ const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {
   ...structCodec<ChangeWorkflowCommand>("changeWorkflow", {
     tenant: field.latin1,
     key: field.latin1,
-    action: enumOf(workflowActions, "cancel"),
+    action: enumOf(workflowActions),
   }),
   number: 62,
   admission: (_, { tenant, key, action }) =>

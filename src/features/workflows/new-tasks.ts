@@ -1,6 +1,7 @@
 /** The tasks submitted to a workflow: their log format and their validation. */
+
+import { type Codec, enumOf, field, listOf, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import { enumOf, type FieldCodec, field, listOf, recordOf } from "../../queue/field-codec.ts";
 import { type Edge, type FailureRule, failureRules } from "./state.ts";
 
 export interface NewEdge {
@@ -23,7 +24,7 @@ export interface NewWorkflowTask {
 const ruleCodec = enumOf(failureRules);
 
 /** Written out, because a command can have 20,000 edges and `recordOf` is several times slower. */
-const edgeCodec: FieldCodec<NewEdge> = {
+const edgeCodec: Codec<NewEdge> = {
   write(out, { name, onFailure }) {
     out.latin1(name);
     ruleCodec.write(out, onFailure);
@@ -42,7 +43,7 @@ const tasksCodec = listOf(
   }),
 );
 
-export const newTasksCodec: FieldCodec<readonly NewWorkflowTask[]> = {
+export const newTasksCodec: Codec<readonly NewWorkflowTask[]> = {
   write(out, tasks) {
     // A buffer that grows step by step would copy the records twice more.
     out.reserve(encodedTaskBytes(tasks));

@@ -3,6 +3,7 @@
  * needed.
  */
 
+import { field, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import type {
@@ -14,7 +15,6 @@ import type {
   PurgeCommand,
   PurgeResult,
 } from "../command.ts";
-import { field, structCodec } from "../field-codec.ts";
 import { footprintOfQueues } from "../footprint.ts";
 import type { CommandType, LeaderJob, QueueModule } from "../module.ts";
 import { queuePool } from "../pools.ts";

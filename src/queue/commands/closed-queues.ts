@@ -4,7 +4,7 @@
  * tasks give rise to are still created, because otherwise those could not finish.
  */
 
-import { field, structCodec } from "../field-codec.ts";
+import { field, structCodec } from "../../base/codec.ts";
 import { footprintOfQueues, noFootprint } from "../footprint.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
 import { parseNamedKey } from "../named-objects.ts";

@@ -1,8 +1,8 @@
 /** The upkeep of the event logs (state/event-log.ts). */
 import { assert } from "../../base/assert.ts";
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
+import { encodeRow, field, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import { encodeRow, field, structCodec } from "../field-codec.ts";
 import {
   type CommandType,
   type DoneResult,

@@ -3,6 +3,7 @@
  * stores the settings, in the queue's row.
  */
 
+import { field, structCodec } from "../../base/codec.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { queueSettingsETag } from "../../base/settings-etag.ts";
 import {
@@ -14,7 +15,6 @@ import {
 } from "../../base/task/queue-settings.ts";
 import { noTopic, settingsWithTopic } from "../../base/topics.ts";
 import { keepSecretGeneration } from "../../base/webhook-secrets.ts";
-import { field, structCodec } from "../field-codec.ts";
 import { footprintOfQueues, noFootprint } from "../footprint.ts";
 import type { CommandType, QueueModule, ShardChange } from "../module.ts";
 import { queuePool } from "../pools.ts";

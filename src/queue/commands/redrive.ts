@@ -1,9 +1,9 @@
 /** redrive and replay: rerun finished tasks with their attempts reset, if the guards allow it. */
 
 import { present } from "../../base/assert.ts";
+import { field, structCodec } from "../../base/codec.ts";
 import { taskIdBytes } from "../../base/task/id.ts";
 import { type RedriveCommand, type RedriveResult, refusedFlag } from "../command.ts";
-import { field, structCodec } from "../field-codec.ts";
 import type { Footprint } from "../footprint.ts";
 import type { StoreReader, TaskGroup } from "../guard.ts";
 import type { CommandType, QueueModule } from "../module.ts";

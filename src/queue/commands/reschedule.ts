@@ -1,7 +1,7 @@
 /** Operator commands that give tasks another start time, priority or rank. */
 
+import { field, structCodec } from "../../base/codec.ts";
 import type { RedriveResult } from "../command.ts";
-import { field, structCodec } from "../field-codec.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../state/block.ts";
 import {

@@ -11,17 +11,10 @@
  */
 
 import { ByteReader, DecodeError } from "../../base/bytes.ts";
+import { type Codec, encodeRow, field, listOf, recordOf, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { absentETag, type Precondition, satisfies } from "../../base/settings-etag.ts";
-import {
-  encodeRow,
-  type FieldCodec,
-  field,
-  listOf,
-  recordOf,
-  structCodec,
-} from "../field-codec.ts";
 import { noFootprint } from "../footprint.ts";
 import {
   type CommandType,
@@ -257,7 +250,7 @@ const rowTypes = (typeOf: TypeLookup): readonly RowType[] => [
 /** @param typeOf - returns the type of a command by its number */
 export function createSettingsLogModule(typeOf: TypeLookup) {
   /** Rejects a malformed change when it is received, so that `apply` cannot fail. */
-  const change: FieldCodec<Buffer> = {
+  const change: Codec<Buffer> = {
     write: field.sized.write,
     read(input) {
       const bytes = field.sizedKept.read(input);

@@ -4,9 +4,9 @@
  */
 
 import { type ByteReader, type ByteWriter, DecodeError } from "../../base/bytes.ts";
+import { field, structCodec } from "../../base/codec.ts";
 import { backoffPolicies } from "../../base/task/backoff-policies.ts";
 import type { ConfigureCommand, RaiseTokensCommand, Settings } from "../command.ts";
-import { field, structCodec } from "../field-codec.ts";
 import {
   type CommandType,
   type DoneResult,

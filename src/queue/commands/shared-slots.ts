@@ -3,8 +3,8 @@
  * decisions with it, so the leader derives it from its own memory and logs it.
  */
 import { ByteReader } from "../../base/bytes.ts";
+import { encodeRow, field, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import { encodeRow, field, structCodec } from "../field-codec.ts";
 import {
   type CommandType,
   type DoneResult,

@@ -13,7 +13,7 @@
  */
 
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
-import { field, structCodec } from "../field-codec.ts";
+import { field, structCodec } from "../../base/codec.ts";
 import {
   type CommandType,
   type DoneResult,

@@ -1,4 +1,4 @@
-import { structCodec } from "../field-codec.ts";
+import { structCodec } from "../../base/codec.ts";
 import {
   type CommandType,
   type DoneResult,

@@ -8,8 +8,8 @@
  * is shortened to the end of that time.
  */
 import { asBuffer } from "../../base/bytes.ts";
+import { field, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import { field, structCodec } from "../field-codec.ts";
 import {
   type CommandType,
   type DoneResult,

@@ -2,11 +2,11 @@
 
 import { assert } from "../../base/assert.ts";
 import { asBuffer, ByteWriter } from "../../base/bytes.ts";
+import { field, nullable, structCodec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { mergeAttributes } from "../../base/task/attributes.ts";
 import { attributesIn, withAttributes } from "../../base/task/metadata.ts";
-import { field, nullable, structCodec } from "../field-codec.ts";
 import { footprintOfBytes } from "../footprint.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";

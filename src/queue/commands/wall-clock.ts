@@ -4,14 +4,7 @@
  */
 
 import { ByteReader } from "../../base/bytes.ts";
-import {
-  encodeRow,
-  type FieldCodec,
-  field,
-  listOf,
-  recordOf,
-  structCodec,
-} from "../field-codec.ts";
+import { type Codec, encodeRow, field, listOf, recordOf, structCodec } from "../../base/codec.ts";
 import {
   type CommandType,
   type DoneResult,
@@ -27,7 +20,7 @@ import { type ClockStep, type WallTime, wallDueBase } from "../state/wall-time.t
 const prefix = "z";
 
 /** A signed number of ms, stored as a u48 with a bias. */
-const offset: FieldCodec<number> = {
+const offset: Codec<number> = {
   write: (out, value) => out.u48(wallDueBase + value),
   read: (input) => input.u48() - wallDueBase,
 };

@@ -12,8 +12,8 @@
  */
 import { present } from "../../base/assert.ts";
 import { asBuffer, ByteReader, ByteWriter } from "../../base/bytes.ts";
+import { encodeRow, field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
-import { encodeRow, field, recordOf } from "../field-codec.ts";
 import { encodeEvent, type NewEvent } from "./event-codec.ts";
 import { u32String, u48String } from "./keys.ts";
 import type { DeferredRows, Overlay } from "./overlay.ts";

@@ -3,9 +3,9 @@
  * gRPC stream, and those that claim over HTTP. Only a worker's own node knows it.
  */
 
+import { decodeJson, encodeJson } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Clock } from "../../base/effects.ts";
-import { decodeJson, encodeJson } from "../../shard/queries/wire.ts";
 import { type BroadcastDeps, broadcast } from "../remote/broadcast.ts";
 import type { PeerRequest } from "../remote/rpc-client.ts";
 import { rpcKinds } from "../remote/rpc-codec.ts";

@@ -4,8 +4,8 @@
  * the next heartbeat.
  */
 
+import { decodeJson, encodeJson } from "../../base/codec.ts";
 import { unmapAddress } from "../../base/listener.ts";
-import { decodeJson, encodeJson } from "../../shard/queries/wire.ts";
 import { type BroadcastDeps, broadcast } from "../remote/broadcast.ts";
 import type { PeerRequest } from "../remote/rpc-client.ts";
 import { rpcKinds } from "../remote/rpc-codec.ts";

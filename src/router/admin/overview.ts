@@ -12,6 +12,7 @@ import {
   isDrained,
   leaderViews,
 } from "../../base/cluster-problems.ts";
+import { encodeJson } from "../../base/codec.ts";
 import type { Timers } from "../../base/effects.ts";
 import { scanInSteps } from "../../base/fair-scheduler.ts";
 import { type HealthWarning, isWarningVisible } from "../../base/health-warning.ts";
@@ -28,7 +29,6 @@ import {
   type Workers,
   type WorkerTasks,
 } from "../../shard/queries/tenant-stats.ts";
-import { encodeJson } from "../../shard/queries/wire.ts";
 import type { PeerState } from "../../transport/transport.ts";
 import { broadcast } from "../remote/broadcast.ts";
 import type { PeerRequest } from "../remote/rpc-client.ts";

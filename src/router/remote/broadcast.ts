@@ -1,6 +1,6 @@
+import { decodeJson, encodeJson } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Timers } from "../../base/effects.ts";
-import { decodeJson, encodeJson } from "../../shard/queries/wire.ts";
 import type { PeerState } from "../../transport/transport.ts";
 import type { ShardRoutes } from "../shard-routes.ts";
 import { catchDecodeError } from "./remote-shard.ts";

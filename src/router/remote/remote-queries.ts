@@ -2,6 +2,16 @@
 
 import { assert } from "../../base/assert.ts";
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
+import {
+  type Codec,
+  decodeJson,
+  encodeMessage,
+  enumOf,
+  field,
+  jsonOf,
+  recordOf,
+  rounded,
+} from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import {
@@ -21,16 +31,9 @@ import {
   type WaitingQuery,
 } from "../../shard/queries/query.ts";
 import type { TaskRead } from "../../shard/queries/task-reads.ts";
-import {
-  decodeJson,
-  decodeJsonInSteps,
-  encodeJsonInSteps,
-  encodeWith,
-  type WireCodec,
-  wire,
-} from "../../shard/queries/wire.ts";
 import { runInStepsIfLong, type StepRunner } from "../scheduled-work.ts";
 import type { TopicWatches, WaitOptions } from "../watches.ts";
+import { decodeJsonInSteps, encodeJsonInSteps } from "./json-lines.ts";
 import type { RemoteShard } from "./remote-shard.ts";
 import type { PeerRequest } from "./rpc-client.ts";
 import { rpcKinds } from "./rpc-codec.ts";
@@ -69,7 +72,7 @@ export function waitRemotely<Args extends object, Result>(
   });
 }
 
-function encodeQuery({ number, subtype, args: codec = wire.json() }: Query, args: unknown): Buffer {
+function encodeQuery({ number, subtype, args: codec = jsonOf() }: Query, args: unknown): Buffer {
   const out = new ByteWriter(256);
   out.u8(number);
   codec.write(out, subtype === undefined ? args : { about: subtype, ...(args as object) });
@@ -101,10 +104,10 @@ export class QueryServer {
     const key = isSubtyped ? decodeJson<{ about: string }>(request.body.subarray(1)).about : number;
     const query = this.queries.get(key);
     if (!query) throw new QueueError("upgrading", `this node does not support the query ${key}`);
-    const args = (query.args ?? wire.json()).read(input);
+    const args = (query.args ?? jsonOf()).read(input);
     respond(request, async () => {
       const result = await this.run(reads, query, args);
-      if (query.result) return encodeWith(query.result, result);
+      if (query.result) return encodeMessage(query.result, result);
       return runInStepsIfLong(this.inSteps, tenantOfQuery(args), encodeJsonInSteps(result));
     });
   }
@@ -133,15 +136,15 @@ export interface TaskReadArgs extends WaitsForOption {
 
 const taskRequestCodec = withOption(
   "withWaitsFor",
-  wire.struct<Omit<TaskReadArgs, "withWaitsFor">>({
-    tenant: wire.latin1,
-    id: wire.taskId,
-    part: wire.oneOf(["task", "result"]),
-    waitMs: wire.rounded(),
+  recordOf<Omit<TaskReadArgs, "withWaitsFor">>({
+    tenant: field.latin1,
+    id: field.taskId,
+    part: enumOf(["task", "result"]),
+    waitMs: rounded(),
   }),
 );
 
-const taskResponseCodec: WireCodec<TaskRead> = {
+const taskResponseCodec: Codec<TaskRead> = {
   write(out, task) {
     taskReadCodec.write(out, task);
     writeTaskTails(out, [task]);
@@ -151,7 +154,7 @@ const taskResponseCodec: WireCodec<TaskRead> = {
 
 /** @throws QueueError not_found, no_leader, unknown_outcome */
 export function readRemoteTask(remote: RemoteShard, args: TaskReadArgs): Promise<TaskRead> {
-  return remote.request(rpcKinds.read, encodeWith(taskRequestCodec, args), (body) =>
+  return remote.request(rpcKinds.read, encodeMessage(taskRequestCodec, args), (body) =>
     taskResponseCodec.read(new ByteReader(body)),
   );
 }
@@ -164,7 +167,7 @@ export function serveTaskRead(
   const args = taskRequestCodec.read(new ByteReader(request.body));
   respond(request, async () => {
     const omitted = args.part === "task" ? { result: null } : { payload: Buffer.alloc(0) };
-    return encodeWith(taskResponseCodec, { ...asRequested(await read(args), args), ...omitted });
+    return encodeMessage(taskResponseCodec, { ...asRequested(await read(args), args), ...omitted });
   });
 }
 

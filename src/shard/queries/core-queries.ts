@@ -1,6 +1,16 @@
 /** The queries on tasks and queues. Features declare theirs in features/<name>/queries.ts. */
 
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
+import {
+  type Codec,
+  enumOf,
+  field,
+  jsonOf,
+  listOf,
+  nullable,
+  recordOf,
+  rounded,
+} from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { firstByName } from "../../base/fair-scheduler.ts";
 import { contentBytesOf } from "../../base/task/grant.ts";
@@ -54,15 +64,14 @@ import {
   type TenantTotals,
   type Workers,
 } from "./tenant-stats.ts";
-import { type WireCodec, wire } from "./wire.ts";
 
-const { latin1, varint, utf8, nullable, list, struct } = wire;
+const { latin1, varint, utf8 } = field;
 
-const refsCodec = list(struct<TaskRef>({ id: latin1, blockKey: latin1, offset: wire.u8 }));
-const filterCodec = struct({ tenant: latin1, queue: nullable(latin1), states: wire.u16 });
-const boundsCodec = struct<ScanBounds>({ after: latin1, limit: varint, rows: varint });
+const refsCodec = listOf(recordOf<TaskRef>({ id: latin1, blockKey: latin1, offset: field.u8 }));
+const filterCodec = recordOf({ tenant: latin1, queue: nullable(latin1), states: field.u16 });
+const boundsCodec = recordOf<ScanBounds>({ after: latin1, limit: varint, rows: varint });
 const filterTailCodec =
-  wire.json<[tag: string | null, more: SearchFilter | null, allowed?: readonly string[]]>();
+  jsonOf<[tag: string | null, more: SearchFilter | null, allowed?: readonly string[]]>();
 
 /** Finds the tasks that match a filter, in id order. */
 export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> = {
@@ -83,18 +92,18 @@ export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> 
       return { filter: { ...filter, tag, ...optional }, bounds };
     },
   },
-  result: struct<Scan>({ end: nullable(latin1), refs: refsCodec }),
+  result: recordOf<Scan>({ end: nullable(latin1), refs: refsCodec }),
   run: (shard, { filter, bounds }) => scanTasks(shard, filter, bounds),
 };
 
 type TaskTail = Pick<TaskRead, "waitsFor" | "hasSteps"> & SingleShardColumns;
 
 /** One task. The message must end with `writeTaskTails`. */
-export const taskReadCodec: WireCodec<TaskRead> = struct<Omit<TaskRead, keyof TaskTail>>({
+export const taskReadCodec: Codec<TaskRead> = recordOf<Omit<TaskRead, keyof TaskTail>>({
   tenant: latin1,
   queue: latin1,
-  priority: wire.u8,
-  state: wire.oneOf(taskStates),
+  priority: field.u8,
+  state: enumOf(taskStates),
   attempts: varint,
   maxAttempts: varint,
   leaseToken: varint,
@@ -104,12 +113,12 @@ export const taskReadCodec: WireCodec<TaskRead> = struct<Omit<TaskRead, keyof Ta
   updatedAtMs: varint,
   workerId: utf8,
   error: utf8,
-  payload: wire.sized,
+  payload: field.sized,
   metadata: { write: writeMetadataHead, read: readMetadataHead },
   result: nullable(
-    struct<ResultView>({
-      status: wire.oneOf(["FAILED", "COMPLETED"]),
-      result: nullable(wire.sized),
+    recordOf<ResultView>({
+      status: enumOf(["FAILED", "COMPLETED"]),
+      result: nullable(field.sized),
       error: utf8,
       completedAtMs: varint,
     }),
@@ -171,8 +180,8 @@ export interface WaitsForOption {
 /** Extends a request by a byte for an option, which older nodes ignore. */
 export function withOption<Name extends string, T>(
   name: Name,
-  codec: WireCodec<T>,
-): WireCodec<T & { readonly [Key in Name]?: true }> {
+  codec: Codec<T>,
+): Codec<T & { readonly [Key in Name]?: true }> {
   return {
     write(out, args) {
       codec.write(out, args);
@@ -203,7 +212,7 @@ export const tasksQuery: Query<
   readonly (TaskRead | null)[]
 > = {
   number: 1,
-  args: withOption("withWaitsFor", struct({ tenant: latin1, refs: refsCodec })),
+  args: withOption("withWaitsFor", recordOf({ tenant: latin1, refs: refsCodec })),
   result: {
     write(out, tasks) {
       out.u16(0);
@@ -229,33 +238,33 @@ export const tasksQuery: Query<
   },
 };
 
-export const pageArgsCodec = struct<PageArgs>({ tenant: latin1, after: latin1, limit: varint });
+export const pageArgsCodec = recordOf<PageArgs>({ tenant: latin1, after: latin1, limit: varint });
 
 export const queueNamesQuery: Query<PageArgs, readonly string[]> = {
   number: 2,
   args: pageArgsCodec,
-  result: list(latin1),
+  result: listOf(latin1),
   run: ({ state }, page) =>
     firstByName(state.tenants.get(page.tenant)?.queues.keys() ?? [], String, page),
 };
 
-const countsCodec = struct<Omit<QueueSummary, "suspension" | "outcomes">>({
+const countsCodec = recordOf<Omit<QueueSummary, "suspension" | "outcomes">>({
   ready: varint,
   delayed: varint,
   leased: varint,
   dead: varint,
   tasks: varint,
-  oldestReadyAgeMs: wire.rounded(),
-  paused: wire.boolean,
-  createdPerSecond: wire.rounded(1000),
-  settledPerSecond: wire.rounded(1000),
+  oldestReadyAgeMs: rounded(),
+  paused: field.bool,
+  createdPerSecond: rounded(1000),
+  settledPerSecond: rounded(1000),
 });
-const countsTailCodec = wire.json<Partial<QueueSuspension> & Pick<QueueSummary, "outcomes">>();
+const countsTailCodec = jsonOf<Partial<QueueSuspension> & Pick<QueueSummary, "outcomes">>();
 
 /** Counts a queue's tasks. The result is null if the shard does not know the queue. */
 export const queueCountsQuery: Query<QueueCountsArgs, QueueSummary | null> = {
   number: 3,
-  args: withOption("withOutcomes", struct({ tenant: latin1, queue: latin1 })),
+  args: withOption("withOutcomes", recordOf({ tenant: latin1, queue: latin1 })),
   result: nullable<QueueSummary>({
     write(out, counts) {
       countsCodec.write(out, counts);
@@ -274,16 +283,16 @@ export const queueCountsQuery: Query<QueueCountsArgs, QueueSummary | null> = {
   run: summarizeQueue,
 };
 
-const retainedCodec = struct({
+const retainedCodec = recordOf({
   count: varint,
   next: nullable(latin1),
-  queues: list(struct({ queue: latin1, ids: list(wire.taskId) })),
+  queues: listOf(recordOf({ queue: latin1, ids: listOf(field.taskId) })),
 });
 
 /** Finds finished tasks whose retention ends before a given time. */
 export const retainedQuery: Query<RetainedArgs, Retained> = {
   number: 4,
-  args: struct<RetainedArgs>({ tenant: latin1, from: latin1, beforeMs: varint, limit: varint }),
+  args: recordOf<RetainedArgs>({ tenant: latin1, from: latin1, beforeMs: varint, limit: varint }),
   result: {
     write(out, { count, next, byQueue }) {
       const queues = [...byQueue].map(([queue, ids]) => ({ queue, ids }));

@@ -4,12 +4,12 @@
  */
 
 import type { ShardId } from "../../base/brand.ts";
+import type { Codec } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
 import type { Kv } from "../../storage/kv.ts";
 import type { RecordReader } from "../record-reader.ts";
-import type { WireCodec } from "./wire.ts";
 
 /** The data that a query reads: a replica's applied state and its store. */
 export interface ShardData {
@@ -30,9 +30,9 @@ export interface Query<Args = unknown, Result = unknown> {
   /** Distinguishes queries that share a number. Sent as the field `about` of the JSON arguments. */
   readonly subtype?: string;
   /** The wire format of the arguments. Defaults to JSON, which makes property names wire names. */
-  readonly args?: WireCodec<Args>;
+  readonly args?: Codec<Args>;
   /** The wire format of the result. Defaults to JSON. */
-  readonly result?: WireCodec<Result>;
+  readonly result?: Codec<Result>;
   /**
    * Starts in a time slice of the tenant in `args`, if any. A query whose work grows with the state
    * must be a generator, or use `ShardData.inSteps`.

@@ -2,16 +2,16 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { ByteReader } from "../../../src/base/bytes.ts";
+import { type Codec, encodeMessage } from "../../../src/base/codec.ts";
 import type { Grant } from "../../../src/base/task/grant.ts";
 import { decodeMetadata, encodeMetadata } from "../../../src/base/task/metadata.ts";
 import { decodeGrants, encodeGrants } from "../../../src/router/remote/grant-codec.ts";
 import { tasksQuery } from "../../../src/shard/queries/core-queries.ts";
 import type { TaskRead } from "../../../src/shard/queries/task-reads.ts";
-import { encodeWith, type WireCodec } from "../../../src/shard/queries/wire.ts";
 import { exampleFields } from "../../task-fields.ts";
 
-const codec = tasksQuery.result as WireCodec<readonly (TaskRead | null)[]>;
-const encodeReads = (tasks: readonly (TaskRead | null)[]) => encodeWith(codec, tasks);
+const codec = tasksQuery.result as Codec<readonly (TaskRead | null)[]>;
+const encodeReads = (tasks: readonly (TaskRead | null)[]) => encodeMessage(codec, tasks);
 const decodeReads = (body: Buffer) => codec.read(new ByteReader(body));
 
 const { webhook = "", traceParent = "", traceState = "" } = exampleFields;

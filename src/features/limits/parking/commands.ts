@@ -1,6 +1,7 @@
 /** The commands with which the leader maintains parked keys and evicted pools, and their rows. */
+
+import { field, listOf, structCodec } from "../../../base/codec.ts";
 import { constants } from "../../../base/constants/index.ts";
-import { field, listOf, structCodec } from "../../../queue/field-codec.ts";
 import {
   type CommandType,
   type DoneResult,

@@ -10,7 +10,7 @@
  */
 import { present } from "../../../base/assert.ts";
 import { asBuffer, ByteReader, ByteWriter, latin1Bytes } from "../../../base/bytes.ts";
-import { encodeRow, field, recordOf } from "../../../queue/field-codec.ts";
+import { encodeRow, field, recordOf } from "../../../base/codec.ts";
 import type { LimiterHost } from "../../../queue/limiters.ts";
 import { u32String } from "../../../queue/state/keys.ts";
 
