@@ -40,6 +40,14 @@ export const field = {
       return kept;
     },
   } as Codec<Buffer>,
+  /** Sized bytes that are never empty, so that length 0 can stand for null. */
+  sizedOrNull: {
+    write: (out, v) => (v === null ? out.varint(0) : out.sized(v)),
+    read(input) {
+      const size = input.varint();
+      return size === 0 ? null : input.bytes(size);
+    },
+  } as Codec<Buffer | null>,
   /** A task id of 16 bytes. */
   taskId: { write: (out, v) => out.bytes(v), read: (input) => input.bytes(16) } as Codec<Buffer>,
   /** No bytes at all, for a query without arguments. */
@@ -67,14 +75,17 @@ export function structCodec<T extends { readonly kind: string }>(
     },
     decode(input: ByteReader): T {
       const value = { kind } as T;
-      for (const [name, codec] of entries) value[name] = codec.read(input);
+      for (const [name, codec] of entries) {
+        const item = codec.read(input);
+        if (item !== undefined) value[name] = item;
+      }
       return value;
     },
   };
 }
 
 /** Returns the codec of an object whose fields are stored in the order of `fields`. */
-export function recordOf<T>(fields: { readonly [K in keyof T]: Codec<T[K]> }): Codec<T> {
+export function recordOf<T>(fields: { readonly [K in keyof T]-?: Codec<T[K]> }): Codec<T> {
   const names = Object.keys(fields) as (keyof T)[];
   const codecs = Object.values(fields) as Codec<unknown>[];
   return {
@@ -83,7 +94,10 @@ export function recordOf<T>(fields: { readonly [K in keyof T]: Codec<T[K]> }): C
     },
     read(input) {
       const value = {} as Record<keyof T, unknown>;
-      for (let i = 0; i < names.length; i++) value[names[i] as keyof T] = codecs[i]?.read(input);
+      for (let i = 0; i < names.length; i++) {
+        const item = codecs[i]?.read(input);
+        if (item !== undefined) value[names[i] as keyof T] = item;
+      }
       return value as T;
     },
   };
@@ -114,6 +128,15 @@ export function nullable<T>(codec: Codec<T>): Codec<T | null> {
       if (value !== null) codec.write(out, value);
     },
     read: (input) => (input.u8() === 0 ? null : codec.read(input)),
+  };
+}
+
+/** Like `nullable`, for an optional property, which stays absent when it is read. */
+export function optional<T>(codec: Codec<T>): Codec<T | undefined> {
+  const { write, read } = nullable(codec);
+  return {
+    write: (out, value) => write(out, value ?? null),
+    read: (input) => read(input) ?? undefined,
   };
 }
 

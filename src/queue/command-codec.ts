@@ -6,6 +6,7 @@
  */
 import { assert } from "../base/assert.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
+import { field } from "../base/codec.ts";
 import { constants } from "../base/constants/index.ts";
 import { UnsupportedFormatError } from "../base/unsupported-format.ts";
 import { directKinds, type SettleCommand } from "./command.ts";
@@ -64,17 +65,6 @@ export class EntryWriter {
 
 const claimFlags = { usesDefaultLease: 1, leavesSuspects: 2, hasFreeSlots: 4 } as const;
 
-/** Writes the rules of a create as sized bytes, which are empty if there are none. */
-export function writeCreateRules(out: ByteWriter, rules: Buffer | null | undefined): void {
-  if (rules) out.sized(rules);
-  else out.varint(0);
-}
-
-export function readCreateRules(input: ByteReader): Buffer | null {
-  const size = input.varint();
-  return size === 0 ? null : input.bytes(size);
-}
-
 /** Writes the command's body, and returns its number in the log. */
 function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command): number {
   switch (command.kind) {
@@ -85,7 +75,7 @@ function encodeBody(registry: ModuleRegistry, out: ByteWriter, command: Command)
       out.sized(command.key);
       out.u16(command.count);
       out.latin1(command.requestHash ?? "");
-      writeCreateRules(out, command.rules);
+      field.sizedOrNull.write(out, command.rules ?? null);
       out.bytes(command.records);
       return directKinds.create;
     case "claim":
@@ -174,7 +164,7 @@ function decodeBody(registry: ModuleRegistry, kind: number, input: ByteReader): 
       const key = input.sized();
       const count = input.u16();
       const requestHash = input.string(input.varint()) || null;
-      const rules = readCreateRules(input);
+      const rules = field.sizedOrNull.read(input);
       const records = input.bytes(input.left);
       return { kind: "create", tenant, queue, priority, key, count, requestHash, records, rules };
     }

@@ -222,7 +222,7 @@ export class ShardRouter implements Router, ShardListener {
   private readRemote(shard: number, args: TaskReadArgs): Promise<TaskRead> {
     const remote = this.routes.remote(shard);
     if (!remote) return Promise.reject<TaskRead>(this.routes.notLeader(shard));
-    return readRemoteTask(remote, { ...args, withWaitsFor: true });
+    return readRemoteTask(remote, args);
   }
 
   // Creates and settles

@@ -13,12 +13,7 @@ import { keyBytes } from "../../queue/state/keys.ts";
 import { rangeAfter, rowKeysIn } from "../../queue/state/row-range.ts";
 import { resultKey } from "../../queue/state/state.ts";
 import { readRange } from "../../shard/queries/listing.ts";
-import {
-  type PageArgs,
-  type Query,
-  type ShardData,
-  subtypedQueryNumber,
-} from "../../shard/queries/query.ts";
+import type { PageArgs, Query, ShardData } from "../../shard/queries/query.ts";
 import { taskIdOf } from "../../shard/queries/retained.ts";
 import { findBlock, fixedOutcome, maskOf } from "../../shard/queries/task-reads.ts";
 import {
@@ -72,8 +67,7 @@ export const batchRecordsQuery: Query<
   BatchKeysArgs,
   { readonly revision: number; readonly record: BatchRecordView | null }[]
 > = {
-  number: subtypedQueryNumber,
-  subtype: "batchRecords",
+  name: "batchRecords",
   run: (shard, { keys }) =>
     mapInSteps(keys, (key) => {
       const { records, revision } = batchesOf(shard.state);
@@ -87,8 +81,7 @@ export const batchPageQuery: Query<
   PageArgs & { readonly state: BatchRecordState | null },
   BatchRecordView[]
 > = {
-  number: subtypedQueryNumber,
-  subtype: "batchPage",
+  name: "batchPage",
   *run(shard, args) {
     const nameOf = ({ tenant, name, row: { state } }: StoredBatch) =>
       tenant === args.tenant && state !== "deleted" && state === (args.state ?? state) ? name : "";
@@ -113,8 +106,7 @@ export interface BatchShardView {
 }
 
 export const batchPartsQuery: Query<BatchKeysArgs, BatchShardView[]> = {
-  number: subtypedQueryNumber,
-  subtype: "batchParts",
+  name: "batchParts",
   run: ({ state }, { keys, allowed }) =>
     mapInSteps(keys, (key) => {
       const batches = batchesOf(state);
@@ -159,8 +151,7 @@ export interface BatchResultsPart {
 
 /** Reads the tasks of a part in the order of their ids, from a bounded number of blocks. */
 export const batchResultsQuery: Query<BatchResultsArgs, BatchResultsPart> = {
-  number: subtypedQueryNumber,
-  subtype: "batchResults",
+  name: "batchResults",
   async run(shard, args) {
     const key = namedKey(args.tenant, args.id);
     const page = new ResultsPage(shard, args);

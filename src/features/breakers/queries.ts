@@ -1,6 +1,6 @@
 import { constants } from "../../base/constants/index.ts";
 import type { State } from "../../queue/state/state.ts";
-import { type Query, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import type { Query } from "../../shard/queries/query.ts";
 import type { Limiter } from "../limits/limiter.ts";
 import { limitersOf } from "../limits/state.ts";
 import type { BreakerPhase } from "./breaker.ts";
@@ -41,8 +41,7 @@ export interface BreakerView extends BreakerQueue {
 }
 
 export const breakersQuery: Query<BreakersArgs, readonly (BreakerView | null)[]> = {
-  number: subtypedQueryNumber,
-  subtype: "breakers",
+  name: "breakers",
   run: (shard, args) => viewBreakers(shard.state, args, shard.now()),
 };
 

@@ -5,7 +5,7 @@
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { readU48 } from "../../queue/state/keys.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
-import { type Query, type ShardData, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import type { Query, ShardData } from "../../shard/queries/query.ts";
 import { readKeys, taskIdOf } from "../../shard/queries/retained.ts";
 import { findBlock } from "../../shard/queries/task-reads.ts";
 
@@ -28,8 +28,7 @@ interface FixedRunAts {
 const pageRows = 64;
 
 export const fixedRunAtsQuery: Query<{ readonly from: string }, FixedRunAts> = {
-  number: subtypedQueryNumber,
-  subtype: "fixedRunAts",
+  name: "fixedRunAts",
   async run(shard, { from }) {
     const { wall, due } = shard.state;
     if (wall.offsetMs === 0) return { found: [], next: null };

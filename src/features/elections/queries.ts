@@ -112,11 +112,11 @@ export function viewNotifications(state: State, args: NotificationsArgs): Notifi
 }
 
 export const electionsQuery: Query<ElectionsArgs, readonly ElectionView[]> = {
-  number: 5,
+  name: "elections",
   run: ({ state }, args) => viewElections(state, args),
 };
 
 export const notificationsQuery: Query<NotificationsArgs, readonly NotificationView[]> = {
-  number: 6,
+  name: "notifications",
   run: ({ state }, args) => viewNotifications(state, args),
 };

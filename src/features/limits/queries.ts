@@ -185,7 +185,7 @@ function useOf({ counters }: State, { leased, window, isBlocked }: PermitPool): 
 }
 
 export const limitsQuery: Query<LimitsArgs, readonly LimitView[]> = {
-  number: 12,
+  name: "limits",
   run: ({ state }, args) => viewLimits(state, args),
 };
 
@@ -193,7 +193,7 @@ const allocationsCodec = jsonOf<readonly AllocationView[]>();
 
 /** Reads the shard's allocations of the limits of all tenants. */
 export const allocationsQuery: Query<null, readonly AllocationView[]> = {
-  number: 14,
+  name: "allocations",
   args: field.none,
   result: {
     // Only the leader of a key's home shard needs the key's ledger, and it reads its own replica.

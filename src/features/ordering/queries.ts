@@ -5,12 +5,7 @@ import { keyBytes, readU64, u32String } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import { rangeAfter, rowKeysIn } from "../../queue/state/row-range.ts";
 import { readRange, type Scan, type TaskRef } from "../../shard/queries/listing.ts";
-import {
-  type PageArgs,
-  type Query,
-  type ShardData,
-  subtypedQueryNumber,
-} from "../../shard/queries/query.ts";
+import type { PageArgs, Query, ShardData } from "../../shard/queries/query.ts";
 import { taskIdOf } from "../../shard/queries/retained.ts";
 import { findBlock } from "../../shard/queries/task-reads.ts";
 import { idsIn, keyRange } from "./key-range.ts";
@@ -29,8 +24,7 @@ export interface BlockedKeyView {
 
 /** Returns a page of a queue's blocked keys, ordered by key. */
 export const blockedKeysQuery: Query<PageArgs & { readonly queue: string }, BlockedKeyView[]> = {
-  number: subtypedQueryNumber,
-  subtype: "blockedKeys",
+  name: "blockedKeys",
   async run(shard, args) {
     const queue = shard.state.findQueue(args.tenant, args.queue);
     if (!queue) return [];
@@ -90,8 +84,7 @@ const pagePositions = 128;
  * the `end` of the previous page, or "" to start. Runs only on a local replica.
  */
 export const positionedTasksQuery: Query<{ queueId: number; after: string }, Scan> = {
-  number: subtypedQueryNumber,
-  subtype: "positionedTasks",
+  name: "positionedTasks",
   run(shard, { queueId, after }) {
     const { overlay } = shard.state;
     const prefix = orderPrefixes.position + u32String(queueId);
@@ -108,8 +101,7 @@ export const positionedTasksQuery: Query<{ queueId: number; after: string }, Sca
 
 /** Returns those of the tasks that have no position. Runs only on a local replica. */
 export const unpositionedTasksQuery: Query<{ refs: readonly TaskRef[] }, TaskRef[]> = {
-  number: subtypedQueryNumber,
-  subtype: "unpositionedTasks",
+  name: "unpositionedTasks",
   run: (shard, { refs }) =>
     refs.filter((ref) => !findBlock(shard, ref.blockKey)?.getOptional(col.POSITION, ref.offset)),
 };

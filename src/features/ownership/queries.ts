@@ -76,7 +76,7 @@ export function memberVersions(state: State, { tenant, seats }: MemberVersionsAr
 }
 
 export const groupsQuery: Query<PageArgs, readonly GroupCounts[]> = {
-  number: 8,
+  name: "groups",
   *run({ state }, args) {
     return yield* pagePart(yield* groupsOf(state).page(args), summaryOf);
   },
@@ -84,11 +84,11 @@ export const groupsQuery: Query<PageArgs, readonly GroupCounts[]> = {
 
 /** Reads one group. The result is null if the group is not in use. */
 export const groupQuery: Query<GroupName, GroupView | null> = {
-  number: 9,
+  name: "group",
   run: ({ state }, args) => viewGroup(state, args),
 };
 
 export const memberVersionsQuery: Query<MemberVersionsArgs, readonly number[]> = {
-  number: 10,
+  name: "memberVersions",
   run: ({ state }, args) => memberVersions(state, args),
 };

@@ -1,12 +1,11 @@
 import type { PlacementStore } from "../../cluster/placement/cluster-map.ts";
 import { decodeTable, encodeTable } from "../../cluster/placement/table-codec.ts";
 import type { ShardClient } from "../../router/shard-client.ts";
-import { type Query, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import type { Query } from "../../shard/queries/query.ts";
 import { storedTableOf } from "./commands.ts";
 
 export const placementQuery: Query<{ readonly clusterId: string }, { table: string | null }> = {
-  number: subtypedQueryNumber,
-  subtype: "placement",
+  name: "placement",
   run: ({ state }, { clusterId }) => ({
     table: storedTableOf(state, clusterId)?.table.toString() ?? null,
   }),

@@ -1,12 +1,7 @@
 import { field, listOf, recordOf } from "../../base/codec.ts";
 import { firstByName } from "../../base/fair-scheduler.ts";
 import { pageArgsCodec } from "../../shard/queries/core-queries.ts";
-import {
-  type PageArgs,
-  pagePart,
-  type Query,
-  subtypedQueryNumber,
-} from "../../shard/queries/query.ts";
+import { type PageArgs, pagePart, type Query } from "../../shard/queries/query.ts";
 import { encodedDefinition, encodeRunProgress, type Schedule, schedulesOf } from "./state.ts";
 
 /** The two stored rows of a schedule. */
@@ -20,7 +15,7 @@ export const scheduleRowBytes = ({ definition, progress }: ScheduleRows): number
 
 /** Reads a page of schedules or, if `limit` is 0, the one schedule that `after` names. */
 export const schedulesQuery: Query<PageArgs, readonly ScheduleRows[]> = {
-  number: 7,
+  name: "schedules",
   args: pageArgsCodec,
   result: listOf(recordOf<ScheduleRows>({ definition: field.sized, progress: field.sized })),
   *run({ state }, page) {
@@ -43,8 +38,7 @@ export const blockedSchedulesQuery: Query<
   { readonly tenant: string; readonly names: readonly string[] },
   readonly string[]
 > = {
-  number: subtypedQueryNumber,
-  subtype: "blockedSchedules",
+  name: "blockedSchedules",
   run({ state }, { tenant, names }) {
     const schedules = schedulesOf(state);
     return names.map((name) => {

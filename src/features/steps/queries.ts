@@ -4,7 +4,7 @@ import { listOf, nullable, recordOf } from "../../base/codec.ts";
 import type { QueueError } from "../../base/errors.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import type { State } from "../../queue/state/state.ts";
-import { type Query, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import type { Query } from "../../shard/queries/query.ts";
 import { findBlock } from "../../shard/queries/task-reads.ts";
 import { checkHolder, stepErrorCodec } from "./commands.ts";
 import { anyEntry } from "./directory.ts";
@@ -37,8 +37,7 @@ const stepJsonBytes = 200;
 
 /** Returns the steps of a prefix of the tasks, at least one, in the order in which they finished. */
 export const loadStepsQuery: Query<LoadArgs, readonly LoadedSteps[]> = {
-  number: subtypedQueryNumber,
-  subtype: "loadSteps",
+  name: "loadSteps",
   result: listOf(
     recordOf<LoadedSteps>({
       error: nullable(stepErrorCodec),
@@ -108,8 +107,7 @@ interface TaskStepsArgs extends StepTaskAddress {
 
 /** Returns a task's steps and signals; null if there is no such task. */
 export const taskStepsQuery: Query<TaskStepsArgs, readonly StepEntry[] | null> = {
-  number: subtypedQueryNumber,
-  subtype: "taskSteps",
+  name: "taskSteps",
   result: nullable(listOf(entryCodec)),
   run(shard, { tenant, allowed, blockKey, offset, name }) {
     const { state } = shard;

@@ -17,7 +17,7 @@ import {
 } from "../../queue/state/event-log.ts";
 import type { State } from "../../queue/state/state.ts";
 import { claimableTopic } from "../../router/watches.ts";
-import { subtypedQueryNumber, type WaitingQuery } from "../../shard/queries/query.ts";
+import type { WaitingQuery } from "../../shard/queries/query.ts";
 import { type QueueName, requireSingleShardQueue } from "./single-shard.ts";
 
 /** The parts of a cursor. The epoch 0 is that of a queue which has had no event yet. */
@@ -109,8 +109,7 @@ function eventJson({ home }: State, event: StoredEvent, cursor: string): string 
 }
 
 export const eventLogQuery: WaitingQuery<EventLogArgs, EventLogRead> = {
-  number: subtypedQueryNumber,
-  subtype: "eventLog",
+  name: "eventLog",
   result: recordOf<EventLogRead>({
     epoch: field.varint,
     number: field.varint,
@@ -133,8 +132,7 @@ export interface ClaimableArgs extends QueueName {
 
 /** Returns whether a claim would get a task. @throws QueueError precondition_failed */
 export const claimableQuery: WaitingQuery<ClaimableArgs, boolean> = {
-  number: subtypedQueryNumber,
-  subtype: "claimable",
+  name: "claimable",
   run({ state }, args) {
     const { paused, openTotal, leased } = requireSingleShardQueue(state, args);
     return !paused && openTotal > 0 && leased < (args.maxLeased ?? Number.POSITIVE_INFINITY);

@@ -8,12 +8,7 @@ import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { TaskSerializer } from "../../edge/http/task-json.ts";
 import { col, type TaskBlock } from "../../queue/state/block.ts";
 import { sectionCounts } from "../../queue/state/section-index.ts";
-import {
-  type Query,
-  runQuery,
-  type ShardData,
-  subtypedQueryNumber,
-} from "../../shard/queries/query.ts";
+import { type Query, runQuery, type ShardData } from "../../shard/queries/query.ts";
 import {
   completeRead,
   findBlock,
@@ -128,8 +123,7 @@ function* serializeTasks(
 }
 
 export const queueTasksQuery: Query<QueueTasksArgs, readonly (string | null)[]> = {
-  number: subtypedQueryNumber,
-  subtype: "queueTasks",
+  name: "queueTasks",
   result: listOf(nullable(field.utf8)),
   run: readQueueTasks,
 };
@@ -141,8 +135,7 @@ interface QueueReadArgs extends QueueName {
 
 /** Returns the response of `POST /queues/:queue/read`. @throws QueueError precondition_failed */
 export const queueReadQuery: Query<QueueReadArgs, string> = {
-  number: subtypedQueryNumber,
-  subtype: "queueRead",
+  name: "queueRead",
   result: field.utf8,
   async run(shard, args) {
     const queue = requireSingleShardQueue(shard.state, args);
@@ -161,7 +154,6 @@ export const queueReadQuery: Query<QueueReadArgs, string> = {
 };
 
 export const isSingleShardQuery: Query<QueueName, boolean> = {
-  number: subtypedQueryNumber,
-  subtype: "isSingleShard",
+  name: "isSingleShard",
   run: ({ state }, name) => findSingleShardQueue(state, name) !== null,
 };

@@ -7,7 +7,7 @@ import { prefixes, readU64, readyPrefixChars } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import { rankMax } from "../../queue/state/ranks.ts";
 import { decodeSectionRow, sectionCounts, sectionKeyOf } from "../../queue/state/section-index.ts";
-import { type Query, type ShardData, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import type { Query, ShardData } from "../../shard/queries/query.ts";
 import { findBlock } from "../../shard/queries/task-reads.ts";
 import { readQueueTasks, type TaskAddress, type TaskDetail } from "./queries.ts";
 import {
@@ -93,8 +93,7 @@ function* locate(
 }
 
 export const sectionPageQuery: Query<SectionPageArgs, SectionPageView> = {
-  number: subtypedQueryNumber,
-  subtype: "sectionPage",
+  name: "sectionPage",
   result: recordOf<SectionPageView>({
     tasks: listOf(field.utf8),
     next: nullable(recordOf<SectionCursor>({ after: field.latin1, offset: field.varint })),
@@ -127,8 +126,7 @@ export const sectionCountQuery: Query<
   QueueName & SectionSelection & { readonly after: string },
   { readonly count: number; readonly next: string | null }
 > = {
-  number: subtypedQueryNumber,
-  subtype: "sectionCount",
+  name: "sectionCount",
   async run(shard, args) {
     const queue = requireSingleShardQueue(shard.state, args);
     const counted = countedTasks(queue, args);

@@ -4,7 +4,7 @@ import type { Steps } from "../../base/fair-scheduler.ts";
 import { endOfPrefix, keyBytes } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import { rowKeysIn } from "../../queue/state/row-range.ts";
-import { type Query, type ShardData, subtypedQueryNumber } from "../../shard/queries/query.ts";
+import type { Query, ShardData } from "../../shard/queries/query.ts";
 import { type QueueName, requireSingleShardQueue } from "./single-shard.ts";
 import { readValue, reservedKeyMark, storedValueKey, valueRowPrefix } from "./values.ts";
 
@@ -45,8 +45,7 @@ export const valuesQuery: Query<
   QueueName & { readonly keys: readonly string[] },
   (ValueView | null)[]
 > = {
-  number: subtypedQueryNumber,
-  subtype: "values",
+  name: "values",
   run: (shard, { tenant, queue, keys }) =>
     viewValues(shard, shard.state.findQueue(tenant, queue), keys),
 };
@@ -66,8 +65,7 @@ export interface ValuePageView {
 
 /** Returns a page of values in the order of their keys' bytes. @throws QueueError precondition_failed */
 export const valuePageQuery: Query<ValuePageArgs, ValuePageView> = {
-  number: subtypedQueryNumber,
-  subtype: "valuePage",
+  name: "valuePage",
   async run(shard, args) {
     const queue = requireSingleShardQueue(shard.state, args);
     const candidates = await listKeys(shard, queue, args);

@@ -4,7 +4,7 @@ import { type Subscription, viewSubscriptions } from "./subscription-commands.ts
 
 /** Reads the subscriptions of all tenants. */
 export const subscriptionsQuery: Query<null, readonly Subscription[]> = {
-  number: 15,
+  name: "subscriptions",
   args: field.none,
   run: ({ state }) => viewSubscriptions(state),
 };

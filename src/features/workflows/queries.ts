@@ -27,13 +27,7 @@ import {
 import { keyBytes, u48String } from "../../queue/state/keys.ts";
 import { FailureReader, type TaskFailure } from "../../shard/queries/failures.ts";
 import { FirstKeys, readRange } from "../../shard/queries/listing.ts";
-import {
-  type PageArgs,
-  pagePart,
-  type Query,
-  type ShardData,
-  subtypedQueryNumber,
-} from "../../shard/queries/query.ts";
+import { type PageArgs, pagePart, type Query, type ShardData } from "../../shard/queries/query.ts";
 import { taskIdOf } from "../../shard/queries/retained.ts";
 import { findBlock, readOutcome } from "../../shard/queries/task-reads.ts";
 import type { NewEdge } from "./new-tasks.ts";
@@ -96,7 +90,7 @@ export interface WorkflowTask extends Partial<TaskDetails> {
 }
 
 export const workflowsQuery: Query<WorkflowsArgs, readonly WorkflowView[]> = {
-  number: 11,
+  name: "workflows",
   run: readWorkflows,
 };
 
@@ -229,8 +223,7 @@ const lastMs = 2 ** 48 - 1;
 
 /** Workflows are stored by id, so a filter or an order by time scans them, up to a bound. */
 export const findWorkflowsQuery: Query<PageArgs & WorkflowFilter, FoundWorkflows> = {
-  number: subtypedQueryNumber,
-  subtype: "findWorkflows",
+  name: "findWorkflows",
   run: findWorkflows,
 };
 

@@ -206,13 +206,12 @@ export class AdminRouter implements Admin {
     for (let from = 0; from < found.length; ) {
       const { shard, ref } = found[from] as ScanMatch;
       let to = from + 1;
-      // Blocks of different shards can have the same key: older ones, and those named by a run id.
+      // Blocks of different shards can have the same key if a run id names them.
       while (found[to]?.shard === shard && found[to]?.ref.blockKey === ref.blockKey) to++;
       const refs = found.slice(from, to).map((one) => one.ref);
       const reads = await (readers[shard] as ShardReads).query(tasksQuery, {
         tenant,
         refs,
-        withWaitsFor: true,
       });
       for (const [i, read] of reads.entries()) {
         const one = refs[i] as TaskRef;
@@ -271,7 +270,7 @@ export class AdminRouter implements Admin {
   }
 
   private countsOf(readers: readonly ShardReads[], tenant: string, queue: string) {
-    const args = { tenant, queue, withOutcomes: true } as const;
+    const args = { tenant, queue };
     return Promise.all(readers.map((one) => one.query(queueCountsQuery, args)));
   }
 
@@ -609,10 +608,7 @@ export class AdminRouter implements Admin {
   }
 }
 
-/**
- * Checks the filter again: the task may have changed since it was found, and older nodes ignore
- * parts of the filter.
- */
+/** Checks the filter again, because the task may have changed since it was found. */
 function matchesQuery(
   id: string,
   read: TaskRead,

@@ -69,8 +69,7 @@ interface NodeReport {
   readonly findings: readonly HealthWarning[];
   readonly nodes: readonly ClusterNodeView[];
   readonly groups: readonly RaftGroupView[];
-  /** Absent in reports from older releases. */
-  readonly disk?: DiskUsage | null;
+  readonly disk: DiskUsage | null;
 }
 
 export interface OverviewDeps {
@@ -112,14 +111,13 @@ export class OverviewRouter {
   private async failingProblems(tenant: string, queues: readonly string[]): Promise<string[]> {
     const problems: string[] = [];
     for (const queue of queues) {
-      const args = { tenant, queue, withOutcomes: true } as const;
+      const args = { tenant, queue };
       const all = await Promise.all(this.readers().map((one) => one.query(queueCountsQuery, args)));
       const outcomes = sumOutcomes(all.map((counts) => counts?.outcomes));
       // Nothing is left to fix if the tasks that failed have since completed, or were deleted.
       if (all.reduce((sum, counts) => sum + (counts?.tasks ?? 0), 0) === outcomes.completed)
         continue;
-      // Older nodes report no outcomes, and cannot count recent dead tasks.
-      const dead = all.map((counts) => (counts?.outcomes ? counts.dead : 0));
+      const dead = all.map((counts) => counts?.dead ?? 0);
       const holders = this.readers().filter((_, shard) => dead[shard] !== 0);
       const recentDead =
         failureKind(outcomes, sumOf(dead)) === "tasks"
@@ -252,7 +250,7 @@ function joinWorkers(a: WorkerTasks, b: WorkerTasks): WorkerTasks {
   return { ...a, tasks: a.tasks + b.tasks, oldest: longestHeld([...a.oldest, ...b.oldest]) };
 }
 
-/** @param queues - the number of distinct names, which lacks those that only older nodes have */
+/** @param queues - the number of distinct names */
 function joinTotals(all: readonly TenantTotals[], queues: number): TenantTotals {
   const sum = (value: (one: TenantTotals) => number) =>
     all.reduce((total, one) => total + value(one), 0);
@@ -270,7 +268,7 @@ function joinTotals(all: readonly TenantTotals[], queues: number): TenantTotals 
     completedPerSecond,
     failedPerSecond,
     mostlyFailing: mostlyFailing.slice(0, 4 * maxListedQueues),
-    queues: Math.max(queues, ...all.map((one) => one.queues)),
+    queues,
     paused: Math.max(0, ...all.map((one) => one.paused)),
     ready: sum(({ ready }) => ready),
     delayed: sum(({ delayed }) => delayed),

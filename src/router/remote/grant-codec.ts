@@ -1,13 +1,8 @@
 /** The wire format of claimed tasks, from the shard's leader to the worker's node. */
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
+import { field } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Grant } from "../../base/task/grant.ts";
-import {
-  readMetadataHead,
-  readMetadataTails,
-  writeMetadataHead,
-  writeMetadataTails,
-} from "../../shard/queries/metadata-codec.ts";
 
 /** The flags of a grant. */
 const flagMetadata = 1;
@@ -27,15 +22,8 @@ export function encodeGrants(
   const out = new ByteWriter(bytes);
   out.u64(index);
   out.varint(grants.length);
-  if (suspectQueue !== undefined) {
-    out.latin1(suspectQueue);
-    return out.finish();
-  }
+  if (grants.length === 0) out.latin1(suspectQueue ?? "");
   for (const grant of grants) writeGrant(out, grant);
-  writeMetadataTails(
-    out,
-    grants.map(({ metadata }) => metadata),
-  );
   return out.finish();
 }
 
@@ -63,7 +51,7 @@ function writeGrant(out: ByteWriter, grant: Grant): void {
     out.sized(grant.payloads.subarray(grant.payloadFrom[i], grant.payloadTo[i]));
   }
   out.u8((grant.metadata ? flagMetadata : 0) | (grant.isSuspect ? flagSuspect : 0));
-  for (const metadata of grant.metadata ?? []) writeMetadataHead(out, metadata);
+  for (const metadata of grant.metadata ?? []) field.sizedOrNull.write(out, metadata);
 }
 
 /** @throws DecodeError */
@@ -76,18 +64,13 @@ export function decodeGrants(body: Buffer): {
   const index = input.u64();
   const count = input.varint();
   if (count > constants.stepTasks) throw new DecodeError(`${count} grants`);
-  if (count === 0 && input.left > 0) return { index, grants: [], suspectQueue: input.latin1() };
-  const grants = Array.from({ length: count }, () => readGrant(input, body));
-  readMetadataTails(
-    input,
-    grants.map(({ metadata }) => metadata),
-  );
-  return { index, grants };
+  if (count > 0)
+    return { index, grants: Array.from({ length: count }, () => readGrant(input, body)) };
+  const suspectQueue = input.latin1();
+  return { index, grants: [], ...(suspectQueue !== "" && { suspectQueue }) };
 }
 
-type ReadGrant = Grant & { readonly metadata: (Buffer | null)[] | null };
-
-function readGrant(input: ByteReader, block: Buffer): ReadGrant {
+function readGrant(input: ByteReader, block: Buffer): Grant {
   const head = {
     tenant: input.latin1(),
     queue: input.latin1(),
@@ -114,7 +97,9 @@ function readGrant(input: ByteReader, block: Buffer): ReadGrant {
   }
   const flags = input.u8();
   const metadata =
-    flags & flagMetadata ? Array.from({ length: count }, () => readMetadataHead(input)) : null;
+    flags & flagMetadata
+      ? Array.from({ length: count }, () => field.sizedOrNull.read(input))
+      : null;
   return {
     ...head,
     ...((flags & flagSuspect) !== 0 && { isSuspect: true }),

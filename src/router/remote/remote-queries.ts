@@ -2,31 +2,13 @@
 
 import { assert } from "../../base/assert.ts";
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
-import {
-  type Codec,
-  decodeJson,
-  encodeMessage,
-  enumOf,
-  field,
-  jsonOf,
-  recordOf,
-  rounded,
-} from "../../base/codec.ts";
+import { encodeMessage, enumOf, field, jsonOf, recordOf, rounded } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
-import {
-  asRequested,
-  coreQueries,
-  readTaskTails,
-  taskReadCodec,
-  type WaitsForOption,
-  withOption,
-  writeTaskTails,
-} from "../../shard/queries/core-queries.ts";
+import { coreQueries, taskReadCodec } from "../../shard/queries/core-queries.ts";
 import {
   type Query,
   type ShardReads,
-  subtypedQueryNumber,
   tenantOfQuery,
   type WaitingQuery,
 } from "../../shard/queries/query.ts";
@@ -72,16 +54,16 @@ export function waitRemotely<Args extends object, Result>(
   });
 }
 
-function encodeQuery({ number, subtype, args: codec = jsonOf() }: Query, args: unknown): Buffer {
+function encodeQuery({ name, args: codec = jsonOf() }: Query, args: unknown): Buffer {
   const out = new ByteWriter(256);
-  out.u8(number);
-  codec.write(out, subtype === undefined ? args : { about: subtype, ...(args as object) });
+  out.latin1(name);
+  codec.write(out, args);
   return out.finish();
 }
 
 /** Serves the queries of other nodes. */
 export class QueryServer {
-  private readonly queries = new Map<number | string, Query>();
+  private readonly queries = new Map<string, Query>();
   private readonly inSteps: StepRunner;
   private readonly watches: TopicWatches | undefined;
 
@@ -90,20 +72,17 @@ export class QueryServer {
     this.watches = watches;
     this.inSteps = inSteps;
     for (const query of [...coreQueries, ...featureQueries]) {
-      const key = query.subtype ?? query.number;
-      assert(!this.queries.has(key), "query numbers and subtypes are unique", key);
-      this.queries.set(key, query);
+      assert(!this.queries.has(query.name), "query names are unique", query.name);
+      this.queries.set(query.name, query);
     }
   }
 
   /** @throws DecodeError; QueueError upgrading for a query that only a later release has */
   serve(reads: ShardReads, request: PeerRequest): void {
     const input = new ByteReader(request.body);
-    const number = input.u8();
-    const isSubtyped = number === subtypedQueryNumber;
-    const key = isSubtyped ? decodeJson<{ about: string }>(request.body.subarray(1)).about : number;
-    const query = this.queries.get(key);
-    if (!query) throw new QueueError("upgrading", `this node does not support the query ${key}`);
+    const name = input.latin1();
+    const query = this.queries.get(name);
+    if (!query) throw new QueueError("upgrading", `this node does not support the query ${name}`);
     const args = (query.args ?? jsonOf()).read(input);
     respond(request, async () => {
       const result = await this.run(reads, query, args);
@@ -124,7 +103,7 @@ export class QueryServer {
 }
 
 /** A request for one task. */
-export interface TaskReadArgs extends WaitsForOption {
+export interface TaskReadArgs {
   readonly tenant: string;
   /** 16 bytes. */
   readonly id: Uint8Array;
@@ -134,28 +113,17 @@ export interface TaskReadArgs extends WaitsForOption {
   readonly waitMs: number;
 }
 
-const taskRequestCodec = withOption(
-  "withWaitsFor",
-  recordOf<Omit<TaskReadArgs, "withWaitsFor">>({
-    tenant: field.latin1,
-    id: field.taskId,
-    part: enumOf(["task", "result"]),
-    waitMs: rounded(),
-  }),
-);
-
-const taskResponseCodec: Codec<TaskRead> = {
-  write(out, task) {
-    taskReadCodec.write(out, task);
-    writeTaskTails(out, [task]);
-  },
-  read: (input) => readTaskTails(input, [taskReadCodec.read(input)])[0] as TaskRead,
-};
+const taskRequestCodec = recordOf<TaskReadArgs>({
+  tenant: field.latin1,
+  id: field.taskId,
+  part: enumOf(["task", "result"]),
+  waitMs: rounded(),
+});
 
 /** @throws QueueError not_found, no_leader, unknown_outcome */
 export function readRemoteTask(remote: RemoteShard, args: TaskReadArgs): Promise<TaskRead> {
   return remote.request(rpcKinds.read, encodeMessage(taskRequestCodec, args), (body) =>
-    taskResponseCodec.read(new ByteReader(body)),
+    taskReadCodec.read(new ByteReader(body)),
   );
 }
 
@@ -167,7 +135,7 @@ export function serveTaskRead(
   const args = taskRequestCodec.read(new ByteReader(request.body));
   respond(request, async () => {
     const omitted = args.part === "task" ? { result: null } : { payload: Buffer.alloc(0) };
-    return encodeMessage(taskResponseCodec, { ...asRequested(await read(args), args), ...omitted });
+    return encodeMessage(taskReadCodec, { ...(await read(args)), ...omitted });
   });
 }
 

@@ -3,15 +3,11 @@
  */
 import { assert } from "../../base/assert.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
+import { encodeMessage, field, optional, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, errorCodes, type LeaderHint, QueueError } from "../../base/errors.ts";
 import type { CreateResult } from "../../queue/command.ts";
-import {
-  EntryReader,
-  EntryWriter,
-  readCreateRules,
-  writeCreateRules,
-} from "../../queue/command-codec.ts";
+import { EntryReader, EntryWriter } from "../../queue/command-codec.ts";
 import { createdCodec } from "../../queue/commands/create.ts";
 import type { Command, CommandResult, ModuleRegistry } from "../../queue/registry.ts";
 import type { CreateDraft } from "../../shard/proposer.ts";
@@ -83,7 +79,7 @@ type NewTasks = Pick<CreateDraft, "tenant" | "queue" | "priority" | "count" | "r
 /** Encodes the body of a `create` request. */
 export function encodeDraft(draft: NewTasks): Buffer[] {
   const out = new ByteWriter(draft.tenant.length + draft.queue.length + 16);
-  writeCreateRules(out, draft.rules);
+  field.sizedOrNull.write(out, draft.rules ?? null);
   out.latin1(draft.tenant);
   out.latin1(draft.queue);
   out.u8(draft.priority);
@@ -94,7 +90,7 @@ export function encodeDraft(draft: NewTasks): Buffer[] {
 /** @throws DecodeError */
 export function decodeDraft(body: Buffer): NewTasks {
   const input = new ByteReader(body);
-  const rules = readCreateRules(input);
+  const rules = field.sizedOrNull.read(input);
   const [tenant, queue, priority] = [input.latin1(), input.latin1(), input.u8()];
   const count = input.u16();
   if (count < 1 || count > constants.blockTasks) throw new DecodeError(`${count} tasks in a draft`);
@@ -144,40 +140,42 @@ export function decodeCommandResult(registry: ModuleRegistry, body: Buffer): Com
   return codec.decode(input) as CommandResult;
 }
 
+const errorCodec = recordOf({
+  number: field.u8,
+  message: field.utf8,
+  retryAfterSeconds: optional(field.varint),
+  field: optional(field.utf8),
+  leader: optional<LeaderHint>(
+    recordOf({
+      shard: field.varint,
+      term: field.varint,
+      leaderId: field.utf8,
+      leaderHttp: field.utf8,
+      leaderGrpc: field.utf8,
+    }),
+  ),
+});
+
 export function encodeError(error: QueueError): Buffer {
-  const out = new ByteWriter(128);
-  out.u8(errorCodes[error.code].number);
-  out.utf8(error.message);
-  out.varint(error.retryAfterSeconds ?? 0);
-  const { leader } = error;
-  out.u8(leader ? 1 : 0);
-  if (leader) {
-    out.varint(leader.shard);
-    out.varint(leader.term);
-    for (const text of [leader.leaderId, leader.leaderHttp, leader.leaderGrpc]) out.utf8(text);
-  }
-  // Older nodes ignore it.
-  if (error.field !== undefined) out.utf8(error.field);
-  return out.finish();
+  const { code, message, retryAfterSeconds, leader } = error;
+  const { number } = errorCodes[code];
+  return encodeMessage(errorCodec, {
+    number,
+    message,
+    retryAfterSeconds,
+    field: error.field,
+    leader,
+  });
 }
 
 /** @throws DecodeError */
 export function decodeError(body: Buffer): QueueError {
-  const input = new ByteReader(body);
-  const code = codeOfNumber(input.u8()) ?? "internal";
-  const text = input.sized().toString("utf8");
-  const retryAfterSeconds = input.varint();
-  const leader = input.u8() === 1 ? readLeader(input) : undefined;
-  return new QueueError(code, text, {
+  const { number, message, retryAfterSeconds, leader, ...rest } = errorCodec.read(
+    new ByteReader(body),
+  );
+  return new QueueError(codeOfNumber(number) ?? "internal", message, {
     ...(leader && { leader }),
-    ...(input.left > 0 && { field: input.sized().toString("utf8") }),
-    ...(retryAfterSeconds > 0 && { retryAfterSeconds }),
+    ...(rest.field !== undefined && { field: rest.field }),
+    ...(retryAfterSeconds ? { retryAfterSeconds } : {}),
   });
-}
-
-function readLeader(input: ByteReader): LeaderHint {
-  const [shard, term] = [input.varint(), input.varint()];
-  const text = () => input.sized().toString("utf8");
-  const [leaderId, leaderHttp, leaderGrpc] = [text(), text(), text()];
-  return { shard, term, leaderId, leaderHttp, leaderGrpc };
 }

@@ -1,16 +1,6 @@
 /** The queries on tasks and queues. Features declare theirs in features/<name>/queries.ts. */
 
-import { ByteReader, ByteWriter } from "../../base/bytes.ts";
-import {
-  type Codec,
-  enumOf,
-  field,
-  jsonOf,
-  listOf,
-  nullable,
-  recordOf,
-  rounded,
-} from "../../base/codec.ts";
+import { enumOf, field, jsonOf, listOf, nullable, optional, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { firstByName } from "../../base/fair-scheduler.ts";
 import { contentBytesOf } from "../../base/task/grant.ts";
@@ -23,24 +13,12 @@ import {
   type Scan,
   type ScanBounds,
   type ScanFilter,
-  type SearchFilter,
   scanTasks,
   type TaskRef,
 } from "./listing.ts";
-import {
-  readMetadataHead,
-  readMetadataTails,
-  writeMetadataHead,
-  writeMetadataTails,
-} from "./metadata-codec.ts";
 import { newestQuery } from "./newest.ts";
-import { type PageArgs, type Query, subtypedQueryNumber } from "./query.ts";
-import {
-  type QueueCountsArgs,
-  type QueueSummary,
-  type QueueSuspension,
-  summarizeQueue,
-} from "./queue-counts.ts";
+import type { PageArgs, Query } from "./query.ts";
+import { type QueueCountsArgs, type QueueSummary, summarizeQueue } from "./queue-counts.ts";
 import { queueLoadsQuery } from "./queue-loads.ts";
 import { findRetained, type Retained, type RetainedArgs } from "./retained.ts";
 import {
@@ -50,13 +28,7 @@ import {
   type VersionTagArgs,
   versionTagOf,
 } from "./task-history.ts";
-import {
-  findBlock,
-  type ResultView,
-  type SingleShardColumns,
-  type TaskRead,
-  withoutZeros,
-} from "./task-reads.ts";
+import { findBlock, type ResultView, type TaskRead } from "./task-reads.ts";
 import {
   readTotals,
   readWorkers,
@@ -67,39 +39,34 @@ import {
 
 const { latin1, varint, utf8 } = field;
 
-const refsCodec = listOf(recordOf<TaskRef>({ id: latin1, blockKey: latin1, offset: field.u8 }));
-const filterCodec = recordOf({ tenant: latin1, queue: nullable(latin1), states: field.u16 });
+const refsCodec = listOf(
+  recordOf<TaskRef>({ id: latin1, blockKey: latin1, offset: field.u8, position: optional(latin1) }),
+);
+const filterCodec = jsonOf<Omit<ScanFilter, "allowed">>();
+const allowedCodec = nullable(listOf(latin1));
 const boundsCodec = recordOf<ScanBounds>({ after: latin1, limit: varint, rows: varint });
-const filterTailCodec =
-  jsonOf<[tag: string | null, more: SearchFilter | null, allowed?: readonly string[]]>();
 
 /** Finds the tasks that match a filter, in id order. */
 export const scanQuery: Query<{ filter: ScanFilter; bounds: ScanBounds }, Scan> = {
-  number: 0,
+  name: "scan",
   args: {
-    write(out, { filter, bounds }) {
+    write(out, { filter: { allowed, ...filter }, bounds }) {
       filterCodec.write(out, filter);
+      allowedCodec.write(out, allowed ? [...allowed] : null);
       boundsCodec.write(out, bounds);
-      // Version 0.1 ignores this tail, so the requesting node applies the filter again.
-      const { tag, more = null, allowed } = filter;
-      filterTailCodec.write(out, allowed ? [tag, more, [...allowed]] : [tag, more]);
     },
     read(input) {
       const filter = filterCodec.read(input);
+      const allowed = allowedCodec.read(input);
       const bounds = boundsCodec.read(input);
-      const [tag, more, allowed] = input.left > 0 ? filterTailCodec.read(input) : [null, null];
-      const optional = { ...(more && { more }), ...(allowed && { allowed: new Set(allowed) }) };
-      return { filter: { ...filter, tag, ...optional }, bounds };
+      return { filter: allowed ? { ...filter, allowed: new Set(allowed) } : filter, bounds };
     },
   },
   result: recordOf<Scan>({ end: nullable(latin1), refs: refsCodec }),
   run: (shard, { filter, bounds }) => scanTasks(shard, filter, bounds),
 };
 
-type TaskTail = Pick<TaskRead, "waitsFor" | "hasSteps"> & SingleShardColumns;
-
-/** One task. The message must end with `writeTaskTails`. */
-export const taskReadCodec: Codec<TaskRead> = recordOf<Omit<TaskRead, keyof TaskTail>>({
+export const taskReadCodec = recordOf<TaskRead>({
   tenant: latin1,
   queue: latin1,
   priority: field.u8,
@@ -114,7 +81,12 @@ export const taskReadCodec: Codec<TaskRead> = recordOf<Omit<TaskRead, keyof Task
   workerId: utf8,
   error: utf8,
   payload: field.sized,
-  metadata: { write: writeMetadataHead, read: readMetadataHead },
+  metadata: field.sizedOrNull,
+  waitsFor: optional(utf8),
+  hasSteps: optional({ write: () => undefined, read: () => true }),
+  rank: optional(varint),
+  startedAtMs: optional(varint),
+  expiredLeases: optional(varint),
   result: nullable(
     recordOf<ResultView>({
       status: enumOf(["FAILED", "COMPLETED"]),
@@ -127,92 +99,15 @@ export const taskReadCodec: Codec<TaskRead> = recordOf<Omit<TaskRead, keyof Task
 const nullableTaskCodec = nullable(taskReadCodec);
 
 /**
- * Writes the rest of the tasks' metadata (metadata-codec.ts), their `waitsFor` as list 1,
- * `hasSteps` as list 2, and the columns of single-shard queues as list 3. No task has those below the
- * feature level `transactions`.
- */
-export function writeTaskTails(out: ByteWriter, tasks: readonly (TaskRead | null)[]): void {
-  writeMetadataTails(out, [tasks.map((task) => task?.metadata ?? null)]);
-  const write = (list: number, index: number, text: string) => {
-    out.varint(list);
-    out.varint(index);
-    out.utf8(text);
-  };
-  for (const [index, task] of tasks.entries()) {
-    if (task?.waitsFor) write(1, index, task.waitsFor);
-    if (task?.hasSteps) write(2, index, "");
-    const { rank = 0, startedAtMs = 0, expiredLeases = 0 } = task ?? {};
-    if (rank + startedAtMs + expiredLeases === 0) continue;
-    const columns = new ByteWriter(24);
-    for (const value of [rank, startedAtMs, expiredLeases]) columns.varint(value);
-    out.varint(3);
-    out.varint(index);
-    out.sized(columns.finish());
-  }
-}
-
-/** Completes the tasks with what `writeTaskTails` wrote. @throws DecodeError */
-export function readTaskTails(
-  input: ByteReader,
-  tasks: readonly (TaskRead | null)[],
-): (TaskRead | null)[] {
-  const metadata = tasks.map((task) => task?.metadata ?? null);
-  const more = new Map<number, TaskTail>();
-  readMetadataTails(
-    input,
-    [metadata],
-    (i, name) => more.set(i, { ...more.get(i), waitsFor: name.toString() }),
-    (i) => more.set(i, { ...more.get(i), hasSteps: true }),
-    (i, tail) => {
-      const columns = new ByteReader(tail);
-      const values = withoutZeros(columns.varint(), columns.varint(), columns.varint());
-      more.set(i, { ...more.get(i), ...values });
-    },
-  );
-  return tasks.map((task, i) => task && { ...task, metadata: metadata[i] ?? null, ...more.get(i) });
-}
-
-/** Part of a request for tasks. Older nodes reject a response with `waitsFor`, and do not set it. */
-export interface WaitsForOption {
-  readonly withWaitsFor?: true;
-}
-
-/** Extends a request by a byte for an option, which older nodes ignore. */
-export function withOption<Name extends string, T>(
-  name: Name,
-  codec: Codec<T>,
-): Codec<T & { readonly [Key in Name]?: true }> {
-  return {
-    write(out, args) {
-      codec.write(out, args);
-      if (args[name]) out.u8(1);
-    },
-    read(input) {
-      const args = codec.read(input);
-      const option = input.left > 0 && input.u8() === 1 ? { [name]: true } : {};
-      return { ...args, ...option } as T & { readonly [Key in Name]?: true };
-    },
-  };
-}
-
-/** Returns the task without `waitsFor`, unless the request asks for it. */
-export function asRequested(task: TaskRead, { withWaitsFor }: WaitsForOption): TaskRead {
-  if (withWaitsFor || !task.waitsFor) return task;
-  const { waitsFor: _, ...rest } = task;
-  return rest;
-}
-
-/**
  * Reads tasks without their results; null stands for a task that is gone. The result covers a
  * prefix of `refs`: at least one task, and at most one block. The caller requests the rest again.
- * Earlier releases require that all `refs` are of one block.
  */
 export const tasksQuery: Query<
-  { tenant: string; refs: readonly TaskRef[] } & WaitsForOption,
+  { tenant: string; refs: readonly TaskRef[] },
   readonly (TaskRead | null)[]
 > = {
-  number: 1,
-  args: withOption("withWaitsFor", recordOf({ tenant: latin1, refs: refsCodec })),
+  name: "tasks",
+  args: recordOf({ tenant: latin1, refs: refsCodec }),
   result: {
     write(out, tasks) {
       out.u16(0);
@@ -225,61 +120,25 @@ export const tasksQuery: Query<
         count++;
       }
       out.buffer.writeUInt16BE(count, 0);
-      writeTaskTails(out, tasks.slice(0, count));
     },
-    read(input) {
-      const tasks = Array.from({ length: input.u16() }, () => nullableTaskCodec.read(input));
-      return readTaskTails(input, tasks);
-    },
+    read: (input) => Array.from({ length: input.u16() }, () => nullableTaskCodec.read(input)),
   },
-  async run(shard, args) {
-    const tasks = await readTasks(shard, args.tenant, args.refs);
-    return tasks.map((task) => task && asRequested(task, args));
-  },
+  run: (shard, { tenant, refs }) => readTasks(shard, tenant, refs),
 };
 
 export const pageArgsCodec = recordOf<PageArgs>({ tenant: latin1, after: latin1, limit: varint });
 
 export const queueNamesQuery: Query<PageArgs, readonly string[]> = {
-  number: 2,
+  name: "queueNames",
   args: pageArgsCodec,
   result: listOf(latin1),
   run: ({ state }, page) =>
     firstByName(state.tenants.get(page.tenant)?.queues.keys() ?? [], String, page),
 };
 
-const countsCodec = recordOf<Omit<QueueSummary, "suspension" | "outcomes">>({
-  ready: varint,
-  delayed: varint,
-  leased: varint,
-  dead: varint,
-  tasks: varint,
-  oldestReadyAgeMs: rounded(),
-  paused: field.bool,
-  createdPerSecond: rounded(1000),
-  settledPerSecond: rounded(1000),
-});
-const countsTailCodec = jsonOf<Partial<QueueSuspension> & Pick<QueueSummary, "outcomes">>();
-
 /** Counts a queue's tasks. The result is null if the shard does not know the queue. */
 export const queueCountsQuery: Query<QueueCountsArgs, QueueSummary | null> = {
-  number: 3,
-  args: withOption("withOutcomes", recordOf({ tenant: latin1, queue: latin1 })),
-  result: nullable<QueueSummary>({
-    write(out, counts) {
-      countsCodec.write(out, counts);
-      // Older nodes ignore this tail.
-      const { suspension, outcomes } = counts;
-      if (outcomes) countsTailCodec.write(out, { ...suspension, outcomes });
-      else if (suspension) countsTailCodec.write(out, suspension);
-    },
-    read(input) {
-      const counts = countsCodec.read(input);
-      const { outcomes, ...rest } = input.left > 0 ? countsTailCodec.read(input) : {};
-      const suspension = "pausedUntilMs" in rest && (rest as QueueSuspension);
-      return { ...counts, ...(suspension && { suspension }), ...(outcomes && { outcomes }) };
-    },
-  }),
+  name: "queueCounts",
   run: summarizeQueue,
 };
 
@@ -291,7 +150,7 @@ const retainedCodec = recordOf({
 
 /** Finds finished tasks whose retention ends before a given time. */
 export const retainedQuery: Query<RetainedArgs, Retained> = {
-  number: 4,
+  name: "retained",
   args: recordOf<RetainedArgs>({ tenant: latin1, from: latin1, beforeMs: varint, limit: varint }),
   result: {
     write(out, { count, next, byQueue }) {
@@ -307,34 +166,29 @@ export const retainedQuery: Query<RetainedArgs, Retained> = {
 };
 
 export const totalsQuery: Query<TenantStatsArgs, TenantTotals> = {
-  number: subtypedQueryNumber,
-  subtype: "totals",
+  name: "totals",
   run: readTotals,
 };
 
 export const workersQuery: Query<TenantStatsArgs, Workers> = {
-  number: subtypedQueryNumber,
-  subtype: "workers",
+  name: "workers",
   run: readWorkers,
 };
 
 /** Reads a task's history. The result is null if the task has none. */
 export const taskHistoryQuery: Query<TaskHistoryArgs, TaskHistoryView | null> = {
-  number: subtypedQueryNumber,
-  subtype: "story",
+  name: "taskHistory",
   run: readTaskHistory,
 };
 
 export const versionTagQuery: Query<VersionTagArgs, string> = {
-  number: subtypedQueryNumber,
-  subtype: "glance",
+  name: "versionTag",
   run: versionTagOf,
 };
 
 /** Returns whether the tenant has each of the blocks, whose keys are in hexadecimal. */
 export const existingBlocksQuery: Query<{ tenant: string; keys: readonly string[] }, boolean[]> = {
-  number: subtypedQueryNumber,
-  subtype: "existingBlocks",
+  name: "existingBlocks",
   run: (shard, { tenant, keys }) =>
     keys.map((key) => {
       const block = findBlock(shard, Buffer.from(key, "hex").toString("latin1"));
@@ -347,16 +201,14 @@ export const hiddenBatchesQuery: Query<
   { tenant: string; ids: readonly string[]; allowed: readonly string[] },
   string[]
 > = {
-  number: subtypedQueryNumber,
-  subtype: "hiddenBatches",
+  name: "hiddenBatches",
   run: ({ state }, { tenant, ids, allowed }) =>
     ids.filter((id) => state.batches.isHidden(tenant, id, allowed)),
 };
 
 /** Reads the last version of the settings log that the shard has applied. */
 export const settingsVersionQuery: Query<object, number> = {
-  number: subtypedQueryNumber,
-  subtype: "settingsVersion",
+  name: "settingsVersion",
   run: ({ state }) => settingsVersionOf(state),
 };
 
@@ -365,8 +217,7 @@ export const settingsChangesQuery: Query<
   { readonly after: number },
   readonly { readonly version: number; readonly ageMs: number; readonly change: string }[]
 > = {
-  number: subtypedQueryNumber,
-  subtype: "settingsChanges",
+  name: "settingsChanges",
   run: (shard, { after }) =>
     changesAfter(shard.state, after, shard.now()).map((entry) => {
       return { ...entry, change: entry.change.toString("base64") };
@@ -381,8 +232,7 @@ export interface StoreCompaction {
 
 /** Reports on the compaction that an operator requested, after starting one if `start` is set. */
 export const compactionQuery: Query<{ readonly start: boolean }, StoreCompaction> = {
-  number: subtypedQueryNumber,
-  subtype: "compaction",
+  name: "compaction",
   async run({ kv: { compaction } }, { start }) {
     if (start) compaction?.start();
     const isRunning = compaction?.isRunning ?? false;

@@ -6,7 +6,7 @@ import { FailureReader } from "./failures.ts";
 import type { ErrorSummary } from "./fingerprint.ts";
 import { blockFilterOf } from "./listing.ts";
 import { NewestWalk, type PositionedTask, type WireFilter } from "./newest.ts";
-import { type Query, type ShardData, subtypedQueryNumber } from "./query.ts";
+import type { Query, ShardData } from "./query.ts";
 import { taskIdOf } from "./retained.ts";
 
 /** The groups per shard. With their messages and locations, they take about 1 MB at most. */
@@ -30,8 +30,7 @@ export interface ErrorGroups {
 
 /** The groups are unordered. `rows` bounds both the rows and the tasks that are examined. */
 export const errorGroupsQuery: Query<WireFilter & { readonly rows: number }, ErrorGroups> = {
-  number: subtypedQueryNumber,
-  subtype: "errorGroups",
+  name: "errorGroups",
   run: readErrorGroups,
 };
 

@@ -5,7 +5,7 @@ import { taskState } from "../../queue/state/block.ts";
 import { readU48 } from "../../queue/state/keys.ts";
 import { blockFilterOf } from "./listing.ts";
 import { NewestWalk } from "./newest.ts";
-import { type Query, type ShardData, subtypedQueryNumber } from "./query.ts";
+import type { Query, ShardData } from "./query.ts";
 import type { QueueCountsArgs, QueueOutcomes } from "./queue-counts.ts";
 
 /**
@@ -45,8 +45,7 @@ export function failingRank(outcomes: QueueOutcomes, dead: number): number {
  * cover the same period. If all the examined tasks are that recent, it counts all.
  */
 export const recentDeadQuery: Query<QueueCountsArgs, number> = {
-  number: subtypedQueryNumber,
-  subtype: "recentDead",
+  name: "recentDead",
   run: countRecentDead,
 };
 

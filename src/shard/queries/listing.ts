@@ -45,9 +45,7 @@ export interface ScanFilter {
   readonly tenant: string;
   /** Null means all of the tenant's queues. */
   readonly queue: string | null;
-  /**
-   * Restricts the scan to these queues. Older nodes ignore it, so the caller must filter again.
-   */
+  /** Restricts the scan to these queues. */
   readonly allowed?: ReadonlySet<string> | null;
   /** A bit mask with bit s set for task state s. */
   readonly states: number;
@@ -65,11 +63,11 @@ export interface SearchFilter {
   readonly fromMs?: number;
   /** The latest creation time, exclusive. */
   readonly beforeMs?: number;
-  /** The last 8 to 12 digits of the id, in lower case (`shortTaskId`). Older nodes ignore it. */
+  /** The last 8 to 12 digits of the id, in lower case (`shortTaskId`). */
   readonly shortId?: string;
   /**
    * The fingerprint of the task's error (failures.ts). Unless states are selected, only failed and
-   * dead tasks match. Older nodes ignore it.
+   * dead tasks match.
    */
   readonly errorFingerprint?: string;
 }

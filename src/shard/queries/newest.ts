@@ -27,7 +27,7 @@ import {
   type ListCandidate,
   type Source,
 } from "./newest-sources.ts";
-import { type Query, type ShardData, subtypedQueryNumber } from "./query.ts";
+import type { Query, ShardData } from "./query.ts";
 import { taskIdOf } from "./retained.ts";
 
 /** The candidates that one round takes from a source. Each may be a block of 256 tasks. */
@@ -50,8 +50,7 @@ export interface NewestScan extends Scan {
 
 /** The refs have positions, which also are the values of `after` and `end`. */
 export const newestQuery: Query<WireFilter & ScanBounds, NewestScan> = {
-  number: subtypedQueryNumber,
-  subtype: "newest",
+  name: "newest",
   run: scanNewest,
 };
 

@@ -25,10 +25,8 @@ export interface ShardData {
 }
 
 export interface Query<Args = unknown, Result = unknown> {
-  /** The first byte of the request between nodes. Never change or reuse a number. */
-  readonly number: number;
-  /** Distinguishes queries that share a number. Sent as the field `about` of the JSON arguments. */
-  readonly subtype?: string;
+  /** Addresses the query in requests between nodes. It must be unique. */
+  readonly name: string;
   /** The wire format of the arguments. Defaults to JSON, which makes property names wire names. */
   readonly args?: Codec<Args>;
   /** The wire format of the result. Defaults to JSON. */
@@ -69,9 +67,6 @@ export function tenantOfQuery(args: unknown): string {
 function isSteps<Result>(value: unknown): value is Steps<Result> {
   return (value as { [Symbol.toStringTag]?: string } | null)?.[Symbol.toStringTag] === "Generator";
 }
-
-/** The number of all queries that have a `subtype`. */
-export const subtypedQueryNumber = 13;
 
 /** A page of a tenant's named objects, ordered by name. */
 export interface PageArgs {

@@ -70,8 +70,8 @@ export interface QueueSuspension {
   readonly restsUntilMs: number;
   /** The first 100 keys with an open breaker, sorted. */
   readonly restingKeys: readonly string[];
-  /** The number of ready tasks that breakers hold back. Older nodes omit it. */
-  readonly restingTasks?: number;
+  /** The number of ready tasks that breakers hold back. */
+  readonly restingTasks: number;
   /** The first 100 keys that a dead or failed task blocks, sorted. Absent if there are none. */
   readonly blockedKeys?: readonly string[];
 }
@@ -204,27 +204,23 @@ export interface QueueSummary extends Omit<ShardQueueCounts, "oldestReadyMs"> {
   readonly oldestReadyAgeMs: number;
   /** The number of tasks in any state. */
   readonly tasks: number;
-  /** Present if it was requested. Older nodes omit it. */
-  readonly outcomes?: QueueOutcomes;
+  readonly outcomes: QueueOutcomes;
 }
 
 export interface QueueCountsArgs {
   readonly tenant: string;
   readonly queue: string;
-  /** Older nodes would mistake `outcomes` for a suspension, and do not set it. */
-  readonly withOutcomes?: true;
 }
 
 /** Returns null if the shard does not know the queue. */
 export async function summarizeQueue(
   shard: ShardData,
-  { tenant, queue: name, withOutcomes }: QueueCountsArgs,
+  { tenant, queue: name }: QueueCountsArgs,
 ): Promise<QueueSummary | null> {
   const queue = shard.state.findQueue(tenant, name);
   if (!queue) return null;
   const { oldestReadyMs, ...counts } = await countsOf(shard, queue);
   const oldestReadyAgeMs = oldestReadyMs === 0 ? 0 : Math.max(0, shard.now() - oldestReadyMs);
   const tasks = queue.readyTotal + queue.delayed + queue.leased + queue.dead + queue.ended;
-  const summary = { ...counts, oldestReadyAgeMs, tasks };
-  return withOutcomes ? { ...summary, outcomes: outcomesOf(shard, queue, shard.now()) } : summary;
+  return { ...counts, oldestReadyAgeMs, tasks, outcomes: outcomesOf(shard, queue, shard.now()) };
 }

@@ -1,7 +1,7 @@
 /** The counts and rates of many queues at once, for nodes that watch a shard without a replica. */
 import { scanInSteps } from "../../base/fair-scheduler.ts";
 import { systemTenant } from "../../base/webhooks.ts";
-import { type Query, subtypedQueryNumber } from "./query.ts";
+import type { Query } from "./query.ts";
 import type { QueueState } from "./queue-counts.ts";
 
 /** The property names are wire names. */
@@ -21,8 +21,7 @@ const busiestMax = 100;
 
 /** Reads a tenant's queues, or with the tenant "" the busiest queues of all tenants. */
 export const queueLoadsQuery: Query<{ readonly tenant: string }, readonly QueueLoad[]> = {
-  number: subtypedQueryNumber,
-  subtype: "queueLoads",
+  name: "queueLoads",
   *run(shard, { tenant }) {
     const { tenants, queues, rates } = shard.state;
     const loads: QueueLoad[] = [];

@@ -123,7 +123,7 @@ describe("subscribers", () => {
     assert.equal(await advance(0), "a");
     assert.equal(JSON.parse(String(sent[0]?.body)).queueDepth, 2);
     // A half-open breaker needs a worker to claim its probe.
-    suspension = { pausedUntilMs: 0, restsUntilMs: now, restingKeys: [] };
+    suspension = { pausedUntilMs: 0, restsUntilMs: now, restingKeys: [], restingTasks: 0 };
     assert.equal(await advance(5_000), "a");
   });
 

@@ -20,5 +20,5 @@ export const fakeTransactions: Pick<
     claim: null,
   }),
   checkResultSize: () => null,
-  query: async ({ subtype = "" }) => results[subtype] as never,
+  query: async ({ name }) => results[name] as never,
 };
