@@ -52,15 +52,17 @@ export interface Identity {
 export interface Authenticator {
   /**
    * Verifies and caches a signed token, so that `authenticate` can accept it synchronously.
+   * @param connection - see `authenticate`
    * @returns null if no verification is needed
    * @throws (rejects) QueueError unauthenticated, permission_denied, or issuer_unavailable
    */
-  prepare(token: string | null): Promise<void> | null;
+  prepare(token: string | null, connection?: object): Promise<void> | null;
   /**
    * @param token - the bearer token, or null if the caller sent none
+   * @param connection - what carried it. A token that a connection repeats is hashed only once.
    * @throws QueueError unauthenticated (missing or unknown token), permission_denied (missing role)
    */
-  authenticate(token: string | null, role: RequiredRole): Identity;
+  authenticate(token: string | null, role: RequiredRole, connection?: object): Identity;
   /** Replaces all tokens and issuers. @throws the same errors as createAuthenticator */
   replace(credentials: Credentials): void;
   /** Returns the currently trusted issuers. */
@@ -102,6 +104,13 @@ interface VerifiedToken {
   readonly untilMs: number;
 }
 
+/** A token with its hash, and the static entries that have this hash. */
+interface HashedToken {
+  readonly token: string;
+  readonly sha256: Buffer;
+  readonly known: readonly TokenIdentity[];
+}
+
 class TokenAuthenticator implements Authenticator {
   private readonly open: TokenIdentity | null;
   private readonly producerAsWorker: boolean;
@@ -115,6 +124,8 @@ class TokenAuthenticator implements Authenticator {
   private trusted: readonly Issuer[] = [];
   /** By the token's hash, oldest first. */
   private verified = new Map<string, VerifiedToken>();
+  /** By connection, the last valid token that it has sent. */
+  private lastTokens = new WeakMap<object, HashedToken>();
   private isMultiTenant = false;
 
   constructor(options: AuthenticatorOptions) {
@@ -124,12 +135,12 @@ class TokenAuthenticator implements Authenticator {
     this.replace(options);
   }
 
-  prepare(token: string | null): Promise<void> | null {
+  prepare(token: string | null, connection?: object): Promise<void> | null {
     const { signed } = this;
     if (signed === null || token === null || token.length > constants.tokenBytes) return null;
     if (!SignedTokens.isJwt(token)) return null;
-    const sha256 = sha256OfToken(token);
-    if (this.verifiedOf(sha256) !== undefined || this.knownOf(sha256).length > 0) return null;
+    const { sha256, known } = this.hash(token, connection);
+    if (known.length > 0 || this.verifiedOf(sha256) !== undefined) return null;
     return signed.verifyToken(token).then(({ permissions, expiresMs }) => {
       if (signed !== this.signed) return;
       const identities = this.build(permissions.map((one) => ({ ...one, sha256 })));
@@ -143,7 +154,7 @@ class TokenAuthenticator implements Authenticator {
     });
   }
 
-  authenticate(token: string | null, role: RequiredRole): Identity {
+  authenticate(token: string | null, role: RequiredRole, connection?: object): Identity {
     if (this.open !== null && this.known.length === 0 && this.signed === null) return this.open;
     if (token === null || token === "") {
       throw new QueueError("unauthenticated", "a bearer token is required");
@@ -152,14 +163,13 @@ class TokenAuthenticator implements Authenticator {
       const text = `the token is too large: it has ${token.length} bytes, over the limit of ${constants.tokenBytes}: it may list too many groups`;
       throw new QueueError("unauthenticated", text);
     }
-    const sha256 = sha256OfToken(token);
-    const known = this.knownOf(sha256);
+    const { sha256, known } = this.hash(token, connection);
     const verified = known.length > 0 ? undefined : this.verifiedOf(sha256);
     const entries = verified?.identities ?? known;
     const found = entries.find((one) => one.satisfies(role));
     if (found !== undefined) {
-      const reader = verified ? verified.reader : this.readers.get(keyOf(found));
-      return role === "any" ? (reader ?? found) : found;
+      if (role !== "any") return found;
+      return (verified ? verified.reader : this.readers.get(keyOf(found))) ?? found;
     }
     if (entries.length === 0) throw new QueueError("unauthenticated", this.whyUnknown(token));
     throw new QueueError("permission_denied", denialOf(role, entries));
@@ -173,6 +183,7 @@ class TokenAuthenticator implements Authenticator {
     this.known = this.build(tokens);
     this.readers = readersOf(this.known);
     this.verified = new Map();
+    this.lastTokens = new WeakMap();
     const hasIssuers = this.keys !== undefined && issuers.length > 0;
     this.trusted = issuers;
     this.signed = hasIssuers ? new SignedTokens(this.keys, issuers) : null;
@@ -197,9 +208,16 @@ class TokenAuthenticator implements Authenticator {
     return this.keys?.clock.wallMs() ?? 0;
   }
 
-  private knownOf(sha256: Buffer): readonly TokenIdentity[] {
+  private hash(token: string, connection: object | undefined): HashedToken {
+    const last = connection && this.lastTokens.get(connection);
+    if (last !== undefined && isSameSecret(token, last.token)) return last;
+    const sha256 = sha256OfToken(token);
     // Invariant: every entry is compared, even after a match.
-    return this.known.filter((one) => timingSafeEqual(sha256, one.sha256));
+    const known = this.known.filter((one) => timingSafeEqual(sha256, one.sha256));
+    const hashed = { token, sha256, known };
+    const isValid = known.length > 0 || this.verifiedOf(sha256) !== undefined;
+    if (connection && isValid) this.lastTokens.set(connection, hashed);
+    return hashed;
   }
 
   private verifiedOf(sha256: Buffer): VerifiedToken | undefined {
@@ -220,6 +238,18 @@ class TokenAuthenticator implements Authenticator {
       });
     return [...own, ...added];
   }
+}
+
+/**
+ * Compares in a time that depends only on the length of `sent`, because a proxy sends the tokens of
+ * different clients over one connection. `timingSafeEqual` would need two buffers.
+ */
+function isSameSecret(sent: string, kept: string): boolean {
+  let difference = sent.length ^ kept.length;
+  for (let i = 0; i < sent.length; i++) {
+    difference |= sent.charCodeAt(i) ^ kept.charCodeAt(i % kept.length);
+  }
+  return difference === 0;
 }
 
 class TokenIdentity implements Identity {

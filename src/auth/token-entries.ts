@@ -153,8 +153,7 @@ export function parseCodeqToken(
 }
 
 export function sha256OfToken(token: string): Buffer {
-  // Runs on every HTTP request. A Hash object and a separate buffer would cost more than the
-  // hashing.
+  // A Hash object and a separate buffer would cost more than the hashing.
   return latin1Bytes(hash("sha256", token, "binary"));
 }
 

@@ -346,9 +346,9 @@ export const constants = {
   httpRequestMs: 30_000,
   /** Interval at which those two timeouts are checked. */
   httpCheckMs: 5_000,
-  /** Inactivity timeout of a connection; longer than the longest long poll. */
+  /** Inactivity timeout of a connection; longer than the longest long poll and `httpKeepAliveMs`. */
   httpInactivityMs: 90_000,
-  /** Keep-alive timeout; longer than that of common load balancers (60 s). */
+  /** The keep-alive timeout that responses state; longer than that of common load balancers (60 s). */
   httpKeepAliveMs: 72_000,
   /**
    * How long a closing server delays its rejections. A client that is waiting for one does not open

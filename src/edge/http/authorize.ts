@@ -125,7 +125,7 @@ export function identityInAny(call: HttpCall, { roles, workerScope }: Alternativ
 /** Returns the identity of the request's token in another role, or null if it lacks that role. */
 export function identityAs({ context, request }: HttpCall, role: RequiredRole): Identity | null {
   try {
-    return context.deps.authenticator.authenticate(tokenOf(request), role);
+    return context.deps.authenticator.authenticate(tokenOf(request), role, request.raw.socket);
   } catch (thrown) {
     if (thrown instanceof QueueError && thrown.code === "permission_denied") return null;
     throw thrown;

@@ -5,7 +5,7 @@
 import type { FastifyInstance, FastifyRequest } from "fastify";
 import { ByteBudget } from "../../base/byte-budget.ts";
 import { BufferPool, ByteCollector } from "../../base/byte-collector.ts";
-import { KiB } from "../../base/constants/index.ts";
+import { constants, KiB } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import type { RequestBudget } from "../../base/request-budget.ts";
 
@@ -31,7 +31,12 @@ export function readBodies(
   };
   app.removeAllContentTypeParsers();
   app.addContentTypeParser("application/json", (request, _stream, done: Done) => {
-    new BodyReader(request, shared, done).read();
+    const { raw } = request;
+    const contentLength = Number(raw.headers["content-length"]);
+    // Most bodies are within every route's limit and have arrived, so they need no stream events.
+    const hasArrived = raw.complete && contentLength > 0 && raw.readableLength === contentLength;
+    if (hasArrived && contentLength <= constants.httpEnvelopeBytes) done(null, withOwnMemory(raw.read() as Buffer));
+    else new BodyReader(request, shared, done).read();
   });
 }
 
@@ -76,11 +81,6 @@ class BodyReader {
       return;
     }
     const { raw } = this.request;
-    // Most bodies have already arrived and need no stream events.
-    if (raw.complete && this.contentLength > 0 && raw.readableLength === this.contentLength) {
-      this.done(null, withOwnMemory(raw.read() as Buffer));
-      return;
-    }
     raw.on("data", (chunk: Buffer) => this.onChunk(chunk));
     raw.on("end", () => this.onEnd());
     // `close` also follows every error. Node emits no error on a request without an error listener.

@@ -14,14 +14,20 @@ import type { Server, ServerResponse } from "node:http";
 import { Server as NetServer, Socket } from "node:net";
 import { constants } from "../../base/constants/index.ts";
 import type { Timers } from "../../base/effects.ts";
-import type { ConnectionTable } from "../../router/connection-table.ts";
+import type { ConnectionActivity, ConnectionTable } from "../../router/connection-table.ts";
+
+interface OpenConnection {
+  /** The responses that have not been sent, in the order of their requests. */
+  readonly pending: ServerResponse[];
+  readonly activity: ConnectionActivity;
+  readonly onResponseClosed: (this: ServerResponse) => void;
+}
 
 export class HttpConnections {
   private readonly timers: Timers;
   private readonly table: ConnectionTable;
   private readonly servers: Server[] = [];
-  /** The pending responses of each connection. */
-  private readonly open = new Map<Socket, Set<ServerResponse>>();
+  private readonly open = new Map<Socket, OpenConnection>();
   /** The raw sockets, both during and after their TLS handshake. */
   private readonly accepted = new Set<Socket>();
   private isClosing = false;
@@ -40,13 +46,35 @@ export class HttpConnections {
   watch(server: Server): void {
     this.servers.push(server);
     server.on("connection", (socket: Socket) => {
-      this.open.set(socket, new Set());
+      this.open.set(socket, this.track(socket));
+      // Node has just started the inactivity timeout. It would replace that timer twice per request.
+      socket.setTimeout = () => socket;
       socket.destroySoon = () => this.closeAfterResponse(socket);
       socket.once("close", () => {
         this.open.delete(socket);
         if (this.open.size === 0) this.closed();
       });
     });
+  }
+
+  private track(socket: Socket): OpenConnection {
+    const pending: ServerResponse[] = [];
+    const activity = this.table.of(socket);
+    const closed = (response: ServerResponse): void => {
+      if (pending.length === 1) pending.pop();
+      else pending.splice(pending.indexOf(response), 1);
+      activity.addCalls(-1);
+      if (!this.isClosing) return;
+      if (pending.length === 0) void this.end(socket);
+      else disableKeepAlive(pending);
+    };
+    return {
+      pending,
+      activity,
+      onResponseClosed() {
+        closed(this);
+      },
+    };
   }
 
   /** Tracks a connection that was just accepted, before any handshake. */
@@ -62,20 +90,13 @@ export class HttpConnections {
    */
   trackRequest(response: ServerResponse): boolean {
     const { socket } = response.req;
-    const pending = this.open.get(socket);
-    if (pending === undefined) return true;
+    const connection = this.open.get(socket);
+    if (connection === undefined) return true;
     if (socket.writableEnded) return false;
-    pending.add(response);
-    const activity = this.table.of(socket);
-    activity.addCalls(1);
-    if (this.isClosing) disableKeepAlive(pending);
-    response.on("close", () => {
-      pending.delete(response);
-      activity.addCalls(-1);
-      if (!this.isClosing) return;
-      if (pending.size === 0) void this.end(socket);
-      else disableKeepAlive(pending);
-    });
+    connection.pending.push(response);
+    connection.activity.addCalls(1);
+    if (this.isClosing) disableKeepAlive(connection.pending);
+    response.on("close", connection.onResponseClosed);
     return true;
   }
 
@@ -85,7 +106,7 @@ export class HttpConnections {
    * @returns false if there is no such write
    */
   closeAfterWrite(socket: Socket): boolean {
-    const pending = [...(this.open.get(socket) ?? [])];
+    const pending = this.open.get(socket)?.pending ?? [];
     const write = pending.findLast(({ req }) => req.complete && req.method !== "GET");
     if (!write || socket.destroyed) return false;
     if (write.headersSent) void this.end(socket);
@@ -110,7 +131,7 @@ export class HttpConnections {
    */
   async closeIdle(): Promise<void> {
     this.isClosing = true;
-    const idle = [...this.open].filter(([, pending]) => pending.size === 0);
+    const idle = [...this.open].filter(([, { pending }]) => pending.length === 0);
     await Promise.all(idle.map(([socket]) => this.end(socket)));
   }
 
@@ -126,7 +147,7 @@ export class HttpConnections {
     const allClosed = new Promise<void>((resolve) => {
       this.closed = resolve;
     });
-    for (const pending of this.open.values()) disableKeepAlive(pending);
+    for (const { pending } of this.open.values()) disableKeepAlive(pending);
     const timeout = this.timers.after(graceMs, () => {
       for (const socket of this.open.keys()) socket.destroy();
     });
@@ -139,7 +160,7 @@ export class HttpConnections {
    * discarded for a while: a reset would make the client lose the response (RFC 9112, 9.6).
    */
   private closeAfterResponse(socket: Socket): void {
-    const pending = [...(this.open.get(socket) ?? [])];
+    const pending = this.open.get(socket)?.pending ?? [];
     if (pending.some(({ req, statusCode }) => statusCode === 413 && !req.complete)) {
       void this.end(socket, constants.httpDiscardMs);
     } else Socket.prototype.destroySoon.call(socket);
@@ -162,7 +183,7 @@ export class HttpConnections {
 /**
  * Makes a connection's last response say `Connection: close`, unless its headers were already sent.
  */
-function disableKeepAlive(pending: ReadonlySet<ServerResponse>): void {
-  if (pending.size > 1) return;
+function disableKeepAlive(pending: readonly ServerResponse[]): void {
+  if (pending.length > 1) return;
   for (const response of pending) response.shouldKeepAlive = false;
 }

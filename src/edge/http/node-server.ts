@@ -1,7 +1,7 @@
 /**
  * Configures the Node.js server beneath Fastify: limits, timeouts and the handling of invalid HTTP.
  */
-import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
+import { createServer, type IncomingMessage, type Server, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { constants } from "../../base/constants/index.ts";
@@ -36,6 +36,24 @@ export interface NodeServers {
   readonly serverFactory: (handle: RequestHandler) => Server;
 }
 
+/**
+ * Sends the head and the text of a response as one chunk. Node's `end` adds an empty one, and the
+ * resulting `writev` allocates a buffer, whereas a single string is encoded on the stack.
+ */
+class SingleWriteResponse<Request extends IncomingMessage> extends ServerResponse<Request> {
+  override end(body?: unknown, encoding?: unknown, callback?: unknown): this {
+    const { socket } = this;
+    if (typeof body !== "string" || encoding || !socket || !this.headersSent || this.writableEnded) {
+      return super.end(body, encoding as BufferEncoding, callback as () => void);
+    }
+    // Otherwise `write` would cork the socket until the next tick.
+    socket.cork();
+    this.write(body);
+    socket.uncork();
+    return super.end(callback as () => void);
+  }
+}
+
 export function createNodeServers(deps: NodeServerDeps, limits: HttpServerLimits): NodeServers {
   const genReqId = createIds(deps.random);
   const reject = (response: ServerResponse): void => {
@@ -59,6 +77,7 @@ export function createNodeServers(deps: NodeServerDeps, limits: HttpServerLimits
           maxHeaderSize: constants.httpHeaderBytes,
           // The request guard checks Host and responds in the API's error format.
           requireHostHeader: false,
+          ServerResponse: SingleWriteResponse,
         },
         (request, response) => {
           if (deps.requiresTls && !checkEncryption(request, response, deps)) return;

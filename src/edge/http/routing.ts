@@ -208,7 +208,7 @@ function bodyLimitOf(
   { bodyBytes = constants.httpEnvelopeBytes, item }: RouteSpec,
   options: HttpOptions,
 ): number {
-  if (typeof bodyBytes === "number") return bodyBytes;
+  if (typeof bodyBytes === "number") return Math.max(bodyBytes, constants.httpEnvelopeBytes);
   const errorBytes = constants.jsonCharBytes * constants.errorBytes;
   const otherBytes = bodyBytes === "result" ? errorBytes : constants.attributesBytes;
   const itemBytes = options.payloadBytes + otherBytes + constants.httpEnvelopeBytes;
@@ -351,7 +351,7 @@ export function whenTokenReady(
   step: (token: string | null) => void,
 ): void {
   const token = tokenOf(request);
-  const verification = deps.authenticator.prepare(token);
+  const verification = deps.authenticator.prepare(token, request.raw.socket);
   if (verification === null) {
     step(token);
     done();
@@ -394,10 +394,11 @@ function authenticateRequest(
   scope: Scope | null,
 ): void {
   const { authenticator, rates } = context.deps;
-  const bytes = Number(request.headers["content-length"]) || 0;
+  const { socket } = request.raw;
+  const bytes = rates ? Number(request.headers["content-length"]) || 0 : 0;
   rates?.admitAddress(request.ip, bytes);
-  const identity = authenticator.authenticate(token, role);
-  context.deps.connectionTable.of(request.raw.socket).identify(identity);
+  const identity = authenticator.authenticate(token, role, socket);
+  context.deps.connectionTable.of(socket).identify(identity);
   rates?.admitClient(identity, bytes);
   if (scope !== null && !identity.can(scope)) {
     throw new QueueError("permission_denied", `the token has no scope ${scope}`);
