@@ -61,7 +61,7 @@ export const rights = {
   schedule: "lookup",
   workflow: "lookup",
   batch: "lookup",
-  // router/batch-access.ts
+  // router/owner-access.ts
   batchMember: "operation",
   // queue/allowed-queues.ts
   subscription: "operation",

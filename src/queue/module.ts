@@ -12,11 +12,11 @@
 import type { ByteReader, ByteWriter } from "../base/bytes.ts";
 import type { Calendar } from "../base/calendar.ts";
 import { structCodec } from "../base/codec.ts";
-import type { BatchMembers } from "./batch-members.ts";
 import type { Footprint, JobAdmission } from "./footprint.ts";
 import type { RedriveGuard } from "./guard.ts";
 import type { KeyOrder } from "./key-order.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
+import type { Owners } from "./owners.ts";
 import type { Growth, MemoryUse, ReducedCommand } from "./pools.ts";
 import type { Prefetch } from "./prefetch.ts";
 import type { TaskBlock } from "./state/block.ts";
@@ -205,8 +205,8 @@ export interface QueueModule {
   readonly createKeyOrder?: (state: State) => KeyOrder;
   /** Creates the hooks of steps (state/task-steps.ts). At most one module provides this. */
   readonly createStepHooks?: (state: State) => StepHooks;
-  /** Creates the batches of a shard (batch-members.ts). At most one module provides this. */
-  readonly createBatchMembers?: (state: State) => BatchMembers;
+  /** Creates the hooks for the tasks that the module's objects own (owners.ts). */
+  readonly createOwners?: (state: State) => Owners;
   readonly createRebuilder?: (put: PutRow) => BlockRebuilder;
   /** Called after the settings of a queue have been replaced. */
   settingsChanged?(state: State, queue: Queue): void;

@@ -169,9 +169,11 @@ export class ModuleRegistry {
     state.guards = this.modules.flatMap(({ guard }) => guard ?? []);
     state.settingsHooks = this.modules.flatMap(({ settingsChanged }) => settingsChanged ?? []);
     state.wallPositions = this.modules.flatMap(({ wallPositions }) => wallPositions ?? []);
-    for (const { createKeyOrder, createStepHooks, createBatchMembers } of this.modules) {
+    for (const { createKeyOrder, createStepHooks, createOwners } of this.modules) {
       state.order = createKeyOrder?.(state) ?? state.order;
-      state.batches = createBatchMembers?.(state) ?? state.batches;
+      const owners = createOwners?.(state);
+      if (owners) state.owners.set(owners.kind, owners);
+      if (owners?.heldQueues) state.heldQueues.push(owners.heldQueues);
       state.steps = createStepHooks?.(state) ?? state.steps;
     }
     return state;

@@ -2,7 +2,7 @@
  * The one place where a task changes state. A command decides which tasks to move and why;
  * `Transition` checks the move against `operations`, and applies everything that follows from it:
  * attempts, the start deadline, indexes and counts, limits and breakers, webhooks, dead letters,
- * and the follow-ups of workflows, steps and unique keys. docs/internals/transitions.md has the table of
+ * and the follow-ups of the tasks' owners. docs/internals/transitions.md has the table of
  * operations against features.
  */
 import { assert } from "../base/assert.ts";
@@ -61,7 +61,7 @@ export interface Operation {
    * stay held until it confirms (state/revoked-leases.ts).
    */
   readonly revokesLease: boolean;
-  /** Whether a removal has the follow-ups of a finished task, for workflows and unique keys. */
+  /** Whether the task's owner and those who wait for it treat its removal as a finish. */
   readonly countsAsFinish: boolean;
   /** Whether the task finished elsewhere, so that it takes no position in a key and calls no webhook. */
   readonly isImport: boolean;
@@ -221,7 +221,7 @@ export class Transition {
   /**
    * Moves a task to the state `to`. A task that becomes ready goes to the end of its list. In an
    * ordered queue it is held instead, unless it is the first of its key.
-   * @param untilMs - the queue time at which the delay or lease ends; `never` for a workflow task
+   * @param untilMs - the queue time at which the delay or lease ends; `never` if its owner ends the delay
    */
   move(operation: Operation, offset: number, to: number, untilMs = 0): void {
     if (this.isPlain && this.repeatLastMove(operation, offset, to, untilMs)) return;
@@ -402,7 +402,7 @@ export class Transition {
         state.enterReady(block, block.priorityOf(offset), block.get(col.SEQ, offset), 1);
     }
     if (this.deadChange !== 0) state.deadChanged(block, this.deadChange);
-    if (this.hasFinished) state.finished(block);
+    if (this.hasFinished) state.events.finished(block);
     if (block.live === 0) state.dropBlock(block);
     else state.touch(block);
   }
@@ -522,7 +522,7 @@ export class Transition {
     this.seq = block.get(col.SEQ, offset);
     // A ready row has one priority.
     this.priority = block.priorityOf(offset);
-    const hasRules = block.rules !== null && !block.rules.isOnlyBatch;
+    const hasRules = block.rules !== null && !block.rules.isOnlyOwner;
     const hasFeatures = hasRules || block.queue.settings !== null || block.queue.limiter !== null;
     const { operation } = this;
     const { create, claim, complete } = operations;
@@ -541,14 +541,12 @@ export class Transition {
     this.index(to, this.toDueMs, count);
     this.addToCount(to, count);
     this.addToCount(from, -count);
-    if (block.rules?.batch) state.batches.countMoves(block, from, to, count);
     if (from === ready) state.leaveReady(block, this.priority, this.seq, count);
     if (isFinished(to) && !isFailedOrDead(to))
       state.recentFinishes.add(block, state.counters.timeMs);
-    if (isFinished(to) || operation.countsAsFinish) this.hasFinished = true;
-    // A task that returns to its queue may have to wait for its predecessors again.
-    const hasRun = isFinished(from) || from === leased;
-    if (hasRun && isQueued(to)) state.followUpWorkflow(block);
+    const isFinish = isFinished(to) || operation.countsAsFinish;
+    if (isFinish) this.hasFinished = true;
+    state.ownersOf(block)?.tasksMoved?.(block, { from, to, count, isFinish });
     this.recordMetrics(count);
   }
 

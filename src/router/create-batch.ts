@@ -21,7 +21,8 @@ import {
   taskIdVersion,
   writeTaskId,
 } from "../base/task/id.ts";
-import { batchIdIn, equalsIgnoringWebhook, rulesIn, taskKeyIn } from "../base/task/metadata.ts";
+import { equalsIgnoringWebhook, rulesIn, taskKeyIn } from "../base/task/metadata.ts";
+import { ownerErrorMessages, ownerIn } from "../base/task/owner.ts";
 import { keepsKeyOrder, type QueueSettings } from "../base/task/queue-settings.ts";
 import type { CreateCommand, CreateResult } from "../queue/command.ts";
 import { fanOutOf } from "../queue/footprint.ts";
@@ -29,10 +30,10 @@ import type { CommandResult } from "../queue/registry.ts";
 import { encodeTaskRecord, RecordCursor } from "../queue/state/task-record.ts";
 import { type CommandCallback, canShareBlock, openBlockName } from "../shard/proposer.ts";
 import type { Admission } from "./admission.ts";
-import { BatchAccess, batchNotFoundMessage } from "./batch-access.ts";
 import type { DeferredSends } from "./deferred-sends.ts";
 import type { IdempotentCreate, IdempotentIds } from "./idempotent-ids.ts";
 import { ItemErrors, RejectedItems } from "./item-errors.ts";
+import { OwnerAccess } from "./owner-access.ts";
 import type { ShardTarget } from "./remote/remote-shard.ts";
 import {
   type Hashing,
@@ -155,7 +156,7 @@ export class CreateBatchBuilder implements CreateBatch {
   private readonly traces: BatchTraces | null;
   /** The queues of a restricted token, and the batches that its tasks name. */
   private readonly queues: ReadonlySet<string> | null;
-  private access: BatchAccess | null = null;
+  private access: OwnerAccess | null = null;
   /** The metadata of the last task, and its rules. Consecutive tasks often share them. */
   private lastMetadata: Buffer | null = null;
   private lastRules: Buffer | null = null;
@@ -272,9 +273,10 @@ export class CreateBatchBuilder implements CreateBatch {
     const group = new Group(task, rules, recordHeadBytes + (task.metadata?.length ?? 0) + bytes);
     group.queueHome = queueHomeOf(this.deps, this.tenant, task.queue);
     if (group.key !== "") this.hasKeys = true;
-    if (this.queues !== null && batchIdIn(rules) !== "") {
-      this.access ??= new BatchAccess(this.tenant, this.queues);
-      this.access.add(batchIdIn(rules));
+    const owner = this.queues && ownerIn(rules);
+    if (this.queues && owner) {
+      this.access ??= new OwnerAccess(this.tenant, this.queues);
+      this.access.add(owner);
     }
     this.groups.push(group);
     return group;
@@ -449,7 +451,7 @@ export class CreateBatchBuilder implements CreateBatch {
     const count = group.items.length;
     try {
       const refusal =
-        this.access?.errorOf(batchIdIn(group.rules)) ??
+        this.access?.errorOf(ownerIn(group.rules)) ??
         idempotent?.error ??
         this.refused?.get(`${queue}\0${group.key}`);
       if (refusal) throw refusal;
@@ -624,8 +626,7 @@ export const invalidPriorityMessage =
 
 const errorMessages: Partial<Record<string, string>> = {
   queue_closed: queueClosedMessage,
-  not_found: batchNotFoundMessage,
-  batch_closed: "the batch is closed and accepts no new tasks",
+  ...ownerErrorMessages,
   invalid_argument: invalidPriorityMessage,
   idempotency_conflict: "the key or run id was used for another request",
   overloaded: "too many queues in this shard",

@@ -60,14 +60,14 @@ export function tasksIn({ state }: Shard, tenant: string): number {
 
 /** Returns the sets of queue names that the tenant uses in a shard. */
 export function namesIn({ state }: Shard, tenant: string) {
-  const parts = [state.tenants.get(tenant)?.names, state.batches.heldQueues.get(tenant)];
+  const parts = [state.tenants.get(tenant)?.names, ...state.heldQueues.map((of) => of.get(tenant))];
   return parts.filter((names) => names !== undefined);
 }
 
 /** Returns the tenants that have queues or webhook calls in a shard, possibly with repeats. */
-export function tenantsIn({ state: { tenants, batches } }: Shard): string[] {
+export function tenantsIn({ state: { tenants, heldQueues } }: Shard): string[] {
   const callers = tenants.get(systemTenant)?.queues.keys() ?? [];
-  const names = [...tenants.keys(), ...batches.heldQueues.keys(), ...callers];
+  const names = [...tenants.keys(), ...heldQueues.flatMap((of) => [...of.keys()]), ...callers];
   return names.filter((name) => name !== systemTenant);
 }
 
@@ -117,7 +117,7 @@ export class TenantUsage {
   hasQueue(tenant: string, name: string): boolean {
     for (const shard of this.shards) {
       if (shard?.state.tenants.get(tenant)?.names.has(name)) return true;
-      if (shard?.state.batches.heldQueues.get(tenant)?.has(name)) return true;
+      if (shard?.state.heldQueues.some((of) => of.get(tenant)?.has(name))) return true;
     }
     return this.remoteShards().some(({ tenants }) => tenants.get(tenant)?.queues?.has(name));
   }

@@ -9,7 +9,8 @@ import { constants, KiB } from "../base/constants/index.ts";
 import { errorCodes, QueueError } from "../base/errors.ts";
 import type { WorkStep } from "../base/fair-scheduler.ts";
 import { blockKeyBytes, runIdOfBlock, shardOfTaskId, writeTaskId } from "../base/task/id.ts";
-import { batchIdIn, rulesIn, taskKeyIn } from "../base/task/metadata.ts";
+import { rulesIn, taskKeyIn } from "../base/task/metadata.ts";
+import { ownerIn } from "../base/task/owner.ts";
 import { keepsKeyOrder } from "../base/task/queue-settings.ts";
 import { keepsExisting, type UniqueOutcome, type UniqueRule } from "../base/task/unique.ts";
 import type { Command, CommandResult } from "../queue/registry.ts";
@@ -44,11 +45,6 @@ const orderedKeyError = new QueueError(
   "invalid_argument",
   "key: is not allowed for unique tasks, because the queue is ordered or feeds one that is",
   { field: "key" },
-);
-const batchMemberError = new QueueError(
-  "invalid_argument",
-  "batchId: is not allowed for unique tasks; use an idempotency key instead",
-  { field: "batchId" },
 );
 const mixedRunError = new QueueError(
   "invalid_argument",
@@ -102,8 +98,11 @@ export class UniqueBatch implements CreateBatch {
     const { deps, tenant } = this;
     const { queue, priority, delayMs, metadata } = task;
     const rules = metadata && rulesIn(metadata);
-    if (batchIdIn(rules) !== "") {
-      this.addRejected(batchMemberError);
+    // The unique key is the task's owner.
+    const field = rules && ownerIn(rules)?.field;
+    if (field) {
+      const text = `${field}: is not allowed for unique tasks; use an idempotency key instead`;
+      this.addRejected(new QueueError("invalid_argument", text, { field }));
       return;
     }
     // The task cannot be stored in the home shard of its `key`.

@@ -310,7 +310,7 @@ export class EntryApplier {
 
   /**
    * Delivers a result. A settle result waits for its follow-up work, so that a worker that settles
-   * a workflow task finds the next task ready even if rows must be loaded first.
+   * a task finds those that depend on it ready even if rows must be loaded first.
    */
   private deliverResult(callback: CommandCallback | undefined, result: CommandResult): void {
     if (callback && result.kind === "claimed") this.grantedBlocks += result.grants.length;

@@ -21,7 +21,7 @@ const protoFolder = fileURLToPath(new URL("../../proto", import.meta.url));
 const optionalFiles = [
   /^features\//,
   /closed-queues|dead-letters|event-log|timed-pause|trim-finished|count-retention|on-finish/,
-  /section|ranks|steps|batch-access/,
+  /section|ranks|steps|owner-access/,
 ];
 
 const inspector = new Session();

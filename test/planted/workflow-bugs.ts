@@ -9,8 +9,8 @@ export const workflowBugs: readonly Planted[] = [
     id: "W1",
     what: "a task whose last lease expires neither releases nor cancels its dependents",
     file: "src/queue/transition.ts",
-    find: "if (this.hasFinished) state.finished(block);",
-    put: "if (this.hasFinished && this.operation !== operations.leaseExpiry) state.finished(block);",
+    find: "{ from, to, count, isFinish }",
+    put: "{ from, to, count, isFinish: isFinish && operation !== operations.leaseExpiry }",
   },
   {
     id: "W2",
@@ -31,8 +31,8 @@ export const workflowBugs: readonly Planted[] = [
     test,
     id: "W4",
     what: "retention removes finished tasks before their workflow has finished",
-    file: "src/queue/state/state.ts",
-    find: "    if (block.rules !== null && block.rules.workflow !== null) return never;\n",
+    file: "src/features/workflows/owners.ts",
+    find: "    retains: () => true,\n",
     put: "",
   },
   {

@@ -157,6 +157,8 @@ interface FieldSpec {
    * (queue-settings.ts).
    */
   readonly rule?: "task" | "queue";
+  /** Set if copies and dead letters of the task do not get the field. */
+  readonly isOriginalOnly?: true;
   /** Description for the API reference and the CLI help. */
   readonly doc: string;
 }
@@ -179,6 +181,7 @@ export const taskFields: {
     create: 5,
     task: 5,
     isCompared: true,
+    isOriginalOnly: true,
     doc: "URL to call when the task finishes",
   },
   traceParent: {
@@ -255,6 +258,7 @@ export const taskFields: {
     create: 32,
     task: 32,
     isCompared: false,
+    isOriginalOnly: true,
     doc: "ID of the workflow that the task belongs to",
   },
   workflowTask: {
@@ -266,6 +270,7 @@ export const taskFields: {
     create: 33,
     task: 33,
     isCompared: false,
+    isOriginalOnly: true,
     doc: "Name of the task in its workflow",
   },
   parentId: {
@@ -277,6 +282,7 @@ export const taskFields: {
     create: 34,
     task: 34,
     isCompared: false,
+    isOriginalOnly: true,
     doc: "ID of the task that invoked this one as a step",
   },
   leaseSeconds: {
@@ -371,6 +377,7 @@ export const taskFields: {
     create: 38,
     task: 38,
     isCompared: true,
+    isOriginalOnly: true,
     rule: "task",
     doc: "ID of the batch that the task belongs to",
   },
@@ -394,6 +401,7 @@ export const taskFields: {
     create: 48,
     task: 48,
     isCompared: true,
+    isOriginalOnly: true,
     rule: "task",
     doc: "Name under which a transaction created the task",
   },
@@ -477,6 +485,11 @@ export function pickTaskOptions(from: AnyFields): TaskFields | null {
   const { batchId, followsBatch, ...options } = fields;
   return pickTaskFields(options);
 }
+
+/** The fields that copies and dead letters of a task do not get. */
+export const originalOnlyFields = (Object.keys(taskFields) as FieldName[]).filter(
+  (name) => "isOriginalOnly" in taskFields[name],
+);
 
 /** The reason why a create outside a transaction cannot have an `externalId`. */
 export const externalIdRule = "only a transaction sets it; to deduplicate, use an idempotency key";

@@ -169,14 +169,24 @@ function findItem(metadata: Buffer, number: number): ByteReader | null {
   return null;
 }
 
+/** Returns the first item whose number is a key of `wanted`: what that maps it to, and its bytes. */
+export function findItemOf<T>(
+  metadata: Buffer,
+  wanted: ReadonlyMap<number, T>,
+): [T, Buffer] | null {
+  const input = new ByteReader(metadata);
+  for (let i = 0; i < headNames.length; i++) input.skip(input.u16());
+  while (input.left > 0) {
+    const found = wanted.get(input.u8());
+    if (found !== undefined) return [found, input.sized()];
+    input.skip(input.varint());
+  }
+  return null;
+}
+
 /** Returns the task field `key` without decoding the others; "" = none. */
 export function taskKeyIn(metadata: Buffer | null | undefined): string {
   return asciiItemIn(metadata, taskFields.fairnessKey.create);
-}
-
-/** Returns the task field `batchId` without decoding the others; "" = none. */
-export function batchIdIn(metadata: Buffer | null | undefined): string {
-  return asciiItemIn(metadata, taskFields.batchId.create);
 }
 
 function asciiItemIn(metadata: Buffer | null | undefined, number: number): string {

@@ -35,7 +35,8 @@ export function readBodies(
     const contentLength = Number(raw.headers["content-length"]);
     // Most bodies are within every route's limit and have arrived, so they need no stream events.
     const hasArrived = raw.complete && contentLength > 0 && raw.readableLength === contentLength;
-    if (hasArrived && contentLength <= constants.httpEnvelopeBytes) done(null, withOwnMemory(raw.read() as Buffer));
+    if (hasArrived && contentLength <= constants.httpEnvelopeBytes)
+      done(null, withOwnMemory(raw.read() as Buffer));
     else new BodyReader(request, shared, done).read();
   });
 }

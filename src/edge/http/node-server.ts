@@ -43,7 +43,13 @@ export interface NodeServers {
 class SingleWriteResponse<Request extends IncomingMessage> extends ServerResponse<Request> {
   override end(body?: unknown, encoding?: unknown, callback?: unknown): this {
     const { socket } = this;
-    if (typeof body !== "string" || encoding || !socket || !this.headersSent || this.writableEnded) {
+    if (
+      typeof body !== "string" ||
+      encoding ||
+      !socket ||
+      !this.headersSent ||
+      this.writableEnded
+    ) {
       return super.end(body, encoding as BufferEncoding, callback as () => void);
     }
     // Otherwise `write` would cork the socket until the next tick.

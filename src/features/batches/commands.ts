@@ -467,7 +467,7 @@ export const batchModule = {
       if (part) batchesOf(state).savePart(part);
     },
   },
-  createBatchMembers: (state) => new ShardBatches(state),
+  createOwners: (state) => new ShardBatches(state),
   createRebuilder: (put) => new BatchRebuilder(put),
   historyLost: (state) => batchesOf(state).historyLost(),
   check: checkBatches,

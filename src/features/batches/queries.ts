@@ -1,4 +1,5 @@
 /** Reads of batches. The queries use JSON, so property names are wire names. */
+
 import { asBuffer } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
@@ -8,6 +9,7 @@ import { formatTaskId } from "../../base/task/id.ts";
 import { type TaskState, taskStates } from "../../base/task/state.ts";
 import { readResultRow } from "../../queue/commands/settle-groups.ts";
 import { namedKey, parseNamedKey } from "../../queue/named-objects.ts";
+import { ownerIdOf } from "../../queue/owners.ts";
 import { col, type TaskBlock } from "../../queue/state/block.ts";
 import { keyBytes } from "../../queue/state/keys.ts";
 import { rangeAfter, rowKeysIn } from "../../queue/state/row-range.ts";
@@ -231,7 +233,8 @@ class ResultsPage {
   private find(key: string): TaskBlock | null {
     const { tenant, id, allowed } = this.args;
     const block = findBlock(this.shard, key);
-    if (block?.rules?.batch !== id || block.queue.tenant.name !== tenant) return null;
+    if (!block || ownerIdOf(block, "batch") !== id || block.queue.tenant.name !== tenant)
+      return null;
     return allowed?.includes(block.queue.name) === false ? null : block;
   }
 

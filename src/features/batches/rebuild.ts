@@ -1,8 +1,10 @@
 /** Derives the rows of parts from the blocks, for `quorumq recover` and for the invariant checks. */
+
 import { assert } from "../../base/assert.ts";
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
 import { type Codec, encodeRow } from "../../base/codec.ts";
 import type { BlockRebuilder, PutRow } from "../../queue/module.ts";
+import { ownerIdOf } from "../../queue/owners.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { decodeBlock } from "../../queue/state/block-codec.ts";
 import { prefixes } from "../../queue/state/keys.ts";
@@ -32,7 +34,7 @@ export class BatchRebuilder implements BlockRebuilder {
   }
 
   add(block: TaskBlock): void {
-    if (!block.rules?.batch) return;
+    if (ownerIdOf(block, "batch") === null) return;
     const key = batchKeyOf(block);
     const part = this.parts.get(key) ?? { counts: emptyBatchCounts(), queues: [] };
     this.parts.set(key, part);

@@ -1,9 +1,10 @@
 /** Creates, changes and reads batches. */
+
 import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
+import { ownerErrorMessages } from "../../base/task/owner.ts";
 import { type TaskState, taskStates } from "../../base/task/state.ts";
 import { namedKey } from "../../queue/named-objects.ts";
-import { batchNotFoundMessage } from "../../router/batch-access.ts";
 import { invalidPriorityMessage, queueClosedMessage } from "../../router/create-batch.ts";
 import {
   mergePage,
@@ -46,7 +47,7 @@ export interface BatchView extends BatchRecordView {
 }
 
 const errors = {
-  not_found: batchNotFoundMessage,
+  not_found: ownerErrorMessages.not_found,
   already_settled: "the batch has already completed",
   precondition_failed: "the batch has not finished: cancel it first, or wait for its tasks",
   batch_closed: "the batch was canceled, by a request or because it was not closed in time",
@@ -198,7 +199,7 @@ function isHidden(snapshot: BatchSnapshot): boolean {
 
 function visible(snapshot: BatchSnapshot): BatchView {
   const view = viewOf(snapshot);
-  if (!view) throw new QueueError("not_found", batchNotFoundMessage);
+  if (!view) throw new QueueError("not_found", ownerErrorMessages.not_found);
   return view;
 }
 

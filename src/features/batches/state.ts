@@ -17,8 +17,8 @@ import { encodeRow, enumOf, field, listOf, recordOf } from "../../base/codec.ts"
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { fnvModOfString } from "../../base/fnv1a64.ts";
-import type { BatchMembers } from "../../queue/batch-members.ts";
 import { type NamedObject, NamedSet, namedKey, parseNamedKey } from "../../queue/named-objects.ts";
+import { type MoveSeries, type Owners, ownerIdOf } from "../../queue/owners.ts";
 import { type Pool, stringBytes } from "../../queue/pools.ts";
 import { isFinished, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
@@ -269,8 +269,8 @@ export function batchObjectBytes(key: string): number {
   return 450 + 2 * stringBytes(key);
 }
 
-export function batchKeyOf({ queue, rules }: TaskBlock): string {
-  return namedKey(queue.tenant.name, rules?.batch ?? "");
+export function batchKeyOf(block: TaskBlock): string {
+  return namedKey(block.queue.tenant.name, ownerIdOf(block, "batch") ?? "");
 }
 
 /** Returns the start of the keys of a part's index rows. The block key follows. */
@@ -280,7 +280,9 @@ export function batchBlocksPrefix(key: string): string {
 
 const noValue = Buffer.alloc(0);
 
-export class ShardBatches implements BatchMembers {
+export class ShardBatches implements Owners {
+  readonly kind = "batch";
+  readonly allowsCopies = true;
   readonly records = new NamedSet<StoredBatch>();
   readonly parts = new Map<string, BatchPart>();
   /** The records by `expiresMs`. */
@@ -291,6 +293,7 @@ export class ShardBatches implements BatchMembers {
   revision = 0;
   /** By home shard, the revision of the last dropped part. No older directive may create a part. */
   droppedRevisions: number[] = [];
+  /** The queues of future follow-up tasks. */
   readonly heldQueues = new Map<string, QueueNames>();
   private readonly state: State;
 
@@ -304,20 +307,21 @@ export class ShardBatches implements BatchMembers {
     return phase === "closed" ? errorCodes.batch_closed.number : errorCodes.not_found.number;
   }
 
-  countBlock(block: TaskBlock, change: 1 | -1): void {
+  blockDropped(block: TaskBlock): void {
     const part = this.changedPart(block);
-    part.counts.blocks += change;
-    const rowKey = batchBlocksPrefix(part.key) + block.key;
-    if (change < 0) {
-      this.state.overlay.remove(rowKey);
-      return;
-    }
-    this.state.overlay.put(rowKey, noValue);
+    part.counts.blocks--;
+    this.state.overlay.remove(batchBlocksPrefix(part.key) + block.key);
+  }
+
+  blockAdded(block: TaskBlock): void {
+    const part = this.changedPart(block);
+    part.counts.blocks++;
+    this.state.overlay.put(batchBlocksPrefix(part.key) + block.key, noValue);
     if (part.knownQueue !== block.queue.name) this.addQueue(part.key, block.queue.name);
     part.knownQueue = block.queue.name;
   }
 
-  countMoves(block: TaskBlock, from: number, to: number, count: number): void {
+  tasksMoved(block: TaskBlock, { from, to, count }: MoveSeries): void {
     const { row, counts } = this.changedPart(block);
     if (from === taskState.removed) row.total += count;
     else (counts.tasks[from] as number) -= count;
@@ -524,5 +528,5 @@ export class ShardBatches implements BatchMembers {
 }
 
 export function batchesOf(state: State): ShardBatches {
-  return state.batches as ShardBatches;
+  return state.owners.get("batch") as ShardBatches;
 }

@@ -16,12 +16,14 @@
  * feature level 6 so do the keys: they are read on demand and cached. Only *resident* keys are always
  * in memory: those that the leader job must advance, and the first blocked ones.
  */
+
 import { asBuffer, ByteReader, latin1Bytes } from "../../base/bytes.ts";
 import { encodeRow, field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import { homeShardOfKey } from "../../base/task/home-shard.ts";
 import type { ActiveState } from "../../queue/active-state.ts";
 import type { BlockedQueue, KeyOrder } from "../../queue/key-order.ts";
+import { ownerIdOf } from "../../queue/owners.ts";
 import { taskKeyOf } from "../../queue/rules.ts";
 import { col, isFinished, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { readU32, u32String, u64String } from "../../queue/state/keys.ts";
@@ -212,7 +214,7 @@ export class ShardKeyOrder implements KeyOrder, ActiveState {
     if (block.getOptional(col.POSITION, offset) === 0) {
       // An unfinished task from before the queue was ordered never takes a position.
       const isNew = from === taskState.removed || isFinished(from);
-      if (isLeaving || !isNew || block.rules?.workflow !== null) return false;
+      if (isLeaving || !isNew || ownerIdOf(block, "workflow") !== null) return false;
       if (block.queue.settings?.ordered !== true) return false;
       this.append(block, offset, key);
     }

@@ -7,10 +7,12 @@
  * An item's key is its position (u48). Positions start at 0 whenever the FIFO is empty, so that they
  * follow from the rows alone.
  */
+
 import { ByteReader } from "../../base/bytes.ts";
 import { encodeRow, enumOf, field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { BlockRebuilder, PutRow } from "../../queue/module.ts";
+import { ownerIdOf } from "../../queue/owners.ts";
 import { fixedSize } from "../../queue/pools.ts";
 import {
   col,
@@ -120,7 +122,7 @@ export function createStepHooks(state: State): StepHooks {
     beforeMove(block, offset, from, to) {
       const isLeaving = to === taskState.removed || isFinished(to);
       const isEnd = isLeaving && !isFinished(from);
-      if (isEnd && block.rules?.parent) reportToParent(state, block, offset, to);
+      if (isEnd && ownerIdOf(block, "parent")) reportToParent(state, block, offset, to);
       const number = stepNumberOf(block, offset);
       if (number === 0) return;
       let flags = stepFlagsOf(block, offset) & ~suspendedFlags;
@@ -146,7 +148,7 @@ function reportToParent(state: State, block: TaskBlock, offset: number, to: numb
   if (block.get(col.RESULT, offset) === parentCanceledResult) return;
   const outcome =
     to === taskState.removed ? purgedOutcome : outcomeOfChild(state, { block, offset }, to);
-  const parent = addressOfId(block.rules?.parent ?? "");
+  const parent = addressOfId(ownerIdOf(block, "parent") ?? "");
   const childId = idOfTask(state, block.key, offset);
   add(state, { kind: "report", number: 0, token: 0, childId, ...parent, ...outcome });
 }

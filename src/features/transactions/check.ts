@@ -2,6 +2,7 @@
  * Checks a transaction completely before anything changes: its conditions, and each operation against
  * the states that the earlier ones would leave. execute.ts relies on it.
  */
+
 import { constants } from "../../base/constants/index.ts";
 import { type ErrorCode, errorCodes } from "../../base/errors.ts";
 import { taskKeyIn } from "../../base/task/metadata.ts";
@@ -12,6 +13,7 @@ import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
 import { checkLease } from "../../queue/commands/settle.ts";
 import { storedRecords, updatedRecords } from "../../queue/commands/update.ts";
 import { fanOutOf } from "../../queue/footprint.ts";
+import { ownerIdOf } from "../../queue/owners.ts";
 import {
   col,
   isFinished,
@@ -122,7 +124,7 @@ export function isFollowedUp(block: TaskBlock, offset: number): boolean {
   const { rules, queue } = block;
   if (webhookOf(block) !== undefined || usesSteps(block, offset)) return true;
   if (rules === null) return false;
-  if ((rules.workflow ?? rules.unique ?? rules.batch) !== null) return true;
+  if (rules.owner !== null) return true;
   const isOrdered = queue.settings?.ordered === true || block.getOptional(col.POSITION, offset) > 0;
   return isOrdered && rules.fields.fairnessKey !== undefined;
 }
@@ -294,7 +296,7 @@ export class TransactionCheck {
   private move(task: PlannedTask, offset: number, to: number): Rejection | null {
     const { block } = task;
     if (task.hasMoved && block !== null && isFollowedUp(block, offset)) return movedTwice;
-    if (block?.rules?.workflow) this.hasMovedWorkflowTask = true;
+    if (block && ownerIdOf(block, "workflow")) this.hasMovedWorkflowTask = true;
     task.hasMoved = true;
     task.state = to;
     if (to === taskState.removed) task.block = null;
@@ -342,7 +344,7 @@ export class TransactionCheck {
   /** A workflow's guard judges by the other tasks' states, which must therefore be current. */
   private checkGuards({ block }: PlannedTask, offset: number): Rejection | null {
     if (block === null) return null;
-    if (block.rules?.workflow && this.hasMovedWorkflowTask) return redriveRejected;
+    if (ownerIdOf(block, "workflow") && this.hasMovedWorkflowTask) return redriveRejected;
     const groups = [{ block, offsets: [offset] }];
     const { state } = this;
     const isVetoed = state.guards.some((guard) => guard.veto(state, groups)(block, offset));

@@ -28,8 +28,9 @@ import {
   type QueueModule,
   recoverIfValid,
 } from "../../queue/module.ts";
+import { type Owners, ownerIdOf } from "../../queue/owners.ts";
 import { col, isQueued, type TaskBlock, taskState } from "../../queue/state/block.ts";
-import { followUpPrefixes, prefixes } from "../../queue/state/keys.ts";
+import { prefixes } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 import { enqueueTasks, moveTask, operations } from "../../queue/transition.ts";
 
@@ -73,7 +74,7 @@ interface Holder {
   readonly untilMs: number;
 }
 
-export const holderPrefix = followUpPrefixes.unique;
+export const holderPrefix = "u";
 
 /** Returns the key of a holder's row. */
 function holderKey({
@@ -173,7 +174,7 @@ const createUnique: CommandType<CreateUniqueCommand, UniqueResult> = {
 function retried({ tenant, queue, rule }: CreateUniqueCommand, block: TaskBlock): UniqueResult {
   const { rules } = block;
   const isSameQueue = block.queue.tenant.name === tenant && block.queue.name === queue;
-  if (!isSameQueue || rules?.unique !== rule.key)
+  if (!isSameQueue || rules?.owner?.kind !== "unique" || rules.owner.id !== rule.key)
     return resultOf(errorCodes.idempotency_conflict.number);
   const isReplacement = itemIn(rules.bytes, internalItems.replacement) !== null;
   return resultOf(0, block.key, isReplacement ? "replaced" : "created");
@@ -381,6 +382,19 @@ const guard: RedriveGuard<State> = {
   defers: () => false,
 };
 
+function createOwners(state: State): Owners {
+  return {
+    kind: "unique",
+    // A task holds its key only while it exists.
+    needsFinishedTasks: true,
+    blockDropped(block) {
+      const { tenant, name } = block.queue;
+      const key = ownerIdOf(block, "unique");
+      state.pendingFollowUps.add(`${holderPrefix}${tenant.name}\0${name}\0${key}`);
+    },
+  };
+}
+
 export const uniqueModule = {
   commands: [createUnique],
   rows: [
@@ -391,6 +405,7 @@ export const uniqueModule = {
   ],
   followUp,
   guard,
+  createOwners,
   check: checkHolders,
 } as const satisfies QueueModule;
 

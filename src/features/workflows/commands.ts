@@ -28,6 +28,7 @@ import { footprintOfCreation, footprintOfExtension, footprintOfRedrive } from ".
 import { workflowGuard } from "./guard.ts";
 import { checkWorkflows } from "./invariants.ts";
 import { type NewWorkflowTask, newTasksCodec, resolveGraph } from "./new-tasks.ts";
+import { createWorkflowOwners } from "./owners.ts";
 import {
   deadlineBytes,
   deadlinePool,
@@ -388,6 +389,7 @@ export const workflowModule = {
   leaderJob,
   followUp,
   guard: workflowGuard,
+  createOwners: createWorkflowOwners,
   check: checkWorkflows,
 } as const satisfies QueueModule;
 

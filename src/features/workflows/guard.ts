@@ -6,7 +6,7 @@
 import type { RedriveGuard, TaskGroup, Veto } from "../../queue/guard.ts";
 import { cancelReasonOf, col, type TaskBlock } from "../../queue/state/block.ts";
 import type { State } from "../../queue/state/state.ts";
-import { isFailure, type Workflow, type WorkflowMember, workflowId } from "./state.ts";
+import { isFailure, type Workflow, type WorkflowMember, workflowIdOf } from "./state.ts";
 import { loadWorkflow, missingWorkflowRows, prefetchWorkflow, readWorkflow } from "./store.ts";
 
 export const workflowGuard: RedriveGuard<State> = {
@@ -43,11 +43,6 @@ function vetoOf(
     [...selected].flatMap(([id, names]) => findRefused(blocks, flowOf(id), names)),
   );
   return (block, offset) => refused.size > 0 && refused.has(taskName(block.key, offset));
-}
-
-function workflowIdOf({ rules, queue }: TaskBlock): string | null {
-  const key = rules?.workflow ?? null;
-  return key === null ? null : workflowId(queue.tenant.name, key);
 }
 
 const taskName = (blockKey: string, offset: number): string => `${offset} ${blockKey}`;

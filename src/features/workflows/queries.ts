@@ -15,6 +15,7 @@ import { formatTaskId } from "../../base/task/id.ts";
 import { internalItems, withItem } from "../../base/task/metadata.ts";
 import { type TaskState, taskStates } from "../../base/task/state.ts";
 import type { ClaimedTasks } from "../../queue/command.ts";
+import { ownerIdOf } from "../../queue/owners.ts";
 import {
   cancelReasonOf,
   col,
@@ -320,7 +321,7 @@ export function withResults(
   claimed: ClaimedTasks,
   grant: Grant | Promise<Grant | null>,
 ): Grant | Promise<Grant | null> {
-  const key = claimed.block.rules?.workflow ?? null;
+  const key = ownerIdOf(claimed.block, "workflow");
   return key === null ? grant : addResults(shard, claimed, { key, given: grant });
 }
 

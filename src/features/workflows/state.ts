@@ -10,10 +10,10 @@
 
 import { asBuffer, ByteReader, ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
+import { ownerIdOf } from "../../queue/owners.ts";
 import { type Pool, type PoolLedger, stringBytes } from "../../queue/pools.ts";
-import { never, taskState } from "../../queue/state/block.ts";
+import { never, type TaskBlock, taskState } from "../../queue/state/block.ts";
 import { DueHeap, type DueItem } from "../../queue/state/due-heap.ts";
-import { followUpPrefixes } from "../../queue/state/keys.ts";
 import type { State } from "../../queue/state/state.ts";
 
 /**
@@ -230,7 +230,13 @@ export function workflowId(tenant: string, key: string): string {
   return `${tenant}\0${key}`;
 }
 
-export const definitionPrefix = followUpPrefixes.workflow;
+/** Returns the id of the workflow that the block's tasks belong to; null = none. */
+export function workflowIdOf(block: TaskBlock): string | null {
+  const key = ownerIdOf(block, "workflow");
+  return key === null ? null : workflowId(block.queue.tenant.name, key);
+}
+
+export const definitionPrefix = "W";
 export const progressPrefix = "w";
 export const deadlinePrefix = "d";
 

@@ -53,9 +53,9 @@ export function cancelTask(state: State, block: TaskBlock, offset: number): Canc
   return { kind: "canceled", code: 0, leaseToken: token, workerId };
 }
 
-/** A workflow revives the tasks that it canceled itself, unless a client has canceled them too. */
+/** An owner may revive the tasks that it canceled itself, unless a client has canceled them too. */
 function makeCancelFinal(state: State, block: TaskBlock, offset: number): void {
-  if (block.rules?.parent) return;
+  if (!state.ownersOf(block)?.revivesCanceled) return;
   if (cancelReasonOf(block.get(col.RESULT, offset)) === null) return;
   state.setResult(block, offset, 0);
   state.touch(block);

@@ -4,15 +4,11 @@ import { assert } from "../../base/assert.ts";
 import { ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
+import { originalOnlyFields } from "../../base/task/fields.ts";
 import { homeShardOfKey, homeShardOfQueue } from "../../base/task/home-shard.ts";
 import { derivedBlockKey, taskIdBytes } from "../../base/task/id.ts";
-import {
-  batchIdIn,
-  decodeMetadata,
-  encodeMetadata,
-  hasTag,
-  taskKeyIn,
-} from "../../base/task/metadata.ts";
+import { decodeMetadata, encodeMetadata, hasTag, taskKeyIn } from "../../base/task/metadata.ts";
+import { ownerIn } from "../../base/task/owner.ts";
 import {
   copyTargetOf,
   inheritsAttempts,
@@ -72,7 +68,7 @@ export function createForClient(state: State, command: CreateCommand, key: strin
   const code =
     checkQueueAccepts(state, command) ||
     checkHomeShard(state, command) ||
-    checkBatch(state, command);
+    checkOwner(state, command);
   if (code !== 0 && !state.block(key)) return rejected(state, code);
   return create(state, command, key);
 }
@@ -92,9 +88,9 @@ function checkHomeShard(state: State, { tenant, queue, rules }: CreateCommand): 
   return key === "" || homeShardOfKey(key, shards) === shard ? 0 : errorCodes.no_leader.number;
 }
 
-function checkBatch({ batches }: State, { tenant, rules }: CreateCommand): number {
-  const id = batchIdIn(rules);
-  return id === "" ? 0 : batches.checkOpen(tenant, id);
+function checkOwner({ owners }: State, { tenant, rules }: CreateCommand): number {
+  const owner = rules ? ownerIn(rules) : null;
+  return (owner && owners.get(owner.kind)?.checkOpen?.(tenant, owner.id)) ?? 0;
 }
 
 /** Returns whether `count` more task keys fit in memory. Most ordered keys also have a key queue. */
@@ -165,7 +161,7 @@ function addBlock(
     recordBytes: command.records.length,
   });
   state.addBlock(block);
-  if (rules?.batch) state.batches.countBlock(block, 1);
+  state.ownersOf(block)?.blockAdded?.(block);
   if (block.hasPayloadRow)
     state.overlay.put(block.payloadKey, inline ? noRecords : command.records);
   if (!isIndexedByCreation(block)) queue.addUnindexed(1, block.createdAt);
@@ -217,11 +213,11 @@ export function createBlock(
 
 /**
  * Copies a block to its queue's `copyTo` targets, in the same command and shard, so that the copies
- * exist if and only if the block does. Workflow, unique and child tasks are not copied.
+ * exist if and only if the block does. The tasks of most owners are not copied.
  */
-function createCopies(state: State, { queue, rules }: TaskBlock, command: CreateCommand): void {
-  if (rules !== null && (rules.workflow ?? rules.unique ?? rules.parent) !== null) return;
-  for (const text of queue.settings?.copyTo ?? []) {
+function createCopies(state: State, block: TaskBlock, command: CreateCommand): void {
+  if (block.rules?.owner && !state.ownersOf(block)?.allowsCopies) return;
+  for (const text of block.queue.settings?.copyTo ?? []) {
     const to = copyTargetOf(text);
     const { count, records } = to.tag === null ? command : withTag(command.records, to.tag);
     if (count === 0) continue;
@@ -238,13 +234,13 @@ export function createCopy(state: State, command: CreateCommand): void {
 }
 
 /**
- * Removes the original's webhook, batch and external id, and those of its settings that the copy's queue has itself. The
- * producer chose them for another queue.
+ * Removes the fields that apply only to the original, and those of its settings that the copy's queue
+ * has itself. The producer chose them for another queue.
  */
 function asCopyIn(state: State, command: CreateCommand): CreateCommand {
   const settings = state.findQueue(command.tenant, command.queue)?.settings ?? {};
   const replaced = queueSettingFields.map(({ name }) => name).filter((name) => name in settings);
-  const dropped: readonly string[] = ["webhook", "batchId", "externalId", ...replaced];
+  const dropped: readonly string[] = [...originalOnlyFields, ...replaced];
   const kept = (metadata: Buffer | null | undefined) => {
     const fields = Object.entries(metadata ? decodeMetadata(metadata) : {});
     return encodeMetadata(Object.fromEntries(fields.filter(([name]) => !dropped.includes(name))));

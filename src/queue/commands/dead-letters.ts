@@ -10,7 +10,7 @@
 
 import { asBuffer, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { type TaskFields, taskFields } from "../../base/task/fields.ts";
+import { originalOnlyFields, type TaskFields, taskFields } from "../../base/task/fields.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { decodeMetadata, encodeMetadata } from "../../base/task/metadata.ts";
 import { footprintOfBytes } from "../footprint.ts";
@@ -151,18 +151,10 @@ function copyToDeadLetterQueue(state: State, block: TaskBlock, dead: readonly nu
   createCopy(state, { kind: "create", key, requestHash: null, ...contents });
 }
 
-/** Drops the fields that apply only to the original task, such as its webhook. */
+/** Drops the fields that apply only to the original task, and its start deadline. */
 function copiedFields(fields: TaskFields): TaskFields {
-  const {
-    webhook,
-    startWithinSeconds,
-    workflowId,
-    workflowTask,
-    parentId,
-    batchId,
-    externalId,
-    ...kept
-  } = fields;
+  const { startWithinSeconds, ...kept } = fields;
+  for (const name of originalOnlyFields) delete kept[name];
   return kept;
 }
 

@@ -55,7 +55,7 @@ const reschedule: CommandType<RescheduleCommand, RedriveResult> = {
 };
 
 /**
- * Returns whether the task is ready or delayed. Tasks that wait for workflow dependencies cannot
+ * Returns whether the task is ready or delayed. Tasks that wait for their owner cannot
  * move.
  */
 function canReschedule(state: State, block: TaskBlock, offset: number, atMs: number): boolean {

@@ -237,12 +237,12 @@ class GroupSettler {
     this.transition.commit();
   }
 
-  /** A successful attempt is recorded only after an earlier one, or for a workflow's durations. */
+  /** A successful attempt is recorded only after an earlier one, or if the task's owner needs it. */
   private recordHistory(exception: Buffer | undefined): void {
     const { block, reader, state } = this;
     const { op, offset, bytes, errorFrom, errorTo } = reader;
     if (op === settleOps.complete) {
-      const isTimed = block.rules !== null && block.rules.workflow !== null;
+      const isTimed = state.ownersOf(block)?.recordsEveryAttempt;
       if (isTimed || (block.hasOptionalColumns && hasAttempts(block, offset))) {
         recordAttempt(state, block, offset, "completed", noError);
       }

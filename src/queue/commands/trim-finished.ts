@@ -48,9 +48,7 @@ export function keepAtMost(state: State, block: TaskBlock, offset: number, count
 }
 
 function isExempt(state: State, block: TaskBlock, offset: number): boolean {
-  const { rules } = block;
-  // A unique task holds its key only while it exists.
-  if (rules !== null && (rules.workflow ?? rules.unique) !== null) return true;
+  if (state.ownersOf(block)?.needsFinishedTasks) return true;
   if (block.get(col.DUE, offset) === never) return true;
   const isDead = block.get(col.STATE, offset) === taskState.dead;
   return isDead && pendingOffsets(state, block.key)?.includes(offset) === true;

@@ -90,20 +90,20 @@ export const columnCountMax = 24;
 /** The RESULT of a task whose lease expired. No result row is written for it. */
 export const leaseExpiredResult = 1;
 
-/** The RESULT of a workflow task that was canceled because a dependency failed. */
+/** The RESULT of a task that its owner canceled because a dependency failed. */
 export const predecessorFailedResult = 2;
 
 /** The RESULT of a task that was canceled with the task that waited for it. */
 export const parentCanceledResult = 3;
 
-/** Returns the error of a task that its workflow or parent canceled, given its RESULT; otherwise null. */
+/** Returns the error of a task that its owner canceled, given its RESULT; otherwise null. */
 export function cancelReasonOf(reference: number): string | null {
   if (reference === predecessorFailedResult) return "PREDECESSOR_FAILED";
   return reference === parentCanceledResult ? "PARENT_CANCELED" : null;
 }
 
 /**
- * The DUE of a workflow task that waits for its dependencies or is retained for its dependents. To
+ * The DUE of a task that its owner keeps waiting, or retains after it has finished. To
  * the indexes it is an ordinary time, in the year 10889. Its first two bytes sort before those that
  * end their key ranges.
  */
@@ -380,7 +380,7 @@ export const doneStates = [
 
 /**
  * Returns whether the task waits for other tasks. It is delayed indefinitely, and can be canceled
- * and purged like any other, but only its workflow makes it ready.
+ * and purged like any other, but only its owner makes it ready.
  */
 export function isWaiting(block: TaskBlock, offset: number): boolean {
   return block.get(col.STATE, offset) === taskState.delayed && block.get(col.DUE, offset) === never;

@@ -54,8 +54,6 @@ export const payloadPrefixes = [prefixes.legacyPayload, prefixes.payload] as con
  * retention by count have no rows: their follow-ups read lists of tasks.
  */
 export const followUpPrefixes = {
-  workflow: "W",
-  unique: "u",
   webhook: "w",
   retention: "!",
 } as const;

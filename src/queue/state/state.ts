@@ -17,12 +17,13 @@ import { asBuffer, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
+import type { OwnerKind } from "../../base/task/owner.ts";
 import type { ActiveState } from "../active-state.ts";
-import { type BatchMembers, noBatchMembers } from "../batch-members.ts";
 import type { Settings } from "../command.ts";
 import type { RedriveGuard } from "../guard.ts";
 import { type KeyOrder, noKeyOrder } from "../key-order.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
+import type { Owners } from "../owners.ts";
 import { type ModuleState, PoolLedger, queuePool } from "../pools.ts";
 import { effectiveSettings } from "../rules.ts";
 import { Activities } from "./activity.ts";
@@ -39,7 +40,7 @@ import {
 import { decodeBlock } from "./block-codec.ts";
 import { DueIndex } from "./due-index.ts";
 import { EventLogs } from "./event-log.ts";
-import { followUpPrefixes, prefixes, u32String, u64String } from "./keys.ts";
+import { prefixes, u32String, u64String } from "./keys.ts";
 import { Overlay } from "./overlay.ts";
 import { addOverridden } from "./priority-overrides.ts";
 import { clearClaimable, Queue, queueBytes, setClaimable, Tenant, tenantBytes } from "./queue.ts";
@@ -131,8 +132,8 @@ export class State {
   /** The keys of ranges that were loaded for the current command, by the start of the range. */
   readonly loadedRanges = new Map<string, readonly string[]>();
   /**
-   * The row keys of workflows, unique keys and ordered keys whose tasks finished, were redriven or
-   * were removed. `Applier.runFollowUps` processes them before the next command.
+   * The keys of the objects whose tasks finished, ran again or were removed (`FollowUp`).
+   * `Applier.runFollowUps` processes them before the next command.
    */
   readonly pendingFollowUps = new Set<string>();
   /** Tasks with a webhook that finished in the current command (on-finish.ts). */
@@ -171,8 +172,10 @@ export class State {
   order: KeyOrder = noKeyOrder;
   /** The hooks of steps and child tasks. Set once, by the registry. */
   steps: StepHooks = noStepHooks;
-  /** The tasks that belong to batches. Set once, by the registry. */
-  batches: BatchMembers = noBatchMembers;
+  /** The features whose objects own tasks. Set once, by the registry. */
+  readonly owners = new Map<OwnerKind, Owners>();
+  /** Their `heldQueues`. */
+  readonly heldQueues: NonNullable<Owners["heldQueues"]>[] = [];
   /**
    * The names of closed queues (commands/closed-queues.ts); null if there are none, so that a
    * create pays only one comparison.
@@ -346,30 +349,14 @@ export class State {
     this.dirtyTenants.add(tenant);
   }
 
-  /** Reports that tasks of the block finished. */
-  finished(block: TaskBlock): void {
-    if (block.rules !== null) this.followUpWorkflow(block);
-    this.events.finished(block);
-  }
-
-  /** Schedules the follow-up of the block's workflow, if it has one. */
-  followUpWorkflow({ rules, queue }: TaskBlock): void {
-    if (rules === null || rules.workflow === null) return;
-    this.pendingFollowUps.add(
-      `${followUpPrefixes.workflow}${queue.tenant.name}\0${rules.workflow}`,
-    );
+  /** Returns the hooks of the block's owner, if it has one. */
+  ownersOf({ rules }: TaskBlock): Owners | undefined {
+    return rules?.owner ? this.owners.get(rules.owner.kind) : undefined;
   }
 
   /** Drops a block whose last task was removed, together with its rows. */
   dropBlock(block: TaskBlock): void {
-    if (block.rules !== null) this.followUpWorkflow(block);
-    if (block.rules !== null && block.rules.unique !== null) {
-      const { tenant, name } = block.queue;
-      this.pendingFollowUps.add(
-        `${followUpPrefixes.unique}${tenant.name}\0${name}\0${block.rules.unique}`,
-      );
-    }
-    if (block.rules?.batch) this.batches.countBlock(block, -1);
+    this.ownersOf(block)?.blockDropped?.(block);
     this.blocks.delete(block.key);
     this.blockBytes -= block.memoryBytes;
     // A block that was never saved has no row. The next checkpoint skips it because it has no
@@ -604,9 +591,7 @@ export class State {
    */
   retentionEnd(block: TaskBlock, state: number, retentionMs?: number): number {
     assert(isFinished(state), "retention of a finished task", state);
-    // A workflow's tasks are removed together, some time after the last one has finished.
-    if (block.rules !== null && block.rules.workflow !== null) return never;
-    if (block.rules?.batch && this.batches.retains(block)) return never;
+    if (this.ownersOf(block)?.retains?.(block)) return never;
     const { deadRetentionMs, doneRetentionMs } = effectiveSettings(this.settings, block);
     const length = retentionMs ?? (state === taskState.dead ? deadRetentionMs : doneRetentionMs);
     const step = length >= 3_600_000 ? 60_000 : 1_000;

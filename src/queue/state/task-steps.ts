@@ -44,7 +44,7 @@ export function stepFlagsOf(block: TaskBlock, offset: number): number {
 
 /** Returns whether the task has steps or a parent. */
 export function usesSteps(block: TaskBlock, offset: number): boolean {
-  if (block.rules !== null && block.rules.parent !== null) return true;
+  if (block.rules?.owner?.kind === "parent") return true;
   return block.hasOptionalColumns && block.getOptional(col.STEPS, offset) > 0;
 }
 

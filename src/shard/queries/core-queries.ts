@@ -4,8 +4,10 @@ import { enumOf, field, jsonOf, listOf, nullable, optional, recordOf } from "../
 import { constants } from "../../base/constants/index.ts";
 import { firstByName } from "../../base/fair-scheduler.ts";
 import { contentBytesOf } from "../../base/task/grant.ts";
+import type { TaskOwner } from "../../base/task/owner.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { changesAfter, settingsVersionOf } from "../../queue/commands/settings-log.ts";
+import { findHidden } from "../../queue/owners.ts";
 import { errorGroupsQuery } from "./error-groups.ts";
 import { recentDeadQuery } from "./failing-queues.ts";
 import {
@@ -196,14 +198,13 @@ export const existingBlocksQuery: Query<{ tenant: string; keys: readonly string[
     }),
 };
 
-/** Returns those of the batches that use a queue which is not allowed. */
-export const hiddenBatchesQuery: Query<
-  { tenant: string; ids: readonly string[]; allowed: readonly string[] },
-  string[]
+/** Returns for each owner whether it uses a queue which is not allowed. */
+export const hiddenOwnersQuery: Query<
+  { tenant: string; owners: readonly TaskOwner[]; allowed: readonly string[] },
+  boolean[]
 > = {
-  name: "hiddenBatches",
-  run: ({ state }, { tenant, ids, allowed }) =>
-    ids.filter((id) => state.batches.isHidden(tenant, id, allowed)),
+  name: "hiddenOwners",
+  run: ({ state }, { tenant, owners, allowed }) => findHidden(state, tenant, owners, allowed),
 };
 
 /** Reads the last version of the settings log that the shard has applied. */
@@ -253,7 +254,7 @@ export const coreQueries: readonly Query[] = [
   taskHistoryQuery,
   versionTagQuery,
   existingBlocksQuery,
-  hiddenBatchesQuery,
+  hiddenOwnersQuery,
   newestQuery,
   errorGroupsQuery,
   recentDeadQuery,
