@@ -91,6 +91,19 @@ function pureSources(): Set<Source> {
 }
 
 describe("code", () => {
+  test("the core names no workflow, batch or single-shard queue outside the shared tables", () => {
+    const core = /^src\/(.+\/)?(base|queue|shard|router|raft|storage|transport)\//;
+    const tables =
+      /\/base\/(constants\/|errors\.ts|task\/(fields|home-shard|metadata|owner|queue-settings|references)\.ts)/;
+    const names = /workflow|single.?shard|batchId|"batch"|batch_closed|eventLog|maxCompleted/gi;
+    const files = inSrc.filter(({ path }) => core.test(path) && !tables.test(path));
+    assert.ok(files.some(({ path }) => path.endsWith("queue/transition.ts")));
+    const found = files.flatMap(({ path, code }) =>
+      (code.match(names) ?? []).map((name) => `${path}: ${name}`),
+    );
+    assert.deepEqual(found, []);
+  });
+
   test("the core and the features' state machines are deterministic and synchronous", () => {
     const pure = [...pureSources()];
     assert.ok(pure.some(({ path }) => path.startsWith("src/features/")));

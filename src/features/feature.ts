@@ -7,7 +7,7 @@ import type { ClusterMap, PlacementStore } from "../cluster/placement/cluster-ma
 import type { Config, ConfigFiles } from "../config/config.ts";
 import type { HttpRoute } from "../edge/http/route.ts";
 import type { QueueModule } from "../queue/module.ts";
-import type { Admin } from "../router/admin/admin.ts";
+import type { Admin, QueueSettingsCheck } from "../router/admin/admin.ts";
 import type { NodeDescription } from "../router/admin/cluster-status.ts";
 import type { HealthCheck, Job } from "../router/periodic-job.ts";
 import type { ShardClient } from "../router/shard-client.ts";
@@ -57,6 +57,9 @@ export interface Feature<Service = unknown> {
 
   /** Finds problems in the feature's state that need an operator. Called every few seconds. */
   checkHealth?(context: FeatureContext): ReturnType<HealthCheck>;
+
+  /** Called before a client's change of a queue's settings is submitted. */
+  readonly checkQueueSettings?: QueueSettingsCheck;
 
   readonly shardHooks?: ShardHooks;
 

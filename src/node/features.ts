@@ -43,3 +43,4 @@ export const features: readonly Feature[] = [
 export const moduleRegistry = new ModuleRegistry(features.flatMap(({ modules }) => modules));
 export const featureQueries = features.flatMap(({ queries = [] }) => queries);
 export const shardHooks = features.flatMap((feature) => feature.shardHooks ?? []);
+export const settingsChecks = features.flatMap((feature) => feature.checkQueueSettings ?? []);

@@ -8,7 +8,7 @@ import { AdminRouter } from "../router/admin/admin-router.ts";
 import { BulkRouter } from "../router/admin/bulk-actions.ts";
 import { ShardClient } from "../router/shard-client.ts";
 import { forwardingRouter, type ShardRouter, trackingRouter } from "../router/shard-router.ts";
-import { features } from "./features.ts";
+import { features, settingsChecks } from "./features.ts";
 
 export interface PortsDeps extends Omit<FeatureContext, "shards" | "router" | "admin"> {
   readonly network: Network | null;
@@ -42,6 +42,7 @@ function servicesOf(router: ShardRouter, deps: PortsDeps, needed: typeof feature
   const admin = new AdminRouter({
     ...deps,
     shards,
+    settingsChecks,
     tenants: config.tenants,
     peers: () => network?.transport.peers() ?? [],
     placement: () => network?.map.table ?? null,

@@ -5,14 +5,7 @@
 import { assert } from "../base/assert.ts";
 import { asBuffer, ByteWriter } from "../base/bytes.ts";
 import type { ModuleRegistry } from "./registry.ts";
-import {
-  col,
-  doneStates,
-  isFinished,
-  isPending,
-  type TaskBlock,
-  taskState,
-} from "./state/block.ts";
+import { col, doneStates, isPending, type TaskBlock, taskState } from "./state/block.ts";
 import { decodeBlock, encodeBlock } from "./state/block-codec.ts";
 import { blockKeyFrom } from "./state/due-index.ts";
 import {
@@ -28,9 +21,7 @@ import {
 } from "./state/keys.ts";
 import { readyByPriority } from "./state/priority-overrides.ts";
 import type { Queue } from "./state/queue.ts";
-import { numberInRank, rankOfSeq } from "./state/ranks.ts";
 import { ReadyList, ReadyWindows } from "./state/ready-list.ts";
-import { encodeSectionRow, sectionKeyOf } from "./state/section-index.ts";
 import { resultKey, type State } from "./state/state.ts";
 import { historyKeys } from "./state/task-history.ts";
 import { diagnosticCountsOf, failureKeys } from "./state/time-indexes.ts";
@@ -48,7 +39,7 @@ const ownPrefixes: ReadonlySet<string> = new Set([
   prefixes.dead,
   prefixes.history,
   prefixes.failure,
-  prefixes.section,
+  prefixes.index,
 ]);
 
 /**
@@ -121,7 +112,6 @@ export function checkInvariants(state: State, rows: Rows, registry: ModuleRegist
     assert(block.live > 0, "a stored block has live tasks", key.length);
     wanted.add(key);
     wantRows(state, block, wanted);
-    checkIndexed(state, block, rows);
     (counts.get(block.queue.id) as Counts).add(block);
   }
   for (const key of wanted) assert(rows.has(key), "a required row exists", nameOf(key));
@@ -135,7 +125,6 @@ export function checkInvariants(state: State, rows: Rows, registry: ModuleRegist
     // Leases from before the process started are not counted.
     assert(held >= 0 && held <= queue.leased, "leases counted by age", held, queue.leased);
     checkWindows(queue, rows);
-    checkSections(state, queue, counts.get(queue.id) as Counts);
   }
   checkDue(state, rows);
   for (const module of registry.modules) module.check?.(state, rows);
@@ -153,18 +142,8 @@ class Counts {
   completed = 0;
   failed = 0;
   unindexed = 0;
-  ranked = 0;
-  /** The positions of the indexed tasks that are completed, and of the other finished ones. */
-  readonly positions = { completed: [] as number[], failed: [] as number[] };
 
   add(block: TaskBlock): void {
-    for (let i = 0; i < block.count; i++) {
-      const position = block.getOptional(col.INDEX_POSITION, i);
-      const current = block.get(col.STATE, i);
-      if (position > 0 && rankOfSeq(block.get(col.SEQ, i)) > 0) this.ranked++;
-      if (position === 0 || !isFinished(current)) continue;
-      this.positions[current === taskState.completed ? "completed" : "failed"].push(position);
-    }
     const more = diagnosticCountsOf(block);
     assert(more.untilMs <= block.queue.unindexedUntilMs, "time of unindexed tasks", more.untilMs);
     for (const name of diagnosticCounts) this[name] += more[name];
@@ -205,50 +184,12 @@ function wantRows(state: State, block: TaskBlock, wanted: Set<string>): void {
     if (current === taskState.dead)
       wanted.add(prefixes.dead + u32String(block.queue.id) + block.key);
     for (const key of [...historyKeys(block, i), ...failureKeys(block, i)]) wanted.add(key);
-    const sectionKey = sectionKeyOf(block, i);
-    if (sectionKey !== null) wanted.add(sectionKey);
+    const isIndexed = block.getOptional(col.INDEX_POSITION, i) > 0;
+    assert(!isIndexed || block.queue.index !== null, "an indexed task's queue has an index", i);
+    const [indexKey] = state.indexOf(block.queue)?.rowOf(block, i) ?? [];
+    if (indexKey !== undefined) wanted.add(indexKey);
     const result = block.get(col.RESULT, i);
     if (result >= 256) wanted.add(resultKey(Math.floor(result / 256)));
-  }
-}
-
-/** Checks the block's tasks that are in the index of a single-shard queue. */
-function checkIndexed(state: State, block: TaskBlock, rows: Rows): void {
-  const { sections } = block.queue;
-  for (let i = 0; i < block.count; i++) {
-    if (block.getOptional(col.INDEX_POSITION, i) === 0) continue;
-    assert(sections !== null, "an indexed task's queue has sections", block.queue.name);
-    const key = sectionKeyOf(block, i);
-    const row = key === null ? undefined : rows.get(key);
-    assert(!row || encodeSectionRow(block, i).equals(row), "an index row points to its task", i);
-    const seq = block.get(col.SEQ, i);
-    if (seq === 0) continue;
-    const rank = block.get(col.RANK, i);
-    assert(rankOfSeq(seq) === rank, "a sequence encodes the rank", seq, rank);
-    const isAlone = block.findReady(seq, 0) === i && block.findReady(seq, i + 1) < 0;
-    assert(isAlone, "an indexed task has a ready row of its own", seq);
-    const number = numberInRank(seq);
-    const isIssued =
-      rank === 0
-        ? Math.abs(number) < state.counters.nextSeq
-        : sections.hasWrapped || (number <= sections.back && -number <= sections.front);
-    assert(isIssued, "no later task gets the same sequence", rank, number);
-  }
-}
-
-function checkSections(state: State, queue: Queue, counts: Counts): void {
-  const { sections } = queue;
-  if (sections === null) return;
-  assert(sections.ranked === counts.ranked, "ranked", sections.ranked, counts.ranked);
-  assert(!sections.hasExcess || state.untrimmed.has(queue), "an excess is scheduled", queue.name);
-  for (const name of ["completed", "failed"] as const) {
-    const { head, next, count, excess, excessEnd } = sections[name];
-    const positions = counts.positions[name].filter((position) => position >= head);
-    assert(positions.length === count, "tasks from the head on", name, positions.length, count);
-    const isBelowNext = positions.every((position) => position < next);
-    assert(isBelowNext && head <= next, "the next position is unused", name, head, next);
-    const removable = positions.filter((position) => position < excessEnd).length;
-    assert(excess <= removable, "an excess has its tasks", name, excess, removable);
   }
 }
 

@@ -16,6 +16,7 @@ import type { Footprint, JobAdmission } from "./footprint.ts";
 import type { RedriveGuard } from "./guard.ts";
 import type { KeyOrder } from "./key-order.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
+import type { TaskObserver } from "./observer.ts";
 import type { Owners } from "./owners.ts";
 import type { Growth, MemoryUse, ReducedCommand } from "./pools.ts";
 import type { Prefetch } from "./prefetch.ts";
@@ -23,6 +24,7 @@ import type { TaskBlock } from "./state/block.ts";
 import type { Queue } from "./state/queue.ts";
 import type { State, WallPositions } from "./state/state.ts";
 import type { StepHooks } from "./state/task-steps.ts";
+import type { TaskIndex } from "./task-index.ts";
 
 /** Any command or result. */
 export interface Kinded {
@@ -207,6 +209,10 @@ export interface QueueModule {
   readonly createStepHooks?: (state: State) => StepHooks;
   /** Creates the hooks for the tasks that the module's objects own (owners.ts). */
   readonly createOwners?: (state: State) => Owners;
+  /** Creates the index of a shard's tasks (task-index.ts). At most one module provides this. */
+  readonly createTaskIndex?: (state: State) => TaskIndex;
+  /** Creates the hooks for the tasks of queues whose settings ask for them (observer.ts). */
+  readonly createObserver?: (state: State) => TaskObserver;
   readonly createRebuilder?: (put: PutRow) => BlockRebuilder;
   /** Called after the settings of a queue have been replaced. */
   settingsChanged?(state: State, queue: Queue): void;

@@ -242,7 +242,8 @@ export function interleaveTenants<T>(
 }
 
 /** A module's in-memory state in one shard (`State.moduleState`). */
-export interface ModuleState<T> {
+export interface ModuleState<T, Host = unknown> {
   readonly memory: MemoryUse;
-  create(ledger: PoolLedger): T;
+  /** @param state - the `State`, which cannot be imported here */
+  create(ledger: PoolLedger, state: Host): T;
 }

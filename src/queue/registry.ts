@@ -21,7 +21,6 @@ import { closedQueuesModule } from "./commands/closed-queues.ts";
 import { createdCodec } from "./commands/create.ts";
 import { deadLetterModule } from "./commands/dead-letters.ts";
 import { dropIdleQueuesModule } from "./commands/drop-idle-queues.ts";
-import { eventLogModule } from "./commands/event-log.ts";
 import { queueSettingsModule } from "./commands/queue-settings.ts";
 import { redriveModule } from "./commands/redrive.ts";
 import { rescheduleModule } from "./commands/reschedule.ts";
@@ -31,7 +30,6 @@ import { settledCodec } from "./commands/settle.ts";
 import { sharedSlotsModule } from "./commands/shared-slots.ts";
 import { timeAnchorModule } from "./commands/time-anchor.ts";
 import { timedPauseModule } from "./commands/timed-pause.ts";
-import { trimFinishedModule } from "./commands/trim-finished.ts";
 import { updateModule } from "./commands/update.ts";
 import { wallClockModule } from "./commands/wall-clock.ts";
 import type { LimiterHost, Limiters } from "./limiters.ts";
@@ -55,8 +53,6 @@ const coreModules = [
   timeAnchorModule,
   wallClockModule,
   sharedSlotsModule,
-  eventLogModule,
-  trimFinishedModule,
 ] as const;
 
 /**
@@ -168,12 +164,14 @@ export class ModuleRegistry {
     const state = new State(isEmpty, this.createLimiters);
     state.guards = this.modules.flatMap(({ guard }) => guard ?? []);
     state.settingsHooks = this.modules.flatMap(({ settingsChanged }) => settingsChanged ?? []);
+    state.observers = this.modules.flatMap(({ createObserver }) => createObserver?.(state) ?? []);
     state.wallPositions = this.modules.flatMap(({ wallPositions }) => wallPositions ?? []);
-    for (const { createKeyOrder, createStepHooks, createOwners } of this.modules) {
+    for (const { createKeyOrder, createStepHooks, createOwners, createTaskIndex } of this.modules) {
       state.order = createKeyOrder?.(state) ?? state.order;
       const owners = createOwners?.(state);
       if (owners) state.owners.set(owners.kind, owners);
       if (owners?.heldQueues) state.heldQueues.push(owners.heldQueues);
+      state.index = createTaskIndex?.(state) ?? state.index;
       state.steps = createStepHooks?.(state) ?? state.steps;
     }
     return state;

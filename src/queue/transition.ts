@@ -5,6 +5,7 @@
  * and the follow-ups of the tasks' owners. docs/internals/transitions.md has the table of
  * operations against features.
  */
+
 import { assert } from "../base/assert.ts";
 import type { TaskGroup } from "./guard.ts";
 import type { LeaseOutcome } from "./limiters.ts";
@@ -22,28 +23,19 @@ import {
   type TaskBlock,
   taskState,
   untilItsTurn,
-  untilResumed,
 } from "./state/block.ts";
-import { endExemption, retainByCount } from "./state/count-retention.ts";
 import type { DueIndex } from "./state/due-index.ts";
 import { onTaskFinished } from "./state/on-finish.ts";
-import { storedOutcome } from "./state/outcome.ts";
-import type { QueueSections } from "./state/queue-sections.ts";
-import {
-  enterSection,
-  leaveSection,
-  nextIndexPosition,
-  nextReadySeq,
-} from "./state/section-index.ts";
 import type { State } from "./state/state.ts";
 import { dropHistory } from "./state/task-history.ts";
 import { usesSteps } from "./state/task-steps.ts";
 import { indexFailure, isIndexedByCreation, unindexFailure } from "./state/time-indexes.ts";
 import { wallDueBase } from "./state/wall-time.ts";
+import type { TaskIndex } from "./task-index.ts";
 
 /** A reason for a task to change state, with the moves that it allows and their side effects. */
 export interface Operation {
-  /** Its name in a queue's event log; null = not logged. Defaults to its name in `operations`. */
+  /** The name under which observers report it; null = they do not. Defaults to its name in `operations`. */
   readonly logName: string | null;
   /** Bit masks: bit s stands for `taskState` value s. */
   readonly from: number;
@@ -67,7 +59,7 @@ export interface Operation {
   readonly isImport: boolean;
 }
 
-/** What a command adds to the moves of a `Transition`. They apply only in a single-shard queue. */
+/** What a command adds to the moves of a `Transition`. They apply only in a queue with an index. */
 export interface MoveOptions {
   /** Whether a task that becomes ready goes before the others of its priority and rank. */
   readonly front?: boolean | undefined;
@@ -187,7 +179,7 @@ export class Transition {
   /** The ready row that the moved tasks enter, and their number. */
   private readySeq = 0;
   private readyCount = 0;
-  /** In a single-shard queue: the tasks that become ready, each in a row of its own. */
+  /** In a queue with an index: the tasks that become ready, each in a row of its own. */
   private placed: number[] | null = null;
   private deadChange = 0;
   private hasFinished = false;
@@ -291,18 +283,19 @@ export class Transition {
     const { block, state } = this;
     const dueMs = isFinished(to) ? this.retentionEnd(offset, to) : untilMs;
     this.extendSeries(operation, offset, from, to, dueMs);
-    if (block.queue.settings?.eventLogSize) this.logMove(operation, offset, from, to, dueMs);
+    if (block.queue.observers !== 0) this.reportMove(operation, offset, from, to, dueMs);
     const needsHooks = block.queue.limiter !== null || operation.revokesLease;
     if (from === leased && needsHooks) this.endLease(operation, offset);
     if (block.hasOptionalColumns) this.indexStartDeadline(offset, -1);
     const hasOptions = block.rules !== null || block.hasOptionalColumns;
     if (hasOptions && usesSteps(block, offset)) state.steps.beforeMove(block, offset, from, to);
     if (isFailedOrDead(from)) unindexFailure(state, block, offset);
-    const { sections, settings } = block.queue;
-    const isIndexed = sections !== null && settings?.singleShard === true;
-    // Before the task leaves its section, which may restart the counters at the number that it has.
-    const seq = to === ready ? this.nextSeq(offset, isIndexed) : 0;
-    if (sections !== null) leaveSection(state, block, offset);
+    const { queue } = block;
+    const { settings } = queue;
+    const index = queue.index?.isEnabled ? state.index : null;
+    // Before the task leaves the index, which may restart the counters at the number that it has.
+    const seq = to === ready ? this.nextSeq(offset, index) : 0;
+    state.indexOf(queue)?.leave(block, offset);
     if (to === removed) {
       this.remove(offset);
       return;
@@ -313,7 +306,7 @@ export class Transition {
     block.set(col.UPDATED, offset, state.counters.timeMs);
     if (isQueued(to)) block.set(col.WORKER, offset, 0);
     if (operation.attempts !== "keep") this.changeAttempts(operation, offset);
-    if (isIndexed) this.addToIndex(sections, operation, offset, to);
+    index?.enter(block, offset, operation.event);
     // A held task has no start deadline, whichever operation moved it.
     if (block.hasOptionalColumns || block.rules !== null || settings !== null) {
       if (operation.startDeadline !== "keep" || untilMs === untilItsTurn) {
@@ -324,46 +317,31 @@ export class Transition {
     if (isFailedOrDead(to)) indexFailure(state, block, offset);
     if (!isFinished(to) || (block.rules === null && settings === null)) return;
     if (!operation.isImport) onTaskFinished(state, block, offset);
-    if (settings !== null) retainByCount(state, block, offset);
+    for (const observer of state.observersOf(queue)) observer.taskFinished?.(block, offset);
   }
 
   /** Returns the sequence number of the ready row that a task enters. */
-  private nextSeq(offset: number, isIndexed: boolean): number {
-    if (!isIndexed) {
+  private nextSeq(offset: number, index: TaskIndex | null): number {
+    if (index === null) {
       if (this.readyCount++ === 0) this.readySeq = this.state.nextSeq();
       return this.readySeq;
     }
     if (this.placed === null) this.placed = [offset];
     else this.placed.push(offset);
-    return nextReadySeq(this.state, this.block, offset, this.options?.front === true);
+    return index.nextReadySeq(this.block, offset, this.options?.front === true);
   }
 
-  /** Writes the columns and the index row that only a single-shard queue has. */
-  private addToIndex(sections: QueueSections, { event }: Operation, offset: number, to: number) {
+  private reportMove(
+    operation: Operation,
+    offset: number,
+    from: number,
+    to: number,
+    dueMs: number,
+  ) {
     const { block, state } = this;
-    state.setOptional(block, col.INDEX_POSITION, offset, nextIndexPosition(state, sections, to));
-    enterSection(state, block, offset);
-    if (to === leased) block.set(col.STARTED_AT, offset, state.counters.timeMs);
-    if (event === "lease_expired")
-      block.set(col.EXPIRED_LEASES, offset, block.get(col.EXPIRED_LEASES, offset) + 1);
-  }
-
-  /** The command has already stored the result or error of a task that finishes. */
-  private logMove(operation: Operation, offset: number, from: number, to: number, dueMs: number) {
-    const { block, state } = this;
-    if (operation.logName === null) return;
-    const outcome = isFinished(to) ? storedOutcome(state, block.get(col.RESULT, offset)) : null;
-    state.eventLogs.append(block.queue, {
-      operation: operation.logName,
-      block,
-      offset,
-      from,
-      to,
-      runAtMs: to === delayed && dueMs < untilResumed ? state.wall.ofDue(dueMs) : 0,
-      result: outcome?.result,
-      error: outcome?.error,
-      data: this.options?.eventData,
-    });
+    const move = { name: operation.logName, from, to, dueMs, data: this.options?.eventData };
+    for (const observer of state.observersOf(block.queue))
+      observer.beforeMove?.(block, offset, move);
   }
 
   /** A finished task that keeps its position blocks its key, and must not expire meanwhile. */
@@ -382,7 +360,7 @@ export class Transition {
     this.index(block.get(col.STATE, offset), dueMs, 1);
     block.set(col.DUE, offset, dueMs);
     if (before === never && isFinished(block.get(col.STATE, offset)))
-      endExemption(this.state, block, offset);
+      this.state.releaseTask(block, offset);
   }
 
   /** Updates the indexes and counts. The transition must not be used afterwards. */

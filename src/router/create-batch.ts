@@ -2,7 +2,7 @@
  * Builds the creates of one frame. Tasks with the same queue and priority are encoded immediately
  * into drafts of up to 256 tasks. A task with an idempotency key, or a run with the client's id, becomes
  * a separate command. The tasks of one `key` go to its home shard, in the order of the frame.
- * Those of a single-shard queue go to the home shard of the queue, whatever their key or run id.
+ * Those of a queue that requires a shard (`requiredShardOf`) go there, whatever their key or run id.
  */
 
 import { assert } from "../base/assert.ts";
@@ -10,7 +10,7 @@ import { asBuffer, ByteWriter } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import { codeOfNumber, errorCodes, QueueError } from "../base/errors.ts";
 import type { WorkStep } from "../base/fair-scheduler.ts";
-import { homeShardOfKey, homeShardOfQueue } from "../base/task/home-shard.ts";
+import { homeShardOfKey, requiredShardOf } from "../base/task/home-shard.ts";
 import {
   blockKeyBytes,
   isDerivedBlock,
@@ -84,7 +84,7 @@ class Group {
   items: number[] = [];
   /** The tasks' key; "" = none. */
   readonly key: string;
-  /** The home shard of their queue, if it is a single-shard queue among several shards. */
+  /** The shard that their queue requires, if there are several. */
   queueHome: number | null = null;
   /** Set for a task with an idempotency key. */
   idempotent: IdempotentCreate | null = null;
@@ -154,7 +154,7 @@ export class CreateBatchBuilder implements CreateBatch {
   private hasIds = false;
   private hasUnkeyed = false;
   private readonly traces: BatchTraces | null;
-  /** The queues of a restricted token, and the batches that its tasks name. */
+  /** The queues of a restricted token, and the owners that its tasks name. */
   private readonly queues: ReadonlySet<string> | null;
   private access: OwnerAccess | null = null;
   /** The metadata of the last task, and its rules. Consecutive tasks often share them. */
@@ -258,7 +258,7 @@ export class CreateBatchBuilder implements CreateBatch {
     const { idempotentIds, shardCount } = this.deps;
     const baseId = keyedTaskId(this.tenant, idempotencyKey);
     const home = group.queueHome;
-    // A repeat in a single-shard queue goes to the same shard, so the others need not be asked.
+    // If the queue requires a shard, a repeat goes to the same shard, so the others need not be asked.
     const key = home === null ? group.key : "";
     const id =
       home === null ? idempotentIds.newId(baseId, key) : keyedIdIn(baseId, home, shardCount);
@@ -430,7 +430,7 @@ export class CreateBatchBuilder implements CreateBatch {
     return keepsKeyOrder(queue, (name) => this.deps.queueSettings(this.tenant, name));
   }
 
-  /** Returns the shard for tasks without an id. Ordered and single-shard queues have no alternative. */
+  /** Returns the shard for tasks without an id. Their queue or its order may leave no alternative. */
   private targetOf(group: Group, bytes: number): ShardTarget {
     const { routes } = this.deps;
     const home = group.queueHome ?? this.homeOf(group);
@@ -503,11 +503,11 @@ export class CreateBatchBuilder implements CreateBatch {
   }
 }
 
-/** Returns the home shard of a single-shard queue; null for any other, or if there is one shard. */
+/** Returns the shard that a queue requires; null if it requires none, or if there is one shard. */
 export function queueHomeOf(deps: CreateDeps, tenant: string, queue: string): number | null {
   const { shardCount } = deps;
-  if (shardCount === 1 || !deps.queueSettings(tenant, queue)?.singleShard) return null;
-  return homeShardOfQueue(tenant, queue, shardCount);
+  if (shardCount === 1) return null;
+  return requiredShardOf(tenant, queue, deps.queueSettings(tenant, queue), shardCount);
 }
 
 /** Returns why no frame can have this run id, or null. */

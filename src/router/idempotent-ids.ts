@@ -112,7 +112,7 @@ export class IdempotentIds {
     for (const [i, create] of creates.entries()) {
       if (exists?.[i]) useExisting(create, keyedIdIn(create.baseId, shard, shardCount));
       const isMoved = !create.isFound && !create.id.equals(create.baseId);
-      // Before its queue became single-shard, this very request may have got the base id.
+      // Before its queue required this shard, this very request may have got the base id.
       if (!exists && isMoved && shardOfTaskId(create.baseId, 0, shardCount) === shard) {
         const text = `shard ${shard} must be asked for the idempotency key, and does not respond`;
         create.error = new QueueError("no_leader", text, { retryAfterSeconds: 1 });

@@ -245,7 +245,7 @@ export interface Router {
    * They may be briefly stale after a change.
    */
   queueSettings(tenant: string, queue: string): QueueSettings | null;
-  /** @param queues - those of a restricted token, which limit the batches that tasks may join */
+  /** @param queues - those of a restricted token, which limit the owners that tasks may join */
   createBatch(
     tenant: string,
     forwardPolicy?: ForwardPolicy,

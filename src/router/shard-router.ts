@@ -66,7 +66,7 @@ import {
 import { locateTask, type ResultOptions, TaskReads } from "./task-reads.ts";
 import { UniqueBatch } from "./unique-batch.ts";
 import { UsageExchange } from "./usage-exchange.ts";
-import { claimableTopic, TopicWatches } from "./watches.ts";
+import { TopicWatches } from "./watches.ts";
 import type { WriteTracker } from "./write-tracker.ts";
 
 export interface RouterDeps extends Pick<Effects, "clock" | "timers"> {
@@ -481,9 +481,7 @@ export class ShardRouter implements Router, ShardListener {
     const isServed = shard.leads || this.routes.shouldForward([], "ifLeading");
     for (const queue of queues) {
       this.index.add(shard, queue);
-      if (queue.settings?.singleShard) {
-        this.watches.changed([claimableTopic(queue.tenant.name, queue.name)]);
-      }
+      if (queue.index?.isEnabled) this.watches.changed([queue.index.claimableTopic]);
       if (!isServed || this.deps.shards[shard.id] !== shard) continue;
       this.waiters.wake(shard, queue);
       this.readyListeners.get(queue.tenant.name)?.(shard, queue);

@@ -1,6 +1,7 @@
 /**
  * Adds unique tasks to a batch of creates. Each becomes a command of features/unique in the shard
- * that its key hashes to, or in the home shard of a single-shard queue. All other tasks are passed to the underlying batch, and are sent first.
+ * that its key hashes to, or in the one that its queue requires. All other tasks are passed to the
+ * underlying batch, and are sent first.
  */
 
 import { assert } from "../base/assert.ts";

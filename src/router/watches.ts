@@ -25,11 +25,6 @@ export interface TopicWatch<T> extends TopicWait {
   readonly readChanges: () => Promise<readonly T[]>;
 }
 
-/** Returns the topic that changes when a single-shard queue may have gained a task to claim. */
-export function claimableTopic(tenant: string, queue: string): string {
-  return `claimable\0${tenant}\0${queue}`;
-}
-
 export class TopicWatches {
   private readonly clock: Clock;
   private readonly timers: Timers;

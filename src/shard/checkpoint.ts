@@ -14,7 +14,6 @@ import type { TaskBlock } from "../queue/state/block.ts";
 import { decodeBlock, encodeBlock } from "../queue/state/block-codec.ts";
 import { endOfPrefix, keyBytes, prefixes, u32String } from "../queue/state/keys.ts";
 import { Queue } from "../queue/state/queue.ts";
-import { decodeQueueSections } from "../queue/state/queue-sections.ts";
 import type { State } from "../queue/state/state.ts";
 import { addDiagnosticCounts } from "../queue/state/time-indexes.ts";
 import type { Kv, KvBatch } from "../storage/kv.ts";
@@ -145,15 +144,15 @@ export function encodeQueue(queue: Queue, withDiagnosticCounts: boolean): Buffer
     out.u8(queueRowFields.diagnosticCounts);
     out.sized(counts.finish());
   }
-  if (queue.sections !== null) {
-    out.u8(queueRowFields.sections);
-    out.sized(queue.sections.encode());
+  if (queue.index !== null) {
+    out.u8(queueRowFields.index);
+    out.sized(queue.index.encode());
   }
   return out.finish();
 }
 
 /** Optional fields after the counts in a queue row, written since the second release. */
-const queueRowFields = { settings: 1, diagnosticCounts: 2, sections: 3 } as const;
+const queueRowFields = { settings: 1, diagnosticCounts: 2, index: 3 } as const;
 
 /**
  * Loads the counters, queues, tenant cursors and the modules' in-memory state. The backlog stays on
@@ -239,7 +238,7 @@ export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: S
     const field = input.u8();
     const value = input.sized();
     if (field === queueRowFields.settings) queue.settings = decodeQueueSettings(value);
-    else if (field === queueRowFields.sections) queue.sections = decodeQueueSections(value);
+    else if (field === queueRowFields.index) queue.index = state.index?.open(queue, value) ?? null;
     else if (field === queueRowFields.diagnosticCounts) {
       const counts = new ByteReader(value);
       queue.completed = counts.varint();

@@ -20,8 +20,8 @@ const protoFolder = fileURLToPath(new URL("../../proto", import.meta.url));
 /** Files that serve only tasks or queues with some option. */
 const optionalFiles = [
   /^features\//,
-  /closed-queues|dead-letters|event-log|timed-pause|trim-finished|count-retention|on-finish/,
-  /section|ranks|steps|owner-access/,
+  /closed-queues|dead-letters|timed-pause|on-finish/,
+  /steps|owner-access/,
 ];
 
 const inspector = new Session();

@@ -7,12 +7,6 @@ import { encodeMetadata } from "../../src/base/task/metadata.ts";
 import type { QueueSettings } from "../../src/base/task/queue-settings.ts";
 import type { UniqueRule } from "../../src/base/task/unique.ts";
 import { systemTenant } from "../../src/base/webhooks.ts";
-import type { CreateCommand } from "../../src/queue/command.ts";
-import { type CreateMoveOptions, create } from "../../src/queue/commands/create.ts";
-import { setRank } from "../../src/queue/commands/reschedule.ts";
-import { trimFinishedModule } from "../../src/queue/commands/trim-finished.ts";
-import { col, never, type TaskBlock, taskState } from "../../src/queue/state/block.ts";
-import type { Queue } from "../../src/queue/state/queue.ts";
 import {
   backNumberMax,
   frontNumberMax,
@@ -20,8 +14,14 @@ import {
   rankMax,
   rankOfSeq,
   seqInRank,
-} from "../../src/queue/state/ranks.ts";
-import { sectionCounts } from "../../src/queue/state/section-index.ts";
+} from "../../src/features/transactions/ranks.ts";
+import { sectionCounts } from "../../src/features/transactions/section-index.ts";
+import { setRank } from "../../src/features/transactions/section-module.ts";
+import { trimFinishedModule } from "../../src/features/transactions/trim-commands.ts";
+import type { CreateCommand } from "../../src/queue/command.ts";
+import { type CreateMoveOptions, create } from "../../src/queue/commands/create.ts";
+import { col, never, type TaskBlock, taskState } from "../../src/queue/state/block.ts";
+import type { Queue } from "../../src/queue/state/queue.ts";
 import { RecordCursor } from "../../src/queue/state/task-record.ts";
 import { Driver, tenant } from "./driver.ts";
 import { blockKeyOf, recordsOf, type SettleOp, toCommand } from "./ops.ts";
@@ -265,7 +265,7 @@ describe("ranks", () => {
   test("a counter that wraps around skips the numbers in use", async () => {
     const shard = await Shard.open({ singleShard });
     const first = await shard.add({ rank: 7 });
-    Object.assign(shard.queue.sections ?? {}, { back: backNumberMax - 1 });
+    Object.assign(shard.queue.index ?? {}, { back: backNumberMax - 1 });
     const [second, third] = [await shard.add({ rank: 7 }), await shard.add({ rank: 7 })];
     deepEqual(await shard.claimKeys(), [first, third, second]);
   });

@@ -5,12 +5,13 @@
  * States: down → starting → up → stopping → down. A crash leads from any state to down. The state
  * is `failed` if the store does not pass its startup checks.
  */
+
 import { toShardId } from "../../src/base/brand.ts";
 import type { LogFields, Logger } from "../../src/base/effects.ts";
 import { localLevels, newestFeatureLevel } from "../../src/base/feature-level.ts";
 import { standaloneLevels } from "../../src/cluster/feature-levels.ts";
 import { LimitService } from "../../src/features/limits/service.ts";
-import { moduleRegistry } from "../../src/node/features.ts";
+import { moduleRegistry, settingsChecks } from "../../src/node/features.ts";
 import { AdminRouter } from "../../src/router/admin/admin-router.ts";
 import { BulkRouter } from "../../src/router/admin/bulk-actions.ts";
 import { ShardClient } from "../../src/router/shard-client.ts";
@@ -263,6 +264,7 @@ export class SimNode {
 /** Creates the admin API of a node. */
 export function adminOf(router: ShardRouter, proc: ProcessTime): AdminRouter {
   return new AdminRouter({
+    settingsChecks,
     shards: new ShardClient(router),
     timers: proc,
     clock: proc,

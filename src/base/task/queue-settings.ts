@@ -280,3 +280,8 @@ export function hasDeadLetterCycle(
   }
   return to !== undefined;
 }
+
+/** Returns whether a queue with these settings keeps an index of its tasks (queue/task-index.ts). */
+export function needsTaskIndex(settings: QueueSettings | null): boolean {
+  return settings?.singleShard === true;
+}

@@ -832,8 +832,8 @@ function isDisplaced(task: CostlyTask, block: TaskBlock, priority: number, count
 
 /** Returns whether a rank or `front` has put a task of the block before this one in its list. */
 function overtakes(block: TaskBlock, task: CostlyTask): boolean {
-  const { sections, id } = block.queue;
-  if (sections === null || id !== task.queueId || taskKeyOf(block) !== task.key) return false;
+  const { index, id } = block.queue;
+  if (index === null || id !== task.queueId || taskKeyOf(block) !== task.key) return false;
   for (let i = 0; i < block.count; i++) {
     const seq = block.get(col.SEQ, i);
     if (seq > 0 && seq < task.seq) return true;

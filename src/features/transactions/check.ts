@@ -24,7 +24,6 @@ import {
 } from "../../queue/state/block.ts";
 import { webhookOf } from "../../queue/state/on-finish.ts";
 import type { Queue } from "../../queue/state/queue.ts";
-import { sectionCounts } from "../../queue/state/section-index.ts";
 import type { State } from "../../queue/state/state.ts";
 import { logKey } from "../../queue/state/task-history.ts";
 import { suspensionOf, usesSteps } from "../../queue/state/task-steps.ts";
@@ -39,6 +38,7 @@ import type {
   TaskOperation,
   ValueOperation,
 } from "./operations.ts";
+import { sectionCounts } from "./section-index.ts";
 import {
   freeValues,
   isValuePresent,

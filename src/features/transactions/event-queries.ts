@@ -1,4 +1,5 @@
 /** The reads of a single-shard queue that can wait: its event log, and whether it has work. */
+
 import { JsonReader } from "../../api/json/reader.ts";
 import { ByteReader } from "../../base/bytes.ts";
 import { field, recordOf } from "../../base/codec.ts";
@@ -8,16 +9,17 @@ import { splitResult } from "../../base/task/artifacts.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { taskStates } from "../../base/task/state.ts";
 import { TaskSerializer } from "../../edge/http/task-json.ts";
-import { decodeEvent, type StoredEvent, skipEvent } from "../../queue/state/event-codec.ts";
+import type { State } from "../../queue/state/state.ts";
+import type { WaitingQuery } from "../../shard/queries/query.ts";
+import { decodeEvent, type StoredEvent, skipEvent } from "./event-codec.ts";
 import {
   chunkHeaderBytes,
   type EventLog,
+  eventLogsOf,
   eventLogTopic,
   formatEventCursor,
-} from "../../queue/state/event-log.ts";
-import type { State } from "../../queue/state/state.ts";
-import { claimableTopic } from "../../router/watches.ts";
-import type { WaitingQuery } from "../../shard/queries/query.ts";
+} from "./event-log.ts";
+import { claimableTopic } from "./queue-sections.ts";
 import { type QueueName, requireSingleShardQueue } from "./single-shard.ts";
 
 /** The parts of a cursor. The epoch 0 is that of a queue which has had no event yet. */
@@ -52,7 +54,7 @@ export function readEventLog(state: State, args: EventLogArgs): EventLogRead {
   const queue = requireSingleShardQueue(state, args);
   if (!queue.settings?.eventLogSize) throw noEventLog;
   const { after } = args;
-  const log = state.eventLogs.byQueue.get(queue.id);
+  const log = eventLogsOf(state).byQueue.get(queue.id);
   const { epoch = 0, epochStart = 0, dropped = 0, end = 0 } = log?.header ?? {};
   let number = after === "start" ? dropped : end;
   let isTruncated = false;

@@ -14,9 +14,9 @@ import {
   serializeBody,
 } from "../../edge/http/handler-tools.ts";
 import { fieldError } from "../../edge/http/validation.ts";
-import { formatEventCursor } from "../../queue/state/event-log.ts";
 import type { WaitingQuery } from "../../shard/queries/query.ts";
 import { anyQueueUser, type QueueCall, queueRoute } from "./calls.ts";
+import { formatEventCursor } from "./event-log.ts";
 import { claimableQuery, type EventLogArgs, eventLogQuery } from "./event-queries.ts";
 import { claimableSchema, eventLogPageSchema, valuePageSchema } from "./event-schema.ts";
 import type { QueueName } from "./single-shard.ts";

@@ -4,17 +4,15 @@ import { decodeProgressReport } from "../../base/task/progress.ts";
 import { settleOps } from "../../queue/command.ts";
 import { create } from "../../queue/commands/create.ts";
 import { reportProgress } from "../../queue/commands/progress.ts";
-import { setRank } from "../../queue/commands/reschedule.ts";
 import { settleTask, storeOutcome } from "../../queue/commands/settle.ts";
-import { keepAtMost } from "../../queue/commands/trim-finished.ts";
 import { updateTask } from "../../queue/commands/update.ts";
 import { col, type TaskBlock, taskState } from "../../queue/state/block.ts";
-import { logEvent, trimEvents } from "../../queue/state/event-log.ts";
 import type { Queue } from "../../queue/state/queue.ts";
 import type { State } from "../../queue/state/state.ts";
 import { appendLog } from "../../queue/state/task-history.ts";
 import { enqueueTasks, moveTask, operations, redriveTasks } from "../../queue/transition.ts";
 import { finalStateOf, integerOf } from "./check.ts";
+import { logEvent, trimEvents } from "./event-log.ts";
 import type {
   LoggedCreate,
   LoggedOperation,
@@ -24,6 +22,8 @@ import type {
   TaskOperation,
   ValueOperation,
 } from "./operations.ts";
+import { setRank } from "./section-module.ts";
+import { keepAtMost } from "./trim-commands.ts";
 import { deleteValue, putValue, readValue } from "./values.ts";
 
 /** What an operation returns. The property names are those of the API. */

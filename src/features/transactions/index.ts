@@ -1,18 +1,22 @@
 import type { Feature } from "../feature.ts";
 import { transactionsModule } from "./commands.ts";
+import { eventLogModule } from "./event-commands.ts";
 import { claimableQuery, eventLogQuery } from "./event-queries.ts";
 import { eventLogRoutes } from "./event-routes.ts";
 import { isSingleShardQuery, queueReadQuery, queueTasksQuery } from "./queries.ts";
 import { transactionRoutes } from "./routes.ts";
+import { sectionsModule } from "./section-module.ts";
 import { sectionCountQuery, sectionPageQuery } from "./section-queries.ts";
 import { sectionRoutes } from "./section-routes.ts";
 import { TransactionService } from "./service.ts";
+import { checkSingleShard } from "./settings-rules.ts";
+import { trimFinishedModule } from "./trim-commands.ts";
 import { valuesModule } from "./value-commands.ts";
 import { valuePageQuery, valuesQuery } from "./value-queries.ts";
 
 export const transactionsFeature: Feature<TransactionService> = {
   name: "transactions",
-  modules: [transactionsModule, valuesModule],
+  modules: [sectionsModule, eventLogModule, trimFinishedModule, transactionsModule, valuesModule],
   queries: [
     isSingleShardQuery,
     queueReadQuery,
@@ -24,6 +28,7 @@ export const transactionsFeature: Feature<TransactionService> = {
     valuePageQuery,
     queueTasksQuery,
   ],
+  checkQueueSettings: checkSingleShard,
   createService: (context) => new TransactionService(context),
   routes: [...sectionRoutes, ...transactionRoutes, ...eventLogRoutes],
 };

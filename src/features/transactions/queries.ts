@@ -7,7 +7,6 @@ import type { Steps } from "../../base/fair-scheduler.ts";
 import { formatTaskId, taskIdBytes, writeTaskId } from "../../base/task/id.ts";
 import { TaskSerializer } from "../../edge/http/task-json.ts";
 import { col, type TaskBlock } from "../../queue/state/block.ts";
-import { sectionCounts } from "../../queue/state/section-index.ts";
 import { type Query, runQuery, type ShardData } from "../../shard/queries/query.ts";
 import {
   completeRead,
@@ -19,6 +18,7 @@ import {
   type TaskRead,
 } from "../../shard/queries/task-reads.ts";
 import type { TaskAddress } from "./operations.ts";
+import { sectionCounts } from "./section-index.ts";
 import { findSingleShardQueue, type QueueName, requireSingleShardQueue } from "./single-shard.ts";
 import { valuesQuery } from "./value-queries.ts";
 

@@ -5,11 +5,11 @@ import { constants } from "../../base/constants/index.ts";
 import type { Steps } from "../../base/fair-scheduler.ts";
 import { prefixes, readU64, readyPrefixChars } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
-import { rankMax } from "../../queue/state/ranks.ts";
-import { decodeSectionRow, sectionCounts, sectionKeyOf } from "../../queue/state/section-index.ts";
 import type { Query, ShardData } from "../../shard/queries/query.ts";
 import { findBlock } from "../../shard/queries/task-reads.ts";
 import { readQueueTasks, type TaskAddress, type TaskDetail } from "./queries.ts";
+import { rankMax } from "./ranks.ts";
+import { decodeSectionRow, sectionCounts, sectionKeyOf } from "./section-index.ts";
 import {
   type SectionBatch,
   type SectionEntry,

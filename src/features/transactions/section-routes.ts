@@ -15,8 +15,8 @@ import {
 import { JsonText } from "../../edge/http/route.ts";
 import { fieldError } from "../../edge/http/validation.ts";
 import { readU48, u48String } from "../../queue/state/keys.ts";
-import { rankMax } from "../../queue/state/ranks.ts";
 import { anyQueueUser, type QueueCall, queueRoute } from "./calls.ts";
+import { rankMax } from "./ranks.ts";
 import { sectionCountQuery, sectionPageQuery } from "./section-queries.ts";
 import { type SectionSelection, sectionNames } from "./section-scan.ts";
 

@@ -1,5 +1,5 @@
 /**
- * Reads a section of a queue's index in order (queue/state/section-index.ts). A section consists of
+ * Reads a section of a queue's index in order (features/transactions/section-index.ts). A section consists of
  * several key ranges, which are merged by *position*: a row's sort key, made comparable across them.
  */
 import { asBuffer } from "../../base/bytes.ts";
@@ -13,11 +13,11 @@ import {
   u64String,
 } from "../../queue/state/keys.ts";
 import type { Queue } from "../../queue/state/queue.ts";
-import { firstSeqOfRank, rankMax } from "../../queue/state/ranks.ts";
-import { sectionPrefix } from "../../queue/state/section-index.ts";
 import type { State } from "../../queue/state/state.ts";
 import { wallDueBase } from "../../queue/state/wall-time.ts";
 import type { ShardData } from "../../shard/queries/query.ts";
+import { firstSeqOfRank, rankMax } from "./ranks.ts";
+import { sectionPrefix } from "./section-index.ts";
 
 export const sectionNames = ["ready", "delayed", "leased", "completed", "failed"] as const;
 

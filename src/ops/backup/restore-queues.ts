@@ -19,13 +19,13 @@ import {
   positionedTasksQuery,
   unpositionedTasksQuery,
 } from "../../features/ordering/queries.ts";
+import { rankMax } from "../../features/transactions/ranks.ts";
 import {
   type SectionCursor,
   type SectionPageView,
   sectionPageQuery,
 } from "../../features/transactions/section-queries.ts";
 import type { Queue } from "../../queue/state/queue.ts";
-import { rankMax } from "../../queue/state/ranks.ts";
 import { locateTask } from "../../router/task-reads.ts";
 import type { Scan } from "../../shard/queries/listing.ts";
 import { maskOf, type TaskRead } from "../../shard/queries/task-reads.ts";
@@ -267,7 +267,7 @@ async function* listWaiting(shard: Shard, queue: Queue) {
   const isOrdered = queue.settings?.ordered === true;
   async function* unpositioned(state: "ready" | "delayed") {
     const filter = { tenant, queue: name, states: maskOf([state]), tag: null };
-    const pages = queue.sections
+    const pages = queue.index
       ? listInQueueOrder(shard, tenant, name, state)
       : listInIdOrder(shard, filter, pageTasks);
     for await (const refs of pages) {

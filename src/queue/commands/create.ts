@@ -5,7 +5,7 @@ import { ByteWriter, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { originalOnlyFields } from "../../base/task/fields.ts";
-import { homeShardOfKey, homeShardOfQueue } from "../../base/task/home-shard.ts";
+import { homeShardOfKey, requiredShardOf } from "../../base/task/home-shard.ts";
 import { derivedBlockKey, taskIdBytes } from "../../base/task/id.ts";
 import { decodeMetadata, encodeMetadata, hasTag, taskKeyIn } from "../../base/task/metadata.ts";
 import { ownerIn } from "../../base/task/owner.ts";
@@ -74,15 +74,14 @@ export function createForClient(state: State, command: CreateCommand, key: strin
 }
 
 /**
- * Rejects tasks outside the home shard of their single-shard queue, or of their key in an ordered
+ * Rejects tasks outside the shard that their queue requires, or the home shard of their key in an ordered
  * queue. A node sends them here only if it has not applied the queue's settings yet.
  */
 function checkHomeShard(state: State, { tenant, queue, rules }: CreateCommand): number {
   const { shard, shards } = state.home;
   const settings = shards === 1 ? null : state.findQueue(tenant, queue)?.settings;
-  if (settings?.singleShard) {
-    return homeShardOfQueue(tenant, queue, shards) === shard ? 0 : errorCodes.no_leader.number;
-  }
+  const required = settings ? requiredShardOf(tenant, queue, settings, shards) : null;
+  if (required !== null) return required === shard ? 0 : errorCodes.no_leader.number;
   if (!rules || !settings?.ordered) return 0;
   const key = taskKeyIn(rules);
   return key === "" || homeShardOfKey(key, shards) === shard ? 0 : errorCodes.no_leader.number;
@@ -101,9 +100,9 @@ export function hasKeyCapacity({ limiters, order }: State, count = 1): boolean {
 /** The contents of a block that a module creates. */
 export type NewBlock = Omit<CreateCommand, "kind" | "key" | "requestHash">;
 
-/** What a create in a single-shard queue may add. Copies do not get it. */
+/** What a create in a queue with an index may add. Copies do not get it. */
 export interface CreateMoveOptions extends MoveOptions {
-  /** 0 to `rankMax`. */
+  /** The RANK of the tasks. */
   readonly rank?: number | undefined;
   /** Creates the tasks in this state, completed or failed, without a webhook, an event or copies. */
   readonly finishedAs?: number | undefined;
@@ -154,7 +153,7 @@ function addBlock(
     createdAt: state.counters.timeMs,
     requestHash: command.requestHash,
     rules,
-    columns: state.columns.allocate(command.count, queue.sections ? columnCountMax : columnCount),
+    columns: state.columns.allocate(command.count, queue.index ? columnCountMax : columnCount),
     inlineRecords: inline ? state.kept.copy(command.records) : null,
     hasTimedPayload: isRandom,
     hasSequentialLayout: true,

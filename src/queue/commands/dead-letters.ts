@@ -24,7 +24,6 @@ import {
 } from "../module.ts";
 import type { Prefetch } from "../prefetch.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
-import { endExemption } from "../state/count-retention.ts";
 import {
   deadLetterPrefix,
   pendingCopies,
@@ -83,7 +82,7 @@ const copyDeadLetters: CommandType<CopyDeadLettersCommand, DoneResult> = {
       // The copy of a superseded task would run after the newer payload.
       const copied = dead.filter((offset) => !block?.isSuperseded(offset));
       if (block && copied.length > 0) copyToDeadLetterQueue(state, block, copied);
-      if (block) for (const offset of dead) endExemption(state, block, offset);
+      if (block) for (const offset of dead) state.releaseTask(block, offset);
     }
     return doneResult;
   },
@@ -153,7 +152,8 @@ function copyToDeadLetterQueue(state: State, block: TaskBlock, dead: readonly nu
 
 /** Drops the fields that apply only to the original task, and its start deadline. */
 function copiedFields(fields: TaskFields): TaskFields {
-  const { startWithinSeconds, ...kept } = fields;
+  const kept = { ...fields };
+  delete kept.startWithinSeconds;
   for (const name of originalOnlyFields) delete kept[name];
   return kept;
 }

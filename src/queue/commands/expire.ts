@@ -3,7 +3,7 @@
  * leases are treated as a nack with reason LEASE_EXPIRED, delayed tasks become ready, and tasks
  * that missed their start deadline expire. Then tasks whose retention has ended are removed.
  *
- * In a single-shard queue, tasks with the same due time keep their order (`TimedTask`).
+ * In a queue with an index, tasks with the same due time keep their order (`TimedTask`).
  *
  * A command stops before the block that would exceed its limit, and the leader logs another one.
  */
@@ -17,9 +17,7 @@ import type { Prefetch } from "../prefetch.ts";
 import { effectiveRule, effectiveSettings } from "../rules.ts";
 import { col, isFinished, leaseExpiredResult, type TaskBlock, taskState } from "../state/block.ts";
 import type { DueIndex, DueNode } from "../state/due-index.ts";
-import { u48String } from "../state/keys.ts";
 import { rangeAfter, rowKeysIn } from "../state/row-range.ts";
-import { decodeSectionRow, sectionPrefix } from "../state/section-index.ts";
 import type { State } from "../state/state.ts";
 import { recordAttempt } from "../state/task-history.ts";
 import { wallDueBase } from "../state/wall-time.ts";
@@ -76,7 +74,7 @@ export function planExpire(state: State, command: ExpireCommand): ExpirePlan {
 }
 
 /**
- * More tasks may be due at the plan's last time than the plan has. For each single-shard queue, this
+ * More tasks may be due at the plan's last time than the plan has. For each queue with an index, this
  * replaces its delayed tasks of that time by as many of those that were delayed first.
  */
 function planFirstDelays(state: State, plan: ExpirePlan): void {
@@ -84,12 +82,13 @@ function planFirstDelays(state: State, plan: ExpirePlan): void {
   const counts = new Map<string, number>();
   for (const { due, blockKey } of plan.due) {
     const block = due === lastDue ? state.block(blockKey) : undefined;
-    for (let i = 0; block?.queue.sections && i < block.count; i++) {
+    const index = block && state.indexOf(block.queue);
+    for (let i = 0; block && index && i < block.count; i++) {
       const own = block.get(col.DUE, i);
       const isDue = own === due || own === state.wall.wallDueAt(due);
       const isIndexed = block.getOptional(col.INDEX_POSITION, i) > 0;
       if (!isDue || !isIndexed || block.get(col.STATE, i) !== taskState.delayed) continue;
-      const prefix = sectionPrefix(block.queue.id, taskState.delayed) + u48String(own);
+      const prefix = index.delayedPrefix(block.queue, own);
       counts.set(prefix, (counts.get(prefix) ?? 0) + 1);
     }
   }
@@ -198,8 +197,8 @@ function withDelaysOf(state: State, timed: TimedTask[], rowKeys: readonly string
   const tasks = timed.filter(({ order }) => order < 0);
   for (const rowKey of rowKeys) {
     const row = state.readRow(rowKey);
-    if (!row) continue;
-    const { blockKey, offset } = decodeSectionRow(asBuffer(row));
+    if (!row || !state.index) continue;
+    const { blockKey, offset } = state.index.taskOf(asBuffer(row));
     state.loadBlock(blockKey);
     const block = state.block(blockKey) as TaskBlock;
     tasks.push({ block, offset, order: block.get(col.INDEX_POSITION, offset), leased: 0 });
@@ -232,7 +231,7 @@ function expireBlock(state: State, block: TaskBlock, due: number, timed: TimedTa
   for (let i = 0; i < block.count; i++) {
     if (!isDue(block.get(col.DUE, i))) continue;
     const current = block.get(col.STATE, i);
-    const position = block.queue.sections === null ? 0 : block.getOptional(col.INDEX_POSITION, i);
+    const position = block.queue.index === null ? 0 : block.getOptional(col.INDEX_POSITION, i);
     if (current === taskState.delayed) {
       if (position > 0) timed.push({ block, offset: i, order: position, leased });
       else transition.move(operations.delayEnd, i, taskState.ready);

@@ -76,6 +76,7 @@ const setQueue: CommandType<SetQueueCommand, SetQueueResult> = {
     state.chargeQueue(queue, -1);
     queue.settings = keepSecretGeneration(counted, before);
     state.chargeQueue(queue, 1);
+    state.attachHooks(queue);
     state.limiters.settingsChanged(queue);
     state.order.settingsChanged(queue);
     for (const hook of state.settingsHooks) hook(state, queue);

@@ -1,15 +1,9 @@
-/** Operator commands that give tasks another start time, priority or rank. */
+/** Operator commands that give tasks another start time or priority. */
 
 import { field, structCodec } from "../../base/codec.ts";
 import type { RedriveResult } from "../command.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, isFinished, isWaiting, type TaskBlock, taskState } from "../state/block.ts";
-import {
-  enterSection,
-  leaveSection,
-  nextIndexPosition,
-  nextReadySeq,
-} from "../state/section-index.ts";
 import type { State } from "../state/state.ts";
 import { stepFlags, stepFlagsOf, suspendedFlags } from "../state/task-steps.ts";
 import { enqueueTasks, operations } from "../transition.ts";
@@ -110,23 +104,8 @@ function changePriority(state: State, block: TaskBlock, offset: number, priority
   );
 }
 
-/**
- * Changes the rank of a task of a single-shard queue, in any state. A ready one moves to the back or
- * the front of that rank. It logs no event.
- * @param rank - 0 to `rankMax`
- */
-export function setRank(
-  state: State,
-  block: TaskBlock,
-  offset: number,
-  rank: number,
-  isFront: boolean,
-): void {
-  reorder(state, block, offset, col.RANK, rank, isFront);
-}
-
 /** Sets a column that determines a task's place among the ready tasks. */
-function reorder(
+export function reorder(
   state: State,
   block: TaskBlock,
   offset: number,
@@ -139,21 +118,18 @@ function reorder(
     state.setOptional(block, column, offset, value);
     return;
   }
-  const { sections, settings } = block.queue;
+  const index = block.queue.index?.isEnabled ? state.index : null;
   const [before, left] = [block.priorityOf(offset), block.get(col.SEQ, offset)];
-  leaveSection(state, block, offset);
+  state.indexOf(block.queue)?.leave(block, offset);
   state.setOptional(block, column, offset, value);
   // A ranked task may get its old number again, so that row is removed first.
-  const plainSeq = settings?.singleShard ? 0 : state.nextSeq();
+  const plainSeq = index ? 0 : state.nextSeq();
   block.set(col.SEQ, offset, plainSeq);
   state.leaveReady(block, before, left, 1);
-  const seq = plainSeq || nextReadySeq(state, block, offset, isFront);
+  const seq = index ? index.nextReadySeq(block, offset, isFront) : plainSeq;
   block.set(col.SEQ, offset, seq);
   state.enterReady(block, block.priorityOf(offset), seq, 1);
-  if (sections === null || !settings?.singleShard) return;
-  const position = nextIndexPosition(state, sections, taskState.ready);
-  state.setOptional(block, col.INDEX_POSITION, offset, position);
-  enterSection(state, block, offset);
+  index?.enter(block, offset, null);
 }
 
 export const rescheduleModule = {

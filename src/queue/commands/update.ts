@@ -10,7 +10,6 @@ import { attributesIn, withAttributes } from "../../base/task/metadata.ts";
 import { footprintOfBytes } from "../footprint.ts";
 import type { CommandType, QueueModule } from "../module.ts";
 import { col, type TaskBlock, taskState } from "../state/block.ts";
-import { logEvent } from "../state/event-log.ts";
 import type { State } from "../state/state.ts";
 import { encodeTaskRecord, RecordCursor } from "../state/task-record.ts";
 import { fitsInline } from "./create.ts";
@@ -122,7 +121,9 @@ const updateTaskCommand: CommandType<UpdateTaskCommand, UpdateTaskResult> = {
     }
     const update = { payload: payload ?? undefined, attributes: attributes ?? undefined };
     const code = updateTask(state, block, offset, update);
-    if (code === 0) logEvent(state, block.queue, { operation: "update", block, offset });
+    if (code === 0) {
+      for (const observer of state.observersOf(block.queue)) observer.taskUpdated?.(block, offset);
+    }
     return { kind: "taskUpdated", code };
   },
   result: { ...structCodec<UpdateTaskResult>("taskUpdated", { code: field.u8 }), number: 195 },

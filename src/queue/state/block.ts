@@ -67,13 +67,13 @@ export const col = {
   POSITION: 18,
   /** Which rows of steps the task has, and whether it is suspended (task-steps.ts); 0 = none. */
   STEPS: 19,
-  /** In a single-shard queue: the task's rank within its priority, smallest first. */
+  /** For an indexed task: the task's rank within its priority, smallest first. */
   RANK: 20,
-  /** In a single-shard queue: the queue time of the last claim; 0 = none since the last redrive. */
+  /** For an indexed task: the queue time of the last claim; 0 = none since the last redrive. */
   STARTED_AT: 21,
-  /** In a single-shard queue: the leases that have expired since the last redrive. */
+  /** For an indexed task: the leases that have expired since the last redrive. */
   EXPIRED_LEASES: 22,
-  /** In a single-shard queue: the task's position in the index by state; 0 = none. */
+  /** The task's position in the index of its queue (task-index.ts); 0 = none. */
   INDEX_POSITION: 23,
 } as const;
 

@@ -18,7 +18,7 @@
  * | B      | queue id u32, block key                     | empty: the block has dead tasks      |
  * | j      | block key, offset u8, slot u8               | task history (task-history.ts)       |
  * | f      | tenant, 0, queue id u32, state u8, time u48… | empty: failures (time-indexes.ts)   |
- * | !      | queue id u32, section u8, sort key          | index by state (section-index.ts)    |
+ * | !      | queue id u32, section u8, sort key          | see task-index.ts                    |
  *
  * The ready rows of tasks with a key have the id of their key queue in place of the queue id.
  * Modules declare their own prefixes.
@@ -44,18 +44,17 @@ export const prefixes = {
   dead: "B",
   history: "j",
   failure: "f",
-  section: "!",
+  index: "!",
 } as const;
 
 export const payloadPrefixes = [prefixes.legacyPayload, prefixes.payload] as const;
 
 /**
- * The prefixes of the keys in `State.pendingFollowUps` (see `FollowUp` in module.ts). Webhooks and
- * retention by count have no rows: their follow-ups read lists of tasks.
+ * The prefixes of the keys in `State.pendingFollowUps` (see `FollowUp` in module.ts). Webhooks have no
+ * rows: their follow-up reads a list of tasks.
  */
 export const followUpPrefixes = {
   webhook: "w",
-  retention: "!",
 } as const;
 
 /** Encodes a u32 as a latin1 string. */

@@ -1,9 +1,8 @@
 /** Tenants and queues. Both are always in memory. */
 
-import type { QueueSettings } from "../../base/task/queue-settings.ts";
+import { needsTaskIndex, type QueueSettings } from "../../base/task/queue-settings.ts";
 import { stringBytes, valueBytes } from "../pools.ts";
 import { QueueNames } from "./queue-names.ts";
-import { QueueSections } from "./queue-sections.ts";
 import { packedOldest, type ReadyList } from "./ready-list.ts";
 
 export class Tenant {
@@ -69,6 +68,16 @@ export interface QueueLimiter {
   trippedBreakers(): readonly { readonly key: string; readonly untilMs: number }[];
 }
 
+/** A queue's part of the index of tasks (see task-index.ts). */
+export interface QueueIndex {
+  /** Whether tasks enter it. After it is turned off, they only leave it. */
+  readonly isEnabled: boolean;
+  /** The topic (`ApplyEvents.changed`) that changes when the queue may have gained a task to claim. */
+  readonly claimableTopic: string;
+  /** Returns what the queue's row stores of it. */
+  encode(): Buffer;
+}
+
 /** Shared by all queues without ready tasks, of which there may be a million. */
 const noReady: readonly number[] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
@@ -102,8 +111,10 @@ export class Queue {
   packed = "";
   /** null if the queue has no limits, no breakers and no tasks with a key. */
   limiter: QueueLimiter | null = null;
-  /** null unless the queue is or was a single-shard queue. */
-  sections: QueueSections | null = null;
+  /** null unless its settings ask for an index, or once did. */
+  index: QueueIndex | null = null;
+  /** Bit i is set if the module with observer i follows its tasks (`State.observersOf`). */
+  observers = 0;
   private ownSettings: QueueSettings | null = null;
   dirty = false;
 
@@ -156,7 +167,6 @@ export class Queue {
     this.ownSettings = settings;
     if (settings !== null) this.tenant.hasSettings = true;
     if (settings?.maxFailed !== undefined) this.tenant.hasMaxFailed = true;
-    if (settings?.singleShard) this.sections ??= new QueueSections();
   }
 
   /** Whether the queue can be dropped without losing anything. */
@@ -266,11 +276,9 @@ export const tenantBytes = 900;
 
 /** Returns the memory of a queue, including its counts, its activity and the end of a pause. */
 export function queueBytes(name: string, settings: QueueSettings | null = null): number {
-  const sections = settings?.singleShard ? 200 : 0;
+  const index = needsTaskIndex(settings) ? 200 : 0;
   // Key weights are also kept in a map.
-  return (
-    800 + sections + stringBytes(name) + valueBytes(settings) + valueBytes(settings?.keyWeights)
-  );
+  return 800 + index + stringBytes(name) + valueBytes(settings) + valueBytes(settings?.keyWeights);
 }
 
 export function setClaimable(queue: Queue, priority: number): void {

@@ -1,6 +1,6 @@
 /**
  * The ready tasks of one queue and priority, in the order of their sequence numbers: FIFO, except
- * in a single-shard queue (ranks.ts). A window of the first ready rows is in memory. Later
+ * in a queue with an index (task-index.ts). A window of the first ready rows is in memory. Later
  * rows are in the overlay and the store.
  *
  * Invariant: every ready row with seq ≤ `loadedTo` is in the window. If `complete` is set, all rows

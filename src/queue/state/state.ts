@@ -18,14 +18,17 @@ import { constants } from "../../base/constants/index.ts";
 import { featureLevels } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
 import type { OwnerKind } from "../../base/task/owner.ts";
+import { needsTaskIndex } from "../../base/task/queue-settings.ts";
 import type { ActiveState } from "../active-state.ts";
 import type { Settings } from "../command.ts";
 import type { RedriveGuard } from "../guard.ts";
 import { type KeyOrder, noKeyOrder } from "../key-order.ts";
 import type { LimiterHost, Limiters } from "../limiters.ts";
+import type { TaskObserver } from "../observer.ts";
 import type { Owners } from "../owners.ts";
 import { type ModuleState, PoolLedger, queuePool } from "../pools.ts";
 import { effectiveSettings } from "../rules.ts";
+import type { TaskIndex } from "../task-index.ts";
 import { Activities } from "./activity.ts";
 import {
   ColumnAllocator,
@@ -39,17 +42,14 @@ import {
 } from "./block.ts";
 import { decodeBlock } from "./block-codec.ts";
 import { DueIndex } from "./due-index.ts";
-import { EventLogs } from "./event-log.ts";
 import { prefixes, u32String, u64String } from "./keys.ts";
 import { Overlay } from "./overlay.ts";
 import { addOverridden } from "./priority-overrides.ts";
 import { clearClaimable, Queue, queueBytes, setClaimable, Tenant, tenantBytes } from "./queue.ts";
-import { rankOfSeq } from "./ranks.ts";
 import { RateMeters } from "./rate-meters.ts";
 import { ReadyList, ReadyWindows } from "./ready-list.ts";
 import { RecentFinishes } from "./recent-finishes.ts";
 import { RevokedLeases } from "./revoked-leases.ts";
-import { enterSection, leaveSection } from "./section-index.ts";
 import { noStepHooks, type StepHooks } from "./task-steps.ts";
 import { WallTime, wallDueBase } from "./wall-time.ts";
 
@@ -167,7 +167,12 @@ export class State {
   guards: readonly RedriveGuard<State>[] = [];
   /** The modules' `settingsChanged`. Set once, by the registry. */
   settingsHooks: readonly ((state: State, queue: Queue) => void)[] = [];
-  readonly eventLogs: EventLogs = new EventLogs(this);
+  /** The hooks for queues with `Queue.index`. Set once, by the registry. */
+  index: TaskIndex | null = null;
+  /** The modules' observers. Set once, by the registry. */
+  observers: readonly TaskObserver[] = [];
+  /** The observers by the values of `Queue.observers`. */
+  private readonly observerSets: (readonly TaskObserver[])[] = [[]];
   /** The keys of ordered queues. Set once, by the registry. */
   order: KeyOrder = noKeyOrder;
   /** The hooks of steps and child tasks. Set once, by the registry. */
@@ -183,8 +188,6 @@ export class State {
   closed: Set<string> | null = null;
   /** Empty queues, with the queue time of their last change. Not replicated. */
   readonly emptySince = new Map<Queue, number>();
-  /** The queues that may have tasks left for retention by count to remove. Not replicated. */
-  readonly untrimmed = new Set<Queue>();
   /** Not replicated. */
   readonly rates = new RateMeters();
   /** Not replicated. */
@@ -217,7 +220,7 @@ export class State {
   readonly woken = new Set<object>();
   /** See `activate`. */
   readonly active: ActiveState[] = [];
-  private readonly parts = new Map<ModuleState<unknown>, unknown>();
+  private readonly parts = new Map<ModuleState<unknown, State>, unknown>();
 
   /** @param empty - true for a new shard, whose store has no rows */
   constructor(empty: boolean, createLimiters: (host: LimiterHost) => Limiters) {
@@ -243,8 +246,8 @@ export class State {
   }
 
   /** Returns a module's in-memory state, which is built on first use. Wakes the jobs that watch it. */
-  moduleState<T extends object>(part: ModuleState<T>): T {
-    if (!this.parts.has(part)) this.parts.set(part, part.create(this.memory));
+  moduleState<T extends object>(part: ModuleState<T, State>): T {
+    if (!this.parts.has(part)) this.parts.set(part, part.create(this.memory, this));
     const value = this.parts.get(part) as T;
     this.wake(value);
     return value;
@@ -389,6 +392,32 @@ export class State {
     return queue;
   }
 
+  /** Gives a queue the index and the observers that its settings ask for. */
+  attachHooks(queue: Queue): void {
+    if (queue.settings === null && queue.index === null) {
+      queue.observers = 0;
+      return;
+    }
+    if (this.index && needsTaskIndex(queue.settings)) queue.index ??= this.index.open(queue, null);
+    const chosen = this.observers.filter((observer) => observer.observes(queue));
+    queue.observers = chosen.reduce((bits, one) => bits | (1 << this.observers.indexOf(one)), 0);
+    this.observerSets[queue.observers] ??= chosen;
+  }
+
+  observersOf({ observers }: Queue): readonly TaskObserver[] {
+    return this.observerSets[observers] as readonly TaskObserver[];
+  }
+
+  /** Returns the hooks of the queue's index, if it has one. */
+  indexOf({ index }: Queue): TaskIndex | null {
+    return index && this.index;
+  }
+
+  /** Reports that a finished task no longer has to be kept (`TaskObserver.taskReleased`). */
+  releaseTask(block: TaskBlock, offset: number): void {
+    for (const observer of this.observersOf(block.queue)) observer.taskReleased?.(block, offset);
+  }
+
   /** Charges (1) or releases (-1) the memory of a queue with its current settings. */
   chargeQueue({ tenant, name, settings }: Queue, sign: 1 | -1): void {
     this.memory.charge(queuePool, tenant.name, sign * queueBytes(name, settings));
@@ -402,7 +431,6 @@ export class State {
     queue.tenant.queues.delete(queue.name);
     while (queue.lists !== null) this.windows.drop(queue.lists);
     this.dirtyQueues.delete(queue);
-    this.untrimmed.delete(queue);
     this.overlay.remove(prefixes.queue + u32String(queue.id));
     queue.tenant.names.queueChanged(queue.name, -1);
     if (queue.tenant.queues.size === 0) this.dropTenant(queue.tenant);
@@ -432,7 +460,7 @@ export class State {
     queue.tenant.queues.set(queue.name, queue);
     this.chargeQueue(queue, 1);
     this.trackEmpty(queue);
-    if (queue.sections?.hasExcess) this.untrimmed.add(queue);
+    this.attachHooks(queue);
     for (let p = 0; p < 10; p++) {
       if (!queue.paused && (queue.ready[p] as number) > 0) setClaimable(queue, p);
     }
@@ -519,15 +547,12 @@ export class State {
    */
   takePlace(block: TaskBlock, seq: number, readyAt: number): void {
     const list = this.listOf(block, block.priorityOf(0));
-    const position = block.getOptional(col.INDEX_POSITION, 0);
-    leaveSection(this, block, 0);
+    const index = block.getOptional(col.INDEX_POSITION, 0) > 0 ? this.index : null;
+    index?.leave(block, 0);
     list.insert(this.overlay, seq, block.key, readyAt);
     list.remove(this.overlay, block.get(col.SEQ, 0));
     block.set(col.SEQ, 0, seq);
-    if (position === 0) return;
-    block.set(col.RANK, 0, rankOfSeq(seq));
-    block.set(col.INDEX_POSITION, 0, position);
-    enterSection(this, block, 0);
+    index?.enter(block, 0, null);
   }
 
   /** Returns the list that holds the block's ready tasks of a priority. */
@@ -541,7 +566,7 @@ export class State {
     block.queue.leased += count;
     if (block.queue.limiter !== null) this.limiters.leasedChanged(block, count);
     // A claim with `maxLeased` may wait for this.
-    if (count < 0 && block.queue.settings?.singleShard && block.queue.readyTotal > 0) {
+    if (count < 0 && block.queue.index?.isEnabled && block.queue.readyTotal > 0) {
       this.events.readyAdded(block.queue);
     }
   }

@@ -71,7 +71,9 @@ import type {
   ErrorGroupQuery,
   ListQuery,
   PurgeSelection,
+  QueueFacts,
   QueuePageQuery,
+  QueueSettingsCheck,
   QueueView,
   QueueViewPage,
   RaftGroupView,
@@ -91,11 +93,11 @@ import {
   type PlacementView,
   type StatusInputs,
 } from "./cluster-status.ts";
-import { checkSingleShard } from "./single-shard-rules.ts";
 
 export interface AdminRouterDeps extends Pick<Effects, "timers" | "clock"> {
   readonly shards: ShardClient;
   readonly self: NodeDescription;
+  readonly settingsChecks: readonly QueueSettingsCheck[];
   /** Defaults to `defaultTenantQuotas`. */
   readonly tenants?: TenantQuotas;
   /** Returns the other nodes that have ever been connected. */
@@ -482,14 +484,15 @@ export class AdminRouter implements Admin {
     given: QueueSettings,
     precondition: Precondition = [],
   ): Promise<void> {
-    await checkSingleShard(queue, given, {
+    const facts: QueueFacts = {
       shardCount: this.routes.shardCount,
       queues: async () => (await this.settingsReplica()).tenant(tenant)?.queues,
       countTasks: async () => {
         const counts = await this.countsOf(await this.linearizableReaders(), tenant, queue);
         return counts.reduce((sum, one) => sum + (one?.tasks ?? 0), 0);
       },
-    });
+    };
+    for (const check of this.deps.settingsChecks) await check(queue, given, facts);
     const settings = pickQueueSettings(given);
     const command = { kind: "setQueue", tenant, queue, settings } as const;
     const errors = { ...tooManyQueues, invalid_argument: deadLetterCycleMessage };

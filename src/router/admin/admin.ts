@@ -243,3 +243,22 @@ export interface Admin {
   raftStatus(): RaftStatusView;
   clusterNodes(): ClusterNodesView;
 }
+
+/** What a `QueueSettingsCheck` may read. */
+export interface QueueFacts {
+  readonly shardCount: number;
+  /** Returns the tenant's queues, as of a read barrier. */
+  queues(): Promise<ReadonlyMap<string, { readonly settings: QueueSettings | null }> | undefined>;
+  /** Returns the number of the queue's tasks in all states and shards. */
+  countTasks(): Promise<number>;
+}
+
+/**
+ * A feature's rules for new settings of a queue, which depend on its tasks or on other queues.
+ * @throws (rejects) QueueError invalid_argument
+ */
+export type QueueSettingsCheck = (
+  queue: string,
+  next: QueueSettings,
+  facts: QueueFacts,
+) => Promise<void>;

@@ -1,10 +1,11 @@
 /** The counts and ages of a shard's queues. */
+
 import { finishSteps, firstByName } from "../../base/fair-scheduler.ts";
 import type { QueueSettings } from "../../base/task/queue-settings.ts";
 import { pauseEndOf } from "../../queue/commands/timed-pause.ts";
 import type { RecentAttempts } from "../../queue/state/activity.ts";
 import { keyBytes, readU48, readyPrefix } from "../../queue/state/keys.ts";
-import type { Queue } from "../../queue/state/queue.ts";
+import type { Queue, QueueIndex } from "../../queue/state/queue.ts";
 import type { ShardData } from "./query.ts";
 
 /** The part of a queue's state that is always in memory. */
@@ -15,6 +16,7 @@ export interface QueueState {
   readonly paused: boolean;
   /** Null if the queue uses the server's defaults. */
   readonly settings: QueueSettings | null;
+  readonly index: Pick<QueueIndex, "isEnabled" | "claimableTopic"> | null;
   /** Ready tasks per priority, 0 to 9. */
   readonly ready: readonly number[];
   readonly readyTotal: number;

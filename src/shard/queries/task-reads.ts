@@ -44,7 +44,7 @@ export interface TaskRead {
   /** The name of the limit that holds back a ready task, `waitsForEarlierTask`, or `suspensionOf`. */
   readonly waitsFor?: string;
   readonly hasSteps?: true;
-  /** These three are kept only in single-shard queues, and are absent if 0. */
+  /** These three are kept only for indexed tasks (queue/task-index.ts), and are absent if 0. */
   readonly rank?: number;
   readonly startedAtMs?: number;
   readonly expiredLeases?: number;
@@ -143,29 +143,19 @@ export function headOf(wall: WallTime, block: TaskBlock, offset: number): Head |
     ...(state === "ready" && block.queue.limiter && heldBy(block, offset)),
     ...(isHeld(block, offset) && { waitsFor: waitsForEarlierTask }),
     ...(stepNumberOf(block, offset) > 0 && stepsOf(block, offset)),
-    ...(block.hasOptionalColumns && singleShardColumns(wall, block, offset)),
+    ...(block.hasOptionalColumns && indexColumns(wall, block, offset)),
   };
 }
 
-export type SingleShardColumns = Pick<TaskRead, "rank" | "startedAtMs" | "expiredLeases">;
+type IndexColumns = Pick<TaskRead, "rank" | "startedAtMs" | "expiredLeases">;
 
-function singleShardColumns(wall: WallTime, block: TaskBlock, offset: number): SingleShardColumns {
+function indexColumns(wall: WallTime, block: TaskBlock, offset: number): IndexColumns {
+  const rank = block.getOptional(col.RANK, offset);
   const startedAt = block.getOptional(col.STARTED_AT, offset);
-  return withoutZeros(
-    block.getOptional(col.RANK, offset),
-    startedAt && wall.of(startedAt),
-    block.getOptional(col.EXPIRED_LEASES, offset),
-  );
-}
-
-export function withoutZeros(
-  rank: number,
-  startedAtMs: number,
-  expiredLeases: number,
-): SingleShardColumns {
+  const expiredLeases = block.getOptional(col.EXPIRED_LEASES, offset);
   return {
     ...(rank > 0 && { rank }),
-    ...(startedAtMs > 0 && { startedAtMs }),
+    ...(startedAt > 0 && { startedAtMs: wall.of(startedAt) }),
     ...(expiredLeases > 0 && { expiredLeases }),
   };
 }

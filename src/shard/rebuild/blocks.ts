@@ -33,9 +33,6 @@ import {
 } from "../../queue/state/keys.ts";
 import { readyByPriority } from "../../queue/state/priority-overrides.ts";
 import type { Queue } from "../../queue/state/queue.ts";
-import { QueueSections } from "../../queue/state/queue-sections.ts";
-import { shardSeqOf } from "../../queue/state/ranks.ts";
-import { countInSection, encodeSectionRow, sectionKeyOf } from "../../queue/state/section-index.ts";
 import { resultKey, type State } from "../../queue/state/state.ts";
 import { historyKeys } from "../../queue/state/task-history.ts";
 import { RecordCursor } from "../../queue/state/task-record.ts";
@@ -85,7 +82,7 @@ const indexPrefixes = [
   prefixes.retention,
   prefixes.dead,
   prefixes.failure,
-  prefixes.section,
+  prefixes.index,
 ] as const;
 
 export async function rebuildBlocks(
@@ -159,7 +156,7 @@ class BlocksRebuild {
         this.quarantine("a queue that cannot be read", key, value);
         return;
       }
-      this.queues.set(queue.id, resetCounts(queue));
+      this.queues.set(queue.id, resetCounts(this.state, queue));
       this.report.maxQueueId = Math.max(this.report.maxQueueId, queue.id);
     });
     await forEachRow(this.source, prefixes.tenant, (key, value) => {
@@ -280,7 +277,7 @@ class BlocksRebuild {
       }
       if (state === taskState.dead) keys.add(prefixes.dead + u32String(block.queue.id) + block.key);
       for (const key of failureKeys(block, i)) keys.add(key);
-      await this.putInSection(block, i);
+      await this.putInTaskIndex(block, i);
     }
     for (const key of keys) await this.putIndex(key, noValue);
     this.keyQueues.count(block);
@@ -291,16 +288,17 @@ class BlocksRebuild {
     }
   }
 
-  private async putInSection(block: TaskBlock, offset: number): Promise<void> {
+  private async putInTaskIndex(block: TaskBlock, offset: number): Promise<void> {
     const position = block.getOptional(col.INDEX_POSITION, offset);
-    if (position === 0) return;
+    const { index } = this.state;
+    if (position === 0 || index === null) return;
     // The queue's row may be older than the block.
-    block.queue.sections ??= new QueueSections();
-    countInSection(block, offset);
+    block.queue.index ??= index.open(block.queue, null);
+    index.recount(block, offset);
     const { report } = this;
     if (isPending(block.get(col.STATE, offset))) report.maxSeq = Math.max(report.maxSeq, position);
-    const key = sectionKeyOf(block, offset);
-    if (key !== null) await this.putIndex(key, encodeSectionRow(block, offset));
+    const row = index.rowOf(block, offset);
+    if (row !== null) await this.putIndex(...row);
   }
 
   private async putIndex(key: string, value: Buffer): Promise<void> {
@@ -331,7 +329,8 @@ class BlocksRebuild {
     addDiagnosticCounts(block);
     report.tasks += block.live;
     for (let i = 0; i < block.count; i++) {
-      report.maxSeq = Math.max(report.maxSeq, shardSeqOf(block.get(col.SEQ, i)));
+      const seq = block.get(col.SEQ, i);
+      report.maxSeq = Math.max(report.maxSeq, this.state.index?.shardSeqOf(seq) ?? seq);
       report.maxTimeMs = Math.max(report.maxTimeMs, block.get(col.UPDATED, i), block.createdAt);
       const claim = Math.floor(block.get(col.TOKEN, i) / constants.entryCommands);
       report.maxClaimIndex = Math.max(report.maxClaimIndex, claim);
@@ -380,7 +379,7 @@ class BlocksRebuild {
   }
 }
 
-function resetCounts(queue: Queue): Queue {
+function resetCounts({ index }: State, queue: Queue): Queue {
   for (let p = 0; p < 10; p++) queue.setReady(p, 0);
   queue.delayed = 0;
   queue.leased = 0;
@@ -389,7 +388,7 @@ function resetCounts(queue: Queue): Queue {
   queue.completed = 0;
   queue.failed = 0;
   queue.addUnindexed(-queue.unindexed);
-  if (queue.sections !== null) queue.sections = new QueueSections();
+  queue.index &&= index?.open(queue, null) ?? null;
   return queue;
 }
 

@@ -252,3 +252,21 @@ test("the response time does not reveal the position of the matching entry", () 
   // time.
   assert.ok(first > last / 2 && last > first / 2, `first ${first} ms, last ${last} ms`);
 });
+
+test("a connection's last token authenticates neither another token nor a revoked one", () => {
+  const authenticator = make([entry("alpha", ["producer"]), entry("gamma", ["producer"])]);
+  const connection = {};
+  const subjectOf = (token: string) =>
+    authenticator.authenticate(token, "producer", connection).subject;
+  assert.equal(subjectOf("alpha"), "alpha-subject");
+  assert.equal(subjectOf("alpha"), "alpha-subject");
+  for (const token of ["alph", "alphb", "alphaalpha"]) {
+    assert.throws(() => subjectOf(token), { code: "unauthenticated" });
+  }
+  assert.throws(() => authenticator.authenticate("alpha", "worker", connection), {
+    code: "permission_denied",
+  });
+  assert.equal(subjectOf("gamma"), "gamma-subject");
+  authenticator.replace({ tokens: [entry("alpha", ["producer"])] });
+  assert.throws(() => subjectOf("gamma"), { code: "unauthenticated" });
+});

@@ -2,7 +2,7 @@
 
 import type { QueueError } from "../../../src/base/errors.ts";
 import { firstLevels } from "../../../src/base/feature-level.ts";
-import { moduleRegistry } from "../../../src/node/features.ts";
+import { moduleRegistry, settingsChecks } from "../../../src/node/features.ts";
 import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
 import { defaultSettings } from "../../../src/queue/state/state.ts";
 import { AdminRouter } from "../../../src/router/admin/admin-router.ts";
@@ -84,6 +84,7 @@ export class Shards {
     };
     const { router } = this;
     return new AdminRouter({
+      settingsChecks,
       shards: new ShardClient(router),
       timers: parts.timers,
       clock: parts.clock,

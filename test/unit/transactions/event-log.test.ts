@@ -3,12 +3,12 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
 import type { QueueLogEvent } from "../../../src/client/http/types/transactions.ts";
+import { eventLogsOf, logEvent, trimEvents } from "../../../src/features/transactions/event-log.ts";
 import {
   type EventLogArgs,
   readEventLog,
 } from "../../../src/features/transactions/event-queries.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
-import { logEvent, trimEvents } from "../../../src/queue/state/event-log.ts";
 import type { Queue } from "../../../src/queue/state/queue.ts";
 import { resumeShards } from "../../../src/shard/rebuild/resume.ts";
 import { Driver, tenant } from "../../queue/driver.ts";
@@ -62,7 +62,7 @@ const logRows = ({ engine }: Driver) =>
 /** Runs the leader job to its end, and returns the number of its commands. */
 async function sweep(driver: Driver): Promise<number> {
   for (let commands = 0; ; commands++) {
-    const [log] = driver.engine.state.eventLogs.excessive;
+    const [log] = eventLogsOf(driver.engine.state).excessive;
     if (!log) return commands;
     await driver.run({ kind: "sweepEvents", queueId: log.queueId });
   }
@@ -219,7 +219,7 @@ describe("trimming", () => {
     const data = Buffer.alloc(constants.eventLogBytes / 32);
     const { state } = driver.engine;
     for (let i = 0; i < 34; i++) logEvent(state, queueOf(driver), { operation: "publish", data });
-    const { dropped, bytes } = state.eventLogs.byQueue.get(queueOf(driver).id)?.header ?? {};
+    const { dropped, bytes } = eventLogsOf(state).byQueue.get(queueOf(driver).id)?.header ?? {};
     assert.equal(dropped, 3);
     assert.ok((bytes ?? 0) <= constants.eventLogBytes);
   });
@@ -231,7 +231,7 @@ describe("trimming", () => {
     const { epoch } = read(driver, "end");
     assert.equal(trimEvents(driver.engine.state, queueOf(driver), 2), total - 2);
     assert.equal(
-      driver.engine.state.eventLogs.byQueue.get(queueOf(driver).id)?.header.firstChunk,
+      eventLogsOf(driver.engine.state).byQueue.get(queueOf(driver).id)?.header.firstChunk,
       0,
     );
     assert.deepEqual(read(driver, "start").numbers, [total - 1, total]);

@@ -1,9 +1,13 @@
-/** Schedules the removal of finished tasks by count, which commands/trim-finished.ts carries out. */
-import { col, type FinishedTask, type TaskBlock, taskState } from "./block.ts";
-import { followUpPrefixes } from "./keys.ts";
-import type { Queue } from "./queue.ts";
+/** Schedules the removal of finished tasks by count, which trim-commands.ts carries out. */
+import type { TaskObserver } from "../../queue/observer.ts";
+import { col, type FinishedTask, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import type { Queue } from "../../queue/state/queue.ts";
+import type { State } from "../../queue/state/state.ts";
+import { queueSectionsOf } from "./queue-sections.ts";
 import { finishedSectionOf } from "./section-index.ts";
-import type { State } from "./state.ts";
+
+/** The key of the follow-up, which has no rows. */
+export const retentionFollowUp = "!";
 
 /** What the follow-up of the current command has to do. */
 class PendingRemovals {
@@ -16,6 +20,16 @@ const pending = {
   create: () => new PendingRemovals(),
 };
 
+const untrimmed = {
+  memory: { boundedBy: "one number per queue" },
+  create: () => new Set<number>(),
+};
+
+/** Returns the ids of the queues that may have tasks left for the leader job. Not replicated. */
+export function untrimmedQueues(state: State): Set<number> {
+  return state.moduleState(untrimmed);
+}
+
 export function pendingRemovals(state: State): PendingRemovals {
   return state.moduleState(pending);
 }
@@ -23,19 +37,20 @@ export function pendingRemovals(state: State): PendingRemovals {
 /** Removes a finished task once the other follow-ups of the command have seen it. */
 export function scheduleRemoval(state: State, block: TaskBlock, offset: number): void {
   pendingRemovals(state).tasks.push({ block, offset });
-  state.pendingFollowUps.add(followUpPrefixes.retention);
+  state.pendingFollowUps.add(retentionFollowUp);
 }
 
 /** Removes all but the newest `keep` tasks of the section of a finished state, after the command. */
 export function scheduleTrim(state: State, queue: Queue, finished: number, keep: number): void {
-  if (queue.sections === null) return;
-  const section = finishedSectionOf(queue.sections, finished);
+  const sections = queueSectionsOf(queue);
+  if (sections === null) return;
+  const section = finishedSectionOf(sections, finished);
   if (section.count - keep <= section.excess) return;
   section.excess = section.count - keep;
   section.excessEnd = section.next;
   state.touchQueue(queue);
   pendingRemovals(state).queues.add(queue);
-  state.pendingFollowUps.add(followUpPrefixes.retention);
+  state.pendingFollowUps.add(retentionFollowUp);
 }
 
 function maxRetained({ settings }: Queue, finished: number): number | undefined {
@@ -43,7 +58,7 @@ function maxRetained({ settings }: Queue, finished: number): number | undefined 
 }
 
 /** Applies `maxCompleted` or `maxFailed` after a task has finished. */
-export function retainByCount(state: State, block: TaskBlock, offset: number): void {
+function retainByCount(state: State, block: TaskBlock, offset: number): void {
   const finished = block.get(col.STATE, offset);
   const max = maxRetained(block.queue, finished);
   if (max === 0) scheduleRemoval(state, block, offset);
@@ -58,12 +73,22 @@ export function retentionChanged(state: State, queue: Queue): void {
   }
 }
 
-/** Call it when a feature no longer needs a finished task. Removes it if only that has kept it. */
-export function endExemption(state: State, block: TaskBlock, offset: number): void {
+/** Removes a finished task that only its exemption has kept. */
+function endExemption(state: State, block: TaskBlock, offset: number): void {
   const { queue } = block;
   const finished = block.get(col.STATE, offset);
   const position = block.getOptional(col.INDEX_POSITION, offset);
-  const head = queue.sections === null ? 0 : finishedSectionOf(queue.sections, finished).head;
+  const sections = queueSectionsOf(queue);
+  const head = sections === null ? 0 : finishedSectionOf(sections, finished).head;
   if (maxRetained(queue, finished) === 0 || (position > 0 && position < head))
     scheduleRemoval(state, block, offset);
+}
+
+export function createRetentionObserver(state: State): TaskObserver {
+  return {
+    observes: ({ index, settings }) =>
+      index !== null || (settings?.maxCompleted ?? settings?.maxFailed) !== undefined,
+    taskFinished: (block, offset) => retainByCount(state, block, offset),
+    taskReleased: (block, offset) => endExemption(state, block, offset),
+  };
 }

@@ -1,4 +1,5 @@
 /** The rules for the setting `singleShard` that depend on a queue's tasks or on other queues. */
+
 import { QueueError } from "../../base/errors.ts";
 import {
   copyTargetOf,
@@ -6,14 +7,7 @@ import {
   type QueueSettings,
   targetQueuesOf,
 } from "../../base/task/queue-settings.ts";
-
-export interface QueueFacts {
-  readonly shardCount: number;
-  /** Returns the tenant's queues, as of a read barrier. */
-  queues(): Promise<ReadonlyMap<string, { readonly settings: QueueSettings | null }> | undefined>;
-  /** Returns the number of the queue's tasks in all states and shards. */
-  countTasks(): Promise<number>;
-}
+import type { QueueFacts } from "../../router/admin/admin.ts";
 
 /**
  * Checks new settings of a queue. A task that is created during the change may still be stored in

@@ -12,12 +12,19 @@
  * A ready task without a key has no row, because the queue's ready rows have the same sort key.
  * A task that was created before the queue became single-shard is indexed from its next move on.
  */
-import { taskKeyOf } from "../rules.ts";
-import { col, isFinished, type TaskBlock, taskState } from "./block.ts";
-import { keyBytes, prefixes, readyKey, u32String, u48String, u64String } from "./keys.ts";
-import type { Overlay } from "./overlay.ts";
-import type { Queue } from "./queue.ts";
-import type { FinishedSection, QueueSections } from "./queue-sections.ts";
+import { taskKeyOf } from "../../queue/rules.ts";
+import { col, isFinished, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import {
+  keyBytes,
+  prefixes,
+  readyKey,
+  u32String,
+  u48String,
+  u64String,
+} from "../../queue/state/keys.ts";
+import type { Overlay } from "../../queue/state/overlay.ts";
+import type { Queue } from "../../queue/state/queue.ts";
+import { type FinishedSection, type QueueSections, queueSectionsOf } from "./queue-sections.ts";
 import { backNumberMax, frontNumberMax, numberInRank, rankOfSeq, seqInRank } from "./ranks.ts";
 
 /** The part of the state that this file uses. */
@@ -30,7 +37,7 @@ interface IndexHost {
 /** Returns the start of the keys of the section that has the tasks in this state. */
 export function sectionPrefix(queueId: number, state: number): string {
   const section = String.fromCharCode(Math.min(state, taskState.failed));
-  return prefixes.section + u32String(queueId) + section;
+  return prefixes.index + u32String(queueId) + section;
 }
 
 export function finishedSectionOf(sections: QueueSections, state: number): FinishedSection {
@@ -74,7 +81,7 @@ export function nextReadySeq(
   const rank = block.getOptional(col.RANK, offset);
   if (rank === 0) return seqInRank(0, isFront ? -host.nextSeq() : host.nextSeq());
   const { id } = block.queue;
-  const sections = block.queue.sections as QueueSections;
+  const sections = block.queue.index as QueueSections;
   const priority = block.priorityOf(offset);
   const end = isFront ? "front" : "back";
   for (;;) {
@@ -107,7 +114,7 @@ export function enterSection(host: IndexHost, block: TaskBlock, offset: number):
 
 /** Adds an indexed task to its queue's counters, and raises them above the task's numbers. */
 export function countInSection(block: TaskBlock, offset: number): void {
-  const sections = block.queue.sections as QueueSections;
+  const sections = block.queue.index as QueueSections;
   const state = block.get(col.STATE, offset);
   if (isFinished(state)) {
     const section = finishedSectionOf(sections, state);
@@ -129,7 +136,7 @@ export function leaveSection(host: IndexHost, block: TaskBlock, offset: number):
   const key = sectionKeyOf(block, offset);
   if (key !== null) host.overlay.remove(key);
   block.set(col.INDEX_POSITION, offset, 0);
-  const sections = block.queue.sections as QueueSections;
+  const sections = block.queue.index as QueueSections;
   const state = block.get(col.STATE, offset);
   if (isFinished(state)) {
     const section = finishedSectionOf(sections, state);
@@ -155,7 +162,8 @@ export interface SectionCounts {
 }
 
 export function sectionCounts(queue: Queue): SectionCounts {
-  const { readyTotal: ready, delayed, leased, completed, ended, dead, sections } = queue;
+  const { readyTotal: ready, delayed, leased, completed, ended, dead } = queue;
+  const sections = queueSectionsOf(queue);
   const failed = ended - completed + dead;
   return { ready, delayed, leased, completed, failed, ranked: sections?.ranked ?? 0 };
 }

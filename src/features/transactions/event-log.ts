@@ -10,14 +10,20 @@
  * Only the last chunk, the tail, is open. It is in memory from an append until the next checkpoint.
  * Where a chunk ends depends only on its events.
  */
+
 import { present } from "../../base/assert.ts";
 import { asBuffer, ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { encodeRow, field, recordOf } from "../../base/codec.ts";
 import { constants } from "../../base/constants/index.ts";
+import type { TaskObserver } from "../../queue/observer.ts";
+import type { ModuleState } from "../../queue/pools.ts";
+import { col, isFinished, taskState, untilResumed } from "../../queue/state/block.ts";
+import { u32String, u48String } from "../../queue/state/keys.ts";
+import { storedOutcome } from "../../queue/state/outcome.ts";
+import type { DeferredRows, Overlay } from "../../queue/state/overlay.ts";
+import type { Queue } from "../../queue/state/queue.ts";
+import type { State } from "../../queue/state/state.ts";
 import { encodeEvent, type NewEvent } from "./event-codec.ts";
-import { u32String, u48String } from "./keys.ts";
-import type { DeferredRows, Overlay } from "./overlay.ts";
-import type { Queue } from "./queue.ts";
 
 export const eventLogPrefixes = { header: "$", chunk: "%" } as const;
 
@@ -36,10 +42,6 @@ interface EventLogHost {
   readRow(key: string): Uint8Array | undefined;
   nextRevision(): number;
   wake(watched: object): void;
-}
-
-interface LoggingState {
-  readonly eventLogs: EventLogs;
 }
 
 /** A log's row, which is always in memory. */
@@ -287,20 +289,56 @@ export class EventLogs implements DeferredRows {
   }
 }
 
+const eventLogs: ModuleState<EventLogs, State> = {
+  memory: { boundedBy: "one per queue with settings, whose charge includes it" },
+  create: (_ledger, state) => new EventLogs(state),
+};
+
+export function eventLogsOf(state: State): EventLogs {
+  return state.moduleState(eventLogs);
+}
+
+/** Logs the moves and updates of the tasks of queues with `eventLogSize`. */
+export function createEventObserver(state: State): TaskObserver {
+  // A lookup per event would wake the leader job.
+  const logs = eventLogsOf(state);
+  return {
+    observes: ({ settings }) => Boolean(settings?.eventLogSize),
+    beforeMove(block, offset, { name, from, to, dueMs, data }) {
+      if (name === null) return;
+      const outcome = isFinished(to) ? storedOutcome(state, block.get(col.RESULT, offset)) : null;
+      logs.append(block.queue, {
+        operation: name,
+        block,
+        offset,
+        from,
+        to,
+        runAtMs: to === taskState.delayed && dueMs < untilResumed ? state.wall.ofDue(dueMs) : 0,
+        result: outcome?.result,
+        error: outcome?.error,
+        data,
+      });
+    },
+    taskUpdated(block, offset) {
+      logs.append(block.queue, { operation: "update", block, offset });
+    },
+  };
+}
+
 /** Returns the cursor of the event with this number. */
 export function formatEventCursor(epoch: number, number: number): string {
   return `${epoch}-${number}`;
 }
 
 /** Appends an event to a queue's log. Returns its cursor; null if the queue has no log. */
-export function logEvent(state: LoggingState, queue: Queue, event: NewEvent): string | null {
+export function logEvent(state: State, queue: Queue, event: NewEvent): string | null {
   if (!queue.settings?.eventLogSize) return null;
-  const { epoch, end } = state.eventLogs.append(queue, event).header;
+  const { epoch, end } = eventLogsOf(state).append(queue, event).header;
   return formatEventCursor(epoch, end);
 }
 
 /** Drops all but the last `keep` events of a queue's log, and returns the number of dropped ones. */
-export function trimEvents(state: LoggingState, queue: Queue, keep: number): number {
-  const log = state.eventLogs.byQueue.get(queue.id);
-  return log ? state.eventLogs.trim(log, keep) : 0;
+export function trimEvents(state: State, queue: Queue, keep: number): number {
+  const log = eventLogsOf(state).byQueue.get(queue.id);
+  return log ? eventLogsOf(state).trim(log, keep) : 0;
 }

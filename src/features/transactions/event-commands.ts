@@ -1,4 +1,4 @@
-/** The upkeep of the event logs (state/event-log.ts). */
+/** The upkeep of the event logs (event-log.ts). */
 import { assert } from "../../base/assert.ts";
 import { asBuffer, ByteReader } from "../../base/bytes.ts";
 import { encodeRow, field, structCodec } from "../../base/codec.ts";
@@ -10,16 +10,18 @@ import {
   doneResult,
   type LeaderJob,
   type QueueModule,
-} from "../module.ts";
-import { decodeEvent } from "../state/event-codec.ts";
+} from "../../queue/module.ts";
+import { readU32 } from "../../queue/state/keys.ts";
+import type { State } from "../../queue/state/state.ts";
+import { decodeEvent } from "./event-codec.ts";
 import {
   chunkHeaderBytes,
+  createEventObserver,
   type EventLog,
   eventLogHeaderCodec,
   eventLogPrefixes,
-} from "../state/event-log.ts";
-import { readU32 } from "../state/keys.ts";
-import type { State } from "../state/state.ts";
+  eventLogsOf,
+} from "./event-log.ts";
 
 /** Deletes chunks that a trim, or a lower `eventLogSize`, has left behind. */
 export interface SweepEventsCommand {
@@ -32,7 +34,8 @@ const sweepEvents: CommandType<SweepEventsCommand, DoneResult> = {
   number: 185,
   admission: "leader",
   result: doneCodec,
-  apply({ eventLogs }, { queueId }) {
+  apply(state, { queueId }) {
+    const eventLogs = eventLogsOf(state);
     const log = eventLogs.byQueue.get(queueId);
     if (log) eventLogs.sweep(log, constants.sweepRows);
     return doneResult;
@@ -42,10 +45,10 @@ const sweepEvents: CommandType<SweepEventsCommand, DoneResult> = {
 const leaderJob: LeaderJob<SweepEventsCommand> = {
   admission: "settle",
   freesSpace: true,
-  watches: ({ eventLogs }) => eventLogs,
-  wait: ({ eventLogs }) => (eventLogs.excessive.size > 0 ? 0 : Number.POSITIVE_INFINITY),
-  command({ eventLogs }) {
-    const [log] = eventLogs.excessive;
+  watches: eventLogsOf,
+  wait: (state) => (eventLogsOf(state).excessive.size > 0 ? 0 : Number.POSITIVE_INFINITY),
+  command(state) {
+    const [log] = eventLogsOf(state).excessive;
     return { kind: "sweepEvents", queueId: log?.queueId ?? 0 };
   },
 };
@@ -57,25 +60,27 @@ export const eventLogModule = {
     {
       prefix: eventLogPrefixes.header,
       memory: { boundedBy: "one per queue with settings, whose charge includes it" },
-      load: (state, key, row) => state.eventLogs.load(readU32(key, 1), row),
+      load: (state, key, row) => eventLogsOf(state).load(readU32(key, 1), row),
     },
     { prefix: eventLogPrefixes.chunk },
   ],
   leaderJob,
-  settingsChanged({ eventLogs }, queue) {
+  createObserver: createEventObserver,
+  settingsChanged(state, queue) {
+    const eventLogs = eventLogsOf(state);
     const log = eventLogs.byQueue.get(queue.id);
     if (log) eventLogs.trim(log, log.size === 0 ? 0 : Number.POSITIVE_INFINITY);
   },
   historyLost(state) {
-    for (const log of state.eventLogs.byQueue.values()) {
+    for (const log of eventLogsOf(state).byQueue.values()) {
       log.header.epoch = state.nextRevision();
       log.header.epochStart = log.header.end;
-      state.eventLogs.touch(log);
+      eventLogsOf(state).touch(log);
     }
   },
   check(state, rows) {
     let expected = 0;
-    for (const log of state.eventLogs.byQueue.values()) expected += checkLog(state, log, rows);
+    for (const log of eventLogsOf(state).byQueue.values()) expected += checkLog(state, log, rows);
     const { header, chunk } = eventLogPrefixes;
     const stored = [...rows.keys()].filter((key) => key[0] === header || key[0] === chunk).length;
     assert(stored === expected, "every row of an event log is known", stored, expected);
@@ -87,7 +92,7 @@ function checkLog(state: State, log: EventLog, rows: ReadonlyMap<string, Uint8Ar
   const { header, queueId } = log;
   const row = rows.get(log.key);
   assert(row !== undefined && encodeRow(eventLogHeaderCodec, header).equals(row), "log", queueId);
-  const isListed = state.eventLogs.excessive.has(log);
+  const isListed = eventLogsOf(state).excessive.has(log);
   assert(!isListed || log.hasExcess, "a log that waits for a sweep has excess", queueId);
   assert(log.size > 0 || isListed, "a log that was turned off is being deleted", queueId);
   const lastChunk = header.tailChunk - (header.end === header.tailStart ? 1 : 0);
@@ -104,4 +109,10 @@ function checkLog(state: State, log: EventLog, rows: ReadonlyMap<string, Uint8Ar
   }
   assert(number === header.end && bytes === header.bytes, "a log's totals", number, bytes);
   return 2 + lastChunk - header.firstChunk;
+}
+
+declare module "../../queue/registry.ts" {
+  interface RegisteredModules {
+    eventLog: typeof eventLogModule;
+  }
 }

@@ -1,5 +1,8 @@
 /** The counters of a single-shard queue's index by state (section-index.ts). They are in its row. */
+
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
+import { needsTaskIndex } from "../../base/task/queue-settings.ts";
+import type { Queue, QueueIndex } from "../../queue/state/queue.ts";
 
 /**
  * The completed or the failed tasks of a queue. They get consecutive positions, so that retention by
@@ -19,7 +22,17 @@ export class FinishedSection {
 
 const finishedFields = ["next", "head", "count", "excess", "excessEnd"] as const;
 
-export class QueueSections {
+/** Returns the topic that changes when a single-shard queue may have gained a task to claim. */
+export function claimableTopic(tenant: string, queue: string): string {
+  return `claimable\0${tenant}\0${queue}`;
+}
+
+/** Returns the counters of a queue that is or was a single-shard queue; null for any other. */
+export function queueSectionsOf({ index }: Queue): QueueSections | null {
+  return index as QueueSections | null;
+}
+
+export class QueueSections implements QueueIndex {
   /** The number of ready tasks whose rank is not 0. */
   ranked = 0;
   /** The last numbers that such tasks got at the back and at the front of their rank. */
@@ -29,6 +42,17 @@ export class QueueSections {
   hasWrapped = false;
   readonly completed = new FinishedSection();
   readonly failed = new FinishedSection();
+  readonly claimableTopic: string;
+  private readonly queue: Queue;
+
+  constructor(queue: Queue) {
+    this.queue = queue;
+    this.claimableTopic = claimableTopic(queue.tenant.name, queue.name);
+  }
+
+  get isEnabled(): boolean {
+    return needsTaskIndex(this.queue.settings);
+  }
 
   get hasExcess(): boolean {
     return this.completed.excess + this.failed.excess > 0;
@@ -45,9 +69,9 @@ export class QueueSections {
 }
 
 /** @throws DecodeError */
-export function decodeQueueSections(bytes: Buffer): QueueSections {
+export function decodeQueueSections(queue: Queue, bytes: Buffer): QueueSections {
   const input = new ByteReader(bytes);
-  const sections = new QueueSections();
+  const sections = new QueueSections(queue);
   sections.ranked = input.varint();
   sections.back = input.varint();
   sections.front = input.varint();

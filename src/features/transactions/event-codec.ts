@@ -1,6 +1,6 @@
 /** The stored form of an event of a queue's log (event-log.ts). */
 import type { ByteReader, ByteWriter } from "../../base/bytes.ts";
-import type { TaskBlock } from "./block.ts";
+import type { TaskBlock } from "../../queue/state/block.ts";
 
 /** An event to append. */
 export interface NewEvent {

@@ -18,21 +18,24 @@ import {
   type FollowUp,
   type LeaderJob,
   type QueueModule,
-} from "../module.ts";
-import { col, isFinished, never, type TaskBlock, taskState } from "../state/block.ts";
+} from "../../queue/module.ts";
+import { col, isFinished, never, type TaskBlock, taskState } from "../../queue/state/block.ts";
+import { u64String } from "../../queue/state/keys.ts";
+import { pendingOffsets, webhookOf } from "../../queue/state/on-finish.ts";
+import type { Queue } from "../../queue/state/queue.ts";
+import type { State } from "../../queue/state/state.ts";
+import { moveTask, operations, Transition } from "../../queue/transition.ts";
 import {
+  createRetentionObserver,
   pendingRemovals,
   retentionChanged,
+  retentionFollowUp,
   scheduleRemoval,
   scheduleTrim,
-} from "../state/count-retention.ts";
-import { followUpPrefixes, u64String } from "../state/keys.ts";
-import { pendingOffsets, webhookOf } from "../state/on-finish.ts";
-import type { Queue } from "../state/queue.ts";
-import type { QueueSections } from "../state/queue-sections.ts";
-import { decodeSectionRow, finishedSectionOf, sectionPrefix } from "../state/section-index.ts";
-import type { State } from "../state/state.ts";
-import { moveTask, operations, Transition } from "../transition.ts";
+  untrimmedQueues,
+} from "./count-retention.ts";
+import type { QueueSections } from "./queue-sections.ts";
+import { decodeSectionRow, finishedSectionOf, sectionPrefix } from "./section-index.ts";
 
 /**
  * Limits the section of a task that has just finished to its newest `count` tasks. With 0, it removes
@@ -73,7 +76,7 @@ function removeUnlessExempt(state: State, block: TaskBlock, offset: number): voi
  * @returns what remains of the budget
  */
 function trim(state: State, queue: Queue, budget: number): number {
-  const sections = queue.sections as QueueSections;
+  const sections = queue.index as QueueSections;
   let left = budget;
   for (const finished of [taskState.completed, taskState.failed]) {
     const section = finishedSectionOf(sections, finished);
@@ -90,20 +93,18 @@ function trim(state: State, queue: Queue, budget: number): number {
   }
   state.touchQueue(queue);
   // Reinserted at the end, so that queues take turns.
-  state.untrimmed.delete(queue);
-  if (sections.hasExcess) {
-    state.untrimmed.add(queue);
-    state.wake(state.untrimmed);
-  }
+  const untrimmed = untrimmedQueues(state);
+  untrimmed.delete(queue.id);
+  if (sections.hasExcess) untrimmed.add(queue.id);
   return left;
 }
 
 const followUp: FollowUp = {
-  prefix: followUpPrefixes.retention,
+  prefix: retentionFollowUp,
   prefetch: () => null,
   apply(state) {
     if (state.pendingFollowUps.size > 0) {
-      state.pendingFollowUps.add(followUpPrefixes.retention);
+      state.pendingFollowUps.add(retentionFollowUp);
       return;
     }
     const { tasks, queues } = pendingRemovals(state);
@@ -126,7 +127,8 @@ const trimFinished: CommandType<TrimFinishedCommand, DoneResult> = {
   result: doneCodec,
   apply(state, { queueId }) {
     const queue = state.queues.get(queueId);
-    if (queue?.sections) trim(state, queue, constants.stepTasks);
+    if (queue?.index) trim(state, queue, constants.stepTasks);
+    else untrimmedQueues(state).delete(queueId);
     return doneResult;
   },
 };
@@ -134,9 +136,12 @@ const trimFinished: CommandType<TrimFinishedCommand, DoneResult> = {
 const leaderJob: LeaderJob<TrimFinishedCommand> = {
   admission: "settle",
   freesSpace: true,
-  watches: ({ untrimmed }) => untrimmed,
-  wait: ({ untrimmed }) => (untrimmed.size > 0 ? 0 : Number.POSITIVE_INFINITY),
-  command: ({ untrimmed: [queue] }) => ({ kind: "trimFinished", queueId: queue?.id ?? 0 }),
+  watches: untrimmedQueues,
+  wait: (state) => (untrimmedQueues(state).size > 0 ? 0 : Number.POSITIVE_INFINITY),
+  command(state) {
+    const [queueId = 0] = untrimmedQueues(state);
+    return { kind: "trimFinished", queueId };
+  },
 };
 
 export const trimFinishedModule = {
@@ -144,4 +149,11 @@ export const trimFinishedModule = {
   followUp,
   leaderJob,
   settingsChanged: retentionChanged,
+  createObserver: createRetentionObserver,
 } as const satisfies QueueModule;
+
+declare module "../../queue/registry.ts" {
+  interface RegisteredModules {
+    trimFinished: typeof trimFinishedModule;
+  }
+}
