@@ -74,7 +74,7 @@ const layers = {
   // Runs a node and its clients in one process.
   testing: { src: ["(?!cli/|dashboard/|main)"], npm: ["fastify"] },
   cli: {
-    src: ["api/(?!schemas/)", "client/", "object-store/", "platform/(directories|system)\\.ts"],
+    src: ["api/(?!schemas/)", "client/", "object-store/", "platform/(directories|package|system)\\.ts"],
     npm: ["commander", "@bomb.sh/tab"],
   },
   // Runs in a browser, as a client of the public HTTP API.

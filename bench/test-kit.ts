@@ -26,7 +26,7 @@ async function time(name, step) {
   return value;
 }
 const { defineTask } = await time("import quorumq", () => import("quorumq"));
-const { createTestServer } = await time("import quorumq/testing", () => import("quorumq/testing"));
+const { createTestServer } = await time("import quorumq-server/testing", () => import("./dist/testing/index.js"));
 const options = { backoffPolicy: "fixed", backoffSeconds: "6h", backoffMaxSeconds: "6h" };
 const mail = defineTask({ name: "mail", options, handler(_, { task }) {
   if (task.attempt < 5) throw new Error("down");

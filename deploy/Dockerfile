@@ -11,17 +11,18 @@ RUN npm ci --ignore-scripts
 COPY tsconfig.json ./
 COPY deploy/build deploy/build
 COPY src src
-RUN npm run build && npm prune --omit=dev --ignore-scripts
+COPY proto proto
+COPY LICENSE README.md ./
+# The image gets the package quorumq-server, with its dependencies in the versions of the lock file.
+RUN npm run build && node deploy/build/packages.mjs --unpacked /packages \
+  && npm prune --omit=dev --ignore-scripts
 
 FROM node:24-bookworm-slim
 LABEL org.opencontainers.image.title="QuorumQ" \
       org.opencontainers.image.licenses="Apache-2.0"
 WORKDIR /app
-COPY --from=build /app/package.json ./
+COPY --from=build /packages/quorumq-server ./
 COPY --from=build /app/node_modules node_modules
-COPY --from=build /app/dist dist
-COPY proto proto
-COPY LICENSE README.md ./
 # The link makes "docker exec <container> quorumq status" work.
 RUN mkdir -m 700 /data && chown 10001:10001 /data && ln -s /app/dist/main.cjs /usr/local/bin/quorumq
 USER 10001:10001

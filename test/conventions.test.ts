@@ -237,6 +237,8 @@ describe("code", () => {
     const packageImport =
       /(?:\bfrom |\bimport |\bimport\()"(?!node:|quorumq)((?:@[\w.-]+\/)?\w[\w.-]*)[/"]/g;
     const imported = new Set(inSrc.flatMap(({ code }) => captures(code, packageImport)));
+    // The validators that the build generates import its helpers.
+    imported.add("ajv");
     const { dependencies, peerDependencies, bundledLibraries } = JSON.parse(read("package.json"));
     assert.deepEqual(
       [...imported].sort(),

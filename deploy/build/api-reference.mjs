@@ -8,9 +8,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "nod
 import { register } from "node:module";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
+import { entries, root } from "./layout.mjs";
 
-const root = fileURLToPath(new URL("../..", import.meta.url));
 const path = join(root, "dist/client/API.md");
 
 // TypeDoc needs the compiler's API, which TypeScript 7 does not have. This hook gives it the last
@@ -33,7 +32,7 @@ try {
 
 async function generate() {
   const app = await Application.bootstrapWithPlugins({
-    entryPoints: [join(root, "src/client/index.ts")],
+    entryPoints: [join(root, entries.sdk)],
     tsconfig: join(root, "src/tsconfig.json"),
     plugin: ["typedoc-plugin-markdown"],
     logLevel: "Warn",

@@ -1,37 +1,35 @@
 /**
- * Builds dist/ from src/:
+ * Builds dist/ from src/. client/ is the package `quorumq`, and the rest is `quorumq-server`
+ * (packages.mjs).
  *
- *   main.cjs, node/, cli/, chunks/   the server and CLI, with all libraries but the native ones
  *   client/index.cjs, index.js       the SDK, with its libraries
  *   client/grpc.cjs                  grpc-js, which index.cjs loads on first use
  *   client/bullmq.cjs, bullmq.js     the backend for BullMQ
  *   client/web.js                    the SDK for edge runtimes and browsers
  *   client/examples/                 the SDK's example programs
+ *   client/types/                    the declarations (types.mjs)
+ *   main.cjs, server/                the server and the CLI
  *   testing/                         the test kit (test-kit.mjs)
- *   types/                           the SDK's types
  *   dashboard/                       the dashboard's static files, precompressed
- *   THIRD-PARTY.txt                  licenses of the bundled libraries
- *   sbom.cdx.json                    CycloneDX list of the bundled libraries
+ *   THIRD-PARTY.txt                  licenses of the bundled libraries; client/ has its own
+ *   sbom.cdx.json                    CycloneDX list of the libraries; client/ has its own
  *
- * Libraries are bundled because a node that loads 30 files instead of 900 needs less than half the
- * CPU time to start, and because users do not have to install the `bundledLibraries` of
- * package.json.
+ * In each package, a library is either a dependency or bundled, never both.
  */
-import { execFileSync } from "node:child_process";
-import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { builtinModules, createRequire } from "node:module";
-import { dirname, join, relative, resolve } from "node:path";
-import { fileURLToPath } from "node:url";
+import { chmodSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { builtinModules } from "node:module";
+import { join } from "node:path";
 import { decode, encode } from "@jridgewell/sourcemap-codec";
 import { build } from "esbuild";
 import { buildDashboard } from "./dashboard.mjs";
 import "./generate.mjs";
+import { dependencies, entries, root } from "./layout.mjs";
 import { buildTestKit } from "./test-kit.mjs";
 import { writeThirdParty } from "./third-party.mjs";
+import { buildTypes } from "./types.mjs";
 import { builtValidators } from "./validators.mjs";
 import { buildWebClient } from "./web.mjs";
 
-const root = fileURLToPath(new URL("../..", import.meta.url));
 const dist = join(root, "dist");
 const realTimers = "deploy/build/real-timers.mjs";
 const shared = {
@@ -43,6 +41,7 @@ const shared = {
   metafile: true,
   logLevel: "warning",
 };
+const sharedByServer = { ...shared, external: Object.keys(dependencies["quorumq-server"]) };
 
 /** grpc-js loads this library for channelz and ORCA, which the SDK does not use. */
 const withoutProtoLoader = {
@@ -93,21 +92,20 @@ const lazySubcommands = {
   setup({ onResolve }) {
     onResolve({ filter: /^\.\// }, ({ path, kind }) => {
       if (kind !== "dynamic-import") return undefined;
-      return { path: `./${outputOf(path.slice(2))}.js`, external: true };
+      return { path: `./server/${outputOf(path)}.js`, external: true };
     });
   },
 };
 
-/** Every entry point is one folder deep in dist/, because it expects package.json two folders up. */
+/** Names an entry point after its file and folder: node/dev/command.ts becomes dev-command. */
 function outputOf(source) {
-  const [folder, ...rest] = source.replace(/\.ts$/, "").split("/");
-  return `${folder}/${rest.join("-")}`;
+  return source.replace(/\.ts$/, "").split("/").slice(-2).join("-");
 }
 
 function buildMain() {
   return build({
     ...shared,
-    entryPoints: ["src/main.cts"],
+    entryPoints: [entries.main],
     outfile: "dist/main.cjs",
     format: "cjs",
     plugins: [lazySubcommands],
@@ -115,19 +113,15 @@ function buildMain() {
 }
 
 function buildProgram() {
-  const main = readFileSync(join(root, "src/main.cts"), "utf8");
+  const main = readFileSync(join(root, entries.main), "utf8");
   const parts = new Set([...main.matchAll(/import\("\.\/([^"]+)"\)/g)].map(([, path]) => path));
   return build({
-    ...shared,
+    ...sharedByServer,
     entryPoints: [...parts].map((path) => ({ in: `src/${path}`, out: outputOf(path) })),
-    outdir: "dist",
-    // as deep as the entries, because both expect package.json two folders up
-    chunkNames: "chunks/[name]-[hash]",
+    outdir: "dist/server",
     format: "esm",
     splitting: true,
     plugins: [builtValidators],
-    // Native addons, which load their binaries from their own package folders.
-    external: ["@node-rs/crc32", "classic-level"],
     // Node reads the maps at startup, and embedded sources would add 40 ms.
     sourcesContent: false,
     banner: {
@@ -136,14 +130,13 @@ function buildProgram() {
   });
 }
 
-function buildClient(format, outfile, plugins) {
-  const entryPoints = ["src/client/index.ts"];
-  return build({ ...shared, entryPoints, format, outfile, plugins, inject: [realTimers] });
-}
-
-function buildBullmq(format, outfile) {
-  const entryPoints = ["src/client/bullmq/index.ts"];
-  return build({ ...shared, entryPoints, format, outfile, inject: [realTimers] });
+/**
+ * Only the CommonJS files, which Node runs, have source maps. A map is twice as large as its file,
+ * and the ES modules are readable input for bundlers.
+ */
+function buildClient(entry, format, outfile, plugins = []) {
+  const options = { entryPoints: [entry], format, outfile, plugins, sourcemap: format === "cjs" };
+  return build({ ...shared, ...options, inject: [realTimers] });
 }
 
 function buildGrpc() {
@@ -158,50 +151,21 @@ function buildGrpc() {
 }
 
 function buildExamples() {
-  const folder = "src/client/examples";
+  const folder = entries.examples;
   return build({
     ...shared,
     entryPoints: readdirSync(join(root, folder)).map((name) => `${folder}/${name}`),
     outdir: "dist/client/examples",
     format: "esm",
     splitting: true,
-    packages: "external",
+    external: ["quorumq"],
   });
 }
 
 /**
- * Writes the declarations that the SDK's own declarations refer to. They describe a CommonJS
- * package, which programs of both module kinds can import with every `moduleResolution`.
- */
-function buildTypes() {
-  const compiler = join(dirname(createRequire(import.meta.url).resolve("typescript/package.json")));
-  const all = join(dist, "declarations");
-  const options = ["--emitDeclarationOnly", "--sourceMap", "false", "--outDir", all];
-  const args = [join(compiler, "bin/tsc"), "-p", "src", ...options];
-  execFileSync(process.execPath, args, { cwd: root, stdio: "inherit" });
-  const types = join(dist, "types");
-  const entries = ["client", "client/bullmq", "testing"];
-  const files = new Set(entries.map((folder) => join(all, folder, "index.d.ts")));
-  for (const file of files) {
-    const text = readFileSync(file, "utf8").replace(
-      /(["'])(\.\.?\/[^"']+)\.ts\1/g,
-      (_, __, path) => {
-        files.add(resolve(dirname(file), `${path}.d.ts`));
-        return `"${path}.js"`;
-      },
-    );
-    const target = join(types, relative(all, file));
-    mkdirSync(dirname(target), { recursive: true });
-    // before TypeScript 5.7 arrays of bytes had no type parameter
-    writeFileSync(target, text.replace(/\b(\w+Array|Buffer)<ArrayBuffer(Like)?>/g, "$1"));
-  }
-  writeFileSync(join(types, "package.json"), '{ "type": "commonjs" }\n');
-  rmSync(all, { recursive: true });
-}
-
-/**
  * Reduces source maps to one position per line of our own code. Node keeps the map in memory: all 300,000
- * positions take 30 MB, which doubles what the garbage collector marks in each cycle.
+ * positions take 30 MB, which doubles what the garbage collector marks in each cycle. The
+ * sources of libraries are dropped with their positions.
  */
 function shortenMaps(results) {
   for (const path of results.flatMap(({ metafile }) => Object.keys(metafile.outputs))) {
@@ -209,34 +173,46 @@ function shortenMaps(results) {
     const file = join(root, path);
     const map = JSON.parse(readFileSync(file, "utf8"));
     const isOwn = map.sources.map((source) => !source.includes("node_modules/"));
+    const ownOf = (list) => list?.filter((_, source) => isOwn[source]);
+    const sources = ownOf(map.sources);
+    const indexes = map.sources.map((source) => sources.indexOf(source));
     let wasOwn = false;
     const lines = decode(map.mappings).map((line) => {
       const own = line.find(([, source]) => source !== undefined && isOwn[source]);
       // A position without a source marks the end of our code. Without it the following code would
       // count as its last line.
-      const kept = own ?? (wasOwn && line.length > 0 ? [0] : undefined);
+      const kept = own?.with(1, indexes[own[1]]) ?? (wasOwn && line.length > 0 ? [0] : undefined);
       wasOwn = own !== undefined || (wasOwn && line.length === 0);
       return kept === undefined ? [] : [kept];
     });
-    writeFileSync(file, JSON.stringify({ ...map, mappings: encode(lines) }));
+    const sourcesContent = ownOf(map.sourcesContent);
+    writeFileSync(
+      file,
+      JSON.stringify({ ...map, sources, sourcesContent, mappings: encode(lines) }),
+    );
   }
 }
 
 rmSync(dist, { recursive: true, force: true });
 buildTypes();
-const results = await Promise.all([
-  buildMain(),
-  buildProgram(),
-  buildClient("cjs", "dist/client/index.cjs", [lazyGrpc]),
-  buildGrpc(),
-  buildClient("esm", "dist/client/index.js", [withoutProtoLoader, importedBuiltins]),
-  buildBullmq("cjs", "dist/client/bullmq.cjs"),
-  buildBullmq("esm", "dist/client/bullmq.js"),
-  ...buildTestKit({ ...shared, inject: [realTimers] }, importedBuiltins),
-  buildWebClient(shared),
-  buildExamples(),
-  buildDashboard(),
+const [client, server] = await Promise.all([
+  Promise.all([
+    buildClient(entries.sdk, "cjs", "dist/client/index.cjs", [lazyGrpc]),
+    buildGrpc(),
+    buildClient(entries.sdk, "esm", "dist/client/index.js", [withoutProtoLoader, importedBuiltins]),
+    buildClient(entries.bullmq, "cjs", "dist/client/bullmq.cjs"),
+    buildClient(entries.bullmq, "esm", "dist/client/bullmq.js"),
+    buildWebClient(shared),
+    buildExamples(),
+  ]),
+  Promise.all([
+    buildMain(),
+    buildProgram(),
+    ...buildTestKit({ ...sharedByServer, inject: [realTimers] }, importedBuiltins),
+    buildDashboard(),
+  ]),
 ]);
-shortenMaps(results);
-writeThirdParty(root, results);
+shortenMaps([...client, ...server]);
+writeThirdParty("quorumq", "dist/client", client);
+writeThirdParty("quorumq-server", "dist", server);
 chmodSync(join(dist, "main.cjs"), 0o755);

@@ -7,8 +7,7 @@ import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { brotliCompressSync, gzipSync } from "node:zlib";
 import { build } from "esbuild";
-
-const root = fileURLToPath(new URL("../..", import.meta.url));
+import { root } from "./layout.mjs";
 
 /** Builds the dashboard. File names contain a content hash, so browsers can cache them forever. */
 export async function buildDashboard() {

@@ -1,6 +1,5 @@
 /** Bundled into the test kit, where it stands in for each module that is loaded on first use. */
 import { existsSync, readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { fileURLToPath } from "node:url";
 import { Script } from "node:vm";
 
@@ -11,7 +10,7 @@ export function loadBundle(filename) {
   const cachedData = existsSync(cache) ? readFileSync(cache) : undefined;
   const script = new Script(readFileSync(filename, "utf8"), { filename, cachedData });
   const loaded = { exports: {} };
-  script.runInThisContext()(loaded, loaded.exports, createRequire(filename), filename);
+  script.runInThisContext()(loaded, loaded.exports, filename);
   return { script, exports: loaded.exports };
 }
 

@@ -12,9 +12,10 @@
 import { execFileSync } from "node:child_process";
 import { rmSync } from "node:fs";
 import { createRequire } from "node:module";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { build } from "esbuild";
+import { entries, root } from "./layout.mjs";
 import { quotedValidators } from "./validators.mjs";
 
 const here = fileURLToPath(new URL(".", import.meta.url));
@@ -48,21 +49,32 @@ const lazyImports = (filter, fileFor) => ({
   },
 });
 
-/** Leaves the SDK out, so that classes such as its errors exist only once. */
-const sharedSdk = (file) => ({
+/** Imports the application's SDK, so that classes such as its errors exist only once. */
+const sharedSdk = {
   name: "shared-sdk",
   setup({ onResolve }) {
-    onResolve({ filter: /\/client\/index\.ts$/ }, () => ({ path: file, external: true }));
+    onResolve({ filter: /\/index\.ts$/ }, ({ path, resolveDir }) => {
+      const isSdk = resolve(resolveDir, path) === join(root, entries.sdk);
+      return isSdk ? { path: "quorumq", external: true } : undefined;
+    });
   },
-});
+};
 
-const prelude = '"use strict"; const __url = require("node:url").pathToFileURL(__filename).href;';
-const commonJs = { format: "cjs", define: { "import.meta.url": "__url" }, banner: { js: prelude } };
+const defineUrl = 'const __url = require("node:url").pathToFileURL(__filename).href;';
+const commonJs = {
+  format: "cjs",
+  define: { "import.meta.url": "__url" },
+  banner: { js: `"use strict"; ${defineUrl}` },
+};
 /** The format of the files that lazy-module.mjs loads. */
 const asFunction = {
   ...commonJs,
   minify: true,
-  banner: { js: `(function (module, exports, require, __filename) { ${prelude}` },
+  // In Jest, only the main realm's `process` leads to Node's own `require`.
+  banner: {
+    js: `(function (module, exports, __filename) { "use strict";
+      const require = process.getBuiltinModule("node:module").createRequire(__filename); ${defineUrl}`,
+  },
   footer: { js: "})" },
 };
 
@@ -72,7 +84,7 @@ async function buildNode(common) {
   const result = await build({
     ...common,
     ...asFunction,
-    entryPoints: ["src/testing/node/test-node.ts"],
+    entryPoints: [entries.testNode],
     outfile,
     plugins: [quotedValidators, lazyImports(new RegExp(`^(${libraries.join("|")})$`), fileOf)],
   });
@@ -90,7 +102,7 @@ async function buildNode(common) {
  */
 export function buildTestKit(shared, importedBuiltins) {
   const common = { ...shared, sourcemap: false };
-  const api = { ...common, entryPoints: ["src/testing/index.ts"] };
+  const api = { ...common, entryPoints: [entries.testKit] };
   const lazyNode = lazyImports(/\/node\/test-node\.ts$/, () => "node.js");
   const buildLibrary = (name) => {
     const contents = `const all = require("${name}"); module.exports = { ...all, default: all };`;
@@ -102,13 +114,13 @@ export function buildTestKit(shared, importedBuiltins) {
       ...api,
       ...commonJs,
       outfile: "dist/testing/index.cjs",
-      plugins: [lazyNode, sharedSdk("../client/index.cjs")],
+      plugins: [lazyNode, sharedSdk],
     }),
     build({
       ...api,
       format: "esm",
       outfile: "dist/testing/index.js",
-      plugins: [lazyNode, sharedSdk("../client/index.js"), importedBuiltins],
+      plugins: [lazyNode, sharedSdk, importedBuiltins],
     }),
     buildNode(common),
     ...libraries.map(buildLibrary),

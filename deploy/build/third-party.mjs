@@ -1,11 +1,12 @@
 /** Records the packages that the bundler included in dist/: their licenses, and an SBOM. */
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { dependencies, manifest as repository, root } from "./layout.mjs";
 
 const readJson = (path) => JSON.parse(readFileSync(path, "utf8"));
 
-/** Writes dist/THIRD-PARTY.txt and dist/sbom.cdx.json from the metafiles of esbuild's results. */
-export function writeThirdParty(root, results) {
+/** Writes THIRD-PARTY.txt and sbom.cdx.json of a package from the metafiles of esbuild's results. */
+export function writeThirdParty(name, outdir, results) {
   const inputs = results.flatMap(({ metafile }) => Object.keys(metafile.inputs));
   const folders = inputs.flatMap(
     (path) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(path)?.[0] ?? [],
@@ -17,9 +18,9 @@ export function writeThirdParty(root, results) {
     packages.set(purlOf(manifest), { path, manifest });
   }
   const bundled = [...packages.values()];
-  const sbom = createSbom(readJson(join(root, "package.json")), bundled);
-  writeFileSync(join(root, "dist/THIRD-PARTY.txt"), formatLicenses(bundled));
-  writeFileSync(join(root, "dist/sbom.cdx.json"), `${JSON.stringify(sbom, null, 2)}\n`);
+  const sbom = createSbom({ ...repository, name, dependencies: dependencies[name] }, bundled);
+  writeFileSync(join(root, outdir, "THIRD-PARTY.txt"), formatLicenses(bundled));
+  writeFileSync(join(root, outdir, "sbom.cdx.json"), `${JSON.stringify(sbom, null, 2)}\n`);
 }
 
 function formatLicenses(bundled) {
@@ -37,11 +38,8 @@ function formatLicenses(bundled) {
  * It has no timestamp or serial number, so the build stays reproducible.
  */
 function createSbom(own, bundled) {
-  const components = bundled.map(({ manifest }) => componentOf(manifest));
-  for (const [name, version] of Object.entries(own.dependencies)) {
-    const component = componentOf({ name, version });
-    if (!components.some(({ purl }) => purl === component.purl)) components.push(component);
-  }
+  const installed = Object.entries(own.dependencies).map(([name, version]) => ({ name, version }));
+  const components = [...bundled.map(({ manifest }) => manifest), ...installed].map(componentOf);
   return {
     bomFormat: "CycloneDX",
     specVersion: "1.6",

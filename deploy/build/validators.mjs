@@ -31,10 +31,10 @@ export const quotedValidators = pluginFor((code) => {
 
 /** Returns the JSON of each schema, and the CommonJS module that Ajv writes for it. */
 async function compileAll() {
-  const load = (path) => tsImport(`../../src/${path}`, import.meta.url);
-  const { features } = await load("node/features.ts");
-  const { allRoutes } = await load("edge/http/routes/index.ts");
-  const { requestSchemasOf, validatorOptions } = await load("edge/http/schema-compiler.ts");
+  const load = (path) => tsImport(`../../${path}`, import.meta.url);
+  const { features } = await load("src/node/features.ts");
+  const { allRoutes } = await load("src/edge/http/routes/index.ts");
+  const { requestSchemasOf, validatorOptions } = await load("src/edge/http/schema-compiler.ts");
   const validators = [];
   const storeFunction = ({ text }, code) => validators.push({ text, code });
   const createCompiler = StandaloneValidator({ readMode: false, storeFunction });

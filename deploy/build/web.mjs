@@ -3,13 +3,14 @@
  * replaces the SDK's file of the same name. An import of a Node module fails the build.
  */
 import { readdirSync } from "node:fs";
-import { basename, join, resolve } from "node:path";
+import { basename, dirname, join, resolve } from "node:path";
 import { build } from "esbuild";
+import { entries, root } from "./layout.mjs";
 
 /** @param shared - the options of all builds */
 export function buildWebClient(shared) {
-  const client = join(shared.absWorkingDir, "src/client");
-  const web = join(client, "web");
+  const client = join(root, dirname(entries.sdk));
+  const web = join(root, dirname(entries.webSdk));
   const replaced = new Set(readdirSync(web).filter((name) => name !== "index.ts"));
   const webFiles = {
     name: "web-files",
@@ -32,7 +33,8 @@ export function buildWebClient(shared) {
     platform: "browser",
     target: "es2022",
     format: "esm",
-    entryPoints: ["src/client/web/index.ts"],
+    sourcemap: false,
+    entryPoints: [entries.webSdk],
     outfile: "dist/client/web.js",
     inject: ["web-globals"],
     plugins: [webFiles],

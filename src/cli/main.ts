@@ -1,5 +1,5 @@
 /** Entry point of the client commands. */
-import { readFileSync } from "node:fs";
+import { packageVersion } from "../platform/package.ts";
 import { Output } from "./output.ts";
 import { isJson, runProgram } from "./program.ts";
 import type { LocalCommand } from "./register/local.ts";
@@ -21,11 +21,4 @@ export async function runCli(
     process.exit(new Output(terminal, isJson(argv)).failure(error));
   });
   process.exitCode = await runProgram(argv, terminal, local, packageVersion());
-}
-
-/** Returns the version from package.json, which is two folders above src/cli and dist/cli. */
-function packageVersion(): string {
-  const text = readFileSync(new URL("../../package.json", import.meta.url), "utf8");
-  const { version } = JSON.parse(text) as { readonly version: string };
-  return version;
 }

@@ -27,7 +27,7 @@ export interface RunningHandler {
   readonly deadlineMs: number;
 }
 
-/** What a client needs of a test server in the same process (`quorumq/testing`). */
+/** What a client needs of a test server in the same process (`quorumq-server/testing`). */
 export interface TestServerLink {
   /** Serves an HTTP request. Rejects when the signal is aborted. */
   send(request: {

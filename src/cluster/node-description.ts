@@ -3,7 +3,7 @@ import { localLevels } from "../base/feature-level.ts";
 import type { Config } from "../config/config.ts";
 import { isEncrypted, peerListener } from "../config/rules.ts";
 import { formatAddress } from "../config/value-types.ts";
-import { packageVersion } from "../platform/package-version.ts";
+import { packageVersion } from "../platform/package.ts";
 import type { NodeDescription } from "../router/admin/cluster-status.ts";
 import { nodeIdOf } from "./hash-layout.ts";
 

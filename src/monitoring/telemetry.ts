@@ -3,7 +3,7 @@
 import { nodeIdOf } from "../cluster/hash-layout.ts";
 import type { Config } from "../config/config.ts";
 import type { ManagedNode, NodeEffects } from "../config/node-environment.ts";
-import { packageVersion } from "../platform/package-version.ts";
+import { packageVersion } from "../platform/package.ts";
 import type { Telemetry } from "../platform/telemetry.ts";
 
 /** The standard port of OTLP over gRPC. */

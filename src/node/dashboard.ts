@@ -2,7 +2,6 @@
 
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { fileURLToPath } from "node:url";
 import type { Authenticator } from "../auth/authenticator.ts";
 import { SignIn, type SignInDeps } from "../auth/sign-in.ts";
 import { constants } from "../base/constants/index.ts";
@@ -11,6 +10,7 @@ import type { Config } from "../config/config.ts";
 import type { HttpDeps } from "../edge/http/context.ts";
 import type { ContentEncoding, DashboardFiles } from "../edge/http/dashboard-files.ts";
 import { createOutbound, type OutboundClient } from "../platform/outbound.ts";
+import { packageFolder } from "../platform/package.ts";
 import { createJsonReader } from "./json-reader.ts";
 
 /** Returns the HTTP edge's dependencies for the dashboard, or none if it is disabled. */
@@ -49,7 +49,6 @@ function issuerFetch(outbound: OutboundClient): SignInDeps["fetch"] {
   };
 }
 
-const folder = fileURLToPath(new URL("../dashboard", import.meta.url));
 const extensions: Readonly<Record<ContentEncoding, string>> = {
   br: ".br",
   gzip: ".gz",
@@ -57,7 +56,8 @@ const extensions: Readonly<Record<ContentEncoding, string>> = {
 };
 
 /** Reads each of the build's compressed files on first use and caches it. They total about 1 MB. */
-function createDashboardFiles(path = folder): DashboardFiles {
+function createDashboardFiles(): DashboardFiles {
+  const path = join(packageFolder(), "dist/dashboard");
   const cache = new Map<string, Promise<Buffer>>();
   let names: Promise<ReadonlySet<string>> | null = null;
   return {

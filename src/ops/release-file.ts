@@ -3,7 +3,7 @@
  * informational: a release that finds newer formats names the one that can read them.
  */
 import { UnsupportedFormatError } from "../base/unsupported-format.ts";
-import { packageVersion } from "../platform/package-version.ts";
+import { packageVersion } from "../platform/package.ts";
 import type { Files } from "../storage/files.ts";
 import { StorageError } from "../storage/kv.ts";
 import { readSealedFile, writeSealedFile } from "../storage/sealed-file.ts";

@@ -1,5 +1,5 @@
 /**
- * The test kit, published as `quorumq/testing` for both `import` and `require`.
+ * The test kit, published as `quorumq-server/testing` for both `import` and `require`.
  *
  * - `createTestServer` starts a real server in the test's process, with a clock that the test moves.
  * - `runHandler` calls the handler of one definition without a server.

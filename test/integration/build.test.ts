@@ -8,7 +8,7 @@ import { requestSchemasOf } from "../../src/edge/http/schema-compiler.ts";
 import { features } from "../../src/node/features.ts";
 
 test("the build has a validator for each body", () => {
-  const program = readFileSync(new URL("../../dist/node/serve.js", import.meta.url), "utf8");
+  const program = readFileSync(new URL("../../dist/server/node-serve.js", import.meta.url), "utf8");
   const texts = requestSchemasOf(allRoutes(features));
   assert.equal(program.match(/^ +\[.\{"type":"object"/gmu)?.length, texts.length);
 });

@@ -60,7 +60,11 @@ test("a node has the same Node flags in every deployment", () => {
   const listed = flagsOfStart.map((flag) => `"${flag}"`).join(", ");
   assert.ok(read("deploy/Dockerfile").includes(`["node", ${listed}, "dist/main.cjs"]`));
   const unit = read("deploy/systemd/quorumq.service");
-  assert.ok(unit.includes(`node ${flagsOfStart.join(" ")} /opt/quorumq/dist/main.cjs serve`));
+  assert.ok(
+    unit.includes(
+      `node ${flagsOfStart.join(" ")} /opt/quorumq/node_modules/quorumq-server/dist/main.cjs serve`,
+    ),
+  );
 });
 
 test("every YAML file parses without a warning", () => {

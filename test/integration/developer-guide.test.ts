@@ -21,6 +21,7 @@ import { createInterface } from "node:readline";
 import { after, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
+import { installPackages } from "./installed-packages.ts";
 import { entry, makeDirectory, startServer } from "./process.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
@@ -30,18 +31,19 @@ const directory = makeDirectory();
 const project = directory.path;
 after(() => directory.remove());
 
-/** Installs the packages of the example service, as links into this repository. */
+/** Installs the packages of the example service. All but our own are links into this repository. */
 function createProject(): void {
   const manifest = JSON.parse(readFileSync(join(example, "package.json"), "utf8"));
-  const { devDependencies } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+  const own = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+  installPackages(project);
   mkdirSync(join(project, "node_modules/@types"), { recursive: true });
   for (const [name, version] of Object.entries({
     ...manifest.dependencies,
     ...manifest.devDependencies,
   })) {
-    if (name !== "quorumq") assert.equal(version, devDependencies[name], name);
-    const target = name === "quorumq" ? root : join(root, "node_modules", name);
-    symlinkSync(target, join(project, "node_modules", name));
+    const isOwn = name.startsWith("quorumq");
+    assert.equal(version, isOwn ? own.version : own.devDependencies[name], name);
+    if (!isOwn) symlinkSync(join(root, "node_modules", name), join(project, "node_modules", name));
   }
   // Only the guide uses this package.
   symlinkSync(join(root, "node_modules/bullmq"), join(project, "node_modules/bullmq"));

@@ -1,17 +1,17 @@
 /**
- * The package in other projects: packed, installed by npm, compiled by old and new versions of
+ * The two packages in other projects: packed, installed by npm, compiled by old and new versions of
  * TypeScript, run by test runners, and bundled into one file that is deployed alone.
  *
  * Needs access to an npm registry.
  */
 import assert from "node:assert/strict";
 import { execFileSync, spawnSync } from "node:child_process";
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { brokenLinks, markdownFiles } from "../markdown.ts";
-import { makeDirectory, type Server, startServer } from "./process.ts";
+import { launchServer, makeDirectory, type Server, startServer, untilReady } from "./process.ts";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const tools = [
@@ -27,11 +27,15 @@ const tools = [
 const directory = makeDirectory();
 const project = join(directory.path, "project");
 const installed = join(project, "node_modules/quorumq");
+const installedServer = join(project, "node_modules/quorumq-server");
+/** A project that has only the client package. */
+const producer = join(directory.path, "producer");
+const install = ["install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline"];
 let server: Server;
 
 function run(command: string, args: readonly string[], cwd = project) {
   // keeps the user's npm settings and cache
-  const env = { ...process.env, GRPC: grpc() };
+  const env = { ...process.env, GRPC: grpc(), QUORUMQ_URL: server.url };
   const { status, stdout, stderr } = spawnSync(command, args, {
     cwd,
     env,
@@ -56,19 +60,31 @@ function tool(name: string, args: readonly string[]): string {
   return runsWell(process.execPath, [join(project, "node_modules", name), ...args]);
 }
 
+function readJson(folder: string, path: string) {
+  return JSON.parse(readFileSync(join(folder, path), "utf8"));
+}
+
+/** Returns the names of the packages that npm has installed for one of ours, at any depth. */
+function installedFor(name: string): Set<string> {
+  const selector = `#${name} > *:not(.peer), #${name} > *:not(.peer) *`;
+  const found: { name: string }[] = JSON.parse(runsWell("npm", ["query", selector]));
+  return new Set(found.map((one) => one.name));
+}
+
 function write(name: string, text: string): void {
   writeFileSync(join(project, name), text);
 }
 
 before(async () => {
   server = await startServer(join(directory.path, "data"));
-  mkdirSync(project);
-  const pack = ["pack", root, "--ignore-scripts", "--silent", "--pack-destination", directory.path];
-  execFileSync("npm", pack);
-  const packed = readdirSync(directory.path).find((name) => name.endsWith(".tgz")) ?? "";
-  write("package.json", '{ "name": "project", "private": true }');
-  const quiet = ["--no-audit", "--no-fund", "--ignore-scripts", "--prefer-offline"];
-  runsWell("npm", ["install", ...quiet, join("..", packed), ...tools]);
+  const pack = [join(root, "deploy/build/packages.mjs"), directory.path];
+  const tarballs = execFileSync(process.execPath, pack, { encoding: "utf8" }).trim().split("\n");
+  for (const folder of [project, producer]) {
+    mkdirSync(folder);
+    writeFileSync(join(folder, "package.json"), '{ "name": "project", "private": true }');
+  }
+  runsWell("npm", [...install, ...tarballs, ...tools]);
+  runsWell("npm", [...install, ...tarballs.filter((path) => !path.includes("-server-"))], producer);
 });
 
 after(async () => {
@@ -86,12 +102,19 @@ client.tasks
   .finally(() => client.close());
 `;
 
-describe("an installed package", () => {
-  test("has an SBOM that lists every runtime library and no tooling", () => {
-    const readJson = (path: string) => JSON.parse(readFileSync(join(installed, path), "utf8"));
-    const { dependencies, bundledLibraries, devDependencies } = readJson("package.json");
-    const components: { name: string; version: string }[] =
-      readJson("dist/sbom.cdx.json").components;
+describe("each package", () => {
+  const sboms = { quorumq: "dist/client/sbom.cdx.json", "quorumq-server": "dist/sbom.cdx.json" };
+  const packages = Object.entries(sboms).map(([name, sbom]) => ({
+    name,
+    sbom,
+    folder: join(project, "node_modules", name),
+  }));
+  const librariesOf = (folder: string, sbom: string): { name: string; version: string }[] =>
+    readJson(folder, sbom).components;
+
+  test("has an SBOM, and together they list every runtime library and no tooling", () => {
+    const { dependencies, bundledLibraries, devDependencies } = readJson(root, "package.json");
+    const components = packages.flatMap(({ folder, sbom }) => librariesOf(folder, sbom));
     const listed = new Set(components.map(({ name, version }) => `${name}@${version}`));
     const versions = { ...dependencies, ...devDependencies };
     for (const name of [...Object.keys(dependencies), ...bundledLibraries]) {
@@ -100,9 +123,102 @@ describe("an installed package", () => {
     assert.ok(!components.some(({ name }) => name === "esbuild" || name === "typescript"));
   });
 
+  test("bundles no library that it also installs", () => {
+    for (const { name, folder, sbom } of packages) {
+      // The SBOM has an entry for each bundled library, and one for each direct dependency.
+      const direct = Object.keys(readJson(folder, "package.json").dependencies);
+      const all = installedFor(name);
+      const listed = librariesOf(folder, sbom).map((library) => library.name);
+      assert.deepEqual(listed.filter((library) => all.has(library)).sort(), direct.sort(), name);
+    }
+  });
+
+  test("accepts every version of its peers, and needs none of them", () => {
+    for (const { folder } of packages) {
+      const { peerDependencies, peerDependenciesMeta } = readJson(folder, "package.json");
+      for (const [peer, range] of Object.entries(peerDependencies)) {
+        assert.deepEqual([range, peerDependenciesMeta[peer]], ["*", { optional: true }], peer);
+      }
+    }
+  });
+
   test("includes the documentation, and every link in it works", () => {
-    assert.deepEqual(markdownFiles(installed, "src/docs"), markdownFiles(root, "src/docs"));
-    assert.deepEqual(brokenLinks(installed), []);
+    for (const { folder } of packages) {
+      assert.deepEqual(markdownFiles(folder, "src/docs"), markdownFiles(root, "src/docs"));
+      assert.deepEqual(brokenLinks(folder), []);
+    }
+  });
+});
+
+describe("quorumq-server", () => {
+  test("loads its core libraries from node_modules", async () => {
+    write(
+      "loaded.cjs",
+      'process.on("exit", () => require("node:fs").writeFileSync(__dirname + "/loaded.txt", Object.keys(require.cache).join("\\n")));',
+    );
+    const env = { NODE_OPTIONS: `--require ${join(project, "loaded.cjs")}` };
+    const script = join(installedServer, "dist/main.cjs");
+    const node = await launchServer(join(directory.path, "installed-data"), env, undefined, script);
+    await untilReady(node);
+    node.signal("SIGTERM");
+    await node.ended;
+    const loaded = readFileSync(join(project, "loaded.txt"), "utf8");
+    const core = ["classic-level", "@grpc/grpc-js", "@grpc/proto-loader", "fastify", "prom-client"];
+    for (const name of core)
+      assert.ok(loaded.includes(join(project, "node_modules", name, "/")), name);
+  });
+
+  test("has a test kit that shares errors, definitions and types with the application's SDK", () => {
+    write(
+      "kit.mts",
+      `import { type Client, defineTask, FailTask, QuorumQError, TaskFailedError } from "quorumq";
+import { createTestServer, runHandler } from "quorumq-server/testing";
+const half = defineTask({ name: "half", handler(n: number) { if (n % 2) throw new FailTask("odd"); return n / 2; } });
+const server = await createTestServer({ tasks: [half] });
+const client: Client = server.client;
+const odd = await client.tasks.enqueue(half, 1);
+const two: number = await runHandler(half, 4);
+// @ts-expect-error a payload of another type
+export const wrong = () => runHandler(half, "4");
+console.log(
+  two,
+  await odd.result().catch((error) => error instanceof TaskFailedError),
+  await runHandler(half, 1).catch((error) => error instanceof FailTask),
+  await server.advance(-1).catch((error) => error instanceof QuorumQError),
+);
+await server.close();`,
+    );
+    const options = ["--strict", "--target", "es2022", "--module", "nodenext", "--types", "node"];
+    tool("ts-7/bin/tsc", [...options, "kit.mts"]);
+    assert.equal(runsWell(process.execPath, ["kit.mjs"]), "2 true true true\n");
+  });
+
+  test("runs its command by npx, also where install scripts are off", () => {
+    const args = ["--no-install", "quorumq", "--url", server.url, "enqueue", "from-npx", "{}"];
+    assert.match(runsWell("npx", args), /[0-9a-f-]{36}/);
+  });
+});
+
+describe("quorumq", () => {
+  test("installs in at most 10 MB of disk, without a native addon", (t) => {
+    const modules = join(producer, "node_modules");
+    const paths = readdirSync(modules, { recursive: true, encoding: "utf8" });
+    const bytes = paths.reduce((sum, path) => sum + statSync(join(modules, path)).blocks * 512, 0);
+    t.diagnostic(`${bytes} bytes`);
+    assert.ok(bytes <= 10_000_000, `${bytes} bytes`);
+    assert.deepEqual(
+      paths.filter((path) => path.endsWith(".node")),
+      [],
+    );
+  });
+
+  test("has examples that need no other package", () => {
+    const folder = join(producer, "node_modules/quorumq/dist/client/examples");
+    for (const name of readdirSync(folder).filter((one) => one.endsWith(".js"))) {
+      const text = readFileSync(join(folder, name), "utf8");
+      assert.doesNotMatch(text, /^(import|\}) .*"(?!node:|\.\/|quorumq["/])[^"]+";$/m, name);
+    }
+    runsWell(process.execPath, [join(folder, "pipeline.js")], producer);
   });
 
   test("is one copy for import and require, by both of its names", () => {
@@ -192,15 +308,10 @@ test("the SDK is there", () => expect(typeof createClient).toBe("function"));`,
 
   test("has source maps that refer to no missing file", () => {
     const folder = join(installed, "dist/client");
-    for (const name of ["index.js.map", "index.cjs.map"]) {
+    for (const name of ["index.cjs.map", "bullmq.cjs.map"]) {
       const map = JSON.parse(readFileSync(join(folder, name), "utf8"));
       assert.equal(map.sourcesContent.length, map.sources.length);
       assert.ok(map.sourcesContent.every((text: unknown) => typeof text === "string"));
     }
-  });
-
-  test("runs its command by npx, also where install scripts are off", () => {
-    const args = ["--no-install", "quorumq", "--url", server.url, "queue", "list"];
-    assert.match(runsWell("npx", args), /mail/);
   });
 });

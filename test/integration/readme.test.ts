@@ -106,10 +106,11 @@ describe("README.md", () => {
     assert.deepEqual((await read("/schedules"))["schedules"], []);
   });
 
-  test("the package is packed under the name that users install", async () => {
-    const text = blocks.take("sh", "npm pack");
-    const { name, version } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
-    assert.ok(text.includes(`${name}-${version}.tgz`));
+  test("the packages are packed by a script that exists", () => {
+    // package.test.ts packs and installs them.
+    blocks.take("sh", "npm run package");
+    const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+    assert.match(scripts.package, /packages\.mjs$/);
   });
 
   test("the Docker commands name existing files", () => {

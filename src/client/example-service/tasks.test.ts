@@ -1,4 +1,4 @@
-import { createTestServer, type TestServer } from "quorumq/testing";
+import { createTestServer, type TestServer } from "quorumq-server/testing";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { backend } from "./backend.ts";
 import { bookPayment, configure, getExport, sendWelcome, startExport, tasks } from "./tasks.ts";

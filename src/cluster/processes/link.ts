@@ -6,7 +6,7 @@ import { type StoreId, toStoreId } from "../../base/brand.ts";
 import type { Effects, Random } from "../../base/effects.ts";
 import { localLevels } from "../../base/feature-level.ts";
 import type { Config } from "../../config/config.ts";
-import { packageVersion } from "../../platform/package-version.ts";
+import { packageVersion } from "../../platform/package.ts";
 import type { ClusterView } from "../../router/shard-routes.ts";
 import { PeerLink } from "../../shard/replication/peer-link.ts";
 import { createTcpTransport } from "../../transport/tcp-transport.ts";

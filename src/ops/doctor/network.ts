@@ -7,7 +7,7 @@ import { connect as connectTo, createServer } from "node:net";
 import { fallbackHost } from "../../base/listener.ts";
 import type { Config } from "../../config/keys.ts";
 import { type Address, formatAddress } from "../../config/value-types.ts";
-import { packageVersion } from "../../platform/package-version.ts";
+import { packageVersion } from "../../platform/package.ts";
 import { createClock } from "../../platform/system.ts";
 import type { DoctorCheck } from "./checks.ts";
 

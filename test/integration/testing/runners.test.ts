@@ -4,11 +4,12 @@
  */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { DocumentBlocks } from "../document-blocks.ts";
+import { installPackages } from "../installed-packages.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
 const root = fileURLToPath(new URL("../../..", import.meta.url));
@@ -18,8 +19,7 @@ let server: Server;
 
 before(async () => {
   // A copy, because runners transform the files of a linked package.
-  for (const path of ["package.json", "dist/client", "dist/testing"])
-    cpSync(join(root, path), join(project, "node_modules/quorumq", path), { recursive: true });
+  installPackages(project);
   symlinkSync(join(root, "node_modules/vitest"), join(project, "node_modules/vitest"));
   writeFileSync(join(project, "package.json"), "{}");
   server = await startServer(join(directory.path, "data"));
@@ -93,7 +93,7 @@ test("a client of a real server works before, during and after fake timers", asy
 function writeTests(folder: string, extension: string, head: string): string[] {
   mkdirSync(join(project, folder));
   const load = extension === "mjs" ? "await import" : "require";
-  const imports = `const sdk = ${load}("quorumq"); const kit = ${load}("quorumq/testing");`;
+  const imports = `const sdk = ${load}("quorumq"); const kit = ${load}("quorumq-server/testing");`;
   return Object.entries({ early: "fake();", late: "" }).map(([name, first]) => {
     const path = join(folder, `${name}.test.${extension}`);
     writeFileSync(join(project, path), [head, first, imports, sdkBody, first, body].join("\n"));
@@ -134,7 +134,7 @@ test("a sandbox runs its handler, and the kit prints nothing", async () => {
   const definition = `import { defineTask } from "quorumq";
 const sandbox = { kind: "thread", module: import.meta.url };
 export const next = defineTask({ name: "next", sandbox, handler: (n) => n + 1 });`;
-  const program = `import { createTestServer } from "quorumq/testing";
+  const program = `import { createTestServer } from "quorumq-server/testing";
 import { next } from "./next.mjs";
 const server = await createTestServer({ tasks: [next] });
 const handle = await server.client.tasks.enqueue(next, 1, { delaySeconds: "1h" });

@@ -1,0 +1,28 @@
+/** What the build reads from the repository. No name in dist/ depends on these paths. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+
+export const root = fileURLToPath(new URL("../..", import.meta.url));
+
+export const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+
+export const entries = {
+  main: "src/main.cts",
+  sdk: "src/client/index.ts",
+  webSdk: "src/client/web/index.ts",
+  bullmq: "src/client/bullmq/index.ts",
+  examples: "src/client/examples",
+  testKit: "src/testing/index.ts",
+  testNode: "src/testing/node/test-node.ts",
+};
+
+/** The SDK's declarations import this package, which has no code. */
+const sdkTypes = "@standard-schema/spec";
+const { [sdkTypes]: sdkTypesVersion, ...serverDependencies } = manifest.dependencies;
+
+/** The libraries that npm installs with each package. The build bundles all others. */
+export const dependencies = {
+  quorumq: { [sdkTypes]: sdkTypesVersion },
+  "quorumq-server": serverDependencies,
+};
