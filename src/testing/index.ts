@@ -7,7 +7,7 @@
  * @module
  */
 
-export type { RecordedStep, StepOptions } from "./memory-steps.ts";
 export type { TestServerOptions } from "./options.ts";
 export { type HandlerRun, type RunHandlerOptions, runHandler } from "./run-handler.ts";
+export type { RecordedStep, StepOptions } from "./step-types.ts";
 export { createTestServer, type EnqueuedFilter, type TestServer } from "./test-server.ts";

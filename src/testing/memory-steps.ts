@@ -13,33 +13,7 @@ import type {
   StoredStep,
 } from "../client/steps/link.ts";
 import { createClientEffects } from "../client/system.ts";
-
-export interface StepOptions {
-  /**
-   * The results of the steps that earlier attempts have completed, and the values of variables, by name.
-   * Their functions are not called.
-   */
-  readonly steps?: Readonly<Record<string, unknown>> | undefined;
-  /**
-   * The payloads for `step.waitFor`, by the name of the step or else of the signal. Any other wait
-   * times out, or is an error if it has no timeout and the handler waits for nothing else.
-   */
-  readonly signals?: Readonly<Record<string, unknown>> | undefined;
-  /**
-   * The results for `step.invoke`, by the name of the step or else of the child's queue. A function
-   * is called with the child's payload. An Error, given or thrown, makes the child fail.
-   */
-  readonly children?: Readonly<Record<string, unknown>> | undefined;
-}
-
-/** A step that has finished in `runHandler`. */
-export interface RecordedStep {
-  readonly name: string;
-  readonly kind: "run" | "variable" | "sleep" | "signal" | "child";
-  readonly state: "completed" | "failed" | "timed_out";
-  readonly result?: unknown;
-  readonly error?: string | undefined;
-}
+import type { RecordedStep, StepOptions } from "./step-types.ts";
 
 /** An item of `POST /tasks/steps`. */
 interface Item {

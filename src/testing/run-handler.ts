@@ -1,21 +1,23 @@
 /** Calls one handler as a worker would, but without a server. */
 import { type TaskFieldValues, taskFields } from "../base/task/fields.ts";
 import { checkOptions, namesOf } from "../client/check-options.ts";
-import type { Client } from "../client/client.ts";
 import { invalidArgument } from "../client/errors.ts";
 import { jsonOfValue } from "../client/http/encode.ts";
-import { type ApplicationLogger, silentLogger, withChild } from "../client/logger.ts";
-import {
-  isTaskDefinition,
-  type TaskDefinition,
-  type TaskPayloadOf,
-  type TaskResultOf,
-} from "../client/tasks/definition.ts";
+import type {
+  ApplicationLogger,
+  Client,
+  TaskDefinition,
+  TaskPayloadOf,
+  TaskResultOf,
+} from "../client/index.ts";
+import { silentLogger, withChild } from "../client/logger.ts";
+import { isTaskDefinition } from "../client/tasks/definition.ts";
 import { parseWith } from "../client/tasks/validate.ts";
 import { runDefinition } from "../client/worker/definition-handler.ts";
 import { extendContext } from "../client/worker/handler-context.ts";
 import type { TaskContext, WorkerTask } from "../client/worker/worker-task.ts";
-import { MemorySteps, type RecordedStep, type StepOptions } from "./memory-steps.ts";
+import { MemorySteps } from "./memory-steps.ts";
+import type { RecordedStep, StepOptions } from "./step-types.ts";
 
 export interface RunHandlerOptions extends StepOptions {
   /** The number of the attempt. Defaults to 1. */

@@ -191,6 +191,10 @@ await server.close();`,
     const options = ["--strict", "--target", "es2022", "--module", "nodenext", "--types", "node"];
     tool("ts-7/bin/tsc", [...options, "kit.mts"]);
     assert.equal(runsWell(process.execPath, ["kit.mjs"]), "2 true true true\n");
+    const declarations = readdirSync(join(installedServer, "dist/testing/types"), {
+      recursive: true,
+    });
+    assert.ok(!declarations.some((path) => path.includes("client")), "a copy of the SDK's types");
   });
 
   test("runs its command by npx, also where install scripts are off", () => {
