@@ -1,12 +1,10 @@
 /** The interfaces of the client and of its handlers, which refer to each other. */
 
-import type { TaskState } from "../base/task/state.ts";
 import type { LeaderElector, LeaderElectorOptions } from "./coordination/leader-elector.ts";
 import type { Owner, OwnerOptions } from "./coordination/owner.ts";
 import type { Emits } from "./emitter.ts";
 import type { ConnectionEvents } from "./events.ts";
 import type { HttpClientOptions } from "./http/types/client.ts";
-import type { CallOptions } from "./http/types/common.ts";
 import type { BatchCalls } from "./namespaces/batches.ts";
 import type { ClusterCalls } from "./namespaces/cluster.ts";
 import type { ElectionAdmin } from "./namespaces/elections.ts";
@@ -18,14 +16,9 @@ import type { TaskAccess } from "./namespaces/task-access.ts";
 import type { TaskCalls } from "./namespaces/tasks.ts";
 import type { WebhookCalls } from "./namespaces/webhooks.ts";
 import type { LeaseCalls, WorkerCalls } from "./namespaces/workers.ts";
-import type { WorkflowCalls, WorkflowTasks } from "./namespaces/workflows.ts";
+import type { WorkflowCalls } from "./namespaces/workflows.ts";
 import type { StepCalls } from "./steps/api.ts";
-import type {
-  BoundTask,
-  NoDependencies,
-  TaskDefinition,
-  WithDurations,
-} from "./tasks/definition.ts";
+import type { NoDependencies, TaskDefinition, WithDurations } from "./tasks/definition.ts";
 import type { TaskCreation } from "./tasks/enqueue.ts";
 import type { Worker, WorkerOptions } from "./worker/options.ts";
 import type { TaskContext, WorkerTask } from "./worker/worker-task.ts";
@@ -45,39 +38,7 @@ export interface HandlerContext<Results = NoDependencies>
   readonly step: StepCalls;
   /** The client of the task's cluster, for enqueueing further tasks. A sandbox has none. */
   readonly client: Client;
-  /**
-   * Adds child tasks to this task's workflow, and returns their outcomes. If they have not
-   * finished, it throws `TaskWaits`, which the handler must not catch: the task gives up its lease
-   * and its slot, and the handler runs again from the start when they have. That attempt does not
-   * count. The task must belong to a workflow, and cannot run in a sandbox.
-   *
-   * @example
-   * const { cover } = await waitForTasks({ cover: render.with({ page: 1 }) });
-   * if (cover.state === "completed") return cover.result.url;
-   * @throws QuorumQError invalid_argument
-   */
-  waitForTasks<Tasks extends WorkflowTasks>(
-    tasks: Tasks,
-    options?: CallOptions,
-  ): Promise<ChildOutcomes<Tasks>>;
 }
-
-/** The outcomes of child tasks, by name. */
-export type ChildOutcomes<Tasks> = {
-  readonly [Name in keyof Tasks]: ChildOutcome<
-    Tasks[Name] extends BoundTask<unknown, infer Result> ? Result : unknown
-  >;
-};
-
-/** How a child task has finished. */
-export type ChildOutcome<Result = unknown> = { readonly taskId: string | undefined } & (
-  | { readonly state: "completed"; readonly result: Result; readonly error: undefined }
-  | {
-      readonly state: Exclude<TaskState, "completed">;
-      readonly result: undefined;
-      readonly error: string | undefined;
-    }
-);
 
 /** The options of a worker besides its tasks. */
 export interface WorkerSettings extends WithDurations<Omit<WorkerOptions, "queues" | "handler">> {}

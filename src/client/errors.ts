@@ -185,19 +185,6 @@ export class RetryTask extends SharedError {
 }
 
 /**
- * Thrown by `context.waitForTasks` inside a handler, which must not catch it. The task frees its
- * handler slot and is delivered again when the tasks it waits for have finished.
- */
-export class TaskWaits extends SharedError {
-  static override readonly mark = Symbol.for("quorumq.TaskWaits");
-  override readonly name = "TaskWaits";
-
-  constructor() {
-    super("the task is waiting for other tasks and will be delivered again");
-  }
-}
-
-/**
  * Thrown by a handler to defer a task that cannot run yet. The attempt does not count.
  *
  * @example throw new PostponeTask("rate limit of the mail provider", { delaySeconds: 60 });

@@ -67,7 +67,7 @@ export interface WorkerEvents extends ConnectionEvents {
     readonly delayMs: number;
   };
   /**
-   * Emitted when a task has given up its lease to wait for a sleep, a signal or other tasks. The
+   * Emitted when a task has given up its lease to wait for a sleep, a signal or a child task. The
    * attempt does not count.
    */
   suspended: EndEvent;

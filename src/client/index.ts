@@ -44,7 +44,6 @@ export {
   type QuorumQErrorDetail,
   RetryTask,
   TaskFailedError,
-  TaskWaits,
 } from "./errors.ts";
 export * from "./events.ts";
 export type { ConnectOptions } from "./grpc/connect.ts";

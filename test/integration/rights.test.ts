@@ -455,8 +455,6 @@ function sendProbe(
     );
     body = withValue(body, [list ?? "", eachItem, ...path], value);
   }
-  if (route.id === "extendWorkflow" && path[0] === "taskId")
-    body = { ...Object(body), leaseToken: "1" };
   return send(
     method,
     `${prefix}${url}?${query}`,

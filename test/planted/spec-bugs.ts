@@ -20,20 +20,6 @@ const bugs: readonly Planted[] = [
     put: 'if (!flow || flow.state === "expired")',
   },
   {
-    id: "X3",
-    what: "a cancel does not reach the children that a task waits for",
-    file: "src/features/workflows/advance.ts",
-    find: "if (member.outcome === 0 && flow.isOrphan(i))",
-    put: "if (member.outcome < 0 && flow.isOrphan(i))",
-  },
-  {
-    id: "X4",
-    what: "after waitForTasks, a parent waits its delay again",
-    file: "src/features/workflows/advance.ts",
-    find: "if (block.hasStarted(member.offset) || member.after.some(({ isChild }) => isChild)) return true;",
-    put: "if (block.hasStarted(member.offset) && member.after.length === 0) return true;",
-  },
-  {
     id: "X5",
     what: "a canceled costly task keeps the limit closed",
     file: "src/features/limits/state.ts",

@@ -42,4 +42,12 @@ export const workflowBugs: readonly Planted[] = [
     find: 'if (onFailure !== "run") this.dependents',
     put: "this.dependents",
   },
+  {
+    test: "test/queue/workflow-admin.test.ts",
+    id: "W6",
+    what: "a task that has started waits its delay again after its predecessor was rerun",
+    file: "src/features/workflows/advance.ts",
+    find: "if (block.hasStarted(member.offset)) return true;",
+    put: "if (block.hasStarted(member.offset) && member.after.length === 0) return true;",
+  },
 ];

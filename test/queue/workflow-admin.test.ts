@@ -95,19 +95,9 @@ class Driver {
     await this.settle(name, op);
   }
 
-  async waitFor(name: string, tasks: NewWorkflowTask[]): Promise<void> {
-    await this.claim(name);
-    const { key: blockKey, offset } = this.task(name);
-    const waiter = { blockKey, offset, token: this.tokens.get(name) ?? 0 };
-    await this.run({ kind: "extendWorkflow", tenant, key, tasks, waiter });
-  }
-
   /** @returns the error code number, or 0 */
-  async add(access: WorkflowAccess, tasks: NewWorkflowTask[], waiting?: string): Promise<number> {
-    const task = waiting === undefined ? null : this.task(waiting);
-    const token = this.tokens.get(waiting ?? "") ?? 0;
-    const waiter = task && { blockKey: task.key, offset: task.offset, token };
-    const outcome = await this.run({ kind: "extendWorkflow", tenant, key, tasks, waiter, access });
+  async add(access: WorkflowAccess, tasks: NewWorkflowTask[]): Promise<number> {
+    const outcome = await this.run({ kind: "extendWorkflow", tenant, key, tasks, access });
     ok(outcome.kind === "workflow");
     return outcome.code;
   }
@@ -220,49 +210,18 @@ describe("redrive and replay", () => {
   });
 });
 
-describe("children", () => {
-  async function family(): Promise<Driver> {
-    const flow = await start([step("book"), step("other")]);
-    await flow.waitFor("book", [step("chapter")]);
-    await flow.waitFor("chapter", [step("page")]);
-    await flow.claim("page");
-    return flow;
-  }
-
-  test("a cancel reaches all descendants, which run again only with their parent", async () => {
-    const flow = await family();
-    await flow.cancel("book");
-    equal(flow.states, "active: canceled ready canceled canceled");
-    deepEqual(await flow.replay("page"), refused);
-    await flow.replay("book");
-    equal(flow.states, "active: waiting ready waiting ready");
-  });
-
-  test("a purge reaches all descendants", async () => {
-    const flow = await family();
-    await flow.run({ kind: "purge", ...flow.refs("book") });
-    equal(flow.states, "active: removed ready canceled canceled");
-  });
-
-  test("a shared child is canceled with its last parent", async () => {
-    const flow = await family();
-    await flow.waitFor("other", [step("page")]);
-    await flow.cancel("book");
-    equal(flow.states, "active: canceled waiting canceled leased");
-    await flow.cancel("other");
-    equal(flow.states, "failed: canceled canceled canceled canceled");
-  });
-});
-
 describe("start conditions", () => {
-  test("a parent that resumes has no delay and no start deadline", async () => {
-    const flow = await start([step("book", [], { delayMs: 5_000, startWithinSeconds: 1 })]);
+  test("a task that has started has no delay and no start deadline after it has waited again", async () => {
+    const options = { delayMs: 5_000, startWithinSeconds: 1 };
+    const flow = await start([step("charge"), step("ship", ["charge"], options)]);
+    await flow.work("charge");
     await flow.pass(5_000);
-    await flow.waitFor("book", [step("page")]);
-    await flow.work("page");
-    equal(flow.states, "active: ready completed");
+    await flow.work("ship", "abandon");
+    await flow.replay("charge");
+    await flow.work("charge");
+    equal(flow.states, "active: completed ready");
     await flow.pass(60_000);
-    equal(flow.states, "active: ready completed");
+    equal(flow.states, "active: completed ready");
   });
 
   for (const how of ["abandon", "postpone", "lost grant", "release"] as const) {
@@ -307,15 +266,14 @@ describe("a restricted caller that adds tasks", () => {
     return flow;
   }
 
-  for (const [what, tasks, waiter] of [
-    ["depend on another queue's task", [step("new", ["pay=run"])], undefined],
-    ["fail the workflow", [step("new", ["mine=fail"])], undefined],
-    ["adopt another queue's task", [{ ...step("mine"), name: "pay" }], "mine"],
-    ["make another queue's task wait", [step("new")], "pay"],
+  for (const [what, tasks] of [
+    ["depend on another queue's task", [step("new", ["pay=run"])]],
+    ["fail the workflow", [step("new", ["mine=fail"])]],
+    ["name another queue's task", [{ ...step("mine"), name: "pay" }]],
   ] as const) {
     test(`cannot ${what}`, async () => {
       const flow = await running();
-      equal(await flow.add(own, [...tasks], waiter), errorCodes.permission_denied.number);
+      equal(await flow.add(own, [...tasks]), errorCodes.permission_denied.number);
       equal(flow.states, "active: leased leased");
     });
   }
@@ -325,10 +283,10 @@ describe("a restricted caller that adds tasks", () => {
     equal(await flow.add(own, [step("new")]), errorCodes.not_found.number);
   });
 
-  test("waits for tasks in its own queues, and can repeat the request", async () => {
+  test("adds tasks to its own queues, and can repeat the request", async () => {
     const flow = await running();
-    for (let i = 0; i < 2; i++) equal(await flow.add(own, [step("new")], "mine"), 0);
-    equal(flow.states, "active: leased waiting ready");
+    for (let i = 0; i < 2; i++) equal(await flow.add(own, [step("new")]), 0);
+    equal(flow.states, "active: leased leased ready");
   });
 
   test("can use =fail if it may cancel the workflow", async () => {

@@ -113,7 +113,7 @@ class Scenario {
     else if (action === 12) await this.cancel(any);
     else if (action === 13) await this.purge(any);
     else if (action === 14) await this.redriveQueue(this.pick(queues) ?? "cut");
-    else if (action === 15) await this.extend(leased);
+    else if (action === 15) await this.extend();
     else if (action === 16) await this.change();
     else if (action === 17) await this.endLeases();
     else if (action > 19) await this.rerun(this.pick(queues) ?? "cut", action > 20);
@@ -196,25 +196,13 @@ class Scenario {
     else if (isOver) flow.end("expired");
   }
 
-  private async extend(leased: ModelMember | undefined): Promise<void> {
+  private async extend(): Promise<void> {
     const { flow } = this;
     if (flow.tasks.length > 20 || flow.state !== "active") return;
     const tasks = this.tasks(1 + this.below(3));
-    const isWaiter = leased !== undefined && this.below(3) > 0;
-    const name = leased?.name ?? "";
-    const waiter = isWaiter ? { ...taskNameOf(this.offsetOf(leased)), token: leased.token } : null;
-    const outcome = await this.run({ kind: "extendWorkflow", tenant, key, tasks, waiter });
-    if (outcome.kind !== "workflow" || outcome.code !== 0) {
-      ok(isWaiter && dependsOn(flow, tasks, name), `refused: ${JSON.stringify(outcome)}`);
-      return;
-    }
-    ok(!isWaiter || !dependsOn(flow, tasks, name), "a task waits for itself");
+    const outcome = await this.run({ kind: "extendWorkflow", tenant, key, tasks });
+    ok(outcome.kind === "workflow" && outcome.code === 0, `rejected: ${JSON.stringify(outcome)}`);
     this.add(tasks);
-    if (!isWaiter) return;
-    leased.state = "waiting";
-    leased.after.push(
-      ...tasks.map((task) => ({ name: task.name, onFailure: "run", isChild: true }) as const),
-    );
   }
 
   /** Lets the 2 s leases expire. Each was its task's only attempt. */
@@ -284,21 +272,6 @@ class Scenario {
     const left = [...this.engine.exported().keys()].map((row) => row.charAt(0));
     ok(left.length === 0, `rows are left: ${left.join("")}`);
   }
-}
-
-function taskNameOf({ key: blockKey, offset }: TaskName) {
-  return { blockKey, offset };
-}
-
-/** Returns whether one of the new tasks depends on the named one, directly or not. */
-function dependsOn(flow: ModelWorkflow, tasks: readonly NewWorkflowTask[], name: string): boolean {
-  const all = new Map([
-    ...flow.tasks.map((task) => [task.name, task.after] as const),
-    ...tasks.map((task) => [task.name, task.after] as const),
-  ]);
-  const leads = (from: string): boolean =>
-    from === name || (all.get(from) ?? []).some((edge) => leads(edge.name));
-  return tasks.some((task) => leads(task.name));
 }
 
 test("every dependency of a workflow is respected", async () => {

@@ -252,21 +252,20 @@ function workflowTasks(g: Generator, count: number, existing: readonly string[])
 const workflowKey = (g: Generator) => ({ id: g.pick("f", "f", "g", "h") });
 const isInWorkflow = ({ origin }: Task) => origin === "workflow";
 
-/** Adds tasks to a workflow. A running task may wait for them, and for tasks that exist. */
-function extendWorkflow(g: Generator, waits: boolean): Step | null {
-  const task = g.task((one) => isInWorkflow(one) && (!waits || isLeased(one)));
+/** Adds tasks to a workflow, and repeats the names of some that exist. */
+function extendWorkflow(g: Generator): Step | null {
+  const task = g.task(isInWorkflow);
   const key = task?.fields.workflowId;
   if (!task || key === undefined || !g.hasRoom) return null;
   const members = g.model.tasks.filter((one) => isInWorkflow(one) && one.fields.workflowId === key);
-  const others = members.filter((one) => one !== task && g.random.chance(waits ? 0.15 : 0.5));
+  const others = members.filter(() => g.random.chance(0.4));
   const tasks = workflowTasks(
     g,
     2,
     others.map(({ name }) => name),
   );
   const again = others.map(({ name, queue }) => ({ name, queue, payload: name }));
-  const waiter = { tasks: [...tasks, ...again], taskId: task.name, leaseToken: "latest" };
-  return request("POST /workflows/:id/tasks", { id: key }, waits ? waiter : { tasks });
+  return request("POST /workflows/:id/tasks", { id: key }, { tasks: [...tasks, ...again] });
 }
 
 const workflows: Topic = {
@@ -283,8 +282,7 @@ const workflows: Topic = {
         return g.hasRoom ? request("POST /workflows", {}, body) : null;
       },
     ],
-    [1, (g) => extendWorkflow(g, false)],
-    [8, (g) => extendWorkflow(g, true)],
+    [4, extendWorkflow],
     [1, (g) => request("POST /workflows/:id/cancel", workflowKey(g))],
     [2, (g) => request("POST /workflows/:id/redrive", workflowKey(g))],
     [2, (g) => request("GET /workflows/:id", workflowKey(g))],

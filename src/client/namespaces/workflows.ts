@@ -102,18 +102,9 @@ export interface WorkflowCalls {
   /**
    * Adds tasks to an active workflow. Names that already exist are ignored, so the call is
    * idempotent.
-   * @param options.taskId - with `leaseToken`, a leased task of the workflow that gives up its lease
-   *   and is delivered again when the new tasks have finished
    * @throws QuorumQError already_settled if the workflow has finished
    */
-  addTasks(
-    id: string,
-    tasks: WorkflowTasks,
-    options?: CallOptions & {
-      readonly taskId?: string | undefined;
-      readonly leaseToken?: string | number | undefined;
-    },
-  ): Promise<void>;
+  addTasks(id: string, tasks: WorkflowTasks, options?: CallOptions): Promise<void>;
   /** Cancels all unfinished tasks. @throws QuorumQError not_found or already_settled */
   cancel(id: string, options?: CallOptions): Promise<WorkflowRecord>;
   /** Reruns all tasks that did not complete. @throws QuorumQError not_found */
@@ -161,9 +152,8 @@ export function createWorkflowCalls(api: Api, owner: HandleOwner): WorkflowCalls
       ]),
     addTasks: (id, tasks, options) =>
       api.calls.run(async () => {
-        const { fields, call } = inputOf(options, ["taskId", "leaseToken"]);
-        const holder = { ...fields, leaseToken: fields.leaseToken?.toString() };
-        const body = await workflowBody(holder, tasks);
+        const { call } = callOf(options);
+        const body = await workflowBody({}, tasks);
         await api.http.post("none", `${pathOf(id)}/tasks`, call, { body });
       }),
     cancel: async (id, options) => api.post("workflow", `${pathOf(id)}/cancel`, callOf(options)),

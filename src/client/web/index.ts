@@ -18,7 +18,6 @@ export {
   QuorumQError,
   RetryTask,
   TaskFailedError,
-  TaskWaits,
 } from "../errors.ts";
 
 function needsNode(name: string): () => never {

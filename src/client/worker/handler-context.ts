@@ -1,11 +1,6 @@
 import type { Client, HandlerContext } from "../client.ts";
-import { FailTask, invalidArgument, TaskWaits } from "../errors.ts";
-import type { CallOptions } from "../http/types/common.ts";
-import type { WorkflowTasks } from "../namespaces/workflows.ts";
-import { deferSuspension } from "../steps/link.ts";
+import { FailTask } from "../errors.ts";
 import type { TaskDefinition } from "../tasks/definition.ts";
-import { isBoundTask } from "../tasks/prepare.ts";
-import { parseOrFail } from "./definition-handler.ts";
 import type { TaskContext, TaskOutcome, WorkerTask } from "./worker-task.ts";
 
 /** A context before its `results` are final. */
@@ -23,8 +18,6 @@ export function extendContext(base: TaskContext, task: WorkerTask, client: Clien
   context.log = task.log;
   context.results = noResults;
   context.client = client;
-  context.waitForTasks = (tasks, options) =>
-    deferSuspension(context, waitForTasks(context, tasks, options)) as never;
   return context;
 }
 
@@ -61,28 +54,4 @@ async function resultOf(client: Client, name: string, outcome: TaskOutcome): Pro
     throw new FailTask(`results.${name}: that task was purged`);
   }
   return client.tasks.handle(name, taskId).result();
-}
-
-async function waitForTasks(
-  { task, client }: OpenContext,
-  tasks: WorkflowTasks,
-  options: CallOptions | undefined,
-): Promise<object> {
-  const { id: taskId, leaseToken, workflowId } = task;
-  if (workflowId === undefined) {
-    throw invalidArgument("waitForTasks: the task does not belong to a workflow");
-  }
-  if (Object.keys(tasks).some((name) => outcomeOf(task, name) === undefined)) {
-    await client.workflows.addTasks(workflowId, tasks, { ...options, taskId, leaseToken });
-    throw new TaskWaits();
-  }
-  const entries = Object.entries(tasks).map(async ([name, child]) => {
-    const outcome = outcomeOf(task, name) as TaskOutcome;
-    const known = { taskId: outcome.taskId, state: outcome.state, error: outcome.error };
-    if (outcome.state !== "completed") return [name, { ...known, result: undefined }] as const;
-    const schema = isBoundTask(child) ? child.definition.result : undefined;
-    const stored = await resultOf(client, name, outcome);
-    return [name, { ...known, result: await parseOrFail(schema, `results.${name}`, stored) }];
-  });
-  return Object.fromEntries(await Promise.all(entries));
 }

@@ -73,7 +73,6 @@ export function createTaskContext(held: ContextTask, parent: ClientLogger): Task
     log: undefined,
     results: undefined,
     client: undefined,
-    waitForTasks: undefined,
     step: new HandlerSteps(held),
     setCost: (cost: number) => held.setCost(cost),
     heartbeat: (extendSeconds?: Duration) =>

@@ -8,14 +8,7 @@ import type { TaskException } from "../../base/task/exception.ts";
 import { fieldValuesOf, type TaskFieldValues } from "../../base/task/fields.ts";
 import type { TaskState } from "../../base/task/state.ts";
 import { describeThrown, truncateText } from "../error-text.ts";
-import {
-  FailTask,
-  isStoredFailure,
-  PostponeTask,
-  QuorumQError,
-  RetryTask,
-  TaskWaits,
-} from "../errors.ts";
+import { FailTask, isStoredFailure, PostponeTask, QuorumQError, RetryTask } from "../errors.ts";
 import { utf8Text } from "../host.ts";
 import { warnDataLoss } from "../json-loss.ts";
 import type { ClientLogger } from "../logger.ts";
@@ -139,7 +132,7 @@ export type TaskSettlement =
   | {
       readonly kind: "abandon";
       /**
-       * Set if the task now waits for other tasks, so this worker no longer holds it. The abandon
+       * Set if the task has been suspended, so this worker no longer holds it. The abandon
        * is still sent, and the server rejects it.
        */
       readonly hasLeft?: true;
@@ -230,7 +223,6 @@ export function failureTextOf(error: unknown): string {
 
 /** Returns the settlement of a task whose handler threw. */
 export function settlementOfError(error: unknown): TaskSettlement {
-  if (error instanceof TaskWaits) return { kind: "abandon", hasLeft: true };
   // These three carry a message written for others to read, so their causes are omitted.
   const hasOwnReason = [FailTask, RetryTask, PostponeTask].some((type) => error instanceof type);
   const reason = hasOwnReason ? failureTextOf(error) : reasonOf(describeThrown(error));

@@ -23,21 +23,18 @@ export interface Extension {
   /** The queue of each existing task, by name. */
   readonly existing: ReadonlyMap<string, string>;
   readonly tasks: readonly Pick<NewWorkflowTask, "name" | "queue" | "after">[];
-  /** The queue of the task that is to wait, if the workflow has that task. */
-  readonly waiterQueue: string | undefined;
 }
 
 /** Returns the error for the first thing that the caller may not do, or null. */
 export function findDenial(
   access: WorkflowAccess,
-  { existing, tasks, waiterQueue }: Extension,
+  { existing, tasks }: Extension,
 ): QueueError | null {
   const [mayUse, mayCancel] = [allows(access.queues), allows(access.cancelQueues)];
   const queues = [...existing.values()];
   // Access to one of the workflow's queues suffices: a worker may be restricted to its own.
   if (!queues.some(mayUse)) return new QueueError("not_found", "no such workflow");
   const isForeign = (queue: string | undefined) => queue !== undefined && !mayUse(queue);
-  if (isForeign(waiterQueue)) return denial("taskId", foreignTask);
   const mayFail = queues.every(mayCancel) && tasks.every(({ queue }) => mayCancel(queue));
   for (const [i, { name, after }] of tasks.entries()) {
     if (isForeign(existing.get(name))) return denial(`tasks[${i}].name`, foreignTask);

@@ -12,7 +12,6 @@ import {
   isFinished,
   isWaiting,
   never,
-  parentCanceledResult,
   predecessorFailedResult,
   type TaskBlock,
   taskState,
@@ -144,7 +143,7 @@ export class WorkflowAdvancer {
     this.hasChanged = true;
     if (isFailure(outcome) && this.flow.failsWith(i)) this.forcedState ??= "failed";
     // Once the end is forced, no task is evaluated.
-    if (this.forcedState === null) this.pending.push(...this.flow.affectedBy(i));
+    if (this.forcedState === null) this.pending.push(...(this.flow.next[i] ?? []));
   }
 
   /**
@@ -173,8 +172,7 @@ export class WorkflowAdvancer {
     this.touched.add(i);
     const action = flow.actionFor(member);
     const isInQueue = member.outcome === 0 && this.stateOf(member) !== taskState.leased;
-    if (member.outcome === 0 && flow.isOrphan(i)) this.cancel(i, parentCanceledResult);
-    else if (isInQueue && action === "cancel") this.cancel(i, predecessorFailedResult);
+    if (isInQueue && action === "cancel") this.cancel(i, predecessorFailedResult);
     else if (isInQueue && action === "wait" && !isWaiting(block, offset)) {
       enqueueTasks(state, operations.recall, block, [offset], never);
     }
@@ -223,7 +221,7 @@ export class WorkflowAdvancer {
 
   /** The delay precedes a task's first start. A redrive repeats it only if the task must wait. */
   private hasServedDelay(member: WorkflowMember, block: TaskBlock): boolean {
-    if (block.hasStarted(member.offset) || member.after.some(({ isChild }) => isChild)) return true;
+    if (block.hasStarted(member.offset)) return true;
     // A canceled task may not have reached the end of its delay.
     return (this.redriven.get(member) ?? taskState.canceled) !== taskState.canceled;
   }

@@ -5,7 +5,7 @@
  */
 
 import { ByteReader } from "../../base/bytes.ts";
-import { enumOf, field, nullable, recordOf, structCodec } from "../../base/codec.ts";
+import { enumOf, field, recordOf, structCodec } from "../../base/codec.ts";
 import { errorCodes } from "../../base/errors.ts";
 import { confinedToQueues } from "../../queue/allowed-queues.ts";
 import { checkQueueAccepts } from "../../queue/commands/queue-checks.ts";
@@ -18,9 +18,7 @@ import {
   type ResultCodec,
   recoverIfValid,
 } from "../../queue/module.ts";
-import { col, isQueued, never, taskState } from "../../queue/state/block.ts";
 import type { State } from "../../queue/state/state.ts";
-import { enqueueTasks, operations } from "../../queue/transition.ts";
 import { accessCodec, findDenial, type WorkflowAccess } from "./access.ts";
 import { setDeadline, WorkflowAdvancer } from "./advance.ts";
 import { createWorkflowTasks } from "./create-tasks.ts";
@@ -59,12 +57,6 @@ export interface ExtendWorkflowCommand {
   readonly tenant: string;
   readonly key: string;
   readonly tasks: readonly NewWorkflowTask[];
-  /** A task of the workflow that gives up its lease and waits until all `tasks` have finished. */
-  readonly waiter: {
-    readonly blockKey: string;
-    readonly offset: number;
-    readonly token: number;
-  } | null;
   /** Absent if the caller is unrestricted. */
   readonly access?: WorkflowAccess;
 }
@@ -85,24 +77,29 @@ export interface WorkflowResult {
   readonly code: number;
   /** The error message, or "". */
   readonly message: string;
-  /** For create, whether the workflow already existed. For extend, whether the waiter now waits. */
-  readonly flag: boolean;
+  /** Whether a create found that the workflow already existed. */
+  readonly isDuplicate: boolean;
 }
 
 const resultCodec: ResultCodec<WorkflowResult> = {
   ...structCodec<WorkflowResult>("workflow", {
     code: field.u8,
     message: field.utf8,
-    flag: field.bool,
+    isDuplicate: field.bool,
   }),
   number: 60,
 };
 
-const done = (flag = false): WorkflowResult => ({ kind: "workflow", code: 0, message: "", flag });
+const done = (isDuplicate = false): WorkflowResult => ({
+  kind: "workflow",
+  code: 0,
+  message: "",
+  isDuplicate,
+});
 
 function rejected(code: keyof typeof errorCodes | number, message: string): WorkflowResult {
   const number = typeof code === "number" ? code : errorCodes[code].number;
-  return { kind: "workflow", code: number, message, flag: false };
+  return { kind: "workflow", code: number, message, isDuplicate: false };
 }
 
 const notFound = rejected("not_found", "no such workflow");
@@ -165,7 +162,6 @@ const extendCodec = structCodec<Omit<ExtendWorkflowCommand, "access">>("extendWo
   tenant: field.latin1,
   key: field.latin1,
   tasks: newTasksCodec,
-  waiter: nullable(recordOf({ blockKey: field.latin1, offset: field.u8, token: field.u64 })),
 });
 
 const extendWorkflow: CommandType<ExtendWorkflowCommand, WorkflowResult> = {
@@ -191,114 +187,29 @@ const extendWorkflow: CommandType<ExtendWorkflowCommand, WorkflowResult> = {
 
 function checkAccess(
   { members, blocks }: Workflow,
-  { access, tasks, waiter }: ExtendWorkflowCommand,
+  { access, tasks }: ExtendWorkflowCommand,
 ): WorkflowResult | null {
   if (!access) return null;
   const existing = new Map(
     members.map(({ name, blockIndex }) => [name, blocks[blockIndex]?.queue ?? ""]),
   );
-  const waiterQueue = blocks.find(({ key }) => key === waiter?.blockKey)?.queue;
-  const denial = findDenial(access, { existing, tasks, waiterQueue });
+  const denial = findDenial(access, { existing, tasks });
   return denial && rejected(denial.code, denial.message);
 }
 
-function extend(
-  state: State,
-  flow: Workflow,
-  { tasks, waiter }: ExtendWorkflowCommand,
-): WorkflowResult {
+function extend(state: State, flow: Workflow, { tasks }: ExtendWorkflowCommand): WorkflowResult {
   const added = tasks.filter(({ name }) => !flow.byName.has(name));
-  if (added.length > 0 && flow.state !== "active") {
+  if (added.length === 0) return done();
+  if (flow.state !== "active") {
     return rejected("already_settled", `the workflow has finished: ${flow.state}`);
   }
   const edgeCount = flow.members.reduce((count, { after }) => count + after.length, 0);
   const edges = resolveGraph({ names: flow.byName, edges: edgeCount }, added);
   if (typeof edges === "string") return rejected("invalid_argument", edges);
-  const self = waiter ? leasedMember(state, flow, waiter) : -1;
-  if (waiter && self < 0 && added.length === 0 && isAlreadyWaiting(state, waiter))
-    return done(true);
-  if (waiter && self < 0) return rejected("lease_lost", "the task is not leased with this token");
-  const dependent = self < 0 ? "" : findDependent(flow, self, tasks);
-  if (dependent !== "")
-    return rejected("invalid_argument", `${dependent} waits for the task that would wait`);
-  if (added.length > 0) {
-    createWorkflowTasks(state, flow, { tasks: added, edges });
-  }
-  if (self >= 0) waitFor(state, flow, self, tasks);
-  if (added.length > 0 || self >= 0) {
-    saveDefinition(state, flow);
-    new WorkflowAdvancer(state, flow).advance("all");
-  }
-  return done(self >= 0);
-}
-
-/** Returns whether the task already gave up this lease: a retry after a lost response. */
-function isAlreadyWaiting(
-  state: State,
-  waiter: NonNullable<ExtendWorkflowCommand["waiter"]>,
-): boolean {
-  const block = state.block(waiter.blockKey);
-  const { offset, token } = waiter;
-  const current = block && offset < block.count ? block.get(col.STATE, offset) : taskState.removed;
-  return isQueued(current) && block?.get(col.TOKEN, offset) === token;
-}
-
-/** Returns the index of the member that is leased with this token, or -1. */
-function leasedMember(
-  state: State,
-  flow: Workflow,
-  { blockKey, offset, token }: NonNullable<ExtendWorkflowCommand["waiter"]>,
-): number {
-  const block = state.block(blockKey);
-  const isHeld =
-    block !== undefined &&
-    offset < block.count &&
-    block.get(col.STATE, offset) === taskState.leased &&
-    block.get(col.TOKEN, offset) === token;
-  if (!isHeld) return -1;
-  return flow.members.findIndex(
-    (member) => member.offset === offset && flow.blocks[member.blockIndex]?.key === blockKey,
-  );
-}
-
-/** Returns the name of the first of `tasks` that depends on the member or is the member, or "". */
-function findDependent(flow: Workflow, self: number, tasks: readonly NewWorkflowTask[]): string {
-  const descendants = new Set([self]);
-  for (const i of descendants) for (const next of flow.next[i] ?? []) descendants.add(next);
-  const names = new Set([...descendants].map((i) => flow.members[i]?.name ?? ""));
-  const successors = new Map<string, string[]>();
-  for (const { name, after } of tasks.filter((task) => !flow.byName.has(task.name))) {
-    for (const edge of after) {
-      if (!successors.get(edge.name)?.push(name)) successors.set(edge.name, [name]);
-    }
-  }
-  for (const name of names) for (const next of successors.get(name) ?? []) names.add(next);
-  return tasks.find(({ name }) => names.has(name))?.name ?? "";
-}
-
-/** Ends the member's lease. It becomes claimable again when all `tasks` have finished. */
-function waitFor(
-  state: State,
-  flow: Workflow,
-  self: number,
-  tasks: readonly NewWorkflowTask[],
-): void {
-  const member = flow.members[self];
-  const block = member && state.block(flow.blocks[member.blockIndex]?.key ?? "");
-  if (!member || !block) return;
-  const awaited = new Set(tasks.map(({ name }) => flow.byName.get(name) ?? -1));
-  // An existing dependency keeps its failure rule.
-  for (const { before } of member.after) awaited.delete(before);
-  // The task runs even if they fail: it requested them and inspects their outcomes itself.
-  member.after = [
-    ...member.after.filter(({ before }) => !awaited.has(before)),
-    ...[...awaited].map((before) => ({ before, onFailure: "run", isChild: true }) as const),
-  ];
-  flow.link();
-  const { offset } = member;
-  block.set(col.ABANDONS, offset, 0);
-  if (block.hasOptionalColumns) state.setOptional(block, col.CRASHES, offset, 0);
-  enqueueTasks(state, operations.suspend, block, [offset], never);
+  createWorkflowTasks(state, flow, { tasks: added, edges });
+  saveDefinition(state, flow);
+  new WorkflowAdvancer(state, flow).advance("all");
+  return done();
 }
 
 const changeWorkflow: CommandType<ChangeWorkflowCommand, WorkflowResult> = {

@@ -86,13 +86,8 @@ export function findBlocked(
   // The iteration includes the members that it adds.
   for (const i of failing) {
     if (flow.failsWith(i)) return new Set(members);
-    const dependents = new Set(flow.dependents[i]);
-    for (const affected of flow.affectedBy(i)) {
+    for (const affected of flow.dependents[i] ?? []) {
       const member = members[affected] as WorkflowMember;
-      const isCut =
-        dependents.has(affected) ||
-        (flow.isOrphan(affected) && flow.parents.get(affected)?.every((p) => failing.has(p)));
-      if (!isCut) continue;
       blocked.add(member);
       if (isFailure(member.outcome)) failing.add(affected);
     }

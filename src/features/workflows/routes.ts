@@ -6,14 +6,13 @@ import { QueueError } from "../../base/errors.ts";
 import { mapInSteps, type Steps } from "../../base/fair-scheduler.ts";
 import { formatTime } from "../../base/rfc3339.ts";
 import { pickTaskOptions } from "../../base/task/fields.ts";
-import { formatTaskId, parseTaskId } from "../../base/task/id.ts";
+import { formatTaskId } from "../../base/task/id.ts";
 import { encodeMetadata } from "../../base/task/metadata.ts";
 import { identityAs } from "../../edge/http/authorize.ts";
 import {
   checkAnyShardAllowed,
   choiceOf,
   delayMsOf,
-  leaseTokenOf,
   maxAttemptsOf,
   pathParameter,
   priorityOf,
@@ -29,7 +28,6 @@ import { workflowOrders } from "./queries.ts";
 import {
   createWorkflowBody,
   extendWorkflowBody,
-  workflowExtendedSchema,
   workflowPageSchema,
   workflowSchema,
   workflowTaskBody,
@@ -124,35 +122,26 @@ export const workflowRoutes = [
   extendingRoute({
     id: "extendWorkflow",
     endpoint: "POST /workflows/:id/tasks",
-    summary: "Add tasks to a workflow; a running task can give up its lease until they finish",
+    summary: "Add tasks to an active workflow",
     role: "any",
     anyOf: { roles: ["producer", "worker"], workerScope: "codeq:claim" },
     body: extendWorkflowBody,
     item: workflowTaskBody,
     example: { tasks: exampleTasks.slice(0, 1) },
     bodyBytes: "payload",
-    response: [200, workflowExtendedSchema, "The tasks were created, or already existed"],
+    response: [204, null, "The tasks were created, or already existed"],
     async handle(call) {
-      const { service, tenant, body } = call;
+      const { service, tenant } = call;
       const { key, queues, list = [] } = await readExtensible(call);
       const items = await inSteps(call, toItems(call, key));
       checkWorkerTasks(call, queues, items);
-      const taskId = Buffer.alloc(16);
-      if (body.taskId !== undefined && !parseTaskId(body.taskId.toLowerCase(), taskId)) {
-        throw fieldError("taskId", "is not a task ID");
-      }
-      if ((body.taskId === undefined) !== (body.leaseToken === undefined)) {
-        throw fieldError("leaseToken", "and taskId must be given together");
-      }
-      const waiter = body.taskId ? { taskId, leaseToken: leaseTokenOf(body.leaseToken) } : null;
       const access = accessOf(call, items);
       const denial = findDenial(access, {
         existing: new Map(list.map(({ name, queue }) => [name, queue])),
         tasks: items,
-        waiterQueue: list.find((task) => task.taskId === body.taskId?.toLowerCase())?.queue,
       });
       if (denial) throw denial;
-      return { waiting: await service.extend(tenant, key, items, waiter, access) };
+      await service.extend(tenant, key, items, access);
     },
   }),
   actionRoute("cancel", "Cancel an active or failed workflow, and all its unfinished tasks"),

@@ -51,16 +51,7 @@ export const createWorkflowBody = strictObject({
   tasks,
 });
 
-export const extendWorkflowBody = strictObject({
-  tasks,
-  taskId: Optional(
-    naming(
-      "workflowTask",
-      apiField.uuid("A running task that gives up its lease until the new ones finish"),
-    ),
-  ),
-  leaseToken: Optional(apiField.token("The lease token of `taskId`")),
-});
+export const extendWorkflowBody = strictObject({ tasks });
 
 export const workflowSummarySchema = namedObject("WorkflowSummary", {
   id: string("ID of the workflow"),
@@ -108,8 +99,4 @@ export const workflowPageSchema = namedObject("WorkflowPage", {
   isExact: Optional(
     boolean("With a filter or an order: false if a bounded scan may have missed workflows"),
   ),
-});
-
-export const workflowExtendedSchema = namedObject("WorkflowExtended", {
-  waiting: boolean("True if the task `taskId` has given up its lease and now waits"),
 });

@@ -4,7 +4,7 @@ import { ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import { codeOfNumber, QueueError } from "../../base/errors.ts";
 import { mapInSteps } from "../../base/fair-scheduler.ts";
-import { blockKeyBytes, shardOfTaskId } from "../../base/task/id.ts";
+import { shardOfTaskId } from "../../base/task/id.ts";
 import { encodeTaskRecord } from "../../queue/state/task-record.ts";
 import { keyedTaskId } from "../../router/request-hash.ts";
 import {
@@ -50,12 +50,6 @@ export interface WorkflowViewPage {
   readonly isExact?: boolean;
 }
 
-export interface WorkflowWaiter {
-  /** 16 bytes. */
-  readonly taskId: Buffer;
-  readonly leaseToken: number;
-}
-
 export class WorkflowService {
   private readonly shards: ShardClient;
   /** The total size of the payloads of one request. */
@@ -79,33 +73,25 @@ export class WorkflowService {
       options,
       tasks: await this.shards.inSteps(tenant, mapInSteps(tasks, withRecord)),
     } as const;
-    return (await this.submit(tenant, key, command, encodedTaskBytes(command.tasks))).flag;
+    return (await this.submit(tenant, key, command, encodedTaskBytes(command.tasks))).isDuplicate;
   }
 
   /**
    * Adds tasks to an active workflow, skipping names that it already has.
-   * @param waiter - a task of the workflow that gives up its lease until the new tasks have finished
    * @param access - the caller's rights, which the command checks
-   * @returns whether `waiter` is now waiting
    */
   async extend(
     tenant: string,
     key: string,
     items: readonly WorkflowTaskInput[],
-    waiter: WorkflowWaiter | null,
     access: WorkflowAccess,
-  ): Promise<boolean> {
+  ): Promise<void> {
     checkSize(items, this.bytesMax);
     const tasks = await this.shards.inSteps(tenant, mapInSteps(items, withRecord));
-    const holder = waiter && {
-      blockKey: waiter.taskId.toString("latin1", 0, blockKeyBytes),
-      offset: waiter.taskId[blockKeyBytes] ?? 0,
-      token: waiter.leaseToken,
-    };
-    const command = { kind: "extendWorkflow", tenant, key, tasks, waiter: holder } as const;
+    const command = { kind: "extendWorkflow", tenant, key, tasks } as const;
     const isRestricted = access.queues !== null || access.cancelQueues !== null;
     const sent = isRestricted ? { ...command, access } : command;
-    return (await this.submit(tenant, key, sent, encodedTaskBytes(tasks))).flag;
+    await this.submit(tenant, key, sent, encodedTaskBytes(tasks));
   }
 
   /** @param withDetails - whether to read the times and errors of its tasks */
@@ -151,8 +137,7 @@ export class WorkflowService {
     command: CommandWith<WorkflowResult>,
     bytes: number,
   ): Promise<WorkflowResult> {
-    // The flag of a create means that the workflow already existed.
-    const hasEffect = ({ flag }: WorkflowResult) => command.kind !== "createWorkflow" || !flag;
+    const hasEffect = ({ isDuplicate }: WorkflowResult) => !isDuplicate;
     const options = { bytes, forward: "ifConcerned", hasEffect } as const;
     const result = await this.shards.submit(this.shardOf(tenant, key), command, options);
     if (result.code === 0) return result;

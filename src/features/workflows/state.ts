@@ -34,8 +34,6 @@ export interface Edge {
   /** The predecessor's index in `members`. */
   readonly before: number;
   readonly onFailure: FailureRule;
-  /** Whether the task gave up its lease to wait for this one, which is then canceled with it. */
-  readonly isChild?: boolean;
 }
 
 /** A block that stores tasks of the workflow. */
@@ -91,8 +89,6 @@ export class Workflow {
   /** By member: its unfinished predecessors, and the failed ones without which it cannot run. */
   private waitingFor = new Int32Array(0);
   private failedFor = new Int32Array(0);
-  /** The indexes of the members that wait for a child (`Edge.isChild`), by the child's index. */
-  readonly parents = new Map<number, number[]>();
   /** Parallel to `blocks`. */
   readonly byBlock: BlockMembers[] = [];
   /** The number of unfinished members. */
@@ -130,7 +126,6 @@ export class Workflow {
     const { members } = this;
     this.next.length = 0;
     this.dependents.length = 0;
-    this.parents.clear();
     this.fatal.clear();
     const byOffset = this.blocks.map((): number[] => []);
     members.forEach(({ blockIndex, offset }, i) => {
@@ -156,11 +151,10 @@ export class Workflow {
   private linkEdges(i: number): void {
     const { after } = this.members[i] as WorkflowMember;
     for (let n = 0; n < after.length; n++) {
-      const { before, isChild, onFailure } = after[n] as Edge;
+      const { before, onFailure } = after[n] as Edge;
       this.next[before]?.push(i);
       if (onFailure !== "run") this.dependents[before]?.push(i);
       if (onFailure === "fail") this.fatal.add(before);
-      if (isChild) this.parents.set(before, [...(this.parents.get(before) ?? []), i]);
     }
   }
 
@@ -196,20 +190,6 @@ export class Workflow {
     const i = this.byName.get(name) as number;
     if (this.failedFor[i] !== 0) return "cancel";
     return this.waitingFor[i] === 0 ? "release" : "wait";
-  }
-
-  /** Returns the members to which this member's outcome matters: successors and children. */
-  affectedBy(index: number): readonly number[] {
-    const next = this.next[index] ?? [];
-    if (this.parents.size === 0) return next;
-    const children = this.members[index]?.after.filter(({ isChild }) => isChild) ?? [];
-    return [...next, ...children.map(({ before }) => before)];
-  }
-
-  /** Returns whether the member is a child, and all its parents were canceled. */
-  isOrphan(index: number): boolean {
-    const isCanceled = (parent: number) => this.members[parent]?.outcome === taskState.canceled;
-    return this.parents.get(index)?.every(isCanceled) ?? false;
   }
 
   /** Returns whether the failure of this member fails the whole workflow. */
@@ -253,8 +233,7 @@ export function encodeWorkflow(flow: Workflow): Buffer {
     out.latin1(queue);
   }
   out.varint(members.length);
-  const children: number[] = [];
-  members.forEach(({ name, blockIndex, offset, delayMs, bytes, after }, i) => {
+  for (const { name, blockIndex, offset, delayMs, bytes, after } of members) {
     out.latin1(name);
     out.varint(blockIndex);
     out.u8(offset);
@@ -262,13 +241,10 @@ export function encodeWorkflow(flow: Workflow): Buffer {
     out.varint(bytes);
     out.varint(after.length);
     for (let n = 0; n < after.length; n++) {
-      const { before, onFailure, isChild } = after[n] as Edge;
+      const { before, onFailure } = after[n] as Edge;
       out.varint(before * failureRules.length + ruleIndexes[onFailure]);
-      if (isChild) children.push(i, n);
     }
-  });
-  // Appended, so that a workflow without children keeps its earlier format.
-  for (const index of children) out.varint(index);
+  }
   return out.finish();
 }
 
@@ -293,12 +269,6 @@ export function decodeWorkflow(input: ByteReader): Workflow {
       after[n] = { before: Math.floor(edge / failureRules.length), onFailure };
     }
     flow.add({ name, blockIndex, offset, delayMs, bytes, after, outcome: 0, resultBytes: 0 });
-  }
-  while (input.left > 0) {
-    const [member, n] = [input.varint(), input.varint()];
-    const edge = flow.members[member]?.after[n];
-    if (!edge) throw new DecodeError("unknown child in a workflow");
-    Object.assign(edge, { isChild: true });
   }
   return flow;
 }

@@ -114,9 +114,9 @@ for (const transport of ["grpc", "http"] as const) {
       const sum = defineTask({
         name: named("sum"),
         after: { small: text, large: text },
-        async handler(_, { results, waitForTasks }) {
-          const { child } = await waitForTasks({ child: text.with(20) });
-          return results.small + results.large + (child.result ?? 0);
+        async handler(_, { results, step }) {
+          const child = await step.invoke(text, 20);
+          return results.small + results.large + child;
         },
       });
       await work({ tasks: [text, sum], concurrency: 1 });

@@ -17,14 +17,12 @@ export type ModelState =
 export interface ModelMember {
   readonly name: string;
   readonly queue: string;
-  after: { readonly name: string; readonly onFailure: FailureRule; readonly isChild?: true }[];
+  readonly after: readonly { readonly name: string; readonly onFailure: FailureRule }[];
   state: ModelState;
-  /** Whether it was canceled by the workflow, because of a failed dependency or a canceled parent. */
+  /** Whether it was canceled by the workflow, because of a failed dependency. */
   isCut: boolean;
   /** For a removed task, whether it had completed. */
   wasCompleted: boolean;
-  /** For a removed task, whether it was canceled or unfinished. */
-  wasCanceled: boolean;
   token: number;
 }
 
@@ -33,7 +31,7 @@ export class ModelWorkflow {
   state: WorkflowState = "active";
 
   add(name: string, queue: string, after: ModelMember["after"]): void {
-    const fresh = { isCut: false, wasCompleted: false, wasCanceled: false, token: 0 };
+    const fresh = { isCut: false, wasCompleted: false, token: 0 };
     this.tasks.push({ name, queue, after, state: "waiting", ...fresh });
   }
 
@@ -57,16 +55,7 @@ export class ModelWorkflow {
 
   /** Returns whether the task must not run, given which tasks count as failed. */
   private isBlocked(task: ModelMember, isBad: (task: ModelMember) => boolean): boolean {
-    const isCut = task.after.some((e) => e.onFailure !== "run" && isBad(this.find(e.name)));
-    return isCut || this.isOrphan(task, isBad);
-  }
-
-  private isOrphan({ name }: ModelMember, isBad: (task: ModelMember) => boolean): boolean {
-    const parents = this.tasks.filter(({ after }) =>
-      after.some((e) => e.isChild && e.name === name),
-    );
-    const isCanceled = (one: ModelMember) => one.state === "canceled" || one.wasCanceled;
-    return parents.length > 0 && parents.every((one) => isBad(one) && isCanceled(one));
+    return task.after.some((e) => e.onFailure !== "run" && isBad(this.find(e.name)));
   }
 
   private isFatal({ name }: ModelMember): boolean {
@@ -80,7 +69,6 @@ export class ModelWorkflow {
     for (const task of tasks) {
       if (state === "removed") {
         task.wasCompleted = this.isGood(task);
-        task.wasCanceled = this.isOpen(task) || task.state === "canceled";
         task.isCut = false;
       }
       task.state = state;
@@ -130,10 +118,8 @@ export class ModelWorkflow {
         this.end("failed");
         return;
       }
-      const cut = this.tasks.find((task) =>
-        task.state === "leased"
-          ? this.isOrphan(task, isBad)
-          : this.isOpen(task) && this.isBlocked(task, isBad),
+      const cut = this.tasks.find(
+        (task) => task.state !== "leased" && this.isOpen(task) && this.isBlocked(task, isBad),
       );
       if (cut) Object.assign(cut, { state: "canceled", isCut: true });
       hasChanged = cut !== undefined;

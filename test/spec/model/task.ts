@@ -21,7 +21,6 @@ export type Cause =
   | "purge"
   | "redrive"
   | "reschedule"
-  | "waitForTasks"
   | "predecessorRerun"
   | "predecessorsFinished"
   /** The task would be ready, but is not the first of its key in an ordered queue. */

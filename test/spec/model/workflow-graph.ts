@@ -16,13 +16,11 @@ interface Edge {
   readonly from: Member;
   /** What happens if `from` fails. */
   readonly policy: string;
-  /** Whether the task has asked to wait for `from` while it was running. */
-  readonly isChild: boolean;
 }
 
 export interface Member {
   readonly task: Task;
-  after: readonly Edge[];
+  readonly after: readonly Edge[];
   /** How the task finished, which a purge does not change; null while it is unfinished. */
   outcome: State | null;
   /** Whether the workflow itself canceled the task, and so may revive it. */
@@ -62,14 +60,6 @@ export class Workflow {
     );
   }
 
-  /** Returns whether a member is a child, and `isGone` holds for all its canceled parents. */
-  private isOrphan(child: Member, isGone = hasFailed): boolean {
-    const parents = this.members.filter(({ after }) =>
-      after.some((e) => e.isChild && e.from === child),
-    );
-    return parents.length > 0 && parents.every((one) => one.outcome === "canceled" && isGone(one));
-  }
-
   /** Returns the members that would be canceled again at once if `selected` ran again. */
   refused(selected: readonly Task[]): Set<Member> {
     const refused = new Set<Member>();
@@ -80,9 +70,7 @@ export class Workflow {
       size = refused.size;
       const isDoomed = this.members.some((member) => staysFailed(member) && this.isFatal(member));
       for (const member of this.members) {
-        if (isDoomed || isCutOff(member, staysFailed) || this.isOrphan(member, staysFailed)) {
-          refused.add(member);
-        }
+        if (isDoomed || isCutOff(member, staysFailed)) refused.add(member);
       }
     }
     return refused;
@@ -129,11 +117,9 @@ export class Workflow {
     }
   }
 
-  /** A running task continues if its predecessor fails, but not if its parents are canceled. */
+  /** A running task continues if its predecessor fails. */
   private cancelIfCutOff(member: Member): boolean {
-    const isDue =
-      member.outcome === null &&
-      (this.isOrphan(member) || (isQueued(member.task) && isCutOff(member)));
+    const isDue = member.outcome === null && isQueued(member.task) && isCutOff(member);
     if (isDue) this.cancel(member, true);
     return isDue;
   }
@@ -143,7 +129,7 @@ export class Workflow {
     const isMet = after.every(({ from }) => from.outcome !== null);
     if (!isMet && isQueued(task) && !isWaiting(task)) model.enqueue(task, "predecessorRerun", null);
     if (!isMet || !isWaiting(task)) return;
-    const hasWaited = task.hasStarted || redrivenIn === model.step || after.some((e) => e.isChild);
+    const hasWaited = task.hasStarted || redrivenIn === model.step;
     model.enqueue(
       task,
       "predecessorsFinished",

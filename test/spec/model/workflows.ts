@@ -1,7 +1,6 @@
 /** workflows.md: the requests about workflows, and the results that their tasks receive. */
 import { matches } from "../protocol.ts";
 import { isRedrivable, startOver } from "./admin.ts";
-import { type Holder, holdsLease } from "./leases.ts";
 import { type Call, Difference, type Expected, type Feature, type Model } from "./model.ts";
 import { isFinished, isUnfinished, isWaiting, type Task, type TaskFields } from "./task.ts";
 import { type Member, Workflow, type WorkflowTimes } from "./workflow-graph.ts";
@@ -16,9 +15,8 @@ interface NewWorkflow extends WorkflowTimes {
   readonly tasks: readonly StepFields[];
 }
 
-interface Extension extends Holder {
+interface Extension {
   readonly tasks: readonly StepFields[];
-  readonly taskId?: string;
 }
 
 const memberNamed = ({ members }: Workflow, name: string) =>
@@ -40,7 +38,7 @@ function addTasks(
     });
     const edges = after.map((text) => {
       const [from = "", policy = "cancel"] = text.split("=");
-      return { from: memberNamed(workflow, from), policy, isChild: false };
+      return { from: memberNamed(workflow, from), policy };
     });
     workflow.members.push({
       task,
@@ -52,39 +50,12 @@ function addTasks(
   }
 }
 
-/** Returns whether the task `name` is `other` or depends on it, directly or not. */
-function dependsOn(
-  workflow: Workflow,
-  added: readonly StepFields[],
-  name: string,
-  other: string,
-): boolean {
-  const after =
-    memberNamed(workflow, name)?.after.map(({ from }) => from.task.name) ??
-    added.find((fields) => fields.name === name)?.after?.map((text) => text.replace(/=.*/, ""));
-  return name === other || (after ?? []).some((one) => dependsOn(workflow, added, one, other));
-}
-
-function extend(model: Model, workflow: Workflow, key: string, body: Extension): Expected {
-  const { tasks, taskId } = body;
+function extend(model: Model, workflow: Workflow, key: string, { tasks }: Extension): Expected {
   const added = tasks.filter(({ name }) => !memberNamed(workflow, name));
   if (tasks.some((fields) => model.needsHomeShard(fields))) return { code: "invalid_argument" };
   if (added.length > 0 && workflow.state !== "active") return { code: "already_settled" };
-  const parent = taskId === undefined ? undefined : memberNamed(workflow, taskId);
-  if (taskId !== undefined && !(parent && holdsLease(parent.task, body)))
-    return { code: "lease_lost" };
-  if (tasks.some(({ name }) => dependsOn(workflow, added, name, taskId ?? ""))) {
-    return { code: "invalid_argument" };
-  }
   addTasks(model, workflow, key, added);
-  if (!parent) return { waiting: false };
-  const edges = tasks
-    .map(({ name }) => ({ from: memberNamed(workflow, name), policy: "run", isChild: true }))
-    .filter(({ from }) => parent.after.every((edge) => edge.from !== from));
-  parent.after = [...parent.after, ...edges];
-  parent.task.attempts--;
-  model.enqueue(parent.task, "waitForTasks", null);
-  return { waiting: true };
+  return {};
 }
 
 function redrive(model: Model, workflow: Workflow): void {

@@ -63,9 +63,9 @@ test("adding a workflow task with =fail needs the right to cancel the workflow",
     const tasks = [{ name: "b", queue: "mail", payload: 1, after: [after] }];
     return http.post("/v1/workflows/w1/tasks", { tasks }, { authorization: `Bearer ${token}` });
   };
-  assert.equal((await add("producer", "a=fail")).status, 200);
+  assert.equal((await add("producer", "a=fail")).status, 204);
   for (const token of ["worker", "mailer", "both"]) {
-    assert.equal((await add(token, "a")).status, 200);
+    assert.equal((await add(token, "a")).status, 204);
     assertRejected(await add(token, "a=fail"), 403, "permission_denied", "tasks[0].after[0]");
   }
 });
@@ -76,7 +76,7 @@ test("a token's producer entry gives its worker entry no rights in a workflow", 
     return http.post("/v1/workflows/w1/tasks", { tasks }, { authorization: `Bearer ${token}` });
   };
   const webhook = "https://example.com/";
-  assert.equal((await add("both", { queue: "sms", webhook })).status, 200);
+  assert.equal((await add("both", { queue: "sms", webhook })).status, 204);
   const called = await add("both", { queue: "mail", webhook });
   assertRejected(called, 403, "permission_denied", "tasks[0].webhook");
   const unrelated = await add("reversed", { queue: "sms" });

@@ -87,7 +87,7 @@ class Node extends Shards {
     const service = new WorkflowService(this.client);
     if (!extending)
       return service.create("t", { key, options: { withinMs: 0, keepMs: 1e6 }, tasks });
-    return service.extend("t", key, tasks, null, { queues: null, cancelQueues: null });
+    return service.extend("t", key, tasks, { queues: null, cancelQueues: null });
   }
 
   schedule(name: string, queue: string) {

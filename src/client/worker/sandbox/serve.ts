@@ -150,7 +150,6 @@ class SandboxedRun {
         currentExecution: () => this.steps,
       }),
       client: new Proxy({}, { get: (_, name) => unavailable(`client.${String(name)}`) }),
-      waitForTasks: async () => unavailable("waitForTasks"),
     };
   }
 

@@ -24,9 +24,9 @@ export class FakeWorkflows implements Pick<WorkflowService, keyof WorkflowServic
     return Promise.resolve(false);
   }
 
-  extend(_tenant: string, _key: string, tasks: readonly WorkflowTaskInput[]): Promise<boolean> {
+  extend(_tenant: string, _key: string, tasks: readonly WorkflowTaskInput[]): Promise<void> {
     this.created.push(tasks);
-    return Promise.resolve(false);
+    return Promise.resolve();
   }
 
   get(_tenant: string, key: string): Promise<WorkflowView> {
