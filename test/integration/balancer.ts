@@ -1,5 +1,6 @@
 /** Workers behind a load balancer that closes every connection after a fixed age, as many do. */
 import { createClient } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { FaultProxy } from "./fault-proxy.ts";
 import type { Server } from "./process.ts";
 
@@ -44,7 +45,7 @@ export async function workUnderCuts(server: Server, plan: CutWork): Promise<CutO
     }),
   );
   const producer = createClient({ grpc: `127.0.0.1:${server.ports.grpc}` });
-  const http = createClient(server.url, { transport: "http" });
+  const http = httpClient(server.url);
   try {
     await Promise.all(workers.map((worker) => worker.start()));
     const payloads = Array.from({ length: plan.tasks }, (_, i) => i);

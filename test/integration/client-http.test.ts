@@ -1,7 +1,8 @@
 /** The SDK's calls over HTTP, with the built server as a process. */
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
-import { type Client, createClient, QuorumQError } from "../../src/client/index.ts";
+import { type Client, QuorumQError } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
 const directory = makeDirectory();
@@ -10,7 +11,7 @@ let http: Client;
 
 before(async () => {
   server = await startServer(directory.path);
-  http = createClient(server.url, { transport: "http" });
+  http = httpClient(server.url);
 });
 
 after(async () => {

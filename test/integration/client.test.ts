@@ -15,6 +15,7 @@ import {
   type WorkerOptions,
   type WorkerStream,
 } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { freePorts, makeDirectory, type Server, startServer } from "./process.ts";
 
 const directory = makeDirectory();
@@ -26,7 +27,7 @@ const workers: Worker[] = [];
 before(async () => {
   server = await startServer(directory.path, {}, await freePorts());
   producer = createClient({ grpc: endpoint() });
-  http = createClient(server.url, { transport: "http" });
+  http = httpClient(server.url);
 });
 
 after(async () => {

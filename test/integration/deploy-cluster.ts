@@ -5,6 +5,7 @@ import { mkdtempSync } from "node:fs";
 import { networkInterfaces } from "node:os";
 import { join } from "node:path";
 import { type ClientTls, createClient } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { optional } from "../prerequisites.ts";
 import { read } from "./deploy.ts";
 import {
@@ -50,7 +51,7 @@ export async function assertAcceptsTasks(
     const access = { ...(token && { token }), ...(tls && { tls }) };
     for (const { ports } of servers) {
       const endpoints = `${tls ? "https" : "http"}://${host}:${ports.http}`;
-      await createClient(endpoints, { transport: "http", ...access }).tasks.enqueue("mail", 1);
+      await httpClient(endpoints, { ...access }).tasks.enqueue("mail", 1);
       const producer = createClient({ grpc: `${host}:${ports.grpc}`, ...access });
       await producer.tasks.enqueue("mail", 2).finally(() => producer.close());
     }

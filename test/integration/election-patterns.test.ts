@@ -6,11 +6,11 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
 import {
-  createClient,
   createLeaderElector,
   type LeaderElector,
   type LeaderElectorOptions,
 } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { until } from "./electors.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
@@ -58,7 +58,7 @@ test("without channels an elector only elects: its callback sees one change, and
 test("any client can notify the leader: strings and objects arrive unchanged, exactly once", async () => {
   const got: unknown[] = [];
   await lead({ channels: [{ channel: "news", onNotification: (one) => void got.push(one) }] });
-  const http = createClient(server.url, { transport: "http" });
+  const http = httpClient(server.url);
   const sent = ["a text with 'quotes'", { nested: { list: [1, null] } }, 7, null];
   for (const payload of sent) assert.ok(await http.elections.notify(String(lock), "news", payload));
   await until("all have come", () => got.length >= sent.length);

@@ -2,11 +2,11 @@
 import assert from "node:assert/strict";
 import { after, afterEach, before, describe, test } from "node:test";
 import {
-  createClient,
   createLeaderElector,
   type LeaderElector,
   type LeaderElectorOptions,
 } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { reaching, startCli } from "./cli/run.ts";
 import { Elector, holderOf, nowMs, stopAndAssertExclusive, until } from "./electors.ts";
@@ -116,7 +116,7 @@ describe("one node", () => {
     await a.notify(1, "bad");
     await a.notify(2, "good");
     await until("the other channel continues", () => got.length === 1);
-    const http = createClient(server.url, { transport: "http" });
+    const http = httpClient(server.url);
     await until("it is given up", () => warnings.length >= 5);
     assert.equal((warnings[0] as { err: Error }).err.message, "broken");
     let dead = (await http.elections.listNotifications(String(lock), { dead: true })).items;
@@ -132,7 +132,7 @@ describe("one node", () => {
   });
 
   test("other clients read the holder's value and its changes; an admin ends a term", async () => {
-    const http = createClient(server.url, { transport: "http" });
+    const http = httpClient(server.url);
     const reasons: string[] = [];
     const a = elector({
       value: "a:1",

@@ -7,7 +7,8 @@ import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { after, before, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { type Client, createClient } from "../../src/client/index.ts";
+import type { Client } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { needsPostgres, startPostgres } from "./postgres.ts";
 import { type Env, makeDirectory, type Server, startServer } from "./process.ts";
 
@@ -24,7 +25,7 @@ describe("src/client/examples", () => {
 
   before(async () => {
     server = await startServer(join(directory.path, "data"));
-    http = createClient(server.url, { transport: "http" });
+    http = httpClient(server.url);
   });
 
   after(async () => {

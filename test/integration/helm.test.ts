@@ -10,7 +10,7 @@ import { get } from "node:https";
 import { join } from "node:path";
 import { text as textOf } from "node:stream/consumers";
 import { test } from "node:test";
-import { createClient } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { requires } from "../prerequisites.ts";
 import { byName } from "./deploy.ts";
 import { assertAcceptsTasks, ipv6 } from "./deploy-cluster.ts";
@@ -145,7 +145,7 @@ test("the pods serve with TLS and tokens on IPv6", requires(helm, ipv6), async (
     const [{ metadata }] = specOf(text, "ScaledObject").triggers;
     const readTrigger = async () =>
       JSON.parse(await request(metadata["url"] ?? "", ports.http))[metadata["valueLocation"] ?? ""];
-    const http = createClient(`https://[::1]:${ports.http}`, { transport: "http", token, tls });
+    const http = httpClient(`https://[::1]:${ports.http}`, { token, tls });
     await http.workers.claim({ queues: ["mail"], leaseSeconds: 600 });
     assert.equal(await readTrigger(), 6, "one task is leased and five are ready");
     await http.queues.pause("mail");

@@ -8,6 +8,7 @@ import {
   QuorumQError,
   type TaskHandle,
 } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
@@ -152,16 +153,8 @@ test("plain endpoints of different clusters are rejected", async () => {
     assert.match(error.message, /belong to different clusters; pass them as "clusters"/);
     return error.code === "invalid_argument";
   };
-  await assert.rejects(
-    createClient(endpoints, { transport: "http" }).tasks.enqueue("mail", 1),
-    isRejected,
-  );
-  await assert.rejects(
-    createClient(endpoints, { transport: "http" }).queues.get("mail"),
-    isRejected,
-  );
+  await assert.rejects(httpClient(endpoints).tasks.enqueue("mail", 1), isRejected);
+  await assert.rejects(httpClient(endpoints).queues.get("mail"), isRejected);
   const [one = ""] = endpoints;
-  await createClient([one, `${one}/`, "http://127.0.0.1:9"], { transport: "http" }).queues.get(
-    "mail",
-  );
+  await httpClient([one, `${one}/`, "http://127.0.0.1:9"]).queues.get("mail");
 });

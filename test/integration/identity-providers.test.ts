@@ -15,6 +15,7 @@ import { SignJWT } from "jose";
 import { parse } from "yaml";
 import { createClient } from "../../src/client/index.ts";
 import { ForwardProxy, listenLocally } from "../forward-proxy.ts";
+import { httpClient } from "../http-client.ts";
 import { makeKey, type TestKey } from "../unit/auth/issuer.ts";
 import { runCli } from "./cli/run.ts";
 import { Cluster, type ClusterNode } from "./cluster/cluster.ts";
@@ -206,7 +207,7 @@ test("Entra ID: a token of 16 KiB works on every node, with the SDK and the comm
   try {
     const { id } = await producer.tasks.enqueue("large", 1, { idempotencyKey: "large" });
     await worker.start();
-    const http = createClient(env.QUORUMQ_URL, { transport: "http", token });
+    const http = httpClient(env.QUORUMQ_URL, { token });
     const deadline = performance.now() + 60_000;
     while ((await http.tasks.get(id)).state !== "completed") {
       assert.ok(performance.now() < deadline, "the task is not completed");

@@ -6,8 +6,8 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout as delay } from "node:timers/promises";
 import S3rver from "s3rver";
-import { createClient } from "../../src/client/index.ts";
 import { ForwardProxy, listenLocally } from "../forward-proxy.ts";
+import { httpClient } from "../http-client.ts";
 import {
   canary,
   type Env,
@@ -69,7 +69,7 @@ after(async () => {
 });
 
 test("a webhook is delivered through the proxy, unless its address is private", async () => {
-  const http = createClient(server.url, { transport: "http" });
+  const http = httpClient(server.url);
   const blocked = http.tasks.enqueue("mail", 1, { webhook: "https://10.0.0.1/private" });
   await assert.rejects(blocked, /webhooks\.allow/u);
   const { id } = await http.tasks.enqueue("mail", 1, { webhook: "https://93.184.216.34/public" });

@@ -4,12 +4,8 @@
  */
 import assert from "node:assert/strict";
 import { after, afterEach, before, test } from "node:test";
-import {
-  createClient,
-  createOwner,
-  type Owner,
-  type OwnerOptions,
-} from "../../src/client/index.ts";
+import { createOwner, type Owner, type OwnerOptions } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
@@ -94,7 +90,7 @@ test("a third member gets its share with the minimum of moves, and work continue
 });
 
 test("resources are paused, resumed, added and removed while members work", async () => {
-  const http = createClient(server.url, { transport: "http" });
+  const http = httpClient(server.url);
   const group = `group-${number}`;
   const a = member("a", { resources: names(3) });
   const standby = member("s", { standby: true });

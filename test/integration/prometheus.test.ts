@@ -15,6 +15,7 @@ import {
   type LeaderElector,
   type Owner,
 } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { program, requires } from "../prerequisites.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 import { board, filledIn, folder, Prometheus, panels, promtool } from "./prometheus.ts";
@@ -90,7 +91,7 @@ async function work(): Promise<void> {
     body: JSON.stringify(bids),
   });
   assert.equal(reply.status, 200);
-  await createClient(server.url, { transport: "http" }).limits.set("api", { concurrency: 5 });
+  await httpClient(server.url).limits.set("api", { concurrency: 5 });
 }
 
 interface AlertCases {

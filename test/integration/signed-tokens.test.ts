@@ -6,6 +6,7 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { createClient } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { makeKey, sign } from "../unit/auth/issuer.ts";
 import { makeDirectory, type Server, startServer } from "./process.ts";
 
@@ -54,10 +55,7 @@ test("signed tokens are accepted on streams and over HTTP, and others are reject
   await worker.start();
   assert.deepEqual(await done, { to: "a" });
   await worker.stop();
-  const http = createClient(server.url, {
-    transport: "http",
-    token: () => tokenOf("r", ["producer"]),
-  });
+  const http = httpClient(server.url, { token: () => tokenOf("r", ["producer"]) });
   assert.equal((await http.tasks.get(id)).id, id);
   await producer.close();
 

@@ -1,7 +1,7 @@
 /** A worker's URL is called when there is work, also after the node was killed and started again. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { createClient } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { makeDirectory, startServer } from "./process.ts";
 import { WebhookReceiver } from "./webhook-receiver.ts";
@@ -18,7 +18,7 @@ test("a subscriber is notified of work until it unsubscribes", async () => {
   const directory = makeDirectory();
   const receiver = await WebhookReceiver.start(() => 204);
   const first = await startServer(directory.path);
-  const http = createClient(first.url, { transport: "http" });
+  const http = httpClient(first.url);
   const terms = { minIntervalSeconds: 1 };
   const { subscriptionId } = await http.workers.subscribe(receiver.url, ["mail"], terms);
   await http.tasks.enqueue("other", 1);
@@ -30,7 +30,7 @@ test("a subscriber is notified of work until it unsubscribes", async () => {
   const before = receiver.calls;
   const second = await startServer(directory.path);
   await until(() => receiver.calls > before, "a call by the next process");
-  const again = createClient(second.url, { transport: "http" });
+  const again = httpClient(second.url);
   await again.workers.renewSubscription(subscriptionId);
   await again.workers.unsubscribe(subscriptionId);
   await assert.rejects(again.workers.renewSubscription(subscriptionId), /no such subscription/u);

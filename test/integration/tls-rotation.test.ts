@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { createClient, createLeaderElector, type TlsSource } from "../../src/client/index.ts";
 import { TlsLoader } from "../../src/client/tls.ts";
+import { httpClient } from "../http-client.ts";
 import { runCli, startCli } from "./cli/run.ts";
 import { freePorts, launchServer, makeDirectory, type Ports, runQuorumq } from "./process.ts";
 
@@ -67,7 +68,7 @@ test("every kind of client follows a change of certificate, key and CA", async (
   });
   let stopServer = await serve("old", ports);
   const timeout = { timeoutMs: deadlineMs };
-  const http = createClient(url, { transport: "http", tls: files, ...timeout });
+  const http = httpClient(url, { tls: files, ...timeout });
   const producer = createClient({ grpc, tls: read, ...timeout });
   const worker = createClient({ clusters: [{ name: "east", url, grpc }], tls: files }).createWorker(
     { queues: ["sdk"], handler: () => "done", onError: () => undefined },
@@ -131,11 +132,7 @@ test("a client that cannot connect says why", async (t) => {
   t.after(await serve("old", ports));
   const files = install("old", "why");
   const url = `https://127.0.0.1:${ports.http}`;
-  await createClient(url, {
-    transport: "http",
-    tls: files,
-    timeoutMs: deadlineMs,
-  }).cluster.getNodes();
+  await httpClient(url, { tls: files, timeoutMs: deadlineMs }).cluster.getNodes();
   const foreign = { ...install("new", "foreign"), caFile: files.caFile };
   const mismatched = { ...files, keyFile: foreign.keyFile };
   const cases = [
@@ -160,7 +157,7 @@ test("a client that cannot connect says why", async (t) => {
     return until(String(reason), () => reason.test(said));
   });
   await Promise.all(reports);
-  const anonymous = createClient(url, { transport: "http", tls: { caFile: files.caFile } });
+  const anonymous = httpClient(url, { tls: { caFile: files.caFile } });
   await assert.rejects(anonymous.cluster.getHealth(), /may require a client certificate/u);
   const { code, stderr } = await runCli(["--url", url, ...flagsOf(mismatched), "status"]);
   assert.equal(code, 78);

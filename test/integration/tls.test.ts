@@ -4,6 +4,7 @@ import { copyFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, describe, test } from "node:test";
 import { type Client, type ClientTls, createClient } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import {
   type Env,
   freePort,
@@ -30,7 +31,7 @@ function envOf(name: string, more: Env = {}): Env {
 
 function clientOf(server: Server, given: ClientTls = tls): Client {
   const endpoints = server.url.replace("http:", "https:");
-  return createClient(endpoints, { transport: "http", tls: given, timeoutMs: deadlineMs });
+  return httpClient(endpoints, { tls: given, timeoutMs: deadlineMs });
 }
 
 async function until(what: string, holds: () => Promise<boolean>): Promise<void> {
@@ -115,8 +116,7 @@ describe("one node", () => {
     }
     assert.equal((await fetch(`http://127.0.0.1:${server.ports.metrics}/metrics`)).status, 400);
     await assert.rejects(
-      createClient(server.url.replace("http:", "https:"), {
-        transport: "http",
+      httpClient(server.url.replace("http:", "https:"), {
         tls: {},
         timeoutMs: 500,
       }).cluster.getHealth(),
@@ -168,7 +168,7 @@ test("three nodes form a cluster; one without TLS takes part while TLS is option
     return groups.every(({ voters }) => voters.length === 3);
   });
   // In plaintext, because the leader may be the node without TLS.
-  await createClient(first.url, { transport: "http", timeoutMs: deadlineMs }).tasks.enqueue("a", 1);
+  await httpClient(first.url, { timeoutMs: deadlineMs }).tasks.enqueue("a", 1);
   assert.equal((await fetch(`${third.url}/readyz`)).status, 200);
   await stop(servers);
 });

@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { createHmac } from "node:crypto";
 import { test } from "node:test";
 import { createClient } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { timeLimit } from "../prerequisites.ts";
 import { runCli } from "./cli/run.ts";
 import { producers, send, targetOf } from "./maxima/clients.ts";
@@ -31,7 +32,7 @@ test("every finished task is reported, and an unresponsive receiver delays no ot
   ]);
   const server = await startServer(directory.path, { WEBHOOK_HMAC_SECRET: "configured" });
   const endpoints = `127.0.0.1:${server.ports.grpc}`;
-  const http = createClient(server.url, { transport: "http" });
+  const http = httpClient(server.url);
   await http.queues.set("$webhook", { backoffPolicy: "fixed", backoffSeconds: 0.05 });
   const producer = createClient({ grpc: endpoints });
   const worker = createClient({ grpc: endpoints }).createWorker({

@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { fileURLToPath } from "node:url";
-import { createClient } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { Cluster } from "./cluster/cluster.ts";
 
 const script = fileURLToPath(new URL("workflow-child.ts", import.meta.url));
@@ -27,10 +27,7 @@ export async function runWorkflowUnderKills(runs: Runs): Promise<void> {
   cluster.onStop(() => workers.stop());
   try {
     await cluster.newestLevel();
-    const http = createClient(
-      cluster.nodes.map(({ url }) => url),
-      { transport: "http" },
-    );
+    const http = httpClient(cluster.nodes.map(({ url }) => url));
     await Promise.all(queues.map((queue) => workers.start(queue)));
     const tasks = itemsOf(runs);
     const workflowConfig = {

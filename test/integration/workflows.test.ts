@@ -13,6 +13,7 @@ import {
   type WorkflowConfig,
   type WorkflowRecord,
 } from "../../src/client/index.ts";
+import { httpClient } from "../http-client.ts";
 import { makeDirectory, runQuorumq, type Server, startServer } from "./process.ts";
 
 const directory = makeDirectory();
@@ -21,7 +22,7 @@ let http: Client;
 
 before(async () => {
   server = await startServer(directory.path);
-  http = createClient(server.url, { transport: "http" });
+  http = httpClient(server.url);
 });
 after(async () => {
   server.signal("SIGTERM");

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { Cluster, type ClusterNode } from "../cluster/cluster.ts";
 import { type CliEnd, runCli } from "./run.ts";
 
@@ -49,7 +50,7 @@ test("status shows all nodes and shards with their leaders, through any node", a
 
 test("every node shows the address and the client of the worker that holds a task", async (t) => {
   const leader = await cluster.leader();
-  const http = createClient(leader.url, { transport: "http" });
+  const http = httpClient(leader.url);
   const post = (path: string, body: object, agent: string) =>
     fetch(`${leader.url}/v1/tasks${path}`, {
       method: "POST",
@@ -59,7 +60,7 @@ test("every node shows the address and the client of the worker that holds a tas
   const { id } = await http.tasks.enqueue("held", 1, { idempotencyKey: "held" });
   const expect = async (client: RegExp): Promise<void> => {
     for (const { url } of cluster.nodes) {
-      const worker = await createClient(url, { transport: "http" }).tasks.getWorker(id);
+      const worker = await httpClient(url).tasks.getWorker(id);
       assert.equal(worker?.address, "127.0.0.1");
       assert.match(worker.client, client);
     }

@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { type Client, createClient } from "../../../src/client/index.ts";
+import type { Client } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 import { reaching, runCli } from "./run.ts";
 
@@ -12,7 +13,7 @@ let http: Client;
 
 before(async () => {
   server = await startServer(join(directory.path, "data"), { QUORUMQ_STORAGE_NUM_SHARDS: "4" });
-  http = createClient(server.url, { transport: "http" });
+  http = httpClient(server.url);
   await run("queue", "set", "ledger", "--ordered");
 });
 

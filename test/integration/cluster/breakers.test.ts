@@ -1,7 +1,8 @@
 /** A queue has one circuit breaker across all shards and nodes. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type ClaimedRecord, createClient } from "../../../src/client/index.ts";
+import type { ClaimedRecord } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { Cluster } from "./cluster.ts";
 
 const tasks = 24;
@@ -12,10 +13,7 @@ for (const [name, setup] of Object.entries(setups)) {
     const cluster = await Cluster.start(setup);
     t.after(() => cluster.stop());
     await cluster.newestLevel();
-    const http = createClient(
-      cluster.nodes.map(({ url }) => url),
-      { transport: "http" },
-    );
+    const http = httpClient(cluster.nodes.map(({ url }) => url));
     const claim = (waitSeconds: number) => http.workers.claim({ queues: ["pay"], waitSeconds });
     const take = async () => (await claim(20)) as ClaimedRecord;
     // Idempotency keys spread the tasks, so no shard has enough failures by itself.

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { MiB } from "../../../src/base/constants/index.ts";
 import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { runCli } from "../cli/run.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
 
@@ -14,7 +15,7 @@ let cluster: Cluster;
 
 afterEach(() => cluster.stop());
 
-const clientOf = ({ url }: ClusterNode) => createClient(url, { transport: "http" });
+const clientOf = ({ url }: ClusterNode) => httpClient(url);
 
 async function fillAndPurge(): Promise<void> {
   const endpoints = cluster.up.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
@@ -24,10 +25,7 @@ async function fillAndPurge(): Promise<void> {
     await producer.tasks.enqueueMany(payloads.map((payload) => ({ queue: "photos", payload })));
   }
   await producer.close();
-  const http = createClient(
-    cluster.up.map(({ url }) => url),
-    { transport: "http" },
-  );
+  const http = httpClient(cluster.up.map(({ url }) => url));
   await http.queues.purge("photos", { states: ["ready"] });
 }
 

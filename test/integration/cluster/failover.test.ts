@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { isNightly, timeLimit } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { Ledger } from "./ledger.ts";
@@ -146,10 +147,7 @@ test("R28: a leader whose worker is busy for long transfers at once, and the wor
   const tookMs = performance.now() - fromMs;
   assert.ok(tookMs < timeLimit(10_000), `${tookMs} ms`);
   finish("done");
-  const http = createClient(
-    cluster.up.map(({ url }) => url),
-    { transport: "http" },
-  );
+  const http = httpClient(cluster.up.map(({ url }) => url));
   const { task, result } = await http.tasks.getResult(id, { waitSeconds: 20 });
   assert.deepEqual([result?.result, task.attempts], ["done", 1]);
 });
@@ -158,7 +156,7 @@ test("a purge that fails in one shard after it has changed another has an unknow
   cluster = await Cluster.start({ hashed: true });
   const [n1, , n3] = cluster.nodes as [ClusterNode, ClusterNode, ClusterNode];
   const create = async ({ url }: ClusterNode) =>
-    (await createClient(url, { transport: "http" }).tasks.enqueue("mail", 1)).id;
+    (await httpClient(url).tasks.enqueue("mail", 1)).id;
   const ids = [await create(n1), await create(n3)];
   await cluster.until("n1 reaches n3", async () => {
     return (await fetch(`${n1.url}/v1/tasks/${ids[1]}`)).ok || null;

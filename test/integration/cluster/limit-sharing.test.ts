@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { Cluster } from "./cluster.ts";
 
 let cluster: Cluster;
@@ -11,10 +12,7 @@ afterEach(() => cluster.stop());
 test("queues with workers on different nodes share a limit across four shards", async () => {
   cluster = await Cluster.start({ shards: 4 });
   await cluster.newestLevel();
-  const http = createClient(
-    cluster.nodes.map(({ url }) => url),
-    { transport: "http" },
-  );
+  const http = httpClient(cluster.nodes.map(({ url }) => url));
   await http.limits.set("api", { rate: 8, periodSeconds: 2 });
   const starts: string[] = [];
   const fill = (queue: string, length: number, priority: number) =>

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
 import { type Client, createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { Cluster, type ClusterSetup } from "./cluster.ts";
 
 let cluster: Cluster;
@@ -10,10 +11,7 @@ let http: Client;
 async function begin(setup: ClusterSetup = {}): Promise<void> {
   cluster = await Cluster.start(setup);
   await cluster.newestLevel();
-  http = createClient(
-    cluster.nodes.map(({ url }) => url),
-    { transport: "http" },
-  );
+  http = httpClient(cluster.nodes.map(({ url }) => url));
 }
 
 afterEach(() => cluster.stop());

@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { afterEach, test } from "node:test";
 import { homeShardOfKey } from "../../../src/base/task/home-shard.ts";
 import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { type Child, startChild } from "../storage-probes/machine.ts";
 import { Cluster, type ClusterSetup } from "./cluster.ts";
 
@@ -22,10 +23,7 @@ const endpoints = () => cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc
 async function begin(setup: ClusterSetup) {
   cluster = await Cluster.start(setup);
   await cluster.newestLevel();
-  const http = createClient(
-    cluster.nodes.map(({ url }) => url),
-    { transport: "http" },
-  );
+  const http = httpClient(cluster.nodes.map(({ url }) => url));
   const retries = { maxAttempts: 100, backoffPolicy: "fixed", backoffSeconds: 0.05 } as const;
   const set = () => http.queues.set("ledger", { ordered: true, ...retries }).catch(() => null);
   await cluster.until("the queue is ordered", set);

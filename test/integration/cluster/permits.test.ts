@@ -4,6 +4,7 @@ import { once } from "node:events";
 import { after, before, test } from "node:test";
 import { type Client, createClient, QuorumQError } from "../../../src/client/index.ts";
 import { type Claim, createWorkerStream } from "../../../src/client/worker/worker-stream.ts";
+import { httpClient } from "../../http-client.ts";
 import { until } from "../shard-processes.ts";
 import { Cluster } from "./cluster.ts";
 
@@ -14,10 +15,7 @@ let endpoints: string[];
 before(async () => {
   cluster = await Cluster.start({ shards: 4 });
   await cluster.newestLevel();
-  http = createClient(
-    cluster.nodes.map(({ url }) => url),
-    { transport: "http" },
-  );
+  http = httpClient(cluster.nodes.map(({ url }) => url));
   endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
 });
 // Undefined if the nodes did not start.

@@ -1,7 +1,7 @@
 /** A tenant's quotas hold for the whole deployment, whichever node or process admits its work. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { Cluster, type ClusterNode, type ClusterSetup } from "./cluster.ts";
 import { untilSettled } from "./placement.ts";
 
@@ -52,7 +52,7 @@ for (const [name, setup] of Object.entries(setups)) {
     cluster = await Cluster.start(setup);
     const { nodes } = cluster;
     const [first] = nodes as [ClusterNode];
-    const clientOf = ({ url }: ClusterNode) => createClient(url, { transport: "http" });
+    const clientOf = ({ url }: ClusterNode) => httpClient(url);
     const http = clientOf(first);
     const retry = (what: string, call: () => Promise<unknown>) =>
       cluster.until(what, () => call().catch(() => null));

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { type Client, createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { Cluster } from "./cluster.ts";
 
 let cluster: Cluster;
@@ -10,10 +11,7 @@ let http: Client;
 before(async () => {
   cluster = await Cluster.start({ shards: 2 });
   await cluster.newestLevel();
-  http = createClient(
-    cluster.nodes.map(({ url }) => url),
-    { transport: "http" },
-  );
+  http = httpClient(cluster.nodes.map(({ url }) => url));
 });
 // Undefined if the nodes did not start.
 after(() => (cluster as Cluster | undefined)?.stop());
@@ -58,7 +56,7 @@ test("settings are compared and set through any node, and a missing limit is rep
 
   const changes = [{ maxAttempts: 9 }, { leaseSeconds: 7 }, { limits: ["erp"] }];
   const fields = [{ concurrency: 3 }, { rate: 5 }, { keyConcurrency: 1 }];
-  const clients = urls.map((url) => createClient(url, { transport: "http" }));
+  const clients = urls.map((url) => httpClient(url));
   await Promise.all(
     clients.map((one, i) => one.queues.update("orders", (now) => ({ ...now, ...changes[i] }))),
   );
@@ -89,7 +87,7 @@ test("every run of a schedule gets the attempts that its queue has at that time"
 test("a key's breaker opens after consecutive failures, whichever node served its tasks", async () => {
   await http.queues.set("calls", { keyBreakerFailures: 2, breakerSeconds: 600 });
   for (const { url } of [...cluster.nodes, ...cluster.nodes]) {
-    const one = createClient(url, { transport: "http" });
+    const one = httpClient(url);
     await one.tasks.enqueue("calls", 1, { fairnessKey: "customer-7" });
   }
   for (let i = 0; i < 2; i++) {

@@ -5,6 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { type Client, createClient, QuorumQError, type Worker } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import type { Cluster } from "./cluster.ts";
 
 const clientCount = 8;
@@ -43,10 +44,7 @@ export class SdkLoad {
     const nodes = cluster.nodes.slice(0, known);
     const endpoints = nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
     this.producer = createClient({ grpc: endpoints });
-    this.http = createClient(
-      nodes.map(({ url }) => url),
-      { transport: "http" },
-    ).tasks;
+    this.http = httpClient(nodes.map(({ url }) => url)).tasks;
     this.worker = createClient({ grpc: endpoints }).createWorker({
       queues: ["sdk"],
       concurrency: 50,

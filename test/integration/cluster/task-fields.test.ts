@@ -12,6 +12,7 @@ import {
   taskFields,
 } from "../../../src/base/task/fields.ts";
 import { createClient, type Worker } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { exampleOf, serverFields } from "../../task-fields.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 
@@ -48,8 +49,8 @@ function fieldsOf(task: TaskFields | undefined): TaskFields | null {
 }
 
 test("fields set over HTTP appear in every response and reach the worker", async () => {
-  const http = createClient(owner.url, { transport: "http" });
-  const elsewhere = createClient(other.url, { transport: "http" });
+  const http = httpClient(owner.url);
+  const elsewhere = httpClient(other.url);
   const task = { queue: "fields", payload: 1, ...sentFields };
   const created = JSON.parse(await post("/tasks", JSON.stringify(task), owner));
   assert.deepEqual(fieldsOf(created), sentFields);
@@ -80,12 +81,12 @@ test("fields set over gRPC are shown over HTTP", async () => {
   const producer = createClient({ grpc: grpcOf(owner) });
   const { id } = await producer.tasks.enqueue("streamed", 1, sentFields);
   await producer.close();
-  const shown = await createClient(other.url, { transport: "http" }).tasks.get(id);
+  const shown = await httpClient(other.url).tasks.get(id);
   assert.deepEqual(fieldsOf(shown), sentFields);
 });
 
 test("a repeated key conflicts only if a compared field differs", async () => {
-  const http = createClient(owner.url, { transport: "http" });
+  const http = httpClient(owner.url);
   const first = { ...sentFields, idempotencyKey: "one" };
   const { id } = await http.tasks.enqueue("keyed", 1, first);
   for (const field of settable) {
@@ -145,12 +146,12 @@ test("every node shows when a single-shard queue's task started, and cancels it 
     body: JSON.stringify({ queue: "single", payload: 1 }),
   });
   const { id } = (await created.json()) as { id: string };
-  await createClient(other.url, { transport: "http" }).workers.claim({
+  await httpClient(other.url).workers.claim({
     queues: ["single"],
     waitSeconds: 10,
   });
   for (const { url } of cluster.nodes) {
-    const task = await createClient(url, { transport: "http" }).tasks.get(id);
+    const task = await httpClient(url).tasks.get(id);
     assert.equal(task.startedAt, task.updatedAt);
   }
   assert.equal((await client.tasks.cancel(id)).state, "canceled");

@@ -12,6 +12,7 @@ import { after, describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { requires } from "../../prerequisites.ts";
 import { DocumentBlocks } from "../document-blocks.ts";
 import { makeDirectory } from "../process.ts";
@@ -85,7 +86,7 @@ describe("containers", needsDocker, () => {
 
   test("a paused leader blocks no SDK call for long", async (t) => {
     const producer = createClient({ grpc });
-    const client = createClient(http, { transport: "http" });
+    const client = httpClient(http);
     const handled = new Set<string>();
     const worker = createClient({ grpc }).createWorker({
       queues: ["mail"],

@@ -6,6 +6,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { makeDirectory, type Server, startServer } from "../process.ts";
 
 const perCall = 5_000;
@@ -38,7 +39,7 @@ test("ten tasks of a key start within ten rounds behind 1,000,000 of another one
   try {
     await fill(server, 1_000_000, "large");
     await fill(server, 10, "small");
-    const http = createClient(server.url, { transport: "http" });
+    const http = httpClient(server.url);
     const keys: (string | undefined)[] = [];
     for (let i = 0; i < 21; i++)
       keys.push((await http.workers.claim({ queues: ["mail"] }))?.fairnessKey);

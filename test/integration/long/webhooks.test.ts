@@ -5,6 +5,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { WebhookReceiver } from "../webhook-receiver.ts";
 
@@ -19,10 +20,7 @@ test("each webhook is delivered while leaders and the receiver die", async () =>
     WebhookReceiver.start(() => 0),
   ]);
   const endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
-  const http = createClient(
-    cluster.nodes.map(({ url }) => url),
-    { transport: "http" },
-  );
+  const http = httpClient(cluster.nodes.map(({ url }) => url));
   const settings = { backoffPolicy: "exp_full_jitter", backoffMaxSeconds: 2 } as const;
   await http.queues.set("$webhook", { ...settings, backoffSeconds: 0.2, maxAttempts: 1_000 });
   const producer = createClient({ grpc: endpoints, timeoutMs: 120_000 });

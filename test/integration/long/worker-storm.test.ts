@@ -6,6 +6,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { Cluster } from "../cluster/cluster.ts";
 import { FaultProxy } from "../fault-proxy.ts";
 
@@ -49,10 +50,7 @@ test("no task starts twice while its first run is alive, and no lease remains", 
       .on("lost", ({ task, error }) => lost.push(`${task.id} ${error.code}`)),
   );
   const producer = createClient({ grpc: endpoints, timeoutMs: 60_000 });
-  const http = createClient(
-    cluster.nodes.map(({ url }) => url),
-    { transport: "http" },
-  );
+  const http = httpClient(cluster.nodes.map(({ url }) => url));
   const cutter = setInterval(() => {
     for (const balancer of balancers) balancer.reset();
   }, cutEveryMs);

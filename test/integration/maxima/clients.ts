@@ -10,6 +10,7 @@ import {
   type TaskOutcomes,
   type UntypedTask,
 } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 
 export interface Target {
   readonly url: string;
@@ -18,7 +19,7 @@ export interface Target {
 }
 
 export function targetOf(url: string, grpcPort: number): Target {
-  return { url, grpc: `127.0.0.1:${grpcPort}`, http: createClient(url, { transport: "http" }) };
+  return { url, grpc: `127.0.0.1:${grpcPort}`, http: httpClient(url) };
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: JSON, and messages as proto-loader makes them

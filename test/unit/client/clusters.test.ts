@@ -135,7 +135,9 @@ describe("a producer for several clusters", () => {
     const again = await produce().tasks.enqueueMany(items);
     assert.ok(west.created.size > 0 && east.created.size > 0);
     for (const [i, outcome] of again.entries()) {
-      assert.deepEqual(outcome, { ...first[i], duplicate: true });
+      const original = first[i];
+      assert.ok(outcome.kind === "created" && original?.kind === "created");
+      assert.deepEqual({ ...outcome.handle }, { ...original.handle, duplicate: true });
     }
   });
 });

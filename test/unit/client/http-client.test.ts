@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { createClient, QuorumQError } from "../../../src/client/index.ts";
+import { QuorumQError } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { closeServers, codeIs, deadUrl, json, listen, taskBody, taskId } from "./http-server.ts";
 import { ManualEffects } from "./manual-effects.ts";
 
@@ -11,7 +12,7 @@ afterEach(closeServers);
 
 test("a task is read with the token", async () => {
   const node = await listen((_, response) => json(response, 200, task));
-  const found = await createClient(node.url, { transport: "http", token: "t" }).tasks.get(id);
+  const found = await httpClient(node.url, { token: "t" }).tasks.get(id);
   assert.deepEqual([found.id, found.queue, found.payload], [id, "mail", { to: "a" }]);
   const [{ path, authorization } = {}] = node.seen;
   assert.deepEqual([path, authorization], [`/v1/tasks/${id}`, "Bearer t"]);
@@ -24,7 +25,7 @@ test("a result is null until the task has finished", async () => {
     { task, result },
   ];
   const node = await listen((_, response) => json(response, 200, bodies.shift()));
-  const client = createClient(node.url, { transport: "http" });
+  const client = httpClient(node.url);
   assert.equal((await client.tasks.getResult(id)).result, null);
   assert.equal((await client.tasks.getResult(id, { waitSeconds: 5 })).result?.result, 7);
   assert.equal(node.seen[1]?.path, `/v1/tasks/${id}/result?waitSeconds=5`);
@@ -37,7 +38,7 @@ test("a long poll that a stopping node cuts short is resumed", async () => {
     { task, result },
   ];
   const node = await listen((_, response) => json(response, 200, bodies.shift()));
-  const client = createClient(node.url, { transport: "http" });
+  const client = httpClient(node.url);
   const fetched = await client.tasks.getResult(id, { waitSeconds: 60 });
   assert.equal(fetched.result?.state, "completed");
   assert.match(node.seen[1]?.path ?? "", /waitSeconds=5[0-9]$/u);
@@ -47,7 +48,7 @@ test("the error has the code from the response body, and the request is not retr
   const node = await listen((_, response) =>
     json(response, 409, { error: "it has ended", code: "already_settled" }),
   );
-  const call = createClient(node.url, { transport: "http" }).tasks.cancel(id);
+  const call = httpClient(node.url).tasks.cancel(id);
   await assert.rejects(call, codeIs("already_settled"));
   assert.equal(node.seen.length, 1);
 });
@@ -59,7 +60,7 @@ test("a redirect to a member is followed with the token; one to another host is 
     if (request.url === "/cluster/nodes") json(response, 200, { nodes, leader: null });
     else json(response, 307, {}, { location: `${other.url}${request.url}` });
   });
-  const client = createClient(first.url, { transport: "http", token: "t", timeoutMs: 500 });
+  const client = httpClient(first.url, { token: "t", timeoutMs: 500 });
   await assert.rejects(client.tasks.cancel(id), /is not a member of the cluster/u);
   assert.equal(other.seen.length, 0);
   nodes.push({ id: "n2", http: other.url });
@@ -79,7 +80,7 @@ test("a redirect to an unreachable leader is ignored, and the endpoints are trie
     json(response, 307, { code: "not_leader" }, { location: `${gone}${request.url}` }),
   );
   const leader = await listen((_, response) => json(response, 200, task));
-  const client = createClient([follower.url, leader.url], { transport: "http" });
+  const client = httpClient([follower.url, leader.url]);
   await client.tasks.cancel(id);
   assert.deepEqual([follower.seen.length > 0, leader.seen.length], [true, 1]);
 });
@@ -94,14 +95,14 @@ test("an endless response is canceled and not retried indefinitely", async () =>
     response.writeHead(200).on("drain", more);
     more();
   });
-  const call = createClient(node.url, { transport: "http" }).tasks.get(id);
+  const call = httpClient(node.url).tasks.get(id);
   await assert.rejects(call, codeIs("internal"));
   assert.ok(node.seen.length <= 2 && sent < 200, `${sent} MiB in ${node.seen.length} responders`);
 });
 
 test("the error names the unreachable address and the reason", async () => {
   const gone = await deadUrl();
-  const call = createClient(gone, { transport: "http", timeoutMs: 200 }).tasks.get(id);
+  const call = httpClient(gone, { timeoutMs: 200 }).tasks.get(id);
   await assert.rejects(call, (error) => {
     return (
       error instanceof QuorumQError && error.message.includes(`${gone} did not respond: connect`)
@@ -121,7 +122,7 @@ test("at most three redirects are followed", async () => {
     if (delayMs < 1_000) setImmediate(() => effects.advance(30_000));
     return timer;
   };
-  const call = createClient(node.url, { transport: "http", effects }).tasks.cancel(id);
+  const call = httpClient(node.url, { effects }).tasks.cancel(id);
   await assert.rejects(call, (error) => {
     assert.ok(codeIs("timeout")(error));
     return error instanceof QuorumQError && codeIs("not_leader")(error.cause);
@@ -136,34 +137,31 @@ test("the client skips a node without a leader, and a dead one", async () => {
   );
   const good = await listen((_, response) => json(response, 200, task));
   const endpoints = [gone, waiting.url, good.url];
-  assert.equal((await createClient(endpoints, { transport: "http" }).tasks.get(id)).id, id);
+  assert.equal((await httpClient(endpoints).tasks.get(id)).id, id);
 });
 
 test("a node that never responds causes a timeout", async () => {
   const node = await listen(() => undefined);
-  const call = createClient(node.url, { transport: "http", timeoutMs: 50 }).tasks.get(id);
+  const call = httpClient(node.url, { timeoutMs: 50 }).tasks.get(id);
   await assert.rejects(call, codeIs("timeout"));
 });
 
 test("an invalid URL is rejected", () => {
-  assert.throws(
-    () => createClient("127.0.0.1:8080", { transport: "http" }),
-    codeIs("invalid_argument"),
-  );
+  assert.throws(() => httpClient("127.0.0.1:8080"), codeIs("invalid_argument"));
 });
 
 test("a failed leadership transfer is not retried, because writes pause during each attempt", async () => {
   const node = await listen((_, response) =>
     json(response, 408, { error: "n2 did not take over; n1 leads on", code: "timeout" }),
   );
-  const call = createClient(node.url, { transport: "http" }).cluster.transferLeader({ to: "n2" });
+  const call = httpClient(node.url).cluster.transferLeader({ to: "n2" });
   await assert.rejects(call, codeIs("timeout"));
   assert.equal(node.seen.length, 1);
 });
 
 test("unknown options are rejected before anything is sent", async () => {
   const node = await listen((_, response) => json(response, 200, task));
-  const client = createClient(node.url, { transport: "http" });
+  const client = httpClient(node.url);
   const wrong = { delay: 5 } as object;
   const named = { code: "invalid_argument", message: /\bdelay: unknown option; use/u };
   const item = { queue: "mail", payload: 1, ...wrong };
@@ -182,6 +180,6 @@ test("unknown options are rejected before anything is sent", async () => {
     /dependsOn: unknown option; use after/u,
   );
   const endpoints = "http://user:secret@127.0.0.1:8080";
-  assert.throws(() => createClient(endpoints, { transport: "http" }), codeIs("invalid_argument"));
+  assert.throws(() => httpClient(endpoints), codeIs("invalid_argument"));
   assert.equal(node.seen.length, 0);
 });

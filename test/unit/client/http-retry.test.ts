@@ -2,7 +2,8 @@
 import assert from "node:assert/strict";
 import { afterEach, describe, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
-import { type Client, createClient, QuorumQError } from "../../../src/client/index.ts";
+import { type Client, QuorumQError } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import {
   closeServers,
   codeIs,
@@ -26,7 +27,7 @@ const result = { taskId, state: "completed", finishedAt: taskBody.createdAt };
 describe("a create that is not repeatable", () => {
   test("is not retried after an unknown outcome", async () => {
     const node = await listen(inSequence(errorResponse(504, "unknown_outcome"), created));
-    const call = createClient(node.url, { transport: "http" }).tasks.enqueue("mail", 1, unique);
+    const call = httpClient(node.url).tasks.enqueue("mail", 1, unique);
     await assert.rejects(call, codeIs("unknown_outcome"));
     assert.equal(node.seen.length, 1);
   });
@@ -35,7 +36,7 @@ describe("a create that is not repeatable", () => {
     const node = await listen((request) => void request.socket.destroy());
     const other = await listen(inSequence(created));
     const endpoints = [node.url, other.url];
-    const call = createClient(endpoints, { transport: "http" }).tasks.enqueue("mail", 1, unique);
+    const call = httpClient(endpoints).tasks.enqueue("mail", 1, unique);
     await assert.rejects(call, codeIs("unknown_outcome"));
     assert.equal(node.seen.length, 1);
     assert.equal(other.seen.length, 0);
@@ -43,7 +44,7 @@ describe("a create that is not repeatable", () => {
 
   test("is not retried when a proxy lost its node", async () => {
     const node = await listen((_, response) => void response.writeHead(502).end("<html>"));
-    const call = createClient(node.url, { transport: "http" }).tasks.enqueue("mail", 1, unique);
+    const call = httpClient(node.url).tasks.enqueue("mail", 1, unique);
     await assert.rejects(call, codeIs("unknown_outcome"));
     assert.equal(node.seen.length, 1);
   });
@@ -51,11 +52,7 @@ describe("a create that is not repeatable", () => {
   test("is retried while no node listens and while there is no leader", async () => {
     const node = await listen(inSequence(errorResponse(503, "no_leader"), created));
     const endpoints = [await deadUrl(), node.url];
-    const task = await createClient(endpoints, { transport: "http" }).tasks.enqueue(
-      "mail",
-      1,
-      unique,
-    );
+    const task = await httpClient(endpoints).tasks.enqueue("mail", 1, unique);
     assert.deepEqual([task.id, task.duplicate], [taskId, false]);
     assert.equal(node.seen.length, 2);
   });
@@ -63,23 +60,15 @@ describe("a create that is not repeatable", () => {
   test("times out with unknown_outcome if it was sent, otherwise with timeout", async () => {
     const silent = await listen(() => undefined);
     const options = { timeoutMs: 50 };
-    const sent = createClient(silent.url, { transport: "http", ...options }).tasks.enqueue(
-      "mail",
-      1,
-      unique,
-    );
+    const sent = httpClient(silent.url, { ...options }).tasks.enqueue("mail", 1, unique);
     await assert.rejects(sent, codeIs("unknown_outcome"));
-    const unsent = createClient(await deadUrl(), { transport: "http", ...options }).tasks.enqueue(
-      "mail",
-      1,
-      unique,
-    );
+    const unsent = httpClient(await deadUrl(), { ...options }).tasks.enqueue("mail", 1, unique);
     await assert.rejects(unsent, codeIs("timeout"));
   });
 
   test("fails immediately when the disk is full", async () => {
     const node = await listen(inSequence(errorResponse(507, "insufficient_storage"), created));
-    const call = createClient(node.url, { transport: "http" }).tasks.enqueue("mail", 1, unique);
+    const call = httpClient(node.url).tasks.enqueue("mail", 1, unique);
     await assert.rejects(call, codeIs("insufficient_storage"));
   });
 });
@@ -92,7 +81,7 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
         body: { results: [{ task: { ...taskBody, duplicate: true } }] },
       }),
     );
-    const client = createClient(node.url, { transport: "http" });
+    const client = httpClient(node.url);
     const task = await client.tasks.enqueue("mail", { n: 1 }, { idempotencyKey: "k", priority: 3 });
     assert.equal(task.duplicate, true);
     const body = { queue: "mail", priority: 3, idempotencyKey: "k", payload: { n: 1 } };
@@ -104,7 +93,7 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
 
   test("a create without a key, under the key that the client has added", async () => {
     const node = await listen(inSequence(errorResponse(504, "unknown_outcome"), created));
-    await createClient(node.url, { transport: "http" }).tasks.enqueue("mail", 1);
+    await httpClient(node.url).tasks.enqueue("mail", 1);
     const [first, second] = node.seen.map(({ body }) => JSON.stringify(body));
     assert.match(first ?? "", /"idempotencyKey":"[0-9a-f]+-0"/u);
     assert.equal(second, first);
@@ -114,7 +103,7 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
     const node = await listen(
       inSequence(errorResponse(504, "unknown_outcome"), { status: 200, body: result }),
     );
-    const client = createClient(node.url, { transport: "http" });
+    const client = httpClient(node.url);
     const record = await client.workers.complete(taskId, { leaseToken: 7, result: [1] });
     assert.equal(record.state, "completed");
     assert.deepEqual(node.seen[1]?.body, { state: "completed", leaseToken: "7", result: [1] });
@@ -124,7 +113,7 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
     const node = await listen(
       inSequence(errorResponse(504, "unknown_outcome"), { status: 200, body: result }),
     );
-    const call = createClient(node.url, { transport: "http" }).workers.complete(taskId, {
+    const call = httpClient(node.url).workers.complete(taskId, {
       workerId: "w",
     });
     await assert.rejects(call, codeIs("unknown_outcome"));
@@ -132,7 +121,7 @@ describe("repeatable requests are sent again after an unknown outcome", () => {
 
   test("a read, once, after an internal error", async () => {
     const node = await listen(inSequence(errorResponse(500, "internal")));
-    const call = createClient(node.url, { transport: "http" }).tasks.get(taskId);
+    const call = httpClient(node.url).tasks.get(taskId);
     await assert.rejects(call, codeIs("internal"));
     assert.equal(node.seen.length, 2);
   });
@@ -156,7 +145,7 @@ describe("after an unknown outcome", () => {
   for (const [what, call] of Object.entries(unsafe)) {
     test(`${what} is not sent again`, async () => {
       const node = await listen(inSequence(unknown, errorResponse(400, "invalid_argument")));
-      const http = createClient(node.url, { transport: "http" });
+      const http = httpClient(node.url);
       await assert.rejects(call(http), codeIs("unknown_outcome"));
       assert.equal(node.seen.length, 1);
     });
@@ -181,7 +170,7 @@ describe("after an unknown outcome", () => {
   for (const [code, reported, call] of retried) {
     test(`a retry's ${code} is reported as ${reported}`, async () => {
       const node = await listen(inSequence(unknown, errorResponse(409, code)));
-      await assert.rejects(call(createClient(node.url, { transport: "http" })), codeIs(reported));
+      await assert.rejects(call(httpClient(node.url)), codeIs(reported));
       assert.equal(node.seen.length, 2);
     });
   }
@@ -190,7 +179,7 @@ describe("after an unknown outcome", () => {
     const results = [{ error: "full", code: "insufficient_storage" }];
     const node = await listen(inSequence(unknown, { status: 200, body: { results } }));
     const items = [{ queue: "q", payload: 1, idempotencyKey: "k" }];
-    const [outcome] = await createClient(node.url, { transport: "http" }).tasks.enqueueMany(items);
+    const [outcome] = await httpClient(node.url).tasks.enqueueMany(items);
     assert.equal(outcome?.kind === "rejected" && outcome.error.code, "unknown_outcome");
   });
 });
@@ -209,10 +198,10 @@ describe("a batch", () => {
         { status: 200, body: { results: [item(1)] } },
       ),
     );
-    const client = createClient(node.url, { transport: "http" });
+    const client = httpClient(node.url);
     const items = [0, 1, 2].map((n) => ({ queue: "mail", payload: n, idempotencyKey: `k${n}` }));
     const outcomes = await client.tasks.enqueueMany(items);
-    assert.deepEqual(node.seen[1]?.body, { tasks: [items[1]] });
+    assert.deepEqual(node.seen[1]?.body, { tasks: [{ ...items[1], priority: 0 }] });
     assert.deepEqual(
       outcomes.map((one) => (one.kind === "created" ? one.handle.id : one.error.code)),
       ["id-0", "id-1", "invalid_argument"],
@@ -220,19 +209,20 @@ describe("a batch", () => {
   });
 
   test("is retried as a whole after an unknown outcome only if every item is repeatable", async () => {
-    for (const isKeyed of [false, true]) {
+    for (const isHeld of [false, true]) {
       const done = { status: 200, body: { results: [{ task: taskBody }, { task: taskBody }] } };
       const node = await listen(inSequence(errorResponse(504, "unknown_outcome"), done));
       const items = [0, 1].map((i) => ({
         queue: "mail",
         payload: 1,
-        ...(isKeyed || i === 0 ? { idempotencyKey: `k${i}` } : unique),
+        uniqueKey: `k${i}`,
+        ...((isHeld || i === 0) && { uniqueSeconds: 3600 }),
       }));
-      const outcomes = await createClient(node.url, { transport: "http" }).tasks.enqueueMany(items);
-      const expected = isKeyed ? "created" : "unknown_outcome";
+      const outcomes = await httpClient(node.url).tasks.enqueueMany(items);
+      const expected = isHeld ? "created" : "unknown_outcome";
       const kinds = outcomes.map((one) => (one.kind === "created" ? one.kind : one.error.code));
       assert.deepEqual(kinds, [expected, expected]);
-      assert.equal(node.seen.length, isKeyed ? 2 : 1);
+      assert.equal(node.seen.length, isHeld ? 2 : 1);
     }
   });
 
@@ -240,7 +230,7 @@ describe("a batch", () => {
     const node = await listen(
       inSequence({ status: 200, body: { results: [refused("unknown_outcome")] } }),
     );
-    const client = createClient(node.url, { transport: "http" });
+    const client = httpClient(node.url);
     const [outcome] = await client.tasks.enqueueMany([{ queue: "mail", payload: 1, ...unique }]);
     assert.equal(outcome?.kind === "rejected" && outcome.error.code, "unknown_outcome");
     assert.equal(node.seen.length, 1);
@@ -253,7 +243,7 @@ describe("a batch", () => {
         errorResponse(403, "permission_denied"),
       ),
     );
-    const client = createClient(node.url, { transport: "http" });
+    const client = httpClient(node.url);
     const items = [0, 1].map((n) => ({ queue: "mail", payload: n, idempotencyKey: `k${n}` }));
     const [first, second] = await client.tasks.enqueueMany(items);
     assert.equal(first?.kind, "created");
@@ -266,7 +256,7 @@ test("a signal cancels a call, also between attempts", async () => {
   const reason = new Error("enough");
   const silent = await listen(() => undefined);
   const stop = new AbortController();
-  const call = createClient(silent.url, { transport: "http" }).tasks.get(taskId, {
+  const call = httpClient(silent.url).tasks.get(taskId, {
     signal: stop.signal,
   });
   stop.abort(reason);
@@ -277,7 +267,7 @@ test("a signal cancels a call, also between attempts", async () => {
     json(response, 429, errorResponse(429, "rate_limited").body, { "retry-after": "1000" });
     setImmediate(() => later.abort(reason));
   });
-  const waiting = createClient(endless.url, { transport: "http", timeoutMs: 10_000_000 });
+  const waiting = httpClient(endless.url, { timeoutMs: 10_000_000 });
   await assert.rejects(waiting.tasks.get(taskId, { signal: later.signal }), reason);
 });
 
@@ -286,7 +276,7 @@ test("the node that responded last is tried first", async () => {
   const moved = await listen((request, response) =>
     json(response, 307, {}, { location: `${good.url}${request.url}` }),
   );
-  const client = createClient([moved.url, good.url], { transport: "http" });
+  const client = httpClient([moved.url, good.url]);
   await client.tasks.cancel(taskId);
   await client.tasks.cancel(taskId);
   assert.deepEqual([moved.seen.length, good.seen.length], [1, 2]);
@@ -294,9 +284,9 @@ test("the node that responded last is tried first", async () => {
 
 test("bytes are sent verbatim as JSON, and rejected if they are not JSON", async () => {
   const node = await listen(inSequence(created));
-  const client = createClient(node.url, { transport: "http" });
+  const client = httpClient(node.url);
   await client.tasks.enqueue("mail", Buffer.from('{"n": 1}'), { idempotencyKey: "k" });
-  const task = { queue: "mail", idempotencyKey: "k", payload: { n: 1 } };
+  const task = { queue: "mail", priority: 0, idempotencyKey: "k", payload: { n: 1 } };
   assert.deepEqual(node.seen[0]?.body, { tasks: [task] });
   for (const text of ['1,"priority":9', "{", "", "\ufeff1"]) {
     await assert.rejects(
@@ -318,7 +308,7 @@ test("bytes are sent verbatim as JSON, and rejected if they are not JSON", async
 test("an error names the field and the request", async () => {
   const body = { error: "limit must be <= 1000", code: "invalid_argument", field: "limit" };
   const node = await listen(inSequence({ status: 400, body: { ...body, requestId: "r-7" } }));
-  const call = createClient(node.url, { transport: "http" }).tasks.cleanup({
+  const call = httpClient(node.url).tasks.cleanup({
     before: 0,
     limit: 1001,
   });
@@ -333,7 +323,7 @@ test("a node's health is returned, good or bad, and an unresponsive node causes 
   const unwell = await listen((_, response) =>
     json(response, 503, { status: "not ready", reason: "no leader" }),
   );
-  const client = createClient(await deadUrl(), { transport: "http", token: "t" });
+  const client = httpClient(await deadUrl(), { token: "t" });
   const reported = await client.cluster.getReadiness({ url: unwell.url });
   assert.deepEqual(reported, { isReady: false, reason: "no leader" });
   await assert.rejects(client.cluster.getReadiness(), codeIs("draining"));
@@ -348,7 +338,7 @@ describe("a request that may be sent twice", () => {
   }, async () => {
     const silent = await listen(() => undefined);
     const other = await listen((_, response) => json(response, 200, created.body));
-    const client = createClient([silent.url, other.url], { transport: "http", token: "t" });
+    const client = httpClient([silent.url, other.url], { token: "t" });
     await client.tasks.enqueue("mail", 1, { idempotencyKey: "k" });
     assert.deepEqual(
       silent.seen.map(({ path }) => path),
@@ -369,7 +359,7 @@ describe("a request that may be sent twice", () => {
       }
     });
     const other = await listen((_, response) => json(response, 200, created.body));
-    const client = createClient([busy.url, other.url], { transport: "http", token: "t" });
+    const client = httpClient([busy.url, other.url], { token: "t" });
     await client.tasks.enqueue("mail", 1, { idempotencyKey: "k" });
     assert.equal(other.seen.length, 0);
   });
@@ -378,7 +368,7 @@ describe("a request that may be sent twice", () => {
 test("a request that must not be sent twice keeps waiting for an unresponsive node", async () => {
   const silent = await listen(() => undefined);
   const other = await listen((_, response) => json(response, 200, created.body));
-  const client = createClient([silent.url, other.url], { transport: "http", token: "t" });
+  const client = httpClient([silent.url, other.url], { token: "t" });
   const timeoutMs = 3 * constants.clientProbeMs;
   await assert.rejects(
     client.tasks.enqueue("mail", 1, { ...unique, timeoutMs }),
@@ -404,7 +394,7 @@ describe("Retry-After", () => {
       }
       return after(ms, callback);
     };
-    await createClient(node.url, { transport: "http", effects }).tasks.get(taskId);
+    await httpClient(node.url, { effects }).tasks.get(taskId);
     return effects.nowMs - startMs;
   }
   const dated = {
@@ -434,7 +424,7 @@ test("a health query sends the token only to an endpoint or a member", async () 
   const liar = await listen((_, response) =>
     json(response, 307, { nodes: [{ http: stranger.url }] }, { location: stranger.url }),
   );
-  const client = createClient(endpoint.url, { transport: "http", token: "secret" });
+  const client = httpClient(endpoint.url, { token: "secret" });
   for (const { url } of [endpoint, member, stranger]) await client.cluster.getHealth({ url });
   await client.cluster.getReadiness({ url: stranger.url });
   await assert.rejects(client.cluster.getHealth({ url: liar.url }));
@@ -456,7 +446,7 @@ describe("concurrent calls for unique tasks", () => {
   };
   /** Returns a function that makes `count` calls, and resolves with their outcomes or errors. */
   const callerOf = (endpoints: string, options = {}) => {
-    const http = createClient(endpoints, { transport: "http" });
+    const http = httpClient(endpoints);
     const call = (_: unknown, i: number) =>
       http.tasks.enqueue("q", 1, { uniqueKey: `k${i}`, ...options }).then(
         ({ outcome }) => outcome,

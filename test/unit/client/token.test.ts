@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { constants } from "../../../src/base/constants/index.ts";
-import { createClient } from "../../../src/client/index.ts";
 import { TokenCache } from "../../../src/client/token.ts";
+import { httpClient } from "../../http-client.ts";
 import { closeServers, json, listen, taskBody } from "./http-server.ts";
 import { ManualEffects } from "./manual-effects.ts";
 
@@ -63,18 +63,14 @@ describe("a token from a function", () => {
     const seen: (string | undefined)[] = [];
     const server = await listen((request, response) => {
       seen.push(request.headers.authorization);
-      if (request.headers.authorization === "Bearer t2") json(response, 202, taskBody);
+      if (request.headers.authorization === "Bearer t2") json(response, 200, taskBody);
       else json(response, 401, { code: "unauthenticated", error: "over" });
     });
     let calls = 0;
-    const client = createClient(server.url, {
-      transport: "http",
-      token: async () => `t${++calls}`,
-      effects,
-    });
-    await assert.rejects(client.tasks.enqueue("mail", 1), { code: "unauthenticated" });
+    const client = httpClient(server.url, { token: async () => `t${++calls}`, effects });
+    await assert.rejects(client.tasks.cancel(taskBody.id), { code: "unauthenticated" });
     effects.nowMs += constants.clientTokenMs;
-    await client.tasks.enqueue("mail", 1);
+    await client.tasks.cancel(taskBody.id);
     assert.deepEqual(seen, ["Bearer t1", "Bearer t1", "Bearer t2"]);
     closeServers();
   });

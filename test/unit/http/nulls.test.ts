@@ -1,7 +1,7 @@
 /** `null` means absent, for every field of every request that the OpenAPI document declares. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { createClient } from "../../../src/client/index.ts";
+import { httpClient } from "../../http-client.ts";
 import { requestUnder } from "./fakes/codeq-client.ts";
 import { granted, taskView } from "./fakes/router.ts";
 import { assertRejected, closeAll, type Harness, startHttp } from "./harness.ts";
@@ -131,7 +131,7 @@ test("the SDK ignores options that are null, and leaves payloads alone", async (
   const unset = (...names: string[]) =>
     Object.fromEntries(names.map((name) => [name, null])) as object;
   const endpoints = `http://127.0.0.1:${http.port}`;
-  const client = createClient(endpoints, { transport: "http", ...unset("token", "tls") });
+  const client = httpClient(endpoints, { ...unset("token", "tls") });
   const options = unset("runAt", "idempotencyKey", "tags", "priority", "signal");
   const payload = { to: null };
   await client.tasks.enqueue("q", payload, options);
