@@ -26,9 +26,6 @@ jobs:
       options: --init
     steps:
       - uses: actions/checkout@v4
-        with:
-          # The upgrade tests build an earlier commit.
-          fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
@@ -39,8 +36,6 @@ jobs:
     timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0
       - uses: actions/setup-node@v4
         with:
           node-version: 24

@@ -27,7 +27,6 @@ type Phase = (typeof phases)[number];
 const nullBatch: KvBatch = {
   put: () => undefined,
   putTransient: () => undefined,
-  putUpgraded: () => undefined,
   del: () => undefined,
   ops: 0,
   bytes: 0,

@@ -8,7 +8,7 @@
 
 import { toStoreId } from "../../src/base/brand.ts";
 import type { Logger } from "../../src/base/effects.ts";
-import { firstLevels } from "../../src/base/feature-level.ts";
+import { localLevels } from "../../src/base/feature-level.ts";
 import { createClock, createRandom, createTimers } from "../../src/platform/system.ts";
 import { createTcpTransport } from "../../src/transport/tcp-transport.ts";
 import type { NodeIdentity, Transport, TransportListener } from "../../src/transport/transport.ts";
@@ -50,7 +50,7 @@ class Endpoint implements TransportListener {
       grpc: "",
       clusterId: "",
       version: "0",
-      levels: firstLevels,
+      levels: localLevels(),
     };
     const deps = { clock: createClock(), timers: createTimers(), random: createRandom(), logger };
     const listen = { host: "127.0.0.1", port };

@@ -11,7 +11,6 @@ import { type StoreId, toStoreId } from "../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
-import { featureLevels, type NodeLevels, readsPlacement } from "../base/feature-level.ts";
 import { ConfigError } from "../config/config.ts";
 import { bootstrapLogStart, emptyLogStart } from "../shard/recovery.ts";
 import type { LogStart } from "../shard/replication/log-store.ts";
@@ -71,7 +70,6 @@ export interface ClusterDeps extends Pick<Effects, "timers" | "random" | "logger
 
 export interface ClusterOptions {
   readonly self: GroupMember;
-  readonly levels: NodeLevels;
   /** The configured nodes without this one. */
   readonly peers: readonly NodeAddress[];
   /** Whether this node bootstraps the cluster. */
@@ -127,7 +125,6 @@ export class ClusterMembership implements NodeReceiver {
     this.map = new PeerMap({
       ...deps,
       selfId: options.self.storeId,
-      levels: options.levels,
       stored: options.storedTable,
       save: deps.saveTable,
       clusterId: () => options.hash?.clusterId ?? this.clusterId,
@@ -212,7 +209,7 @@ export class ClusterMembership implements NodeReceiver {
       if (shard === own) return this.self;
       const peer = [...this.connected.values()].find(({ nodeId }) => nodeId === node.nodeId);
       const led = peer && this.map.announcementOf(peer.storeId)?.led;
-      if (peer && (!readsPlacement(peer.levels) || led?.some((one) => one.shard === shard))) {
+      if (peer && led?.some((one) => one.shard === shard)) {
         this.owners.set(node.nodeId, peer.storeId);
       }
       return { ...(peer ?? node), storeId: this.owners.get(node.nodeId) ?? toStoreId(0) };
@@ -448,8 +445,7 @@ export class ClusterMembership implements NodeReceiver {
     for (const peer of this.connected.values()) this.sendEligibility(peer);
   }
 
-  private sendEligibility({ storeId, levels }: NodeIdentity): void {
-    if (levels.reads < featureLevels.second) return;
+  private sendEligibility({ storeId }: NodeIdentity): void {
     this.sendControl(storeId, nodeFrames.eligibility, [Uint8Array.of(this.eligibility)]);
   }
 
@@ -537,10 +533,6 @@ export class ClusterMembership implements NodeReceiver {
     const founders = [options.self, ...peers.map(memberOf)];
     const zones = founders.map(({ storeId }) => this.map.announcementOf(storeId)?.zone);
     const isPlaced = options.replicas !== "all";
-    const old = isPlaced && peers.find(({ levels }) => !readsPlacement(levels));
-    if (old) {
-      deps.fatal(new ConfigError([`replicas: ${old.nodeId} runs an older release; upgrade it`]));
-    }
     if (isPlaced && zones.includes(undefined)) return;
     const id = Buffer.alloc(16);
     deps.random.fill(id);
@@ -568,7 +560,7 @@ export class ClusterMembership implements NodeReceiver {
       const peer = this.peer(nodeId);
       if (!peer)
         return contacts.get(nodeId) === "down" || waitedMs >= constants.shardBootstrapWaitMs;
-      if (!readsPlacement(peer.levels) || ![clusterId, ""].includes(peer.clusterId)) return true;
+      if (![clusterId, ""].includes(peer.clusterId)) return true;
       return (this.map.announcementOf(peer.storeId)?.tableVersion ?? Infinity) <= this.map.version;
     };
     if (peers.every(isSettled)) {
@@ -704,9 +696,6 @@ export class ClusterMembership implements NodeReceiver {
   }
 
   private sendControl(to: StoreId, type: number, parts: readonly Uint8Array[]): void {
-    // A hash-routed node of the previous release knows none of these frames.
-    const levels = this.connected.get(to)?.levels;
-    if (this.options.hash && levels && !readsPlacement(levels)) return;
     this.deps.transport.send(to, "control", nodeGroup, type, parts);
   }
 

@@ -13,7 +13,6 @@ import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
 import { QueueError } from "../base/errors.ts";
-import { featureLevels } from "../base/feature-level.ts";
 import type { MembersAdmin, MembershipView } from "../router/admin/members.ts";
 import { catchDecodeError } from "../router/remote/remote-shard.ts";
 import type { PeerRequest } from "../router/remote/rpc-client.ts";
@@ -102,8 +101,7 @@ export class MemberService implements MembersAdmin {
 
   /** Whether changes go to the table, which may be about to be stored. */
   private get usesTable(): boolean {
-    const { cluster, shards } = this.deps;
-    return !cluster.isLegacy || (shards[0]?.featureLevel ?? 0) >= featureLevels.placement;
+    return true;
   }
 
   /** Makes a change in every shard, or in the table, or both if the table appears meanwhile. */
@@ -217,7 +215,7 @@ export class MemberService implements MembersAdmin {
   /** @throws QueueError invalid_argument if the node cannot read the cluster's feature level */
   private requireFeatureLevel({ nodeId, levels }: NodeIdentity): void {
     const all = this.deps.shards.map((shard) => shard?.stats().featureLevel ?? 0);
-    const level = Math.max(...all, this.usesTable ? featureLevels.placement : 0);
+    const level = Math.max(...all);
     if (levels.reads >= level) return;
     throw invalidField(
       "id",

@@ -6,7 +6,7 @@
 import type { StoreId } from "../base/brand.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
-import { featureLevels } from "../base/feature-level.ts";
+import type { NodeLevels } from "../base/feature-level.ts";
 import { ConfigError } from "../config/config.ts";
 import type { ShardRouter } from "../router/shard-router.ts";
 import type { ClusterView } from "../router/shard-routes.ts";
@@ -65,6 +65,7 @@ export interface NetworkDeps
 }
 
 export interface NetworkOptions extends Omit<ClusterOptions, "storedTable"> {
+  readonly levels: NodeLevels;
   /** The data directory. */
   readonly root: string;
   readonly zone: string;
@@ -212,9 +213,7 @@ export class Network {
     this.reconciler = new Reconciler({ ...deps, map, store, isEligible, onReached });
     const leaderTerm = () => {
       const [first] = shards;
-      return first?.leads && first.featureLevel >= featureLevels.placement
-        ? first.group.term
-        : null;
+      return first?.leads ? first.group.term : null;
     };
     const { repairMs, concurrentMoves, rejoin, hash } = options;
     const controller = { ...deps, map, store, leaderTerm, repairMs, concurrentMoves };

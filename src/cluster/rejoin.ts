@@ -47,7 +47,7 @@ export function recordDamage(files: Files, root: string, reason: string): void {
 /**
  * Moves a store aside if it is damaged, or, with `raft.autoJoin`, was removed from its cluster.
  * Call it before the directory is opened.
- * @throws StorageError locked, io, newer_format
+ * @throws StorageError locked, io, unsupported_format
  */
 export async function moveDamagedStoreAside(
   access: StoreAccess,

@@ -1,6 +1,5 @@
 /** Finds each shard's leader: by the local replica if there is one, and else by announcements. */
 import type { StoreId } from "../base/brand.ts";
-import { readsPlacement } from "../base/feature-level.ts";
 import type { RemoteLeader } from "../router/shard-routes.ts";
 import type { GroupMember } from "../shard/replication/members.ts";
 import type { Shard } from "../shard/shard-port.ts";
@@ -61,12 +60,7 @@ export class ShardLeaders {
       if (self && !shards[shard]) leaders[shard] = leaderAt(self, shard, term);
     }
     for (const peer of connected.values()) {
-      // A hash-routed node of the previous release announces nothing, and always leads its shard.
-      const led = readsPlacement(peer.levels)
-        ? (map.announcementOf(peer.storeId)?.led ?? [])
-        : table.shards.flatMap(({ voters }, shard) =>
-            voters.length === 1 && voters[0] === peer.storeId ? { shard, term: 0 } : [],
-          );
+      const led = map.announcementOf(peer.storeId)?.led ?? [];
       const isMember = isListed(table, peer.storeId);
       for (const { shard, term } of led) {
         // A store that is not listed may have created an empty shard in place of one that exists.

@@ -58,7 +58,7 @@ export function exitCodeOf(error: unknown): number {
     switch (error.code) {
       case "locked":
       case "foreign":
-      case "newer_format":
+      case "unsupported_format":
       case "unsuitable":
         return exitCodes.config;
       case "closed":

@@ -1,6 +1,6 @@
 /**
  * The file `<root>/release` records which release last served from a data directory. It is only
- * informational: a release that finds newer formats names the one that can read them.
+ * informational: a release that finds another format names the one that can read them.
  */
 import { UnsupportedFormatError } from "../base/unsupported-format.ts";
 import { packageVersion } from "../platform/package.ts";
@@ -21,15 +21,15 @@ export function recordRelease(files: Files, root: string): void {
     writeSealedFile(files, root, name, version, { release });
 }
 
-/** Adds the recorded release to an error about a newer format. Returns other errors unchanged. */
+/** Adds the recorded release to an error about an unsupported format. Returns other errors unchanged. */
 export function withRelease(files: Files, root: string, error: unknown): unknown {
-  const isNewer =
+  const isUnsupported =
     error instanceof UnsupportedFormatError ||
-    (error instanceof StorageError && error.code === "newer_format");
-  const release = isNewer ? readRelease(files, root) : null;
+    (error instanceof StorageError && error.code === "unsupported_format");
+  const release = isUnsupported ? readRelease(files, root) : null;
   if (release === null || release === packageVersion()) return error;
   const text = `${(error as Error).message} (QuorumQ ${release} served from ${root} last)`;
-  return new StorageError("newer_format", text, error);
+  return new StorageError("unsupported_format", text, error);
 }
 
 /** Returns the recorded release, or null if it is unknown. */

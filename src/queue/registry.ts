@@ -4,7 +4,7 @@
  */
 
 import { assert } from "../base/assert.ts";
-import { featureLevels } from "../base/feature-level.ts";
+import { firstFeatureLevel, newestFeatureLevel } from "../base/feature-level.ts";
 import {
   type ClaimCommand,
   type ClaimResult,
@@ -118,6 +118,8 @@ export class ModuleRegistry {
   readonly pools: readonly Pool[];
   /** By row prefix. */
   readonly followUps: ReadonlyMap<string, FollowUp>;
+  /** The newest feature level whose commands and rows these modules read. */
+  readonly newestLevel: number;
   private readonly byKind = new Map<string, CommandType>();
   private readonly byNumber: CommandType[] = [];
   private readonly results = new Map<string, ResultCodec>(
@@ -125,7 +127,8 @@ export class ModuleRegistry {
   );
   private readonly createLimiters: (host: LimiterHost) => Limiters;
 
-  constructor(featureModules: readonly QueueModule[]) {
+  constructor(featureModules: readonly QueueModule[], newestLevel = newestFeatureLevel) {
+    this.newestLevel = newestLevel;
     const settingsLog = createSettingsLogModule((number) => this.commandTypeByNumber(number));
     const modules: readonly QueueModule[] = [...coreModules, settingsLog, ...featureModules];
     this.modules = modules;
@@ -198,7 +201,7 @@ export class ModuleRegistry {
 
   /** Returns the lowest cluster feature level at which the command may be logged. */
   levelOf(command: Command): number {
-    return this.byKind.get(command.kind)?.level ?? featureLevels.first;
+    return this.byKind.get(command.kind)?.level ?? firstFeatureLevel;
   }
 
   /** Returns the command as the leader logs it; see `CommandType.stamp`. */

@@ -6,7 +6,6 @@
 
 import { type StoreId, toShardId } from "../base/brand.ts";
 import { type LeaderHint, QueueError } from "../base/errors.ts";
-import type { NodeLevels } from "../base/feature-level.ts";
 import type { ModuleRegistry } from "../queue/registry.ts";
 import type { ShardReads } from "../shard/queries/query.ts";
 import type { Shard } from "../shard/shard-port.ts";
@@ -44,7 +43,7 @@ export interface PeerFrames {
 }
 
 export interface PeerReceiver {
-  connected(storeId: StoreId, levels: NodeLevels): void;
+  connected(storeId: StoreId): void;
   disconnected(storeId: StoreId): void;
   /** Handles a frame for which `isWorkFrame` holds. @throws DecodeError */
   frame(from: StoreId, type: number, body: Buffer): void;

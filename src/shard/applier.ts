@@ -57,7 +57,7 @@ export interface ApplierDeps extends Pick<Effects, "clock" | "timers"> {
   readonly readAhead: ReadAhead;
   /** Removes and returns the callbacks of an entry that this node proposed in the same term. */
   takeCallbacks(entry: Entry): readonly CommandCallback[] | null;
-  /** Called before the feature level is raised. @throws StorageError newer_format */
+  /** Called before the feature level is raised. @throws StorageError unsupported_format */
   levelRaised(level: number): void;
   /** Applies a committed membership change. */
   confChange(entry: Entry): void;

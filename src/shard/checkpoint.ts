@@ -4,7 +4,6 @@
  */
 import { assert } from "../base/assert.ts";
 import { ByteReader, ByteWriter, putLatin1 } from "../base/bytes.ts";
-import { featureLevels, newestFeatureLevel } from "../base/feature-level.ts";
 import { ScratchBuffer } from "../base/scratch-buffer.ts";
 import { decodeQueueSettings, encodeQueueSettings } from "../base/task/queue-settings.ts";
 import { UnsupportedFormatError } from "../base/unsupported-format.ts";
@@ -94,29 +93,25 @@ export function putCheckpoint(
   putStateRow(batch, state, applied);
 }
 
-/**
- * Writes the row with the counters, the settings and the applied index. Above the first feature
- * level, the row makes the first release reject the store.
- */
+/** Writes the row with the counters, the settings and the applied index. */
 export function putStateRow(
-  batch: Pick<KvBatch, "put" | "putUpgraded">,
+  batch: Pick<KvBatch, "put">,
   state: State,
   applied: AppliedPoint,
 ): void {
-  const row = encodeStateRow(state, applied);
-  if (state.counters.featureLevel > featureLevels.first) batch.putUpgraded(stateKey, row);
-  else batch.put(stateKey, row);
+  batch.put(stateKey, encodeStateRow(state, applied));
 }
 
 function encodeStateRow(state: State, applied: AppliedPoint): Buffer {
   const out = new ByteWriter(96);
+  // The level comes first, because a later one may change the rest.
+  out.varint(state.counters.featureLevel);
   out.u64(applied.index);
   out.u64(applied.term);
   out.u48(state.counters.timeMs);
   out.u64(state.counters.nextSeq);
   out.u32(state.counters.nextQueueId);
   out.u64(state.counters.tokenOffset);
-  out.varint(state.counters.featureLevel);
   out.varint(state.counters.derivedBlocks);
   encodeSettings(out, state.settings);
   return out.finish();
@@ -189,7 +184,7 @@ export async function readStateRows(
       uncounted,
     };
   }
-  const applied = decodeStateRow(state, meta);
+  const applied = decodeStateRow(state, meta, registry.newestLevel);
   state.recentFinishes.horizonMs = state.counters.timeMs;
   await forEachRow(kv, prefixes.queue, (key, value) => {
     state.provideQueue(decodeQueue(state, key.readUInt32BE(1), value, uncounted));
@@ -251,18 +246,20 @@ export function decodeQueue(state: State, id: number, row: Buffer, uncounted?: S
   return queue;
 }
 
-/** Reads the counters and settings into `state`. @throws DecodeError */
-export function decodeStateRow(state: State, row: Buffer): AppliedPoint {
+/**
+ * Reads the counters and settings into `state`.
+ * @throws DecodeError; UnsupportedFormatError if the shard's level is above `newestLevel`
+ */
+export function decodeStateRow(state: State, row: Buffer, newestLevel: number): AppliedPoint {
   const input = new ByteReader(row);
+  const level = input.varint();
+  if (level > newestLevel) throw new UnsupportedFormatError(`rows of feature level ${level}`);
+  state.counters.featureLevel = level;
   const applied = { index: input.u64(), term: input.u64() };
   state.counters.timeMs = input.u48();
   state.counters.nextSeq = input.u64();
   state.counters.nextQueueId = input.u32();
   state.counters.tokenOffset = input.u64();
-  const level = input.varint();
-  if (level > newestFeatureLevel)
-    throw new UnsupportedFormatError(`rows of feature level ${level}`);
-  state.counters.featureLevel = level;
   state.counters.derivedBlocks = input.varint();
   state.settings = decodeSettings(input);
   return applied;

@@ -71,8 +71,9 @@ export class FeatureLevelManager {
     this.maybeRaise();
     if (this.isRaising) return "an applied entry";
     const { source, state } = this.deps;
-    const isNew = source !== undefined && state.counters.timeMs === 0;
-    if (isNew && this.readers().some(({ levels }) => levels === null) && this.ticksLeft-- > 0) {
+    const { timeMs, featureLevel } = state.counters;
+    const mayWait = timeMs === 0 && featureLevel < (source?.own.allows ?? 0);
+    if (mayWait && this.readers().some(({ levels }) => levels === null) && this.ticksLeft-- > 0) {
       return "a tick";
     }
     this.hasBegun = true;
@@ -131,17 +132,12 @@ export class FeatureLevelManager {
     return source?.readers([...new Set([...voters, ...votersOutgoing, ...learners])]) ?? [];
   }
 
-  /** Call before a raise is applied. @throws StorageError newer_format */
+  /** Call before a raise is applied. @throws StorageError unsupported_format */
   raised(level: number): void {
-    this.requireReadable(level);
-    this.deps.logger.info("feature level raised", { featureLevel: level });
-    this.deps.raised();
-  }
-
-  /** @throws StorageError newer_format if this build cannot read that level */
-  requireReadable(level: number): void {
     const { source } = this.deps;
     if (source !== undefined && level > source.own.reads) throw unreadable(level, source.own.reads);
+    this.deps.logger.info("feature level raised", { featureLevel: level });
+    this.deps.raised();
   }
 }
 
@@ -152,7 +148,7 @@ function agreedLevel(readers: readonly LevelReader[]): number {
 
 function unreadable(level: number, reads: number): StorageError {
   return new StorageError(
-    "newer_format",
+    "unsupported_format",
     `the cluster writes at feature level ${level}, and this release reads up to ${reads}: start this node with the release that the others run`,
   );
 }

@@ -179,7 +179,6 @@ export class LiveShard implements Shard, ShardData {
       query: (query, args) => runQuery(this, query, args),
     };
     this.levels = this.createLevelManager(deps);
-    this.levels.requireReadable(state.counters.featureLevel);
   }
 
   private onTick(): void {

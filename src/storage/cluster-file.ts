@@ -55,7 +55,7 @@ export function writeClusterFile(files: Files, root: string, content: ClusterFil
   files.syncDirectorySync(root);
 }
 
-/** Returns null if there is no such file. @throws StorageError corrupt, newer_format, io */
+/** Returns null if there is no such file. @throws StorageError corrupt, unsupported_format, io */
 export function readClusterFile(files: Files, root: string): ClusterFile | null {
   if (!files.existsSync(`${root}/${name}`)) return null;
   const content = readSealedFile(files, root, name, version, constants.placementFileBytes);

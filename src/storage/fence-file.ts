@@ -43,7 +43,7 @@ export function initFenceFile(
 
 /**
  * Opens the fence of a shard directory.
- * @throws StorageError missing, corrupt, newer_format, io
+ * @throws StorageError missing, corrupt, unsupported_format, io
  */
 export function createFenceFile(files: Files, directory: string): FenceFile {
   const slots = openSlotFile(files, fencePath(directory), format);

@@ -123,10 +123,6 @@ class FilteredBatch implements KvBatch {
     this.#putting(key).put(key, value);
   }
 
-  putUpgraded(key: Uint8Array, value: Uint8Array): void {
-    this.#putting(key).putUpgraded(key, value);
-  }
-
   putTransient(key: Buffer, value: Buffer): void {
     this.#putting(key).putTransient(key, value);
   }

@@ -4,12 +4,10 @@
  */
 import { type ShardId, type StoreId, toShardId, toStoreId } from "../base/brand.ts";
 import { constants } from "../base/constants/index.ts";
+import { formatVersion } from "./directory-format.ts";
 import type { Files } from "./files.ts";
 import { StorageError } from "./kv.ts";
 import { readSealedFile, writeSealedFile } from "./sealed-file.ts";
-
-/** The format version of the whole directory. */
-export const formatVersion = 1;
 
 /** The identity shared by all shards in a node's data directory. */
 export interface StoreIdentity {
@@ -35,7 +33,7 @@ export function writeHeader(files: Files, directory: string, header: ShardHeader
 
 /**
  * Reads and checks the header of a shard directory.
- * @throws StorageError missing, corrupt, newer_format, io
+ * @throws StorageError missing, corrupt, unsupported_format, io
  */
 export function readHeader(files: Files, directory: string): ShardHeader {
   const content = readSealedFile(files, directory, "header", formatVersion);

@@ -174,10 +174,6 @@ class JournaledBatch implements KvBatch {
     this.#replacing(key).put(key, value);
   }
 
-  putUpgraded(key: Uint8Array, value: Uint8Array): void {
-    this.#replacing(key).putUpgraded(key, value);
-  }
-
   del(key: Uint8Array): void {
     this.#replacing(key).del(key);
   }

@@ -13,7 +13,7 @@ export type StorageErrorCode =
   | "corrupt" // a record, or the store's own files, fail their check
   | "io" // a read, write or sync failed
   | "locked" // another process has locked the directory
-  | "newer_format" // written by a later version
+  | "unsupported_format" // intact, but not in a format of this release
   | "foreign" // belongs to another node, cluster, shard or shard count
   | "missing" // a required file does not exist
   | "unsuitable" // the filesystem cannot guarantee durability
@@ -56,8 +56,6 @@ export interface KvRange {
  */
 export interface KvBatch {
   put(key: Uint8Array, value: Uint8Array): void;
-  /** Like `put`, for a row that makes releases without feature levels reject the store. */
-  putUpgraded(key: Uint8Array, value: Uint8Array): void;
   /**
    * Like `put`, for a row that is soon overwritten or deleted, such as a Raft log entry. A
    * journaled store writes a batch of such rows faster (journaled-kv.ts). The buffers are not

@@ -10,11 +10,7 @@ import { crc32c } from "../base/crc32c.ts";
 import { newerReleaseHint } from "../base/unsupported-format.ts";
 import { StorageError } from "./kv.ts";
 
-/**
- * Record versions; a higher one means a later release. Both have the same layout. `upgraded` only
- * makes the first release refuse to open the store.
- */
-export const recordVersions = { first: 1, upgraded: 2 } as const;
+const recordVersion = 1;
 
 /** The bytes that a record adds to its value. */
 export const recordOverhead = 5;
@@ -24,13 +20,8 @@ export const recordOverhead = 5;
  * @param out - at least value.length + recordOverhead bytes
  * @returns the length of the record
  */
-export function writeRecord(
-  key: Uint8Array,
-  value: Uint8Array,
-  out: Buffer,
-  version: number = recordVersions.first,
-): number {
-  out[0] = version;
+export function writeRecord(key: Uint8Array, value: Uint8Array, out: Buffer): number {
+  out[0] = recordVersion;
   out.set(value, 1);
   const end = value.length + 1;
   return out.writeUInt32BE(crc32c(out, 0, end, crc32c(key)), end);
@@ -38,7 +29,7 @@ export function writeRecord(
 
 /**
  * Verifies a record and returns a view of its value.
- * @throws StorageError corrupt, newer_format
+ * @throws StorageError corrupt, unsupported_format
  */
 export function readRecord(key: Uint8Array, record: Buffer): Buffer {
   const end = record.length - 4;
@@ -46,10 +37,9 @@ export function readRecord(key: Uint8Array, record: Buffer): Buffer {
   if (record.readUInt32BE(end) !== crc32c(record, 0, end, crc32c(key))) {
     throw corrupt(key, `checksum of ${record.length} bytes`);
   }
-  const { upgraded } = recordVersions;
-  if ((record[0] as number) > upgraded) {
-    const text = `record version ${record[0]}, known: ${upgraded}: ${newerReleaseHint}`;
-    throw new StorageError("newer_format", text);
+  if ((record[0] as number) > recordVersion) {
+    const text = `record version ${record[0]}, known: ${recordVersion}: ${newerReleaseHint}`;
+    throw new StorageError("unsupported_format", text);
   }
   return record.subarray(1, end);
 }

@@ -10,12 +10,12 @@
  * outlives the last replica. A file of another store, as after a restore, is ignored.
  */
 import { type ShardId, toShardId } from "../base/brand.ts";
+import { formatVersion } from "./directory-format.ts";
 import type { Files } from "./files.ts";
 import { parseIdentity, type StoreIdentity } from "./header-file.ts";
 import { StorageError } from "./kv.ts";
 import { readSealedFile, writeSealedFile } from "./sealed-file.ts";
 
-const version = 1;
 const nodeName = "node";
 
 /** What a dropped replica has promised to its group. It binds the next replica in this store. */
@@ -35,7 +35,11 @@ export interface ReplicaRecord {
 
 /** Durably records that a new directory has no shards. @throws StorageError io */
 export function writeNodeFile(files: Files, root: string, identity: StoreIdentity): void {
-  writeSealedFile(files, root, nodeName, version, { ...identity, isHeld: false, tombstone: null });
+  writeSealedFile(files, root, nodeName, formatVersion, {
+    ...identity,
+    isHeld: false,
+    tombstone: null,
+  });
 }
 
 /** Writes the record durably. @throws StorageError io */
@@ -45,10 +49,10 @@ export function writeReplicaFile(
   shard: ShardId,
   content: StoreIdentity & ReplicaRecord,
 ): void {
-  writeSealedFile(files, root, `replica-${shard}`, version, content);
+  writeSealedFile(files, root, `replica-${shard}`, formatVersion, content);
 }
 
-/** Returns the state of a shard in a directory. @throws StorageError corrupt, newer_format, io */
+/** Returns the state of a shard in a directory. @throws StorageError corrupt, unsupported_format, io */
 export function readReplicaRecord(
   files: Files,
   root: string,
@@ -77,7 +81,7 @@ export function recordedIdentities(files: Files, root: string): Map<string, Stor
 }
 
 function readRecord(files: Files, root: string, name: string) {
-  const content = readSealedFile(files, root, name, version);
+  const content = readSealedFile(files, root, name, formatVersion);
   const identity = parseIdentity(content);
   const { isHeld, tombstone } = (content ?? {}) as Partial<ReplicaRecord>;
   const { term, vote, last } = tombstone ?? {};

@@ -2,7 +2,7 @@
  * A small checksummed file that is always replaced atomically. The first line has its kind, version
  * and checksum, and the second is human-readable JSON.
  *
- *     quorumq-header 1 1a2b3c4d
+ *     quorumq-header 2 1a2b3c4d
  *     {"clusterId":"…"}
  *
  * The checksum (CRC32C, hex) covers the name, the version and the JSON.
@@ -10,7 +10,7 @@
 
 import { constants } from "../base/constants/index.ts";
 import { crc32c } from "../base/crc32c.ts";
-import { newerReleaseHint } from "../base/unsupported-format.ts";
+import { describeOtherVersion } from "../base/unsupported-format.ts";
 import { type Files, replaceFileSync } from "./files.ts";
 import { StorageError } from "./kv.ts";
 
@@ -30,8 +30,8 @@ export function writeSealedFile(
 
 /**
  * Reads `directory/name` and verifies its checksum. The caller validates the fields.
- * @param version - the highest supported version
- * @throws StorageError missing, corrupt, newer_format, io
+ * @param version - the supported version
+ * @throws StorageError missing, corrupt, unsupported_format, io
  */
 export function readSealedFile(
   files: Files,
@@ -48,9 +48,9 @@ export function readSealedFile(
   if (kind !== kindOf(name) || checksum(title, text) !== sum) {
     throw new StorageError("corrupt", `${path} fails its checksum`);
   }
-  if (Number(found) > version) {
-    const text = `${path}: version ${found}, known: ${version}: ${newerReleaseHint}`;
-    throw new StorageError("newer_format", text);
+  if (Number(found) !== version) {
+    const text = `${path}: ${describeOtherVersion(Number(found), version)}`;
+    throw new StorageError("unsupported_format", text);
   }
   return JSON.parse(text) as unknown;
 }

@@ -59,7 +59,7 @@ export function createSlotFile(
 
 /**
  * Opens the file and takes the newest valid copy.
- * @throws StorageError missing, corrupt (no copy is valid), newer_format, io
+ * @throws StorageError missing, corrupt (no copy is valid), unsupported_format, io
  */
 export function openSlotFile(files: Files, path: string, format: SlotFormat): SlotFile {
   const handle = files.openSync(path);
@@ -172,7 +172,7 @@ function decodeCopy(bytes: Buffer, path: string, format: SlotFormat): SlotRecord
   const found = reader.u8();
   if (found > version) {
     const text = `${path}: version ${found}, known: ${version}: ${newerReleaseHint}`;
-    throw new StorageError("newer_format", text);
+    throw new StorageError("unsupported_format", text);
   }
   const sequence = reader.u64();
   return { sequence, values: Array.from({ length: format.fields }, () => reader.u64()) };

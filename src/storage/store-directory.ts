@@ -19,6 +19,7 @@
 import { type ShardId, toShardId, toStoreId } from "../base/brand.ts";
 import type { Random } from "../base/effects.ts";
 import { generationPath, readCurrent, writeCurrent } from "./current-file.ts";
+import { checkDirectoryFormat } from "./directory-format.ts";
 import { initFenceFile } from "./fence-file.ts";
 import type { Files } from "./files.ts";
 import { type FilesystemSupport, filesystemKind } from "./filesystem-kind.ts";
@@ -100,7 +101,7 @@ export interface ReplicaDirectories {
 
 /**
  * Locks and opens a node's data directory, creating it if necessary.
- * @throws StorageError locked, foreign, newer_format, corrupt, missing, unsuitable, io
+ * @throws StorageError locked, foreign, unsupported_format, corrupt, missing, unsuitable, io
  */
 export async function openDataDirectory(
   deps: DataDirectoryDeps,
@@ -110,6 +111,7 @@ export async function openDataDirectory(
   const { root } = options;
   const filesystem = checkFilesystem(files, options);
   // Fail before anything is written.
+  checkDirectoryFormat(files, root);
   if (readIdentity(files, options) === undefined && !options.create) {
     throw new StorageError("missing", `${root} holds no queue`);
   }
@@ -139,7 +141,7 @@ export async function openDataDirectory(
 
 /**
  * Checks one shard of a data directory and finds its store.
- * @throws StorageError missing, corrupt, foreign, newer_format, io
+ * @throws StorageError missing, corrupt, foreign, unsupported_format, io
  */
 export function openShardDirectory(
   files: Files,

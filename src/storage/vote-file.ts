@@ -44,7 +44,7 @@ export function initVoteFile(files: Files, directory: string, term = 0, vote = 0
 
 /**
  * Opens the vote file of a shard directory.
- * @throws StorageError missing, corrupt, newer_format, io
+ * @throws StorageError missing, corrupt, unsupported_format, io
  */
 export function createVoteFile(files: Files, directory: string): VoteFile {
   return new Votes(openSlotFile(files, votePath(directory), format));

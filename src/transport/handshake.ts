@@ -10,16 +10,12 @@
  * transcript, including both nonces, with a label for the direction, so it cannot be replayed on
  * another connection or reflected. An unauthenticated client learns nothing about the cluster. The
  * proofs do not protect later frames.
- *
- * A node announces its feature levels as semver build metadata: `0.1.0+level.2`. The first release
- * rejects longer introductions and unknown frame types, but accepts any version string.
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { assert, unreachable } from "../base/assert.ts";
 import { toStoreId } from "../base/brand.ts";
 import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
-import { firstLevels, type NodeLevels } from "../base/feature-level.ts";
 import { type Channel, channels, type NodeIdentity, type RejectionReason } from "./transport.ts";
 
 /** Frame types that the transport itself uses, all in `nodeGroup`. */
@@ -35,7 +31,8 @@ export const transportFrames = {
   cluster: 247,
 } as const;
 
-export const protocolVersion = 1;
+/** Nodes with different versions refuse each other. Compatible changes add a feature level instead. */
+export const protocolVersion = 2;
 
 /** Eight bytes that no other protocol begins with. */
 export const handshakeMagic = Buffer.from("QuorumQ\n", "latin1");
@@ -308,36 +305,24 @@ function decodeWelcome(bytes: Buffer): NodeIdentity {
 
 function writeIdentity(writer: ByteWriter, identity: NodeIdentity): void {
   writer.u64(identity.storeId);
-  const { clusterId, nodeId, raft, http, grpc } = identity;
-  const version = withLevels(identity.version, identity.levels);
+  const { clusterId, nodeId, version, raft, http, grpc, levels } = identity;
+  writer.u16(levels.reads);
+  writer.u16(levels.allows);
   for (const text of [clusterId, nodeId, version, raft, http, grpc]) writer.utf8(text);
 }
 
 function readIdentity(reader: ByteReader): NodeIdentity {
   const storeId = toStoreId(reader.u64());
   if (storeId === 0) throw new DecodeError("no store id");
+  const levels = { reads: reader.u16(), allows: reader.u16() };
   const clusterId = reader.utf8();
   if (!isClusterId(clusterId)) throw new DecodeError("no cluster id");
   const nodeId = reader.utf8();
   if (nodeId === "") throw new DecodeError("no node id");
-  const announced = readVersion(reader.utf8());
+  const version = reader.utf8();
   const raft = reader.utf8();
   const http = reader.utf8();
-  return { storeId, clusterId, nodeId, ...announced, raft, http, grpc: reader.utf8() };
-}
-
-/** A node that reads only the first level announces nothing, like the first release. */
-function withLevels(version: string, { reads, allows }: NodeLevels): string {
-  if (reads === firstLevels.reads) return version;
-  const capped = allows < reads ? `.allows.${allows}` : "";
-  return `${version}${version.includes("+") ? "." : "+"}level.${reads}${capped}`;
-}
-
-function readVersion(text: string): { readonly version: string; readonly levels: NodeLevels } {
-  const match = /^(.*)[+.]level\.(\d{1,9})(?:\.allows\.(\d{1,9}))?$/s.exec(text);
-  if (!match) return { version: text, levels: firstLevels };
-  const [, version = "", reads, allows = reads] = match;
-  return { version, levels: { reads: Number(reads), allows: Number(allows) } };
+  return { storeId, clusterId, nodeId, version, levels, raft, http, grpc: reader.utf8() };
 }
 
 /** Returns whether the string is 32 hex digits, or "" for an empty store. */
@@ -360,7 +345,7 @@ export function describeRejection(reason: RejectionReason): string {
     case "magic":
       return "it is not a QuorumQ node";
     case "version":
-      return "it uses another protocol version";
+      return "it uses another protocol version: run the same release on all nodes";
     case "secret":
       return "the shared secrets differ";
     case "cluster":

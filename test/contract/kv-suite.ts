@@ -100,14 +100,6 @@ export function readsAndWrites(fresh: () => Promise<Kv>): void {
     assert.deepEqual(texts(await kv.range(all)), ["key1=value1", "key2=value2"]);
   });
 
-  it("returns rows that earlier releases must not read", async () => {
-    const kv = await fresh();
-    const batch = kv.batch();
-    batch.putUpgraded(k("a"), k("1"));
-    await batch.write();
-    assert.deepEqual(texts(await kv.range(all)), ["a=1"]);
-  });
-
   it("lets the later operation on a key in one batch win", async () => {
     const kv = await fresh();
     const batch = kv.batch();

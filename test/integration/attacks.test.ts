@@ -6,7 +6,7 @@
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import { toStoreId } from "../../src/base/brand.ts";
-import { firstLevels, newestFeatureLevel } from "../../src/base/feature-level.ts";
+import { localLevels } from "../../src/base/feature-level.ts";
 import { parseTaskId } from "../../src/base/task/id.ts";
 import { features } from "../../src/node/features.ts";
 import { isNightly, timeLimit } from "../prerequisites.ts";
@@ -256,7 +256,7 @@ describe("three nodes", () => {
   attackAll(() => target);
   test("a peer without the cluster secret is rejected", async () => {
     const peer = new RawNode(cluster.node("n1").raftPort, "127.0.0.1", "127.0.0.1");
-    const store = { storeId: toStoreId(7), clusterId: "", version: "1.0.0", levels: firstLevels };
+    const store = { storeId: toStoreId(7), clusterId: "", version: "1.0.0", levels: localLevels() };
     const identity = { ...store, nodeId: "n2", raft: "127.0.0.1:1", http: "", grpc: "" };
     peer.handshake({ identity, secret: "guessed".repeat(5), wanted: "n1" });
     await cluster.until("a closed connection", async () => peer.isClosed || null);
@@ -278,12 +278,6 @@ for (const nodes of isNightly ? [1, 3] : [1]) {
     before(async () => {
       const env = { ...tokensEnv(directory.path), QUORUMQ_ROUTING: "forward" };
       cluster = await Cluster.start({ nodes, shards: 4, env });
-      await cluster.until("the newest feature level", async () => {
-        const groups = await Promise.all(cluster.nodes.map(({ url }) => groupsOf(url)));
-        return (
-          groups.flat().every(({ featureLevel }) => featureLevel === newestFeatureLevel) || null
-        );
-      });
     });
     after(() => cluster.stop());
 

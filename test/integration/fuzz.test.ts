@@ -49,7 +49,6 @@ before(async () => {
     // A busy machine holds up processes for longer than the usual 300 ms.
     const env = { RAFT_ELECTION_MS: "1000" };
     cluster = await Cluster.start({ nodes, env, envOf: probeOf });
-    await cluster.newestLevel();
     for (const { id, server } of cluster.nodes) {
       if (server) targets.push({ id, server, levels: [], iterationsMs: [] });
     }

@@ -144,7 +144,6 @@ const setups: Record<string, ClusterSetup> = {
 for (const [name, setup] of Object.entries(setups)) {
   test(`every way in which a task becomes claimable wakes a claim, on ${name}`, async () => {
     cluster = await Cluster.start(setup);
-    await cluster.newestLevel();
     // A listing succeeds once the node reaches every shard.
     for (const node of cluster.nodes) await call(node, "GET /tasks");
     const runs = Object.entries(ways).flatMap(([way, holdBack]) =>

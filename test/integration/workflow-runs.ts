@@ -26,7 +26,6 @@ export async function runWorkflowUnderKills(runs: Runs): Promise<void> {
   const workers = new Workers(cluster);
   cluster.onStop(() => workers.stop());
   try {
-    await cluster.newestLevel();
     const http = httpClient(cluster.nodes.map(({ url }) => url));
     await Promise.all(queues.map((queue) => workers.start(queue)));
     const tasks = itemsOf(runs);

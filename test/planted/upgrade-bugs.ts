@@ -34,8 +34,8 @@ export const upgradeBugs: readonly Planted[] = [
     id: "U4",
     what: "a checkpoint does not keep the feature level",
     file: "src/shard/checkpoint.ts",
-    find: "if (featureLevel === featureLevels.first) return out.finish();",
-    put: "if (featureLevel >= featureLevels.first) return out.finish();",
+    find: "out.varint(state.counters.featureLevel);",
+    put: "out.varint(1);",
   },
   {
     id: "U5",

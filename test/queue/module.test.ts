@@ -146,7 +146,7 @@ describe("a queue module", () => {
     const put = (key: Uint8Array) => void kept.push(String(key));
     const report = await rebuildOtherRows(
       replica.kv,
-      { put, putUpgraded: put, maybeFlush: async () => undefined },
+      { put, maybeFlush: async () => undefined },
       (_, key) => aside.push(String(key)),
       registry,
     );

@@ -149,7 +149,7 @@ class Ledger extends RandomScenario {
     const rebuilt = new Map<string, Buffer>();
     const put = (key: Uint8Array, row: Uint8Array) =>
       void rebuilt.set(Buffer.from(key).toString("latin1"), Buffer.from(row));
-    const writer = { put, putUpgraded: put, maybeFlush: () => Promise.resolve() };
+    const writer = { put, maybeFlush: () => Promise.resolve() };
     await rebuildBlocks(engine.kv, writer, () => undefined, moduleRegistry);
     const batch = engine.kv.batch();
     for (let i = 0; i < rows.size; i++) {

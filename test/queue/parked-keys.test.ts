@@ -111,7 +111,7 @@ class Mailing extends Driver {
     for (const key of rowKeys) if (key !== stateKey.toString("latin1")) batch.del(keyBytes(key));
     for (const key of rowKeys.filter(isLost)) kv.rows.del(key);
     const put = batch.put.bind(batch);
-    const writer = { put, putUpgraded: put, maybeFlush: async () => undefined };
+    const writer = { put, maybeFlush: async () => undefined };
     for (const rebuild of [rebuildBlocks, rebuildOtherRows])
       await rebuild(kv, writer, () => undefined, moduleRegistry);
     batch.land();

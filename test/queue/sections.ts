@@ -56,7 +56,7 @@ export async function recover(engine: Engine): Promise<void> {
   const rebuilt = new Map<string, Buffer>();
   const put = (key: Uint8Array, row: Uint8Array) =>
     void rebuilt.set(Buffer.from(key).toString("latin1"), Buffer.from(row));
-  const writer = { put, putUpgraded: put, maybeFlush: () => Promise.resolve() };
+  const writer = { put, maybeFlush: () => Promise.resolve() };
   for (const rebuild of [rebuildBlocks, rebuildOtherRows])
     await rebuild(engine.kv, writer, () => undefined, moduleRegistry);
   const { rows } = engine.kv;

@@ -83,10 +83,6 @@ export class TestBatch implements KvBatch {
     this.put(key, value);
   }
 
-  putUpgraded(key: Uint8Array, value: Uint8Array): void {
-    this.put(key, value);
-  }
-
   del(key: Uint8Array): void {
     this.changes.push([Buffer.from(key).toString("latin1"), null]);
     this.bytes += key.length;

@@ -1,7 +1,6 @@
 /** Idle groups, whose leaders send keepalives instead of heartbeats. */
 import { deepEqual, equal, ok } from "node:assert/strict";
 import { describe, it } from "node:test";
-import { firstLevels } from "../../src/base/feature-level.ts";
 import { nodeFrames } from "../../src/shard/replication/replica-frames.ts";
 import { Lab, type LabNode } from "./lab.ts";
 
@@ -91,13 +90,5 @@ describe("a quiescent group", () => {
     lab.heal();
     await pass(lab, 200);
     equal(followers[0].shard.group.commitIndex, leader.shard.group.commitIndex);
-  });
-
-  it("sends no keepalives while a member runs an older release", async () => {
-    const { lab, leader, followers } = await quiescentGroup();
-    const member = lab.members().find(({ storeId }) => storeId === followers[0].storeId);
-    ok(member);
-    leader.link?.connected({ ...member, clusterId: "", version: "", levels: firstLevels });
-    deepEqual(await framesIn(lab, 1_000), { heartbeats: 20 * 4, keepalives: 0 });
   });
 });

@@ -43,7 +43,6 @@ export class LeaseEnvironment {
 
   constructor(seed: number) {
     this.random = new Stream(seed, "leases");
-    this.state.counters.featureLevel = 3;
     this.replicas = [0, 1, 2].map(() => ({ clock: this.newClock() }));
   }
 

@@ -12,12 +12,7 @@ import {
   type ScannableKv,
   StorageError,
 } from "../../src/storage/kv.ts";
-import {
-  readRecord,
-  recordOverhead,
-  recordVersions,
-  writeRecord,
-} from "../../src/storage/record.ts";
+import { readRecord, recordOverhead, writeRecord } from "../../src/storage/record.ts";
 import { newDirectory, type VirtualDisk } from "./virtual-disk.ts";
 import type { StoredOp, VirtualStore } from "./virtual-store.ts";
 
@@ -208,23 +203,15 @@ class MemoryBatch implements KvBatch {
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
-    this.#putAs(recordVersions.first, key, value);
+    assert(!this.#done, "a batch is written once");
+    const record = Buffer.alloc(value.length + recordOverhead);
+    writeRecord(key, value, record);
+    this.#stored.push({ key: Buffer.from(key).toString("latin1"), record });
+    this.bytes += key.length + record.length;
   }
 
   putTransient(key: Buffer, value: Buffer): void {
     this.put(key, value);
-  }
-
-  putUpgraded(key: Uint8Array, value: Uint8Array): void {
-    this.#putAs(recordVersions.upgraded, key, value);
-  }
-
-  #putAs(version: number, key: Uint8Array, value: Uint8Array): void {
-    assert(!this.#done, "a batch is written once");
-    const record = Buffer.alloc(value.length + recordOverhead);
-    writeRecord(key, value, record, version);
-    this.#stored.push({ key: Buffer.from(key).toString("latin1"), record });
-    this.bytes += key.length + record.length;
   }
 
   del(key: Uint8Array): void {

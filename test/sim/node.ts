@@ -8,7 +8,7 @@
 
 import { toShardId } from "../../src/base/brand.ts";
 import type { LogFields, Logger } from "../../src/base/effects.ts";
-import { localLevels, newestFeatureLevel } from "../../src/base/feature-level.ts";
+import { localLevels } from "../../src/base/feature-level.ts";
 import { standaloneLevels } from "../../src/cluster/feature-levels.ts";
 import { LimitService } from "../../src/features/limits/service.ts";
 import { moduleRegistry, settingsChecks } from "../../src/node/features.ts";
@@ -37,7 +37,7 @@ import { Violation } from "./violation.ts";
 import { type CrashKind, VirtualDisk } from "./virtual-disk.ts";
 import type { VirtualStore } from "./virtual-store.ts";
 
-const newestLevels = localLevels(newestFeatureLevel);
+const newestLevels = localLevels();
 
 export type NodeState = "down" | "starting" | "up" | "stopping" | "failed";
 

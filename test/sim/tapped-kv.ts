@@ -85,10 +85,6 @@ class TappedBatch implements KvBatch {
     }
   }
 
-  putUpgraded(key: Uint8Array, value: Uint8Array): void {
-    this.batch.putUpgraded(key, value);
-  }
-
   del(key: Uint8Array): void {
     this.batch.del(key);
   }

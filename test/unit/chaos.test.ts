@@ -13,7 +13,7 @@ import { faultKinds, planFaults } from "../integration/chaos/plan.ts";
 
 /** Builds a history without violations, in which a request takes 10 ms. Tasks are `queue/name`. */
 class Builder {
-  readonly history = { ...emptyHistory(0), upgradedMs: 0, healedMs: 90_000 };
+  readonly history = { ...emptyHistory(0), healedMs: 90_000 };
 
   constructor() {
     for (const name of schedules) this.done(`scheduled/${name}@90000`, 90_000);
@@ -236,12 +236,12 @@ describe("the chaos checker", () => {
   }
 });
 
-test("every chaos plan has every kind of fault, an upgrade, and a backup before its restores", () => {
+test("every chaos plan has every kind of fault, a rolling restart, and a backup before its restores", () => {
   for (let seed = 1; seed <= 50; seed++) {
     const plan = planFaults(seed, seed % 2 === 0 ? 30 : 60);
     const faults = plan.flatMap((step) => (step.kind === "faults" ? step.faults : []));
     assert.deepEqual(new Set(faults.map(({ kind }) => kind)), new Set(faultKinds), `seed ${seed}`);
     const operations = plan.map(({ kind }) => kind).filter((kind) => kind !== "faults");
-    assert.match(operations.join(" "), /^(upgrade ){3}backup( restore){1,2}$/, `seed ${seed}`);
+    assert.match(operations.join(" "), /^(restart ){3}backup( restore){1,2}$/, `seed ${seed}`);
   }
 });

@@ -15,7 +15,7 @@ import { invalidFieldOf } from "./table-codec.ts";
 export interface PlacementControllerDeps extends Pick<Effects, "clock" | "timers" | "logger"> {
   readonly map: ClusterMap;
   readonly store: PlacementStore;
-  /** Returns the term in which this node leads shard 0 at the feature level `placement`, or null. */
+  /** Returns the term in which this node leads shard 0, or null. */
   readonly leaderTerm: () => number | null;
   /** How long a node is unreachable before its replicas are rebuilt; 0 for never. */
   readonly repairMs: number;

@@ -7,7 +7,6 @@ import type { StoreId } from "../../base/brand.ts";
 import { ByteReader, ByteWriter } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
 import type { Logger, Timers } from "../../base/effects.ts";
-import { type NodeLevels, readsPlacement } from "../../base/feature-level.ts";
 import { nodeFrames } from "../../shard/replication/replica-frames.ts";
 import type { Files } from "../../storage/files.ts";
 import { StorageError } from "../../storage/kv.ts";
@@ -19,7 +18,6 @@ import { decodeTable, encodeTable, invalidFieldOf } from "./table-codec.ts";
 
 export interface PeerMapDeps {
   readonly selfId: StoreId;
-  readonly levels: NodeLevels;
   readonly transport: Pick<Transport, "send">;
   readonly timers: Timers;
   /** The table in the data directory; null if there is none. */
@@ -45,7 +43,7 @@ interface MapPeer {
 export class PeerMap implements ClusterMap {
   table: PlacementTable | null;
   private readonly deps: PeerMapDeps;
-  /** The connected peers that read this protocol. */
+  /** The connected peers. */
   private readonly peers = new Map<StoreId, MapPeer>();
   private readonly listeners = new Set<() => void>();
   private own: NodeAnnouncement | null = null;
@@ -137,10 +135,8 @@ export class PeerMap implements ClusterMap {
     return this.deps.transport.send(to, "control", nodeGroup, type, parts);
   }
 
-  connected({ storeId, levels }: NodeIdentity): void {
-    if (readsPlacement(levels) && readsPlacement(this.deps.levels)) {
-      this.peers.set(storeId, { announcement: null, sent: null });
-    }
+  connected({ storeId }: NodeIdentity): void {
+    this.peers.set(storeId, { announcement: null, sent: null });
     this.update(true);
   }
 
@@ -184,7 +180,7 @@ function encodeAnnouncement(announcement: NodeAnnouncement): Buffer {
   return out.finish();
 }
 
-/** Ignores trailing bytes, which a later release may add. @throws DecodeError */
+/** @throws DecodeError */
 function decodeAnnouncement(body: Buffer): NodeAnnouncement {
   const input = new ByteReader(body);
   const [tableVersion, zone, flags] = [input.varint(), input.utf8(), input.u8()];
@@ -205,7 +201,7 @@ export function writeTableFile(files: Files, root: string, table: PlacementTable
 
 /**
  * Returns null if there is no such file, or if it is corrupt: shard 0 and the peers have the table.
- * @throws StorageError newer_format, io
+ * @throws StorageError unsupported_format, io
  */
 export function readTableFile(files: Files, root: string, logger?: Logger): PlacementTable | null {
   if (!files.existsSync(`${root}/${fileName}`)) return null;

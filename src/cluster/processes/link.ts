@@ -81,8 +81,8 @@ export class ProcessLink implements Siblings {
     this.peers = peers;
     this.link.setNode({
       frame: (from, type, body) => peers.frame(self, type, body, from - 1),
-      peerConnected: ({ storeId, levels }) => {
-        peers.connected({ storeId: self, levels }, storeId - 1);
+      peerConnected: ({ storeId }) => {
+        peers.connected({ storeId: self }, storeId - 1);
         this.onConnected();
       },
       peerDisconnected: (from) => peers.disconnected(self, from - 1),

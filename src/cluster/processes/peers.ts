@@ -14,7 +14,6 @@
 import { type StoreId, toStoreId } from "../../base/brand.ts";
 import { ByteReader } from "../../base/bytes.ts";
 import type { Effects } from "../../base/effects.ts";
-import { type NodeLevels, readsPlacement } from "../../base/feature-level.ts";
 import { isWorkFrame } from "../../router/claims/work-frames.ts";
 import { RpcClient } from "../../router/remote/rpc-client.ts";
 import type { ClusterView, PeerFrames, PeerReceiver } from "../../router/shard-routes.ts";
@@ -37,7 +36,6 @@ export interface Siblings {
 
 interface PeerNode {
   readonly storeId: StoreId;
-  readonly levels: NodeLevels;
   /** The addresses of its connected processes, by number. */
   readonly addresses: Map<number, StoreId>;
 }
@@ -106,7 +104,7 @@ export class ProcessPeers implements PeerFrames {
 
   handle(receiver: PeerReceiver): void {
     this.receiver = receiver;
-    for (const [address, { node }] of this.processes) receiver.connected(address, node.levels);
+    for (const address of this.processes.keys()) receiver.connected(address);
   }
 
   send(to: StoreId, type: number, parts: readonly Uint8Array[]): boolean {
@@ -137,10 +135,8 @@ export class ProcessPeers implements PeerFrames {
   }
 
   /** @param process - which of this node's processes has connected; 0 for another node */
-  connected({ storeId, levels }: Pick<NodeIdentity, "storeId" | "levels">, process = 0): void {
-    // An older node cannot be a member of a cluster whose shard processes have replicas (assignment.ts).
-    if (this.process > 0 && storeId !== this.self && !readsPlacement(levels)) return;
-    const node = this.nodes.get(storeId) ?? { storeId, levels, addresses: new Map() };
+  connected({ storeId }: Pick<NodeIdentity, "storeId">, process = 0): void {
+    const node = this.nodes.get(storeId) ?? { storeId, addresses: new Map() };
     this.nodes.set(storeId, node);
     this.announce(node);
     this.obtainAddress(node, process);
@@ -179,14 +175,13 @@ export class ProcessPeers implements PeerFrames {
     const address = isAlias ? toStoreId(2 * ++this.lastAlias) : node.storeId;
     node.addresses.set(process, address);
     this.processes.set(address, { node, process });
-    this.receiver?.connected(address, node.levels);
+    this.receiver?.connected(address);
     return address;
   }
 
-  private announce({ storeId, levels }: PeerNode): void {
+  private announce({ storeId }: PeerNode): void {
     const owners = this.owners.get(this.self);
     if (!owners || this.process > 0 || storeId === this.self) return;
-    if (!readsPlacement(levels)) return;
     const body = [Uint8Array.from(owners)];
     this.deps.transport?.send(storeId, "control", nodeGroup, nodeFrames.processes, body);
   }

@@ -14,8 +14,8 @@ import { systemErrorOf } from "../../base/system-errors.ts";
 import { StorageError } from "../../storage/kv.ts";
 import type { StoreCopy, StoreFile } from "../../storage/store-copy.ts";
 
-/** The format version. Newer archives are rejected. */
-const format = 1;
+/** The format version. Other archives are refused. */
+const format = 2;
 const manifestName = "backup.json";
 const endName = "end";
 const manifestBytesMax = 1_000_000;
@@ -121,7 +121,7 @@ export interface ArchivedFile {
  * the next file.
  * @param path - the archive's name in error messages
  * @throws StorageError, also while files are read: corrupt (not a backup, damaged or truncated) or
- *   newer_format
+ *   unsupported_format
  */
 export async function readArchive(
   source: Readable,
@@ -219,10 +219,10 @@ function parseManifest(bytes: Buffer, path: string): BackupManifest {
   } catch {
     throw new StorageError("corrupt", `${path}: ${manifestName} is damaged`);
   }
-  if (typeof value.format === "number" && value.format > format) {
+  if (typeof value.format === "number" && value.format !== format) {
     throw new StorageError(
-      "newer_format",
-      `${path}: created by version ${value.release}: use that version or a later one`,
+      "unsupported_format",
+      `${path}: backup format ${value.format}, supported: ${format}: restore it with the build that created it, version ${value.release}`,
     );
   }
   const { release = "", nodeId = "", madeAtMs = 0, shardCount = 0, shards } = value;

@@ -7,7 +7,7 @@
  * repeated.
  */
 import { type ShardId, toShardId } from "../../base/brand.ts";
-import { featureLevels, localLevels } from "../../base/feature-level.ts";
+import { firstFeatureLevel, localLevels } from "../../base/feature-level.ts";
 import { standaloneLevels } from "../../cluster/feature-levels.ts";
 import { expectedIdentityOf, localShardsOf, shardCountOf } from "../../cluster/hash-layout.ts";
 import { type Config, ConfigError } from "../../config/config.ts";
@@ -275,8 +275,8 @@ class Restore {
     const storage = { ...this.config.storage, durability: "always" } as const;
     const config = { ...this.config, storage };
     const { files, engine, effects } = this.deps;
-    // The nodes that are going to join may run an older release.
-    const levelMax = config.raft.peers.length > 1 ? featureLevels.first : config.featureLevelMax;
+    // The nodes that are going to join may not support a higher feature level.
+    const levelMax = config.raft.peers.length > 1 ? firstFeatureLevel : config.featureLevelMax;
     const levels = standaloneLevels(identity.nodeId, localLevels(levelMax));
     const directory = openShardDirectory(files, stagingPath, shard, identity);
     const { visit = () => Promise.resolve() } = this.deps;

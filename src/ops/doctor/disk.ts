@@ -5,8 +5,10 @@ import { dirname, join, resolve } from "node:path";
 import { GiB, KiB, MiB } from "../../base/constants/index.ts";
 import { systemErrorOf } from "../../base/system-errors.ts";
 import { createClock } from "../../platform/system.ts";
+import { checkDirectoryFormat } from "../../storage/directory-format.ts";
 import { filesystemKind } from "../../storage/filesystem-kind.ts";
 import { sampleFreeSpace } from "../../storage/free-space.ts";
+import { StorageError } from "../../storage/kv.ts";
 import { createNodeFiles } from "../../storage/node-files.ts";
 import type { DoctorCheck } from "./checks.ts";
 
@@ -18,6 +20,17 @@ const slowSyncMs = 5;
 /** Above this latency, heartbeats and elections suffer. */
 const badSyncMs = 50;
 const slowMiBPerSecond = 50;
+
+/** Returns a failed check if a node would refuse the data directory for its format. */
+export function checkFormat(path: string): DoctorCheck | null {
+  try {
+    checkDirectoryFormat(createNodeFiles(), path);
+    return null;
+  } catch (error) {
+    if (!(error instanceof StorageError)) throw error;
+    return { name: "data directory", level: "fail", detail: error.message };
+  }
+}
 
 /** @param path - the data directory, which need not exist yet */
 export async function checkDisk(path: string): Promise<readonly DoctorCheck[]> {

@@ -17,14 +17,15 @@ import {
   checkNode,
   type DoctorCheck,
 } from "./checks.ts";
-import { checkDisk } from "./disk.ts";
+import { checkDisk, checkFormat } from "./disk.ts";
 import { checkNetwork } from "./network.ts";
 
 const usage = `quorumq doctor [--json] [--config <file>] [--<key> <value> ...]
 
 Checks the configuration, disk, file limits, memory, clock, ports and peers, and suggests
 fixes. Exit code 0: no check failed (there may be warnings), 1: a check failed, 78: the
-configuration is invalid. Takes the same file, environment and flags as serve:
+configuration is invalid, or the data directory has another format. Takes the same file,
+environment and flags as serve:
 
 `;
 
@@ -40,7 +41,9 @@ export async function runDoctor(argv: readonly string[]): Promise<void> {
   const rest = argv.filter((argument) => argument !== "--json");
   const checks: DoctorCheck[] = [checkNode(process.versions.node)];
   const config = readConfig(rest, checks);
-  if (config !== null) {
+  const refusal = config && checkFormat(config.storage.path);
+  if (refusal) checks.push(refusal);
+  else if (config !== null) {
     checks.push(...checkMachineFacts(config), ...(await checkClock()));
     checks.push(...(await checkDisk(config.storage.path)), ...(await checkNetwork(config)));
   }
@@ -50,7 +53,7 @@ export async function runDoctor(argv: readonly string[]): Promise<void> {
   } else {
     for (const check of checks) process.stdout.write(lineOf(check));
   }
-  if (config === null) process.exitCode = exitCodes.config;
+  if (config === null || refusal) process.exitCode = exitCodes.config;
   else if (checks.some(({ level }) => level === "fail")) process.exitCode = 1;
 }
 

@@ -125,7 +125,7 @@ export class ShardRecovery {
   private async readRows(kv: Kv, vote: Vote, fence: LogFence): Promise<void> {
     const { first, identity } = this.deps;
     const put = () => undefined;
-    const writer = { put, putUpgraded: put, maybeFlush: () => Promise.resolve() };
+    const writer = { put, maybeFlush: () => Promise.resolve() };
     const report = await rebuildShard(kv, writer, {
       registry: this.deps.registry,
       group: groupOfOne(identity.storeId, []),
@@ -282,10 +282,6 @@ class BatchWriter implements RebuildWriter {
 
   put(key: Uint8Array, value: Uint8Array): void {
     this.batch.put(key, value);
-  }
-
-  putUpgraded(key: Uint8Array, value: Uint8Array): void {
-    this.batch.putUpgraded(key, value);
   }
 
   async maybeFlush(): Promise<void> {

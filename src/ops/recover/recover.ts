@@ -21,6 +21,7 @@ import {
   readClusterFile,
   writeClusterFile,
 } from "../../storage/cluster-file.ts";
+import { checkDirectoryFormat } from "../../storage/directory-format.ts";
 import type { StorageEngine } from "../../storage/engine.ts";
 import type { Files } from "../../storage/files.ts";
 import { readHeader, type StoreIdentity } from "../../storage/header-file.ts";
@@ -80,11 +81,13 @@ export async function recoverDirectory(
 /**
  * Locks the directory. The lock is itself a store whose content is irrelevant, so a damaged one is
  * recreated.
+ * @throws StorageError locked, unsupported_format, io
  */
 export async function forceLock(
   { files, engine }: StoreAccess,
   root: string,
 ): Promise<{ close(): Promise<void> }> {
+  checkDirectoryFormat(files, root);
   const deps = { files, openStore: engine.open };
   try {
     return await lockDirectory(deps, root);
@@ -311,7 +314,7 @@ export function readAnyIdentity(files: Files, root: string): StoreIdentity {
     try {
       return identityOf(readHeader(files, `${root}/${name}`));
     } catch (error) {
-      if (!(error instanceof StorageError) || error.code === "newer_format") throw error;
+      if (!(error instanceof StorageError) || error.code === "unsupported_format") throw error;
       failure = error;
     }
   }

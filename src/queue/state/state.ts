@@ -15,7 +15,7 @@
 import { assert } from "../../base/assert.ts";
 import { asBuffer, DecodeError } from "../../base/bytes.ts";
 import { constants } from "../../base/constants/index.ts";
-import { featureLevels } from "../../base/feature-level.ts";
+import { firstFeatureLevel } from "../../base/feature-level.ts";
 import { Slab } from "../../base/slab.ts";
 import type { OwnerKind } from "../../base/task/owner.ts";
 import { needsTaskIndex } from "../../base/task/queue-settings.ts";
@@ -108,7 +108,7 @@ const firstCounters: StateCounters = {
   nextQueueId: 1,
   derivedBlocks: 0,
   tokenOffset: 0,
-  featureLevel: featureLevels.first,
+  featureLevel: firstFeatureLevel,
 };
 
 export const defaultSettings: Settings = {

@@ -43,7 +43,7 @@ import { decodeQueue, encodeQueue, forEachRow } from "../checkpoint.ts";
 import { putBlockCopy } from "../retention-copies.ts";
 
 /** The destination of the rebuilt rows. */
-export interface RebuildWriter extends Pick<KvBatch, "put" | "putUpgraded"> {
+export interface RebuildWriter extends Pick<KvBatch, "put"> {
   /** Called periodically, so that buffered rows can be written. */
   maybeFlush(): Promise<void>;
 }

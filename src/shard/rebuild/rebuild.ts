@@ -4,7 +4,6 @@
  * --accept-loss` calls this; a serving node never does.
  */
 import { toLogIndex, toTerm } from "../../base/brand.ts";
-import { newestFeatureLevel } from "../../base/feature-level.ts";
 import { EntryReader, EntryWriter, entryTimeMs } from "../../queue/command-codec.ts";
 import { wallClockModule } from "../../queue/commands/wall-clock.ts";
 import type { ModuleRegistry } from "../../queue/registry.ts";
@@ -81,8 +80,12 @@ export async function rebuildShard(
   const state = options.registry.createState(false);
   await loadWallTime(source, state);
   const found = await readLog(source, options);
-  const point = (await readPoint(source, state, blocks)) ?? pointOfNew(found, blocks, options);
+  const point =
+    (await readPoint(source, state, blocks, options.registry.newestLevel)) ??
+    pointOfNew(found, blocks, options);
   const log = point ? logAfter(found, point, options.quarantine) : logAtEnd(found, options);
+  // The remaining rows may have been written at any level.
+  if (point === null) state.counters.featureLevel = options.registry.newestLevel;
   putState(writer, state, blocks, { isPointLost: point === null, applied: log.applied });
   const last = putLog(writer, log, options);
   return {
@@ -105,11 +108,16 @@ async function loadWallTime(kv: Kv, state: State): Promise<void> {
 }
 
 /** Returns the applied position; null if it is lost or older than the rows. */
-async function readPoint(kv: Kv, state: State, blocks: BlocksReport): Promise<AppliedPoint | null> {
+async function readPoint(
+  kv: Kv,
+  state: State,
+  blocks: BlocksReport,
+  newestLevel: number,
+): Promise<AppliedPoint | null> {
   const row = await kv.get(stateKey);
   const start = await kv.get(logStartKey);
   if (!row || !start) return null;
-  const point = tryDecode(() => decodeStateRow(state, row));
+  const point = tryDecode(() => decodeStateRow(state, row, newestLevel));
   const logStart = tryDecode(() => decodeLogStart(start));
   if (!point || !logStart) return null;
   const { counters } = state;
@@ -228,8 +236,6 @@ function putState(
     counters.timeMs = Math.max(counters.timeMs, blocks.maxTimeMs);
     const usedOffset = Math.max(counters.tokenOffset, blocks.maxClaimIndex - applied.index);
     counters.tokenOffset = Math.max(0, usedOffset) + bigTokenStep;
-    // The remaining rows may have been written at any level.
-    counters.featureLevel = newestFeatureLevel;
   }
   putStateRow(writer, state, applied);
 }

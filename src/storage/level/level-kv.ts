@@ -27,7 +27,7 @@ import {
   StorageError,
 } from "../kv.ts";
 import { directoryBytes } from "../node-files.ts";
-import { readRecord, recordOverhead, recordVersions, writeRecord } from "../record.ts";
+import { readRecord, recordOverhead, writeRecord } from "../record.ts";
 import { DeletedKeys, type LiveRow } from "./garbage-survey.ts";
 import type { CompactableStore, StoreCompactor } from "./store-compactor.ts";
 
@@ -122,7 +122,7 @@ export class LevelKv implements ScannableKv, CompactableStore {
     this.#onBadRecord = onBadRecord;
   }
 
-  /** @throws StorageError corrupt, newer_format */
+  /** @throws StorageError corrupt, unsupported_format */
   #read(key: Uint8Array, record: Buffer | undefined): Buffer | undefined {
     if (record === undefined) return undefined;
     if (this.#onBadRecord === undefined) return readRecord(key, record);
@@ -451,23 +451,15 @@ class LevelBatch implements KvBatch {
   }
 
   put(key: Uint8Array, value: Uint8Array): void {
-    this.#putAs(recordVersions.first, key, value);
+    const out = this.#scratch.take(value.length + recordOverhead);
+    const length = writeRecord(key, value, out);
+    this.#native._put(key, out);
+    this.ops++;
+    this.bytes += key.length + length;
   }
 
   putTransient(key: Buffer, value: Buffer): void {
     this.put(key, value);
-  }
-
-  putUpgraded(key: Uint8Array, value: Uint8Array): void {
-    this.#putAs(recordVersions.upgraded, key, value);
-  }
-
-  #putAs(version: number, key: Uint8Array, value: Uint8Array): void {
-    const out = this.#scratch.take(value.length + recordOverhead);
-    const length = writeRecord(key, value, out, version);
-    this.#native._put(key, out);
-    this.ops++;
-    this.bytes += key.length + length;
   }
 
   del(key: Uint8Array): void {

@@ -164,7 +164,6 @@ class VolatileKv implements Kv {
       ops: 0,
       bytes: 0,
       put: add,
-      putUpgraded: add,
       putTransient: add,
       del: (key: Uint8Array) => add(key),
       discard: async () => undefined,

@@ -22,7 +22,6 @@ function connect(t: TestContext, urls: string | string[], token?: string): Clien
 async function startCluster(t: TestContext, setup: ClusterSetup): Promise<Cluster> {
   const cluster = await Cluster.start(setup);
   t.after(() => cluster.stop());
-  await cluster.newestLevel();
   return cluster;
 }
 

@@ -88,7 +88,6 @@ test("the NestJS example loses no job and no event when the leader is killed", {
 }, async (t) => {
   const cluster = await Cluster.start({ shards: 1 });
   t.after(() => cluster.stop());
-  await cluster.newestLevel();
   const { events, request, until, stop } = await startApplication(t, cluster);
   const leader = await cluster.leader();
   const ids = Array.from({ length: mails }, (_, i) => `m-${i}`);

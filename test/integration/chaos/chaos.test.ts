@@ -2,16 +2,13 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { libfaketime, requires } from "../../prerequisites.ts";
-import { buildEarlier, hasCommit } from "../cluster/earlier-build.ts";
-import { previousRelease, runChaos } from "./run.ts";
+import { runChaos } from "./run.ts";
 
 test(
-  "all features keep their guarantees through an upgrade, every kind of fault and a restore",
-  requires(libfaketime, { name: "the full Git history", isPresent: hasCommit(previousRelease) }),
+  "all features keep their guarantees through a rolling restart, every kind of fault and a restore",
+  requires(libfaketime),
   async (t) => {
-    const { script, remove } = buildEarlier(previousRelease);
-    t.after(remove);
-    const { violations, report } = await runChaos({ seed: 1, seconds: 30, script });
+    const { violations, report } = await runChaos({ seed: 1, seconds: 30 });
     assert.ok(violations.length === 0, report);
     t.diagnostic(report);
   },

@@ -62,9 +62,8 @@ export class Facts {
     return this.tasks.filter((task) => task.queue === queue);
   }
 
-  /** The earlier release rejects some requests that took effect, so its rejections prove nothing. */
-  mayHaveApplied({ outcome, startMs }: Attempt): boolean {
-    return outcome !== "rejected" || startMs < this.history.upgradedMs;
+  mayHaveApplied({ outcome }: Attempt): boolean {
+    return outcome !== "rejected";
   }
 
   /** Whether a restore before `byMs` may have undone something that was acknowledged at `endMs`. */

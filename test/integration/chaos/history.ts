@@ -109,8 +109,6 @@ export interface ListedTask extends StoredTask {
 export interface History {
   /** The Unix time of the history's time 0, ms. */
   readonly originMs: number;
-  /** When the cluster reached the newest feature level. */
-  upgradedMs: number;
   /** When the last fault ended. */
   healedMs: number;
   /** For reading the history; the checker ignores them. */
@@ -132,7 +130,6 @@ export interface History {
 export function emptyHistory(originMs: number): History {
   return {
     originMs,
-    upgradedMs: Number.MAX_SAFE_INTEGER,
     healedMs: Number.MAX_SAFE_INTEGER,
     faults: [],
     restores: [],

@@ -1,6 +1,6 @@
 /**
- * `npm run test:chaos` runs seeds of the chaos test, and prints one line for each. It needs a build,
- * libfaketime and the Git history. The exit code is 1 if a seed fails.
+ * `npm run test:chaos` runs seeds of the chaos test, and prints one line for each. It needs a build
+ * and libfaketime. The exit code is 1 if a seed fails.
  *
  *   --seeds 30          number of seeds; default: 1
  *   --first-seed 4711   default: random
@@ -11,9 +11,7 @@
 import { randomInt } from "node:crypto";
 import { parseArgs } from "node:util";
 import { libfaketime } from "../../prerequisites.ts";
-import { buildEarlier } from "../cluster/earlier-build.ts";
-import { entry } from "../process.ts";
-import { previousRelease, runChaos } from "./run.ts";
+import { runChaos } from "./run.ts";
 
 const { values } = parseArgs({
   options: {
@@ -37,15 +35,12 @@ if (!libfaketime.isPresent) throw new Error("libfaketime is missing; run .ci/ins
 if (!["", "1", "3"].includes(values.replicas)) throw new Error("--replicas: must be 1 or 3");
 
 const replicas = Number(values.replicas) || undefined;
-const { script, remove } = replicas
-  ? { script: entry, remove: () => undefined }
-  : buildEarlier(previousRelease);
 let passed = 0;
 let failed = 0;
 
 async function runSeeds(): Promise<void> {
   for (let seed = seeds.shift(); seed !== undefined; seed = seeds.shift()) {
-    const { violations, report } = await runChaos({ seed, seconds, script, replicas });
+    const { violations, report } = await runChaos({ seed, seconds, replicas });
     console.log(report);
     if (violations.length === 0) passed++;
     else {
@@ -57,6 +52,6 @@ async function runSeeds(): Promise<void> {
   }
 }
 
-await Promise.all(Array.from({ length: jobs }, runSeeds)).finally(remove);
+await Promise.all(Array.from({ length: jobs }, runSeeds));
 console.log(`${passed} passed, ${failed} failed, 0 skipped`);
 process.exitCode = failed > 0 ? 1 : 0;

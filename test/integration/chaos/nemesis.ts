@@ -2,11 +2,10 @@
 import { renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { libfaketime } from "../../prerequisites.ts";
 import { Cluster, type ClusterNode, type GroupStatus } from "../cluster/cluster.ts";
 import { healAll, part, silence } from "../cluster/network.ts";
-import { type Env, entry, runQuorumq, type Server } from "../process.ts";
+import { type Env, runQuorumq, type Server } from "../process.ts";
 import type { Span } from "./history.ts";
 import { describeStep, type Fault, placedNodes, type Step } from "./plan.ts";
 import type { Recorder } from "./recorder.ts";
@@ -27,8 +26,6 @@ export interface NemesisSetup {
   readonly recorder: Recorder;
   /** For the clock files, the backup and the logs. */
   readonly folder: string;
-  /** The entry point of the release to upgrade from. */
-  readonly script: string;
   readonly routing: "forward" | "redirect";
   /** If present, six shards with this many replicas are spread over `placedNodes` nodes. */
   readonly replicas?: number | undefined;
@@ -62,7 +59,7 @@ export class Nemesis {
   }
 
   static async start(setup: NemesisSetup): Promise<Nemesis> {
-    const { folder, script, replicas } = setup;
+    const { folder, replicas } = setup;
     const envOf = (id: string): Env => {
       setClock(folder, id, 0);
       return {
@@ -74,7 +71,7 @@ export class Nemesis {
     };
     const size = replicas ? { nodes: placedNodes, shards: 6 } : { shards: 4 };
     const env = settingsOf(setup);
-    const cluster = await Cluster.start({ ...size, proxies: true, script, env, envOf });
+    const cluster = await Cluster.start({ ...size, proxies: true, env, envOf });
     return new Nemesis(cluster, setup);
   }
 
@@ -92,13 +89,6 @@ export class Nemesis {
       await this.place({ [step.kind]: step.node });
     } else await this[step.kind](this.cluster.node(step.node));
     record.endMs = recorder.now();
-  }
-
-  untilNewestLevel(): Promise<void> {
-    // 0: a shard of other nodes
-    const isNewest = ({ featureLevel }: GroupStatus) =>
-      featureLevel === 0 || featureLevel === newestFeatureLevel;
-    return this.untilGroups("is at the newest feature level", isNewest);
   }
 
   /** Waits until no shard is moving or about to move. */
@@ -173,9 +163,8 @@ export class Nemesis {
     if (kind === "cutLink") part(cluster, ...(others.slice(0, 2) as [ClusterNode, ClusterNode]));
   }
 
-  private async upgrade(node: ClusterNode): Promise<void> {
+  private async restart(node: ClusterNode): Promise<void> {
     await node.end("SIGTERM");
-    node.script = entry;
     await this.launch(node);
     await this.ready();
   }

@@ -52,7 +52,7 @@ export type Step =
       /** The size of a clock jump. */
       readonly jumpSeconds: number;
     }
-  | { readonly kind: "upgrade" | "backup"; readonly node: string }
+  | { readonly kind: "restart" | "backup"; readonly node: string }
   /** Starts a change of the placement, whose moves coincide with the faults of the next step. */
   | { readonly kind: "drain" | "undrain" | "add"; readonly node: string }
   | { readonly kind: "replicas"; readonly count: number }
@@ -63,7 +63,7 @@ export type Step =
 export const placedNodes = 4;
 
 const namesOf = (count: number) => Array.from({ length: count }, (_, i) => `n${i + 1}`);
-/** About the time that the upgrade, the backup and the restore take together. */
+/** About the time that the restarts, the backup and the restore take together. */
 const operationsSeconds = 15;
 /** About the time that a step with faults takes, including the recovery. */
 const stepSeconds = 4.5;
@@ -71,10 +71,9 @@ const stepSeconds = 4.5;
 export const calmMs = 700;
 
 /**
- * Returns steps that take about `seconds` on an idle machine. Every plan upgrades each node, contains
- * every kind of fault, and restores a backup once or twice. Clocks jump only after the upgrade,
- * because the earlier release does not survive that, and only on one node at a time, because a
- * cluster rightly believes a majority.
+ * Returns steps that take about `seconds` on an idle machine. Every plan restarts each node
+ * gracefully, contains every kind of fault, and restores a backup once or twice. Clocks jump only on
+ * one node at a time, because a cluster rightly believes a majority.
  */
 export function planFaults(seed: number, seconds: number): readonly Step[] {
   const dice = new Dice(seed);
@@ -90,8 +89,8 @@ export function planFaults(seed: number, seconds: number): readonly Step[] {
     order: dice.shuffle(nodes),
   });
 
-  const upgrade = dice.shuffle(nodes).map((node): Step => ({ kind: "upgrade", node }));
-  upgrade.splice(dice.between(1, 2), 0, randomStep([groups.process, groups.network]));
+  const restarts = dice.shuffle(nodes).map((node): Step => ({ kind: "restart", node }));
+  restarts.splice(dice.between(1, 2), 0, randomStep([groups.process, groups.network]));
 
   const columns = Object.values(groups).map((group) => dice.shuffle<FaultKind>(group));
   const steps = [0, 1, 2].map((row) => stepOf(columns.flatMap((kinds) => kinds[row] ?? [])));
@@ -103,7 +102,7 @@ export function planFaults(seed: number, seconds: number): readonly Step[] {
   if (dice.chance(0.3)) steps.splice(dice.between(restoreAt, restoreAt + 1), 0, restore());
   steps.splice(restoreAt, 0, restore());
   steps.splice(backupAt, 0, { kind: "backup", node: dice.pick(nodes) });
-  return [...upgrade, ...steps];
+  return [...restarts, ...steps];
 }
 
 /**

@@ -30,10 +30,6 @@ export class Producers {
     this.loops.start(300, (n) => this.unique(n));
     this.loops.start(1_500, (n) => this.workflow(n));
     this.loops.start(5_000, (n) => this.burst(n));
-  }
-
-  /** Starts the producer that needs the newest feature level. */
-  startOrdered(): void {
     this.loops.start(500, (n) => this.ordered(n));
   }
 

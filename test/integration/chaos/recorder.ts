@@ -96,11 +96,9 @@ export class Recorder {
     const [method = "", path] = route.split(" ");
     const startMs = this.now();
     try {
-      // The cluster starts on the previous release, so this client uses its names.
       const response = await fetch(`${this.dice.pick(this.urls)}/v1${path}`, {
         method,
         headers: {
-          "user-agent": "quorumq-sdk/0.1.0",
           ...(body && { "content-type": "application/json" }),
         },
         ...(body && {

@@ -1,7 +1,7 @@
 /**
- * One chaos run: all features on three nodes with four shards, under the faults of one seed. It starts
- * on the previous release, carries out the plan, lets the queues drain, and checks the history. With
- * `replicas`, it runs this release on more nodes, and shards move instead of being upgraded and restored.
+ * One chaos run: all features on three nodes with four shards, under the faults of one seed. It
+ * carries out the plan, lets the queues drain, and checks the history. With `replicas`, it runs on
+ * more nodes, and shards move instead of being restored.
  */
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -24,9 +24,6 @@ import { calmMs, Dice, planFaults, planMovesAndFaults } from "./plan.ts";
 import { Producers } from "./producers.ts";
 import { Recorder, storedTask, type TaskJson } from "./recorder.ts";
 
-/** The last commit of the previous release, which writes feature level 4. */
-export const previousRelease = "8eca4929f4d9d169cc665fbf238e0c7958fffe76";
-
 /** The number of times that two claims race for one task. */
 const raceRounds = 6;
 
@@ -34,8 +31,6 @@ export interface RunOptions {
   readonly seed: number;
   /** The approximate duration of the faults. */
   readonly seconds: number;
-  /** The entry point of the previous release. */
-  readonly script: string;
   /** 1 or 3 for partial placement. By default every node holds every shard. */
   readonly replicas?: number | undefined;
 }
@@ -98,11 +93,11 @@ class Run {
     this.recorder = new Recorder(this.dice);
   }
 
-  async execute(folder: string, { script, seconds, replicas }: RunOptions): Promise<void> {
+  async execute(folder: string, { seconds, replicas }: RunOptions): Promise<void> {
     const { recorder, dice, seed } = this;
     const { history } = recorder;
     const routing = seed % 2 === 0 ? "redirect" : "forward";
-    const nemesis = this.own(await Nemesis.start({ recorder, folder, script, routing, replicas }));
+    const nemesis = this.own(await Nemesis.start({ recorder, folder, routing, replicas }));
     const { cluster } = nemesis;
     recorder.urls = cluster.nodes.map(({ url }) => url);
     await this.configure();
@@ -111,18 +106,9 @@ class Run {
     const producers = this.own(new Producers(recorder, dice, endpoints));
 
     const plan = replicas ? planMovesAndFaults(seed, seconds, replicas) : planFaults(seed, seconds);
-    const lastUpgrade = plan.filter(({ kind }) => kind === "upgrade").at(-1);
-    const useNewestLevel = async () => {
-      await nemesis.untilNewestLevel();
-      history.upgradedMs = recorder.now();
-      await this.request(`PUT /queues/${queues.ordered}`, { ordered: true, maxAttempts: 1_000 });
-      producers.startOrdered();
-    };
-    if (!lastUpgrade) await useNewestLevel();
     for (const step of plan) {
       await sleep(calmMs);
       await nemesis.perform(step);
-      if (step === lastUpgrade) await useNewestLevel();
     }
     if (replicas) await nemesis.untilSettled();
     history.healedMs = recorder.now();
@@ -160,6 +146,7 @@ class Run {
     const receiver = this.own(await WebhookReceiver.start((call) => (call % 7 === 6 ? 500 : 200)));
     receiver.onDelivered = (id) => recorder.history.webhooks.push({ id, atMs: recorder.now() });
     const settings: Readonly<Record<string, object>> = {
+      [queues.ordered]: { ordered: true },
       [queues.limited]: { limits: ["shared"] },
       [queues.originals]: { copyTo: [queues.copies], webhook: receiver.url },
       $webhook: { backoffPolicy: "fixed", backoffSeconds: 1 },

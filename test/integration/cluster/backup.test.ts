@@ -122,7 +122,6 @@ test("a backup under load has every task acknowledged before it, once, and no le
 
 test("a cluster whose nodes hold only some shards is restored from a backup or its directories", async () => {
   cluster = await Cluster.start({ shards: 3, env: { QUORUMQ_REPLICAS: "1" } });
-  await cluster.newestLevel();
   const { nodes } = cluster;
   const created: string[] = [];
   for (const { url } of nodes) {

@@ -12,7 +12,6 @@ for (const [name, setup] of Object.entries(setups)) {
   test(`${name}: the breaker opens on all shards, admits one probe task, and closes`, async (t) => {
     const cluster = await Cluster.start(setup);
     t.after(() => cluster.stop());
-    await cluster.newestLevel();
     const http = httpClient(cluster.nodes.map(({ url }) => url));
     const claim = (waitSeconds: number) => http.workers.claim({ queues: ["pay"], waitSeconds });
     const take = async () => (await claim(20)) as ClaimedRecord;

@@ -174,7 +174,6 @@ test(
     };
     const started = await Cluster.start({ shards: 2, envOf, env: { QUORUMQ_ROUTING: "forward" } });
     cluster = started;
-    await started.newestLevel();
     const { nodes } = started;
     const via = nodes[1] as ClusterNode;
     await assertRightTime(via);
@@ -216,7 +215,6 @@ test(
     const env = { QUORUMQ_REJOIN: "true", QUORUMQ_ROUTING: "forward" };
     const started = await Cluster.start({ envOf, env });
     cluster = started;
-    await started.newestLevel();
     const [n1, n2, n3] = started.nodes as [ClusterNode, ClusterNode, ClusterNode];
     const { body } = await started.until("a task", async () => {
       const made = await post(n2, "/tasks", { queue: "q", payload: 1, delaySeconds: day });

@@ -2,7 +2,6 @@
 
 import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { FaultProxy } from "../fault-proxy.ts";
 import { NodeGateway } from "../node-gateway.ts";
 import {
@@ -40,8 +39,7 @@ export interface GroupStatus {
   readonly appliedIndex: number;
   readonly voters: readonly string[];
   readonly learners: readonly string[];
-  /** undefined for a build without feature levels. */
-  readonly featureLevel?: number;
+  readonly featureLevel: number;
 }
 
 const timeoutMs = 60_000;
@@ -74,8 +72,8 @@ export class ClusterNode {
   readonly path: string;
   server: Server | null = null;
   private readonly env: Env;
-  /** Entry point for the next start; undefined means this build. */
-  script: string | undefined;
+  /** The entry point; undefined means this build. */
+  private readonly script: string | undefined;
 
   constructor(
     id: string,
@@ -310,19 +308,6 @@ export class Cluster {
    * Sum of the terms of a shard's elections so far: an unchanged sum means that there was no
    * election.
    */
-  /**
-   * Waits until every shard is at this release's feature level. A new cluster must hear from all
-   * members first.
-   */
-  async newestLevel(): Promise<void> {
-    await this.until("the newest feature level", async () => {
-      const groups = (await Promise.all(this.up.map((node) => node.groups()))).flat();
-      const levels = groups.map(({ featureLevel = 0 }) => featureLevel);
-      // 0: a shard of another node
-      return levels.every((level) => level === 0 || level === newestFeatureLevel) || null;
-    });
-  }
-
   async term(shard = 0): Promise<number> {
     const terms = await Promise.all(
       this.up.map(async (node) => (await node.groups())[shard]?.term ?? 0),

@@ -37,7 +37,6 @@ function untilSmall(node: ClusterNode): Promise<true> {
 
 test("every replica frees the space of a purge, although one lagged and another was killed", async () => {
   cluster = await Cluster.start();
-  await cluster.newestLevel();
   const [lagging, killed] = await cluster.followers();
   assert.ok(lagging && killed);
   // The others keep the log for it.
@@ -57,7 +56,6 @@ const modes: Record<string, ClusterSetup> = {
 for (const [mode, setup] of Object.entries(modes)) {
   test(`quorumq compact rewrites every store of ${mode}`, async () => {
     cluster = await Cluster.start(setup);
-    await cluster.newestLevel();
     const env = { QUORUMQ_URL: cluster.node("n1").url };
     const { stdout, stderr } = await runCli(["compact", "--json"], { env });
     assert.match(stdout, /"bytesAfter":[1-9]/, stderr);

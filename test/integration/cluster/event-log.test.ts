@@ -14,7 +14,6 @@ async function start(t: TestContext, setup: ClusterSetup) {
     await Promise.all(clients.map((client) => client.close()));
     await cluster.stop();
   });
-  await cluster.newestLevel();
   const connect = (...nodes: ClusterNode[]) => {
     const client = createClient(nodes.map(({ url }) => url).join(), { transport: "http" });
     clients.push(client);

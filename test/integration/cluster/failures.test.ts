@@ -84,7 +84,6 @@ async function assertIdleWorkersListed(url: string, endpoints: readonly string[]
 test("every node of a cluster explains failures and lists idle workers, also after a failover", async () => {
   const cluster = await Cluster.start({ shards: 2 });
   closers.push(() => cluster.stop());
-  await cluster.newestLevel();
   const leader = await cluster.leader(0);
   const ids = await failTasks(leader.url);
   const [other] = cluster.nodes.filter((node) => node !== leader);

@@ -10,7 +10,6 @@ let http: Client;
 
 async function begin(setup: ClusterSetup = {}): Promise<void> {
   cluster = await Cluster.start(setup);
-  await cluster.newestLevel();
   http = httpClient(cluster.nodes.map(({ url }) => url));
 }
 

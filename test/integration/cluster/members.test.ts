@@ -1,7 +1,6 @@
 /** Members join and leave while the cluster works (R18), and one node grows to three. */
 import assert from "node:assert/strict";
 import { afterEach, test } from "node:test";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { isNightly } from "../../prerequisites.ts";
 import { createFeatureState } from "../feature-state.ts";
 import { addMember, removeMember, votersAre } from "./admin.ts";
@@ -42,7 +41,6 @@ test("a single node with data grows to three without downtime, then survives the
 
 test("schedules, limits, queue settings, unique keys and workflows survive growing to three nodes and shrinking to another one", async () => {
   cluster = await Cluster.start({ nodes: 1, shards: 2 });
-  await cluster.newestLevel();
   let asked = cluster.node("n1");
   const checkRules = await createFeatureState(() => asked.url);
   for (const id of ["n2", "n3"]) {
@@ -252,19 +250,4 @@ test("a cluster that has not applied any command accepts a new member", async ()
   }
   await votersAre(cluster, first, ["n1", "n2", "n3"]);
   await Promise.all(cluster.nodes.map((node) => node.ready()));
-});
-
-test("the only node that holds back the feature level still does so while it rejoins", async () => {
-  const held = newestFeatureLevel - 1;
-  const isHeld = { QUORUMQ_FEATURE_LEVEL_MAX: String(held) };
-  cluster = await Cluster.start({ shards: 2, envOf: (id) => (id === "n3" ? isHeld : {}) });
-  const n3 = cluster.node("n3");
-  await n3.kill();
-  n3.wipe();
-  await n3.start({ QUORUMQ_REJOIN: "true" });
-  await votersAre(cluster, n3, ["n1", "n2", "n3"]);
-  for (const { featureLevel = 0 } of await n3.groups()) assert.ok(featureLevel <= held);
-  await n3.kill();
-  await n3.start({ QUORUMQ_FEATURE_LEVEL_MAX: String(newestFeatureLevel) });
-  await cluster.newestLevel();
 });

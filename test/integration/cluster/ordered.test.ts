@@ -22,7 +22,6 @@ const endpoints = () => cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc
 
 async function begin(setup: ClusterSetup) {
   cluster = await Cluster.start(setup);
-  await cluster.newestLevel();
   const http = httpClient(cluster.nodes.map(({ url }) => url));
   const retries = { maxAttempts: 100, backoffPolicy: "fixed", backoffSeconds: 0.05 } as const;
   const set = () => http.queues.set("ledger", { ordered: true, ...retries }).catch(() => null);

@@ -14,7 +14,6 @@ let endpoints: string[];
 
 before(async () => {
   cluster = await Cluster.start({ shards: 4 });
-  await cluster.newestLevel();
   http = httpClient(cluster.nodes.map(({ url }) => url));
   endpoints = cluster.nodes.map(({ ports }) => `127.0.0.1:${ports.grpc}`);
 });

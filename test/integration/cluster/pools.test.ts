@@ -12,7 +12,6 @@ test("every node names the full pool, and a store above its budget still works",
     env: { QUORUMQ_LIMITS_POOL_BYTES: String(budget), QUORUMQ_ROUTING: "forward" },
   });
   t.after(() => cluster.stop());
-  await cluster.newestLevel();
   /** Repeats a request until its shard has a leader that decides it. */
   const send = (node: ClusterNode, method: string, name: string) =>
     cluster.until(`${method} ${name}`, async () => {

@@ -10,7 +10,6 @@ let http: Client;
 
 before(async () => {
   cluster = await Cluster.start({ shards: 2 });
-  await cluster.newestLevel();
   http = httpClient(cluster.nodes.map(({ url }) => url));
 });
 // Undefined if the nodes did not start.

@@ -11,7 +11,6 @@ test("every node lists a single-shard queue in order", async (t) => {
     await Promise.all(clients.map((client) => client.close()));
     await cluster.stop();
   });
-  await cluster.newestLevel();
   const { queues, tasks, workers } = clients[0] ?? assert.fail();
   await queues.set("q", { singleShard: true, maxCompleted: 0 });
   const url = cluster.nodes[0]?.url;

@@ -28,7 +28,6 @@ let worker: Worker | undefined;
 
 before(async () => {
   cluster = await Cluster.start({ hashed: true });
-  await cluster.newestLevel();
   [owner, other] = cluster.nodes as [ClusterNode, ClusterNode];
   for (const variant of [1, 2]) {
     const body = JSON.stringify({

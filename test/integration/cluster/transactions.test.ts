@@ -11,7 +11,6 @@ const perRound = 20;
 test("forwarded transactions and claims take effect once and in order", async (t) => {
   const cluster = await Cluster.start({ shards: 4, env: { QUORUMQ_ROUTING: "forward" } });
   t.after(() => cluster.stop());
-  await cluster.newestLevel();
   const home = homeShardOfQueue("default", "q", 4);
   const nodes = [...(await cluster.followers(home)), await cluster.leader(home)];
   const client = createClient(nodes.map(({ url }) => url).join(), {

@@ -19,7 +19,6 @@ function useCluster(setup: ClusterSetup) {
   let cluster: Cluster;
   before(async () => {
     cluster = await Cluster.start(setup);
-    if (!setup.hashed) await cluster.newestLevel();
   });
   after(() => cluster.stop());
   return async () => {

@@ -197,7 +197,6 @@ describe("the Python client", requires(program("python3")), () => {
   test("three nodes, whose leader is killed under load", async (t) => {
     const cluster = await Cluster.start();
     t.after(() => cluster.stop());
-    await cluster.newestLevel();
     const leader = await cluster.leader();
     const env = { QUORUMQ_URL: leader.url, LEADER_PID: String(leader.server?.pid) };
     await run("python -m unittest test_failover", directory.path, env);

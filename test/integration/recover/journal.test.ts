@@ -1,9 +1,8 @@
 /** Operations on the directory of a killed node whose newest tasks are only in the journal. */
 import assert from "node:assert/strict";
-import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
-import { featureLevels } from "../../../src/base/feature-level.ts";
 import { initFenceFile } from "../../../src/storage/fence-file.ts";
 import { createNodeFiles } from "../../../src/storage/node-files.ts";
 import {
@@ -83,7 +82,7 @@ before(async () => {
     assert.ok(tries < 20, "new tasks are in the journal alone");
     rmSync(killed, { recursive: true, force: true });
     await withNode(killed, async (server) => {
-      // The first checkpoint saves the feature level, and the next write creates the journal.
+      // The journal is created after the first checkpoint.
       for (let i = 0; i < 2; i++) await passCheckpoint(server);
       for (const name of names) await create(server, "q", name);
     });
@@ -121,13 +120,4 @@ test("a journal that was deleted to free space stops the node", async () => {
   const { code, stdout, stderr } = await run(path, "serve");
   assert.equal(code, 74);
   assert.match(stdout + stderr, /JOURNAL: 0 bytes instead of/u);
-});
-
-test("a node that must remain downgradable writes no journal", async () => {
-  const path = join(root.path, "held-back");
-  const work = async (server: Server) => {
-    for (let i = 0; i < 2; i++) await passCheckpoint(server);
-  };
-  await withNode(path, work, { QUORUMQ_FEATURE_LEVEL_MAX: `${featureLevels.journal - 1}` });
-  assert.equal(existsSync(journalOf(path)), false);
 });

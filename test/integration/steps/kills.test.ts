@@ -63,7 +63,6 @@ test("every task finishes, no stored step runs again, and no signal is lost", {
     await client.close();
     await cluster.stop();
   });
-  await cluster.newestLevel();
   const handles = await Promise.all(
     Array.from({ length: tasks }, () => client.tasks.enqueue("job", { steps }, options)),
   );

@@ -2,7 +2,6 @@
  * Wrong clocks at startup and their correction, and the checks of the shards' wall time: one node's
  * clock is never believed, and a majority's is followed within a minute.
  */
-import { hasLevel } from "../../../src/base/feature-level.ts";
 import { coveredTimes } from "../../../src/features/schedules/rewind.ts";
 import { schedulesOf } from "../../../src/features/schedules/state.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
@@ -60,7 +59,6 @@ export class ClockChecker {
   /** Whether every shard's wall time, and its schedules, agree with the clocks of a majority. */
   get isFollowed(): boolean {
     return this.leaders().every((shard) => {
-      if (!hasLevel(shard.state, "rules")) return true;
       const { voters } = shard.consensus.raft.membership;
       const clocks = this.sim.nodes
         .filter(({ storeId }) => storeId !== null && voters.includes(storeId))

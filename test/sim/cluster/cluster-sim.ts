@@ -7,7 +7,6 @@
 
 import { type ShardId, toShardId } from "../../../src/base/brand.ts";
 import { constants } from "../../../src/base/constants/index.ts";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import type { ShardRouter } from "../../../src/router/shard-router.ts";
 import { shardFrames } from "../../../src/shard/replication/replica-frames.ts";
 import type { NodeAddress } from "../../../src/transport/transport.ts";
@@ -29,6 +28,7 @@ import { LimitWorkload } from "./limit-workload.ts";
 import { MemberOperator } from "./member-operator.ts";
 import { Nemesis } from "./nemesis.ts";
 import { SimNet } from "./net.ts";
+import { nextLevel } from "./next-release.ts";
 import { runOrderedScript } from "./ordered-workload.ts";
 import { OwnershipWorkload } from "./ownership-workload.ts";
 import { Prober } from "./prober.ts";
@@ -334,7 +334,7 @@ export class ClusterSim {
     )
       return false;
     const { elections, members } = this;
-    if (this.isUpgraded() && !(elections.isHeld && members.areAllOwned)) return false;
+    if (!(elections.isHeld && members.areAllOwned)) return false;
     for (const id of created.values()) if (!settled.has(id) && !this.isEmpty()) return false;
     return [...this.operator.members].every((node) => node.state === "up" || this.broken.has(node));
   }
@@ -382,7 +382,7 @@ export class ClusterSim {
   private isUpgraded(): boolean {
     return this.shardIds.every((shard) =>
       [...this.operator.members].every(
-        ({ shards }) => shards[shard]?.stats().featureLevel === newestFeatureLevel,
+        ({ shards }) => shards[shard]?.stats().featureLevel === nextLevel,
       ),
     );
   }

@@ -5,14 +5,13 @@
  * is connected and has announced support for it.
  */
 import type { ShardId } from "../../../src/base/brand.ts";
-import { newestFeatureLevel } from "../../../src/base/feature-level.ts";
-import { moduleRegistry } from "../../../src/node/features.ts";
 import { EntryReader } from "../../../src/queue/command-codec.ts";
 import type { Command } from "../../../src/queue/registry.ts";
 import type { Entry } from "../../../src/raft/types.ts";
 import type { EntryApplier } from "../../../src/shard/applier.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
 import { must } from "../violation.ts";
+import { nextLevel, nextRegistry } from "./next-release.ts";
 import { coreOf } from "./raft-checker.ts";
 import type { SimNode } from "./sim-node.ts";
 
@@ -41,7 +40,7 @@ export class LevelChecker {
       for (const shard of node.shards) {
         if (!shard) continue;
         this.checkState(node, shard);
-        if (shard.state.counters.featureLevel < newestFeatureLevel) this.checkLog(node, shard);
+        if (shard.state.counters.featureLevel < nextLevel) this.checkLog(node, shard);
       }
     }
   }
@@ -55,7 +54,7 @@ export class LevelChecker {
     const reads = node.runningLevels?.reads ?? level;
     must(level <= reads, "no release applies what it cannot read", node.name, level);
     const raise = this.raises.get(shard.id) ?? { after: 0, by: Number.POSITIVE_INFINITY };
-    if (level < newestFeatureLevel) raise.after = Math.max(raise.after, index);
+    if (level < nextLevel) raise.after = Math.max(raise.after, index);
     else raise.by = Math.min(raise.by, index);
     this.raises.set(shard.id, raise);
     must(raise.after < raise.by, "replicas raise the level at the same index", node.name, index);
@@ -76,7 +75,7 @@ export class LevelChecker {
     const commands = (fresh ?? []).filter((one) => one.term === term).flatMap(commandsOf);
     let level = 0;
     for (const command of commands) {
-      const needed = moduleRegistry.levelOf(command);
+      const needed = nextRegistry.levelOf(command);
       const { featureLevel } = shard.state.counters;
       must(needed <= featureLevel, "no command above the level is logged", node.name, command.kind);
       if (command.kind === "raiseLevel") level = command.level;
@@ -96,7 +95,7 @@ export class LevelChecker {
 
 function commandsOf({ type, data }: Entry): Command[] {
   if (type !== "normal" || data.length === 0) return [];
-  const reader = new EntryReader(moduleRegistry, data);
+  const reader = new EntryReader(nextRegistry, data);
   const commands: Command[] = [];
   for (let next = reader.next(); next; next = reader.next()) commands.push(next);
   return commands;

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { it } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
-import { firstLevels } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import {
   ClusterNode,
   clusterIds,
@@ -25,7 +25,7 @@ function createHarness() {
     create({ nodeId, storeId, clusterId }: NodeNames): SimTransport {
       const proc = new ProcessTime(new MachineClock(time, 1_800_000_000_000, 1));
       const address = { ...addressOf(nodeId), http: `http://${nodeId}`, grpc: nodeId };
-      const program = { version: "test", levels: firstLevels };
+      const program = { version: "test", levels: localLevels() };
       const identity = { ...address, storeId: toStoreId(storeId), clusterId, ...program };
       return net.transport(identity, proc);
     },

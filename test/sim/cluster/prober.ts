@@ -1,17 +1,13 @@
 /**
- * A client that sends requests for nonexistent tasks that require the newest feature level. The
- * response must be `upgrading` until the level is raised, and never afterwards. No such request may
- * be logged before then.
+ * A client that submits the command of the next feature level to nodes of the next release. It
+ * must be rejected with `upgrading` until the level is raised (level-checker.ts).
  */
-import { errorCodes } from "../../../src/base/errors.ts";
+import { QueueError } from "../../../src/base/errors.ts";
+import { ShardClient } from "../../../src/router/shard-client.ts";
 import { Stream } from "../random.ts";
-import { must } from "../violation.ts";
 import { sendRequest } from "./clients.ts";
 import type { ClusterSim } from "./cluster-sim.ts";
-
-const expectedCodes: ReadonlySet<number> = new Set(
-  (["upgrading", "not_found", "lease_lost"] as const).map((code) => errorCodes[code].number),
-);
+import { nextLevel, probe } from "./next-release.ts";
 
 export class Prober {
   private readonly sim: ClusterSim;
@@ -26,26 +22,30 @@ export class Prober {
     const { sim, random } = this;
     sim.time.after(random.around(5 * sim.scenario.clientEveryMs) * 1000, () => {
       if (sim.draining) return;
-      const up = sim.nodes.filter((node) => node.state === "up" && node.router);
-      const node = up.length > 0 ? random.pick(up) : undefined;
-      if (!node) {
+      const up = sim.nodes.filter(
+        (node) => node.state === "up" && node.router && node.runningLevels?.reads === nextLevel,
+      );
+      if (up.length === 0) {
         this.start();
         return;
       }
-      const id = Buffer.from(Array.from({ length: 16 }, () => random.between(0, 255)));
-      sendRequest<number>(
+      const shard = random.pick(sim.shardIds);
+      sendRequest<boolean>(
         sim,
         (router, done) => {
-          const batch = router.settleBatch("t", "prober");
-          batch.postpone(id, 0, 1, 50, "");
-          batch.send(({ codes }) => done(codes[0] as number));
+          new ShardClient(router).submit(shard, probe).then(
+            () => done(true),
+            (error: unknown) => {
+              if (error instanceof QueueError) done(error.code === "upgrading");
+              else sim.fail(error);
+            },
+          );
         },
-        (code) => {
-          must(code !== 0, "a nonexistent task cannot be postponed", node.name);
-          if (code !== null && expectedCodes.has(code)) sim.counts.acknowledged++;
+        (isDecided) => {
+          if (isDecided) sim.counts.acknowledged++;
           this.start();
         },
-        node,
+        random.pick(up),
       );
     });
   }

@@ -8,7 +8,7 @@
  */
 
 import type { StoreId } from "../../../src/base/brand.ts";
-import { firstLevels, type NodeLevels } from "../../../src/base/feature-level.ts";
+import type { NodeLevels } from "../../../src/base/feature-level.ts";
 import type { MemberService } from "../../../src/cluster/member-service.ts";
 import { Network } from "../../../src/cluster/network.ts";
 import { ReplicaHost } from "../../../src/cluster/placement/replica-host.ts";
@@ -22,6 +22,7 @@ import {
   moduleRegistry,
   shardHooks,
 } from "../../../src/node/features.ts";
+import type { ModuleRegistry } from "../../../src/queue/registry.ts";
 import { startSettingsDelivery } from "../../../src/router/settings-delivery.ts";
 import { ShardClient } from "../../../src/router/shard-client.ts";
 import { ShardRouter } from "../../../src/router/shard-router.ts";
@@ -52,6 +53,7 @@ import { Stream } from "../random.ts";
 import { readAll } from "../read-all.ts";
 import { type CrashKind, VirtualDisk } from "../virtual-disk.ts";
 import type { ClusterSim } from "./cluster-sim.ts";
+import { nextLevel, nextLevels, nextRegistry } from "./next-release.ts";
 import { journaled, metrics, openAlive, quiet, transferLeadership } from "./process-parts.ts";
 import { epochMs } from "./scenario.ts";
 import { simCalendar } from "./schedule-workload.ts";
@@ -77,7 +79,7 @@ export class SimNode {
   /** Latency multiplier of the disk during a stall. */
   private stallFactor = 1;
   /** Feature levels of the release that the next start uses. */
-  levels: NodeLevels = firstLevels;
+  levels: NodeLevels = nextLevels;
   /** Whether the node is an initial member that has not lost its disk. */
   isInitialMember: boolean;
   /** Whether a supervisor restarts the node when its process exits. */
@@ -138,6 +140,11 @@ export class SimNode {
   /** Feature levels of the running release; null if no process runs. */
   get runningLevels(): NodeLevels | null {
     return this.transport?.identity.levels ?? null;
+  }
+
+  /** The commands and rows that the running release knows. */
+  private get registry(): ModuleRegistry {
+    return this.runningLevels?.reads === nextLevel ? nextRegistry : moduleRegistry;
   }
 
   /** Returns the levels that a connected peer announced. */
@@ -240,7 +247,7 @@ export class SimNode {
       },
     );
     const router: ShardRouter = new ShardRouter({
-      registry: moduleRegistry,
+      registry: this.registry,
       shards,
       clock: proc,
       timers: proc,
@@ -296,7 +303,7 @@ export class SimNode {
     });
     return Replica.open(
       {
-        registry: moduleRegistry,
+        registry: this.registry,
         stores,
         clock: proc,
         timers: proc,

@@ -115,9 +115,7 @@ export class WorkflowWorkload {
           () => done("created"),
           (error: unknown) => {
             if (!(error instanceof QueueError)) this.sim.fail(error);
-            // Unreachable members may keep the cluster at an old feature level until the run is
-            // over.
-            else done(error.code === "upgrading" ? "rejected" : "unknown");
+            else done("unknown");
           },
         );
       },

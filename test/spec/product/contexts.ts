@@ -1,7 +1,7 @@
 /** What the HTTP handlers and the features' jobs need around a router, without a real process. */
 import { present } from "../../../src/base/assert.ts";
 import type { Effects, Metrics } from "../../../src/base/effects.ts";
-import { localLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import {
   createHttpContext,
   forwardingContext,
@@ -22,7 +22,7 @@ const { config } = parse({
 });
 const [someCalendar] = features.flatMap((one) => one.createCalendar?.(config, filesOf({})) ?? []);
 export const calendar = present(someCalendar, "a calendar");
-const levels = localLevels(newestFeatureLevel);
+const levels = localLevels();
 export const self = {
   id: "n1",
   version: "0",

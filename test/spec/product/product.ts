@@ -5,7 +5,7 @@
  */
 import { present } from "../../../src/base/assert.ts";
 import type { Effects } from "../../../src/base/effects.ts";
-import { localLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import { standaloneLevels } from "../../../src/cluster/feature-levels.ts";
 import type { HttpContext } from "../../../src/edge/http/context.ts";
 import {
@@ -100,7 +100,7 @@ export class Product {
         ...effects,
         registry: moduleRegistry,
         hooks: shardHooks,
-        levels: standaloneLevels(self.id, localLevels(newestFeatureLevel)),
+        levels: standaloneLevels(self.id, localLevels()),
         latestQueueMs: () => Math.max(...shards.map(({ state }) => state.counters.timeMs)),
         calendar,
         kv,

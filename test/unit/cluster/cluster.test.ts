@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
 import { constants } from "../../../src/base/constants/index.ts";
-import { firstLevels } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import { type ClusterDeps, ClusterMembership } from "../../../src/cluster/cluster.ts";
 import { eligibilities } from "../../../src/cluster/leader-eligibility.ts";
 import { encodeMembers, type GroupMember } from "../../../src/shard/replication/members.ts";
@@ -25,7 +25,7 @@ const [n1, n2, n3, n4] = [
   member("n4", 4),
 ] as const;
 const clusterId = "0".repeat(32);
-const program = { version: "test", levels: firstLevels };
+const program = { version: "test", levels: localLevels() };
 
 /** n1, which knows a cluster of n1 and n2 and is connected with n2. */
 function start(configured: readonly GroupMember[] = [n2]) {
@@ -63,7 +63,6 @@ function start(configured: readonly GroupMember[] = [n2]) {
     peers: configured,
     bootstrap: false,
     rejoin: false,
-    levels: firstLevels,
     storedTable: null,
     replicas: "all",
     hash: null,
@@ -124,18 +123,16 @@ describe("a node that finds no leader among the members it knows of", () => {
 });
 
 describe("a node that is not eligible to lead", () => {
-  const second = { version: "test", levels: { reads: 3, allows: 3 } };
   const ineligible = Buffer.of(0);
 
   test("announces that to current and new peers, and announces when it is eligible again", () => {
     const { cluster, sent } = start();
-    cluster.peerConnected({ ...n3, clusterId, ...second });
+    cluster.peerConnected({ ...n3, clusterId, ...program });
     cluster.setEligibility(eligibilities.full);
     cluster.setEligibility(eligibilities.full);
-    cluster.peerConnected({ ...n4, clusterId, ...second });
+    cluster.peerConnected({ ...n4, clusterId, ...program });
     cluster.setEligibility(eligibilities.eligible);
-    // n2 runs the first release, which does not know the message.
-    assert.deepEqual(sent(nodeFrames.eligibility), [3, 4, 3, 4]);
+    assert.deepEqual(sent(nodeFrames.eligibility), [2, 3, 4, 2, 3, 4]);
   });
 
   test("stays ineligible until it announces otherwise or reconnects", () => {
@@ -190,7 +187,6 @@ test("an empty hash-routed node whose peers are down creates its shard only with
       peers: [n2],
       bootstrap: false,
       rejoin,
-      levels: firstLevels,
       storedTable: null,
       replicas: 1,
       hash: { clusterId, nodes: [n1, n2], own: 0 },

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
 import { QueueError } from "../../../src/base/errors.ts";
-import { firstLevels } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import type { ClusterMembership } from "../../../src/cluster/cluster.ts";
 import { encodeMemberAction, MemberService } from "../../../src/cluster/member-service.ts";
 import type { PlacementStore } from "../../../src/cluster/placement/cluster-map.ts";
@@ -64,7 +64,7 @@ test("a node whose release cannot read the cluster's data is not added", async (
     reads: { barrier: async () => undefined },
     group: { members: [], addMember: async ({ nodeId }: GroupMember) => void added.push(nodeId) },
   };
-  const peer = { ...address, storeId: 2, clusterId: "", version: "0.1.0", levels: firstLevels };
+  const peer = { ...address, storeId: 2, clusterId: "", version: "0.1.0", levels: localLevels() };
   const service = new MemberService({
     cluster: {
       ...legacy,
@@ -308,7 +308,7 @@ async function rejoin(peer: { readonly clusterId: string }, featureLevel = 1): P
       removeMember: async (storeId: number) => void changes.push(`${id}: remove ${storeId}`),
     },
   }));
-  const peerOf = () => ({ ...address, storeId: 3, levels: firstLevels, ...peer });
+  const peerOf = () => ({ ...address, storeId: 3, levels: localLevels(), ...peer });
   const cluster = { ...legacy, self, clusterId: "c", members: () => [old], peerOf };
   const service = new MemberService({ cluster, shards, clock: { monotonicMs: () => 0 } } as never);
   const body = encodeMemberAction({ kind: "rejoin" });

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
-import { firstLevels } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import { PeerClocks, replyWithClock } from "../../../src/cluster/peer-clocks.ts";
 import type { PeerRequest, RpcCallback } from "../../../src/router/remote/rpc-client.ts";
 import type { PeerState } from "../../../src/transport/transport.ts";
@@ -20,7 +20,7 @@ test("a fast response gives the clock offset; slow responses and disconnected pe
     storeId: toStoreId(2),
     clusterId: "",
     version: "",
-    levels: firstLevels,
+    levels: localLevels(),
     connected: true,
     lastContactMs: 0,
   };

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type StoreId, toStoreId } from "../../../src/base/brand.ts";
-import { featureLevels } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import type { LedShard } from "../../../src/cluster/placement/cluster-map.ts";
 import { PeerMap } from "../../../src/cluster/placement/peer-map.ts";
 import type { PlacementTable } from "../../../src/cluster/placement/table.ts";
@@ -13,9 +13,9 @@ import type { NodeIdentity } from "../../../src/transport/transport.ts";
 
 const clusterId = "c";
 
-function identity(id: number, nodeId = `n${id}`, reads: number = featureLevels.placement) {
+function identity(id: number, nodeId = `n${id}`) {
   const addresses = { raft: "", http: "", grpc: "" };
-  const levels = { reads, allows: reads };
+  const levels = localLevels();
   return { ...addresses, storeId: toStoreId(id), nodeId, clusterId, version: "", levels };
 }
 
@@ -32,7 +32,6 @@ function mesh(identities: readonly NodeIdentity[], stored: PlacementTable | null
     const others = identities.filter((other) => other !== self);
     const map = new PeerMap({
       selfId: self.storeId,
-      levels: self.levels,
       transport: {
         send: (to, _channel, _group, type, parts) =>
           sent.push({ from: self.storeId, to, type, body: Buffer.concat(parts) }) > 0,
@@ -100,12 +99,6 @@ test("the leader is the connected node that announces the highest term", () => {
   assert.equal(n1.leaders.leaderOf(1)?.hint.leaderId, "n2");
   for (const { self } of [n2, n3]) n1.map.disconnected(self.storeId);
   assert.equal(n1.leaders.leaderOf(1), null);
-});
-
-test("a node of the previous release is sent nothing, and leads the shard that it alone holds", () => {
-  const { nodes, sent } = mesh([identity(1), identity(2, "n2", featureLevels.placement - 1)]);
-  assert.deepEqual(sent, []);
-  assert.equal(nodes[0].leaders.leaderOf(1)?.hint.leaderId, "n2");
 });
 
 test("an unlisted store leads only a shard that its former store alone held", () => {

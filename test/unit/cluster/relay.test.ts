@@ -6,7 +6,7 @@ import { setImmediate as tick } from "node:timers/promises";
 import { type StoreId, toStoreId } from "../../../src/base/brand.ts";
 import { ByteWriter } from "../../../src/base/bytes.ts";
 import { constants, KiB, MiB } from "../../../src/base/constants/index.ts";
-import { localLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import { ProcessPeers } from "../../../src/cluster/processes/peers.ts";
 import { FrameSwitch, Relay } from "../../../src/cluster/processes/relay.ts";
 import { RelayedTransport } from "../../../src/cluster/processes/relayed-transport.ts";
@@ -21,7 +21,7 @@ import {
 } from "../../../src/transport/transport.ts";
 
 const effects = { clock: createClock(), timers: createTimers(), random: createRandom() };
-const levels = localLevels(newestFeatureLevel);
+const levels = localLevels();
 const identityOf = (id: number) => ({ storeId: toStoreId(id), levels }) as NodeIdentity;
 const [own, peer] = [identityOf(101), identityOf(103)];
 

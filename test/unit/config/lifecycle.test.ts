@@ -140,7 +140,7 @@ describe("exit codes", () => {
     ["configuration", new ConfigError(["x"]), 78],
     ["a directory in use", new StorageError("locked", "x"), 78],
     ["another node's directory", new StorageError("foreign", "x"), 78],
-    ["a later format", new StorageError("newer_format", "x"), 78],
+    ["a later format", new StorageError("unsupported_format", "x"), 78],
     ["a file system that forgets", new StorageError("unsuitable", "x"), 78],
     ["a damaged record", new StorageError("corrupt", "x"), 74],
     ["a failing disk", new StorageError("io", "x"), 74],

@@ -82,17 +82,22 @@ describe("a backup's archive", () => {
     await assert.rejects(readAll(Buffer.from("no archive at all")), isCorrupt);
   });
 
-  test("of a newer format names the version that can read it", async () => {
-    const later = pack();
-    later.entry({ name: "backup.json" }, JSON.stringify({ format: 2, release: "9.9.9" }));
-    later.finalize();
-    const bytes = await buffer(later);
-    await assert.rejects(readAll(bytes), { code: "newer_format", message: /version 9\.9\.9/u });
+  test("of another format names the version that can read it", async () => {
+    for (const format of [1, 3]) {
+      const other = pack();
+      other.entry({ name: "backup.json" }, JSON.stringify({ format, release: "9.9.9" }));
+      other.finalize();
+      const bytes = await buffer(other);
+      await assert.rejects(readAll(bytes), {
+        code: "unsupported_format",
+        message: /version 9\.9\.9/u,
+      });
+    }
   });
 
   test("has no files outside of its shards", async () => {
     const other = pack();
-    other.entry({ name: "backup.json" }, JSON.stringify({ format: 1, ...head }));
+    other.entry({ name: "backup.json" }, JSON.stringify({ format: 2, ...head }));
     other.entry({ name: "shard-0/../../x" }, "x");
     other.finalize();
     await assert.rejects(readAll(await buffer(other)), isCorrupt);

@@ -1,12 +1,12 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
-import { firstLevels } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import { nodesOf } from "../../../src/router/admin/cluster-status.ts";
 
 test("a node that rejoined with an empty disk is listed once, with its current store", () => {
   const address = { nodeId: "n2", raft: "n2:7000", http: "http://n2", grpc: "n2:9092" };
-  const peer = { ...address, lastContactMs: 0, version: "1", levels: firstLevels };
+  const peer = { ...address, lastContactMs: 0, version: "1", levels: localLevels() };
   const peers = [
     { ...peer, storeId: toStoreId(5), connected: false },
     { ...peer, storeId: toStoreId(7), connected: true },
@@ -15,7 +15,7 @@ test("a node that rejoined with an empty disk is listed once, with its current s
     id: "n1",
     version: "1",
     timeZones: "",
-    levels: firstLevels,
+    levels: localLevels(),
     raftEnabled: true,
     raftAddr: "n1:7000",
     httpUrl: "http://n1",

@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { type StoreId, toStoreId } from "../../../src/base/brand.ts";
 import { constants } from "../../../src/base/constants/index.ts";
-import { localLevels } from "../../../src/base/feature-level.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { isWorkFrame } from "../../../src/router/claims/work-frames.ts";
 import { RpcClient } from "../../../src/router/remote/rpc-client.ts";
@@ -46,8 +45,7 @@ class TestCluster {
     this.owners = this.shards.map(({ id }) => id % size);
     this.nodes = Array.from({ length: size }, (_, i) => this.createNode(i));
     for (const [i, { receiver }] of this.nodes.entries()) {
-      for (const k of this.nodes.keys())
-        if (k !== i) receiver.connected(addressOf(k), localLevels(11));
+      for (const k of this.nodes.keys()) if (k !== i) receiver.connected(addressOf(k));
     }
   }
 

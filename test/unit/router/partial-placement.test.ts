@@ -5,7 +5,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type StoreId, toStoreId } from "../../../src/base/brand.ts";
 import { constants } from "../../../src/base/constants/index.ts";
 import { defaultTenantQuotas } from "../../../src/base/constants/tenancy.ts";
-import { localLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
 import { QueueFeed } from "../../../src/router/admin/queue-feed.ts";
@@ -255,7 +254,7 @@ test("a node is not quiet after a reconnection, because it may have missed a not
   receiver?.disconnected(toStoreId(2));
   skippedMs += constants.activityQuietMs + 1;
   assert.deepEqual(quiet(), [true, true]);
-  receiver?.connected(toStoreId(2), localLevels(newestFeatureLevel));
+  receiver?.connected(toStoreId(2));
   assert.deepEqual(quiet(), [false, false]);
 });
 

@@ -1,8 +1,8 @@
 /** Real shards, router and admin router on a simulated disk, with real time. */
 
 import type { QueueError } from "../../../src/base/errors.ts";
-import { firstLevels } from "../../../src/base/feature-level.ts";
 import { moduleRegistry, settingsChecks } from "../../../src/node/features.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import { createClock, createRandom, createTimers } from "../../../src/platform/system.ts";
 import { defaultSettings } from "../../../src/queue/state/state.ts";
 import { AdminRouter } from "../../../src/router/admin/admin-router.ts";
@@ -75,7 +75,7 @@ export class Shards {
     const self = {
       id: "n1",
       version: "1.2.3",
-      levels: firstLevels,
+      levels: localLevels(),
       timeZones: "",
       raftEnabled: false,
       raftAddr: "",

@@ -36,7 +36,7 @@ beforeEach(() => {
   const takeTime = () => {
     nowMs += rowMs;
   };
-  const batch = { put: takeTime, putUpgraded: takeTime, del: takeTime } as unknown as KvBatch;
+  const batch = { put: takeTime, del: takeTime } as unknown as KvBatch;
   checkpointer = new Checkpointer({
     state,
     clock: { monotonicMs: () => nowMs, wallMs: () => 0 },

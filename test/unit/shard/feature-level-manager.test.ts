@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
 import { QueueError } from "../../../src/base/errors.ts";
-import { firstLevels, type NodeLevels } from "../../../src/base/feature-level.ts";
+import type { NodeLevels } from "../../../src/base/feature-level.ts";
 import { limitModule } from "../../../src/features/limits/commands.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { type Command, ModuleRegistry } from "../../../src/queue/registry.ts";
@@ -14,6 +14,7 @@ import { remindersModule } from "../../queue/reminders.ts";
 import { quietLogger } from "../transport/tcp-environment.ts";
 
 const newest: NodeLevels = { reads: 3, allows: 3 };
+const oldest: NodeLevels = { reads: 1, allows: 1 };
 const done = { kind: "done" } as const;
 
 /** Returns the manager of a node that reads level 3; `others` are the other members' levels. */
@@ -83,6 +84,10 @@ describe("the feature level of a shard", () => {
     assert.equal(ticks, 20);
   });
 
+  test("a new shard that has no level to reach does not wait for members", () => {
+    assert.equal(managerOf([null], oldest).keeper.begin(), "now");
+  });
+
   test("a leader of a shard that has entries does not wait for members", () => {
     const { keeper: manager, state } = managerOf([newest, null]);
     state.counters.timeMs = 1;
@@ -90,7 +95,7 @@ describe("the feature level of a shard", () => {
   });
 
   test("is raised by a leader once every member has announced the new level, learners too", () => {
-    const { keeper: manager, levels, seen } = managerOf([newest, firstLevels]);
+    const { keeper: manager, levels, seen } = managerOf([newest, oldest]);
     assert.equal(manager.begin(), "now");
     manager.tick();
     assert.deepEqual(levels(), []);
@@ -133,7 +138,7 @@ describe("the feature level of a shard", () => {
   });
 
   test("keeps commands out of the log that some member cannot read yet, and names these members", () => {
-    const { keeper: manager, seen, state } = managerOf([firstLevels, null]);
+    const { keeper: manager, seen, state } = managerOf([oldest, null]);
     const remind = { kind: "remind" } as unknown as Command;
     assert.equal(manager.rejection({ kind: "expire", limit: 1 }), null);
     const refusal = manager.rejection(remind);
@@ -155,7 +160,7 @@ describe("the feature level of a shard", () => {
       () => manager.raised(4),
       (error) =>
         error instanceof StorageError &&
-        error.code === "newer_format" &&
+        error.code === "unsupported_format" &&
         error.message.includes("reads up to 3"),
     );
   });

@@ -106,7 +106,6 @@ async function rebuild(rows: Rows, fence = { index: 0, term: 0 }): Promise<Built
   let asides = 0;
   const sink = {
     put: (key: Uint8Array, value: Uint8Array) => batch.put(key, value),
-    putUpgraded: (key: Uint8Array, value: Uint8Array) => batch.putUpgraded(key, value),
     maybeFlush: async () => {
       await batch.write();
       batch = kv.batch();

@@ -105,7 +105,7 @@ describe("recover", () => {
       if (!rows.keyAt(i).startsWith(prefixes.meta)) batch.del(keyBytes(rows.keyAt(i)));
     }
     const put = (key: Uint8Array, row: Uint8Array) => batch.put(Buffer.from(key), Buffer.from(row));
-    const writer = { put, putUpgraded: put, maybeFlush: () => Promise.resolve() };
+    const writer = { put, maybeFlush: () => Promise.resolve() };
     for (const rebuild of [rebuildBlocks, rebuildOtherRows]) {
       await rebuild(engine.kv, writer, () => undefined, moduleRegistry);
     }

@@ -18,10 +18,11 @@ it("returns its content, which a person can read too", () => {
   assert.match(text, /^quorumq-header 1 [0-9a-f]{8}\n\{"name":"Zürich","list":\[1,2\]\}\n$/);
 });
 
-it("5.4-24 rejects a later version, and a file with another name's content", () => {
+it("5.4-24 rejects another version, and a file with another name's content", () => {
   const files = createFiles();
   writeSealedFile(files, "", "header", 2, {});
-  assert.throws(() => readSealedFile(files, "", "header", 1), code("newer_format"));
+  assert.throws(() => readSealedFile(files, "", "header", 1), code("unsupported_format"));
+  assert.throws(() => readSealedFile(files, "", "header", 3), code("unsupported_format"));
   files.renameSync("/header", "/current");
   assert.throws(() => readSealedFile(files, "", "current", 2), code("corrupt"));
 });

@@ -165,6 +165,6 @@ describe("vote file", () => {
     const end = 4 + 1 + 8 + 16; // magic, version, sequence, two fields
     data[slotBytes + 4] = 2;
     data.writeUInt32BE(crc32c(data, slotBytes, slotBytes + end), slotBytes + end);
-    assert.throws(() => open(disk), code("newer_format"));
+    assert.throws(() => open(disk), code("unsupported_format"));
   });
 });

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
-import { firstLevels } from "../../../src/base/feature-level.ts";
+import { localLevels } from "../../../src/base/feature-level.ts";
 import {
   createAcceptHandshake,
   createDialHandshake,
@@ -83,11 +83,9 @@ test("two nodes learn each other's identity, and the channel", () => {
   assert.equal(acceptor.clusterId, clusterIds.one);
 });
 
-test("feature levels follow the version, in a field that the first release reads as a string", () => {
-  const [, , introduction] = runHandshake(dial(), accept()).messages;
-  assert.ok(introduction?.body.includes("1.2.3+level.3.allows.2"));
+test("a node announces its version and its feature levels", () => {
   const peers = [
-    { version: "1.2.3", levels: firstLevels },
+    { version: "1.2.3", levels: localLevels() },
     { version: "1.2.3", levels: { reads: 2, allows: 2 } },
     { version: "1.2.3+arm", levels: { reads: 12, allows: 1 } },
     { version: "", levels: { reads: 2, allows: 2 } },

@@ -1,0 +1,28 @@
+/** A release that exists only in the simulator: this one, with a further level and a command of it. */
+import { type NodeLevels, newestFeatureLevel } from "../../../src/base/feature-level.ts";
+import { features } from "../../../src/node/features.ts";
+import { type CommandType, doneCodec } from "../../../src/queue/module.ts";
+import { type Command, ModuleRegistry } from "../../../src/queue/registry.ts";
+
+export const nextLevel = newestFeatureLevel + 1;
+export const nextLevels: NodeLevels = { reads: nextLevel, allows: nextLevel };
+
+const probeType: CommandType<{ readonly kind: "probe" }, { readonly kind: "done" }> = {
+  kind: "probe",
+  number: 255,
+  level: nextLevel,
+  admission: "always",
+  result: doneCodec,
+  encode: () => undefined,
+  decode: () => ({ kind: "probe" }),
+  prefetch: () => null,
+  apply: () => ({ kind: "done" }),
+};
+
+/** The command of the next level. It has no effect, but the current release cannot decode it. */
+export const probe = { kind: "probe" } as unknown as Command;
+
+export const nextRegistry = new ModuleRegistry(
+  [...features.flatMap(({ modules }) => modules), { commands: [probeType] }],
+  nextLevel,
+);
