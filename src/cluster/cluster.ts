@@ -8,7 +8,7 @@
  */
 
 import { type StoreId, toStoreId } from "../base/brand.ts";
-import { ByteReader, ByteWriter, DecodeError } from "../base/bytes.ts";
+import { ByteReader, DecodeError } from "../base/bytes.ts";
 import { constants } from "../base/constants/index.ts";
 import type { Effects } from "../base/effects.ts";
 import { ConfigError } from "../config/config.ts";
@@ -44,7 +44,7 @@ import {
   type ReplicaCount,
 } from "./placement/table.ts";
 import { decodeTable, encodeTable } from "./placement/table-codec.ts";
-import { tableOfGroups, tableOfOwners } from "./placement/version-zero.ts";
+import { tableOfOwners } from "./placement/version-zero.ts";
 import type { ProcessPeers } from "./processes/peers.ts";
 import { SplitBrainGuard } from "./split-brain.ts";
 
@@ -158,19 +158,10 @@ export class ClusterMembership implements NodeReceiver {
     );
   }
 
-  /**
-   * Whether the groups' memberships define the cluster: every node holds every shard, and there is
-   * no stored table yet.
-   */
-  get isLegacy(): boolean {
-    return this.map.version === 0 && !this.options.hash && this.file?.table === undefined;
-  }
-
   /** Returns the initial log state of a replica that this node starts with; otherwise null. */
   startOf(shard: number): LogStart | null {
     const { file, options } = this;
-    if (!file) return null;
-    if (file.founders.length === 0) return this.isLegacy ? emptyLogStart : null;
+    if (!file || file.founders.length === 0) return null;
     if (options.hash && shard !== options.hash.own) return null;
     const start = logStartOf(file, shard);
     const { voters, learners } = start.membership;
@@ -194,13 +185,15 @@ export class ClusterMembership implements NodeReceiver {
     return this.deps.transport.unlistedAt().size === 0;
   }
 
+  /** Returns version 0. A node that joined later has none: it starts with a stored table. */
   private deriveTable(): PlacementTable | null {
     const { file, self, clusterId } = this;
     const { hash, replicas } = this.options;
     if (hash) return tableOfOwners(hash.clusterId, this.hashOwners(hash));
-    if (!file) return null;
+    if (!file || file.founders.length === 0) return null;
     if (file.table !== undefined) return this.map.table ?? decodeTable(Buffer.from(file.table));
-    return tableOfGroups(clusterId, [self, ...this.members()], this.deps.shards, replicas);
+    // The node founded the cluster alone, from existing data.
+    return initialTable([self], this.deps.shards.length, replicas, clusterId);
   }
 
   /** Returns the hash-routed nodes. One that was not seen with its shard yet has the store id 0. */
@@ -295,7 +288,7 @@ export class ClusterMembership implements NodeReceiver {
     for (const shard of this.deps.shards) {
       for (const member of shard?.group.members ?? []) found.set(member.storeId, member);
     }
-    const nodes = this.isLegacy ? [] : (this.map.table?.nodes ?? []);
+    const nodes = this.map.table?.nodes ?? [];
     for (const node of nodes) found.set(node.storeId || node.nodeId, node);
     found.delete(this.self.storeId);
     return [...found.values()];
@@ -304,11 +297,7 @@ export class ClusterMembership implements NodeReceiver {
   /** Whether the cluster has accepted this store in place of any former one. */
   get isAdmitted(): boolean {
     const { table } = this.map;
-    if (!this.isLegacy) return table !== null && isListed(table, this.self.storeId);
-    const isKnown = (shard: Shard | null) =>
-      (shard?.group.reportedMembers().voters.length ?? 0) > 0;
-    const hasFormerStore = this.members().some(({ nodeId }) => nodeId === this.self.nodeId);
-    return this.deps.shards.every(isKnown) && !hasFormerStore;
+    return table !== null && isListed(table, this.self.storeId);
   }
 
   /**
@@ -532,17 +521,13 @@ export class ClusterMembership implements NodeReceiver {
     if (peers.length < options.peers.length) return;
     const founders = [options.self, ...peers.map(memberOf)];
     const zones = founders.map(({ storeId }) => this.map.announcementOf(storeId)?.zone);
-    const isPlaced = options.replicas !== "all";
-    if (isPlaced && zones.includes(undefined)) return;
+    if (zones.includes(undefined)) return;
     const id = Buffer.alloc(16);
     deps.random.fill(id);
     const clusterId = id.toString("hex");
     deps.logger.info("bootstrapping the cluster", { nodes: founders.length });
-    if (!isPlaced) this.join({ clusterId, founders });
-    else {
       const nodes = founders.map((member, i) => ({ ...member, zone: zones[i] ?? "" }));
       this.join(fileOf(initialTable(nodes, deps.shards.length, options.replicas, clusterId)));
-    }
   }
 
   /**
@@ -613,29 +598,18 @@ export class ClusterMembership implements NodeReceiver {
     this.map.adopt(table);
   }
 
-  /** Sends the cluster id to a peer with an empty store, if that peer is a member. */
+  /** Sends a member with an empty store the table with which it joins. */
   private sendWelcome(peer: NodeIdentity): void {
     const { file } = this;
     if (!file || peer.clusterId !== "" || this.map.announcementOf(peer.storeId)?.tableVersion)
       return;
     const isInitial = file.founders.some(({ storeId }) => storeId === peer.storeId);
+    const { table, version } = this.map;
     if (isInitial && file.table !== undefined) {
-      this.sendControl(peer.storeId, nodeFrames.tableWelcome, [Buffer.from(file.table)]);
-      return;
+      this.sendControl(peer.storeId, nodeFrames.welcome, [Buffer.from(file.table)]);
+    } else if (table && version > 0 && isListed(table, peer.storeId)) {
+      this.sendControl(peer.storeId, nodeFrames.welcome, [encodeTable(table)]);
     }
-    if (!isInitial && !this.isLegacy) {
-      const { table, version } = this.map;
-      if (!table || version === 0 || !isListed(table, peer.storeId)) return;
-      this.sendControl(peer.storeId, nodeFrames.tableWelcome, [encodeTable(table)]);
-      return;
-    }
-    if (!isInitial && !this.members().some(({ storeId }) => storeId === peer.storeId)) return;
-
-    const out = new ByteWriter(256);
-    out.latin1(file.clusterId);
-    out.u16(this.deps.shards.length);
-    out.bytes(encodeMembers(isInitial ? initialMembersOf(file) : []));
-    this.sendControl(peer.storeId, nodeFrames.welcome, [out.finish()]);
   }
 
   /** Updates the connections after a membership change and welcomes new members. */
@@ -645,18 +619,7 @@ export class ClusterMembership implements NodeReceiver {
     for (const peer of this.connected.values()) this.sendWelcome(peer);
   }
 
-  private onWelcome(from: StoreId, body: Buffer): void {
-    const input = new ByteReader(body);
-    const clusterId = input.latin1();
-    const shardCount = input.u16();
-    const initialMembers = decodeMembers(input.bytes(input.left));
-    const isNamed = initialMembers.some(({ storeId }) => storeId === this.self.storeId);
-    if (!this.mayJoin(clusterId, shardCount) || (initialMembers.length > 0 && !isNamed)) return;
-    this.deps.logger.info("joined the cluster", { from, founders: initialMembers.length });
-    this.join({ clusterId, founders: initialMembers });
-  }
-
-  private onTableWelcome(from: StoreId, table: PlacementTable): void {
+  private onWelcome(from: StoreId, table: PlacementTable): void {
     const { clusterId, version, shards } = table;
     if (!this.mayJoin(clusterId, shards.length) || !isListed(table, this.self.storeId)) return;
     this.map.adopt(table, clusterId);
@@ -702,8 +665,7 @@ export class ClusterMembership implements NodeReceiver {
   // Transport events
 
   frame(from: StoreId, type: number, body: Buffer): void {
-    if (type === nodeFrames.welcome) this.onWelcome(from, body);
-    else if (type === nodeFrames.tableWelcome) this.onTableWelcome(from, decodeTable(body));
+    if (type === nodeFrames.welcome) this.onWelcome(from, decodeTable(body));
     else if (type === nodeFrames.membersRequest) this.onMembersRequest(from);
     else if (type === nodeFrames.members) this.onMembers(from, body);
     else if (type === nodeFrames.eligibility) this.onEligibility(from, body);

@@ -81,7 +81,7 @@ export function createNetwork(
 
 /**
  * Returns the cluster recorded on disk. A former standalone node becomes a cluster of one. The store
- * of a hash-routed node has no record if it was restored, or created by an earlier release.
+ * of a hash-routed node has no record if it was restored.
  */
 function storedCluster(
   files: Files,

@@ -23,7 +23,7 @@ export function memberLevels(cluster: ClusterMembership, own: NodeLevels): Featu
         .map((storeId) => ({ storeId, nodeId: String(storeId) }));
       const current = [...members, ...unnamed].map(({ storeId, nodeId }) => {
         // The table cannot name the new store of a hash-routed node before shard 0 has its level.
-        const isByName = !cluster.isLegacy && !ids.includes(storeId);
+        const isByName = !ids.includes(storeId);
         if (isByName ? nodeId === self.nodeId : storeId === self.storeId) {
           return { nodeId, levels: own };
         }

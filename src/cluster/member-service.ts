@@ -3,9 +3,7 @@
  * interrupted one can be repeated.
  *
  * A membership change edits the placement table, and the controller and the shards' leaders carry it
- * out. Below the feature level `placement` there is no table, and the change is sent to each shard's
- * leader in turn. The first table can be committed meanwhile, from memberships that lack the change:
- * the leaders then refuse the rest, and the change is repeated on the table.
+ * out.
  */
 
 import { type StoreId, toStoreId } from "../base/brand.ts";
@@ -20,7 +18,7 @@ import { rpcKinds } from "../router/remote/rpc-codec.ts";
 import { ignoreQueueError } from "../router/shard-client.ts";
 import type { ClusterView } from "../router/shard-routes.ts";
 import { errorAfterWrite } from "../router/write-tracker.ts";
-import { decodeMembers, encodeMembers, type GroupMember } from "../shard/replication/members.ts";
+import type { GroupMember } from "../shard/replication/members.ts";
 import type { Shard } from "../shard/shard-port.ts";
 import type { NodeAddress, NodeIdentity } from "../transport/transport.ts";
 import type { ClusterMembership } from "./cluster.ts";
@@ -37,22 +35,20 @@ export interface MemberServiceDeps extends Pick<Effects, "clock" | "timers"> {
   readonly shards: readonly (Shard | null)[];
 }
 
-/** An action that the leader of one shard executes. */
-type ShardAction =
-  | { readonly kind: "add"; readonly member: GroupMember }
-  | { readonly kind: "remove"; readonly storeId: StoreId }
-  | { readonly kind: "transfer"; readonly storeId: StoreId };
-
 /**
+ * - transfer: the leader of the request's shard transfers its leadership
  * - rejoin: the sender has an empty store and replaces the member with the same node id
  * - takeOver: the same for a hash-routed node that has created or restored the request's shard
  */
-type MemberAction = ShardAction | { readonly kind: "rejoin" } | { readonly kind: "takeOver" };
+type MemberAction =
+  | { readonly kind: "transfer"; readonly storeId: StoreId }
+  | { readonly kind: "rejoin" }
+  | { readonly kind: "takeOver" };
 
-const actionKinds = ["add", "remove", "transfer", "rejoin", "takeOver"] as const;
+const actionKinds = ["transfer", "rejoin", "takeOver"] as const;
 const retryMs = 50;
 /** The errors that are retried: the leader changed, or another change or the first table is due. */
-const transientCodes = ["no_leader", "not_leader", "overloaded", "unknown_outcome", "upgrading"];
+const transientCodes = ["no_leader", "not_leader", "overloaded", "unknown_outcome"];
 
 export class MemberService implements MembersAdmin {
   private readonly deps: MemberServiceDeps;
@@ -66,7 +62,7 @@ export class MemberService implements MembersAdmin {
   /** Lists the members. With `replicas: all`, a node is a learner until it votes in every shard. */
   membership(): MembershipView {
     const { cluster, shards } = this.deps;
-    const table = cluster.isLegacy ? null : cluster.map.table;
+    const { table } = cluster.map;
     const votes = new Map(table?.nodes.map(({ nodeId }) => [nodeId, 0]));
     const members = [cluster.self, ...cluster.members()];
     for (const shard of shards.keys()) {
@@ -88,7 +84,7 @@ export class MemberService implements MembersAdmin {
   private membersOf(shard: number) {
     const { cluster, shards } = this.deps;
     const reported = shards[shard]?.group.reportedMembers();
-    const assignment = cluster.isLegacy ? undefined : cluster.map.table?.shards[shard];
+    const assignment = cluster.map.table?.shards[shard];
     if (reported || !assignment) return reported ?? { voters: [], learners: [] };
     return { voters: formerVotersOf(assignment), learners: assignment.learners };
   }
@@ -99,21 +95,13 @@ export class MemberService implements MembersAdmin {
     return members.find(({ storeId }) => storeId === id)?.nodeId ?? String(id);
   }
 
-  /** Whether changes go to the table, which may be about to be stored. */
-  private get usesTable(): boolean {
-    return true;
-  }
-
-  /** Makes a change in every shard, or in the table, or both if the table appears meanwhile. */
-  private async change(
-    actions: readonly ShardAction[],
+  /** Commits an edit of the table. @param isObsolete - see `retry` */
+  private change(
     edit: (table: PlacementTable) => PlacementTable,
+    isObsolete?: () => boolean,
   ): Promise<void> {
     const { cluster, store } = this.deps;
-    for (const action of actions) await this.runOnAllShards(action);
-    if (!this.usesTable) return;
-    const isOwnRemoval = () => actions.some((action) => this.isOwnRemoval(action));
-    await this.retry(() => editTable(store, cluster.map, edit), isOwnRemoval);
+    return this.retry(() => editTable(store, cluster.map, edit), isObsolete);
   }
 
   async add(node: NodeAddress): Promise<MembershipView> {
@@ -121,25 +109,18 @@ export class MemberService implements MembersAdmin {
     const sinceMs = clock.monotonicMs();
     // A member that has moved may be needed to elect a leader.
     if (cluster.members().some(({ nodeId }) => nodeId === node.nodeId)) await this.findMember(node);
-    await this.syncReplicas();
-    const [old] = this.stores(node.nodeId);
+    await this.syncTable();
     cluster.invite(node);
     try {
       const peer = await this.waitForNode(node, sinceMs);
-      if (!this.usesTable && old !== undefined && old !== peer.storeId) {
-        throw invalidField(
-          "id",
-          `a node ${node.nodeId} with another store is a member; remove it first`,
-        );
-      }
       const member = this.admit({
         ...peer,
         http: peer.http || node.http,
         grpc: peer.grpc || node.grpc,
       });
-      await this.change([{ kind: "add", member }], (table) => addNode(table, member));
+      await this.change((table) => addNode(table, member));
       const hasJoined = () =>
-        !this.usesTable || cluster.map.announcementOf(peer.storeId)?.tableVersion;
+        cluster.map.announcementOf(peer.storeId)?.tableVersion;
       await this.waitFor(`${node.nodeId} to join`, () => hasJoined() || null);
     } catch (error) {
       cluster.uninvite(node.nodeId);
@@ -161,7 +142,7 @@ export class MemberService implements MembersAdmin {
       throw invalidField("raft", `${nodeId} responds at ${node.raft}; move it to ${raft} first`);
     }
     const member = { storeId: node.storeId, nodeId, raft, http: node.http, grpc: node.grpc };
-    await this.change([{ kind: "add", member }], (table) => updateNode(table, member));
+    await this.change((table) => updateNode(table, member));
     return this.membership();
   }
 
@@ -227,18 +208,19 @@ export class MemberService implements MembersAdmin {
     const isSelf = nodeId === this.deps.cluster.self.nodeId;
     const isMember = isSelf
       ? await this.checkMembership()
-      : await this.syncReplicas().then(() => true);
-    const removed = isMember ? this.stores(nodeId) : [];
-    if (removed.length === 0) throw new QueueError("not_found", `no member ${nodeId}`);
+      : await this.syncTable().then(() => true);
+    if (!isMember || this.stores(nodeId).length === 0) throw new QueueError("not_found", `no member ${nodeId}`);
     const { cluster } = this.deps;
     const isNamed = ({ nodes }: PlacementTable) => nodes.some((node) => node.nodeId === nodeId);
+    // After this node's own removal, its peers may disconnect before they reply.
+    const isSelfRemoved = () => isSelf && cluster.isRemoved;
     await this.change(
-      removed.map((storeId) => ({ kind: "remove", storeId })),
       (table) => (isNamed(table) ? removeNode(table, nodeId, cluster.map) : table),
+      isSelfRemoved,
     );
     await this.waitFor(`the replicas of ${nodeId} to move; the removal continues`, () => {
       const { table } = cluster.map;
-      const isOut = !this.usesTable || !table || !isNamed(table) || (isSelf && cluster.isRemoved);
+      const isOut = !table || !isNamed(table) || isSelfRemoved();
       return isOut || null;
     });
     // The local replicas may not have applied the removal yet, and a removed node's never will.
@@ -253,7 +235,7 @@ export class MemberService implements MembersAdmin {
   private checkMembership(): Promise<boolean> {
     let isCurrent: true | null = null;
     let failure: unknown = null;
-    this.syncReplicas().then(
+    this.syncTable().then(
       () => {
         isCurrent = true;
       },
@@ -277,12 +259,12 @@ export class MemberService implements MembersAdmin {
   }
 
   /**
-   * Replaces a member's old store with its new, empty one. The new store is added first, so that the
-   * node is a member at all times: it holds back the feature level, and its peers keep accepting its
+   * Replaces a member's old store with its new, empty one. One edit does both, so that the node is
+   * a member at all times: it holds back the feature level, and its peers keep accepting its
    * connections, over which it repeats an interrupted request.
    */
   private async replaceStore(from: StoreId, ownShard: number | undefined): Promise<void> {
-    await this.syncReplicas();
+    await this.syncTable();
     const node = this.deps.cluster.peerOf(from);
     if (!node) throw new QueueError("no_leader", "the node is not connected");
     const stores = this.stores(node.nodeId);
@@ -293,9 +275,7 @@ export class MemberService implements MembersAdmin {
       );
     }
     const member = this.admit(node);
-    const former = stores.filter((storeId) => storeId !== from);
-    const removals = former.map((storeId) => ({ kind: "remove", storeId }) as const);
-    await this.change([{ kind: "add", member }, ...removals], (table) => {
+    await this.change((table) => {
       if (isListed(table, from)) return table;
       if (ownShard !== undefined && !isSoleHolder(table, ownShard, node.nodeId)) {
         throw invalidField("id", `other nodes than ${node.nodeId} hold shard ${ownShard}`);
@@ -333,7 +313,7 @@ export class MemberService implements MembersAdmin {
         throw new QueueError("not_found", "no other voter to transfer leadership to");
       if (this.leaderOf(shardId) === next) continue;
       const before = this.termOf(shardId);
-      await this.runOnShard(shardId, { kind: "transfer", storeId: next });
+      await this.retry(() => this.requestTransfer(shardId, next));
       await this.waitFor("the target to become leader", () =>
         this.hasTakenOver(shardId, next, before),
       );
@@ -360,25 +340,20 @@ export class MemberService implements MembersAdmin {
   }
 
   /** Waits until this node's member list is current. */
-  private async syncReplicas(): Promise<void> {
+  private async syncTable(): Promise<void> {
     const { cluster, store } = this.deps;
     this.requireMembership();
-    if (this.usesTable) {
-      const table = await store.read();
-      if (table) cluster.map.adopt(table);
-      if (table || !cluster.isLegacy) return;
-    }
-    const shards = this.deps.shards.filter((shard) => shard !== null);
-    await Promise.all(shards.map((shard) => shard.reads.barrier()));
+    const table = await store.read();
+    if (table) cluster.map.adopt(table);
   }
 
-  /** Throws on a node without replicas, which would otherwise report an empty member list. */
+  /** Throws on a node outside the cluster, which would otherwise report an empty member list. */
   private requireMembership(): void {
-    const { cluster, shards } = this.deps;
-    if (cluster.isLegacy ? shards.includes(null) : cluster.clusterId === "") {
+    const { cluster } = this.deps;
+    if (cluster.clusterId === "") {
       throw new QueueError("no_leader", "this node does not belong to the cluster yet");
     }
-    if (this.deps.cluster.isRemoved) {
+    if (cluster.isRemoved) {
       throw new QueueError("no_leader", "this node was removed from the cluster");
     }
   }
@@ -406,24 +381,8 @@ export class MemberService implements MembersAdmin {
     return candidates[0] ?? null;
   }
 
-  private async runOnAllShards(action: ShardAction): Promise<void> {
-    for (const shardId of this.deps.shards.keys()) {
-      if (this.usesTable) return;
-      await this.runOnShard(shardId, action).catch((error: unknown) => {
-        throw shardId > 0 && error instanceof QueueError ? errorAfterWrite(error) : error;
-      });
-    }
-  }
-
-  /** Sends an action to the shard's leader. */
-  private runOnShard(shardId: number, action: ShardAction): Promise<void> {
-    const isObsolete = () =>
-      this.isOwnRemoval(action) || (action.kind !== "transfer" && this.usesTable);
-    return this.retry(() => this.tryOnShard(shardId, action), isObsolete);
-  }
-
   /** Retries for up to `constants.memberActionMs`, or until a failed attempt is obsolete. */
-  private async retry(attempt: () => Promise<unknown>, isObsolete: () => boolean): Promise<void> {
+  private async retry(attempt: () => Promise<unknown>, isObsolete?: () => boolean): Promise<void> {
     const { clock, timers } = this.deps;
     const until = clock.monotonicMs() + constants.memberActionMs;
     for (let isInDoubt = false; ; ) {
@@ -432,7 +391,7 @@ export class MemberService implements MembersAdmin {
         return;
       } catch (error) {
         if (!(error instanceof QueueError) || !transientCodes.includes(error.code)) throw error;
-        if (isObsolete()) break;
+        if (isObsolete?.()) break;
         isInDoubt ||= error.code === "unknown_outcome";
         if (clock.monotonicMs() > until) throw isInDoubt ? errorAfterWrite(error) : error;
       }
@@ -441,63 +400,21 @@ export class MemberService implements MembersAdmin {
     await new Promise<void>((resolve) => timers.after(constants.memberRemovalDelayMs, resolve));
   }
 
-  /** Returns whether this node's own removal succeeded and peers disconnected before replying. */
-  private isOwnRemoval(action: ShardAction): boolean {
-    const { self, isRemoved } = this.deps.cluster;
-    return action.kind === "remove" && action.storeId === self.storeId && isRemoved;
-  }
-
-  private tryOnShard(shardId: number, action: ShardAction): Promise<void> {
+  /** Asks the shard's leader to transfer its leadership. */
+  private requestTransfer(shardId: number, target: StoreId): Promise<void> {
     const { shards, view } = this.deps;
     const shard = shards[shardId];
-    if (shard?.leads) return this.runAsLeader(shard, action);
+    if (shard?.leads) return this.transferLeadership(shard, target);
     const leader = view.leaderOf(shardId);
     if (!leader) return Promise.reject(new QueueError("no_leader", `shard ${shardId}: no leader`));
     return new Promise((resolve, reject) => {
       view.calls.call(
         leader.storeId,
         { shard: shardId, kind: rpcKinds.admin },
-        [encodeMemberAction(action)],
+        [encodeMemberAction({ kind: "transfer", storeId: target })],
         catchDecodeError({ done: () => resolve(), failed: reject }),
       );
     });
-  }
-
-  private async runAsLeader(shard: Shard, action: ShardAction): Promise<void> {
-    const { group } = shard;
-    const { voters, learners } = group.status().membership;
-    if (action.kind !== "transfer" && !this.deps.cluster.isLegacy) {
-      throw new QueueError("overloaded", "the placement table now controls the membership");
-    }
-    switch (action.kind) {
-      case "add": {
-        const { storeId: added, raft } = action.member;
-        const known = group.members.some((one) => one.storeId === added && one.raft === raft);
-        const isMember = [...voters, ...learners].includes(added);
-        if (known && isMember) {
-          await group.waitUntilFinal();
-          return;
-        }
-        // New members dial only listed members and reject all others. If this node were not listed,
-        // two nodes that join at once could elect one of themselves and lock it out forever.
-        const { self } = this.deps.cluster;
-        const isListed = group.members.some(({ storeId }) => storeId === self.storeId);
-        if (!isListed) await group.addMember(self);
-        await group.addMember(action.member);
-        return;
-      }
-      case "remove":
-        if (![...voters, ...learners].includes(action.storeId)) {
-          await group.waitUntilFinal();
-        } else if (action.storeId === group.selfId) await this.stepDown(shard);
-        else await group.removeMember(action.storeId);
-        return;
-      case "transfer":
-        if (!voters.includes(action.storeId)) {
-          throw invalidField("to", "not a voter");
-        }
-        await this.transferLeadership(shard, action.storeId);
-    }
   }
 
   /**
@@ -509,6 +426,7 @@ export class MemberService implements MembersAdmin {
   private async transferLeadership(shard: Shard, target: StoreId): Promise<void> {
     const { cluster, clock, timers } = this.deps;
     const { group } = shard;
+    if (!group.status().membership.voters.includes(target)) throw invalidField("to", "not a voter");
     if (target === group.selfId) return;
     const name = this.nameOf(group.members, target);
     const leads = `${cluster.self.nodeId} still leads shard ${shard.id}`;
@@ -526,17 +444,6 @@ export class MemberService implements MembersAdmin {
     }
   }
 
-  /** Transfers leadership away and throws `no_leader`, so that the new leader removes this node. */
-  private async stepDown(shard: Shard): Promise<void> {
-    const next = this.nextLeader(shard.id);
-    if (next === null) {
-      throw invalidField("id", "the last voter cannot be removed");
-    }
-    shard.group.transferLeadership(next);
-    await this.waitFor("another node to become leader", () => (shard.leads ? null : true));
-    throw new QueueError("no_leader", "leadership has moved");
-  }
-
   /** Handles an action forwarded by another node. */
   handleRequest(request: PeerRequest): void {
     const action = decodeMemberAction(request.body);
@@ -550,7 +457,7 @@ export class MemberService implements MembersAdmin {
       request.reject(new QueueError("no_leader", "this replica does not lead"));
       return;
     }
-    replyWhenDone(request, this.runAsLeader(shard, action));
+    replyWhenDone(request, this.transferLeadership(shard, action.storeId));
   }
 
   private async waitFor<T>(what: string, poll: () => T | null): Promise<T> {
@@ -582,8 +489,7 @@ function replyWhenDone(request: PeerRequest, done: Promise<void>): void {
 export function encodeMemberAction(action: MemberAction): Buffer {
   const out = new ByteWriter(128);
   out.u8(actionKinds.indexOf(action.kind));
-  if (action.kind === "add") out.bytes(encodeMembers([action.member]));
-  else if ("storeId" in action) out.u64(action.storeId);
+  if (action.kind === "transfer") out.u64(action.storeId);
   return out.finish();
 }
 
@@ -592,9 +498,6 @@ function decodeMemberAction(body: Buffer): MemberAction {
   const input = new ByteReader(body);
   const kind = actionKinds[input.u8()];
   if (kind === "rejoin" || kind === "takeOver") return { kind };
-  if (kind === "add") {
-    const [member] = decodeMembers(input.bytes(input.left));
-    if (member) return { kind, member };
-  } else if (kind) return { kind, storeId: toStoreId(input.u64()) };
+  if (kind) return { kind, storeId: toStoreId(input.u64()) };
   throw new DecodeError("unknown membership action");
 }

@@ -139,7 +139,7 @@ export function startRejoin(deps: RejoinDeps): { stop(): void } {
   function sendRequest(): void {
     const { isAdmitted, bootstrappedShard: shard, map } = cluster;
     // A hash-routed node is in its own version 0, but perhaps not in the table that it gets later.
-    if (stopped || (isAdmitted && (cluster.isLegacy || map.version > 0))) return;
+    if (stopped || (isAdmitted && map.version > 0)) return;
     const peers = cluster.joinedPeers();
     const next = peers[attempts++ % Math.max(1, peers.length)];
     if (!next || isAdmitted || (shard === null && !deps.rejoin)) {

@@ -332,7 +332,6 @@ export class QueueNode implements ManagedNode {
         Math.ceil(config.placement.bytesPerSecond / processCountOf(config)),
       ),
       suspension: () => this.network?.splitBrain.suspension() ?? "",
-      isPlaced: () => this.network?.cluster.isLegacy === false,
       joinerClocks: () => clocks.aheadOf(this.network?.splitBrain.joiners() ?? []),
       latestQueueMs: () => Math.max(...shards.map((shard) => shard?.state.counters.timeMs ?? 0)),
       onFatal: (error: unknown) => this.fatal(error),

@@ -44,7 +44,6 @@ export interface OpenReplicaDeps {
   readonly joinerClocks?: ShardDeps["joinerClocks"];
   readonly isOffline?: ShardDeps["isOffline"];
   readonly onFatal: (error: unknown) => void;
-  readonly isPlaced?: ShardDeps["isPlaced"];
   readonly pacer?: SnapshotPacer;
   readonly changed?: () => void;
 }

@@ -145,11 +145,6 @@ export interface ShardGroup {
    */
   addMember(member: GroupMember): Promise<void>;
   /**
-   * Leader only. Removes another member.
-   * @throws QueueError not_found, invalid_argument, and those of `addMember`
-   */
-  removeMember(id: StoreId): Promise<void>;
-  /**
    * Leader only. Makes several changes at once, by joint consensus if necessary.
    * @param addresses - of the members that are added
    * @throws QueueError invalid_argument, and those of `addMember`
@@ -157,11 +152,6 @@ export interface ShardGroup {
   changeMembers(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void>;
   /** Leader only. Whether a snapshot is being sent to a member. */
   readonly isSendingSnapshot: boolean;
-  /**
-   * Leader only. Resolves once the current membership is durable on a quorum.
-   * @throws QueueError no_leader
-   */
-  waitUntilFinal(): Promise<void>;
 }
 
 /** A grant, or a promise of one that resolves with null if the tasks were removed meanwhile. */
@@ -190,8 +180,6 @@ export interface ShardDeps extends Pick<Effects, "clock" | "timers" | "random" |
   readonly sendSnapshot?: (to: StoreId) => boolean;
   /** Called after each membership change, before the listener. */
   readonly membersChanged?: () => void;
-  /** Returns whether a placement table decides who votes. If not, learners are promoted as they catch up. */
-  readonly isPlaced?: (() => boolean) | undefined;
   /** The process's ticker, whose period is `ShardOptions.tickMs`. Defaults to one for this replica. */
   readonly ticker?: Ticker | undefined;
   /** Returns why the replica must neither serve nor read, or "". Polled at every full tick. */

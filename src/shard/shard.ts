@@ -157,7 +157,6 @@ export class LiveShard implements Shard, ShardData {
         appliedIndex: () => this.applier.applied.index,
         isServing: () => this.serving && !this.closed,
         isIdle: () => this.serving && this.isIdle,
-        isPlaced: deps.isPlaced,
         writer: this.writer,
         apply: (message) => this.apply(message),
         roleChanged: (soft) => this.roleChanged(soft),

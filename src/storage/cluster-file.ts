@@ -25,7 +25,7 @@ export interface ClusterFile {
    * The initial voters; empty if the node joined later and starts from a snapshot. Name on disk.
    */
   readonly founders: readonly InitialMember[];
-  /** The encoded placement table at bootstrap. If absent, every founder votes in every shard. */
+  /** The encoded placement table at bootstrap; absent unless the node was bootstrapped with it. */
   readonly table?: string;
   /** Present if the node founded the cluster alone, from existing data (cluster/split-brain.ts). */
   readonly founder?: FounderState;

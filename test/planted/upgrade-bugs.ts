@@ -37,12 +37,4 @@ export const upgradeBugs: readonly Planted[] = [
     find: "out.varint(state.counters.featureLevel);",
     put: "out.varint(1);",
   },
-  {
-    id: "U5",
-    what: "a rejoining node's old store is removed first, so the level is raised without the node",
-    file: "src/cluster/member-service.ts",
-    find: 'await this.change([{ kind: "add", member }, ...removals],',
-    put: `this.deps.cluster.invite(node);
-    await this.change([...removals, { kind: "add", member }],`,
-  },
 ];

@@ -61,7 +61,7 @@ class PlacementController {
   }
 
   private poll(): void {
-    const { map, clock, timers, leaderTerm } = this.deps;
+    const { map, timers, leaderTerm } = this.deps;
     const term = this.isStopped ? null : leaderTerm();
     if (term !== this.term) {
       this.term = term;
@@ -71,15 +71,8 @@ class PlacementController {
       this.unreachableSince.clear();
     }
     const { table } = map;
-    if (term === null || !table) return;
-    for (const node of table.nodes) {
-      const { storeId } = node;
-      if (map.announcementOf(storeId)) this.unreachableSince.delete(storeId);
-      else if (!this.unreachableSince.has(storeId)) {
-        this.unreachableSince.set(storeId, clock.monotonicMs());
-      }
-      this.isDirty ||= this.observe(table, node) !== node;
-    }
+    if (term === null) return;
+    if (table) this.watchNodes(table);
     if (!this.isDirty || this.isRunning) return;
     this.isRunning = true;
     // Changes that arrive together share a step.
@@ -94,6 +87,19 @@ class PlacementController {
       // After an error, the next tick or change tries again.
       if (this.isDirty && isDone !== null) this.poll();
     });
+  }
+
+  /** Tracks which nodes are unreachable, and notices when one is dead or has changed its zone. */
+  private watchNodes(table: PlacementTable): void {
+    const { map, clock } = this.deps;
+    for (const node of table.nodes) {
+      const { storeId } = node;
+      if (map.announcementOf(storeId)) this.unreachableSince.delete(storeId);
+      else if (!this.unreachableSince.has(storeId)) {
+        this.unreachableSince.set(storeId, clock.monotonicMs());
+      }
+      this.isDirty ||= this.observe(table, node) !== node;
+    }
   }
 
   /** Commits the next version, if one is due. Resolves with false if another change came first. */

@@ -17,7 +17,7 @@ import {
 
 /**
  * Applies an edit to the current table, commits the result and adopts it.
- * @throws QueueError what the edit or the store throws; upgrading before the first table is stored;
+ * @throws QueueError what the edit or the store throws; no_leader before the first table is stored;
  *   overloaded if other changes keep winning
  */
 export async function editTable(
@@ -31,8 +31,8 @@ export async function editTable(
     // This node's table is ahead if shard 0 was restored.
     const current = stored && stored.version >= (map.table?.version ?? 0) ? stored : map.table;
     if (!current || current.version === 0) {
-      const text = "the cluster has no placement table yet; it needs feature level 11";
-      throw new QueueError("upgrading", text, { retryAfterSeconds: 1 });
+      const text = "the leader of shard 0 has not stored the placement table yet";
+      throw new QueueError("no_leader", text, { retryAfterSeconds: 1 });
     }
     const edited = edit(current);
     if (edited === current) return current;

@@ -31,7 +31,7 @@ export class PlacementAdmin {
       : initialTable([{ ...placeholder, nodeId: self.id }], shards.ids.length, 1, "");
     if (!table) return null;
     if (placement && table.version > 0) return describePlacement(table, placement.map);
-    // Neither a standalone node nor one of an earlier release makes announcements.
+    // A standalone node makes no announcements.
     const reachable = admin.clusterNodes().nodes.filter((node) => node.reachable);
     const report = describePlacement(table, {
       announcementOf(id) {

@@ -88,8 +88,8 @@ function findProblems(overview: Overview): PlacementReport["problems"] {
     nodes.filter(test).map(({ id }) => id);
   const unplanned = (ids: number[]) => ids.filter((id) => !plan.some(({ shard }) => shard === id));
 
-  const level = "nothing moves until every node supports feature level 11: see quorumq status";
-  add("upgrading", overview.version === 0, level);
+  const starting = "nothing moves until the leader of shard 0 has stored the first table";
+  add("starting", overview.version === 0, starting);
   const paused = `moves are paused, and ${plan.length} are planned: run quorumq placement resume`;
   add("paused", overview.paused && plan.length > 0, paused);
   const up = idsOf((node) => node.isConnected);

@@ -80,7 +80,7 @@ export const placementSchema = namedObject("Placement", {
     Type.Object({
       kind: oneOf(
         [
-          "upgrading",
+          "starting",
           "paused",
           "no_quorum",
           "dead_node",

@@ -47,7 +47,6 @@ export interface ConsensusDeps extends LoopDeps {
   readonly isIdle: () => boolean;
   /** Starts sending a snapshot to a member. Returns false if it cannot. */
   readonly sendSnapshot: (to: StoreId) => boolean;
-  readonly isPlaced?: (() => boolean) | undefined;
   readonly membersChanged: () => void;
   readonly monotonicMs: () => number;
   /** Called after each full tick. */
@@ -108,7 +107,6 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
       raft,
       members: () => log.members,
       isServing: deps.isServing,
-      isPlaced: deps.isPlaced,
       proposed: () => this.loop.pump(),
     });
   }
@@ -165,7 +163,7 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
     this.transferIfRemoved();
     this.raft.tick();
     this.loop.pump();
-    this.membership.tick();
+    this.membership.confirm();
     this.deps.onTick();
   }
 
@@ -324,16 +322,8 @@ export class Consensus implements ShardGroup, KeepaliveReceiver {
     return this.membership.add(member);
   }
 
-  removeMember(id: StoreId): Promise<void> {
-    return this.membership.remove(id);
-  }
-
   changeMembers(changes: readonly MemberChange[], addresses: GroupMembers): Promise<void> {
     return this.membership.propose(changes, addresses);
-  }
-
-  waitUntilFinal(): Promise<void> {
-    return this.membership.waitUntilFinal();
   }
 
   /** The known leader; 0 if there is none. */

@@ -3,13 +3,9 @@
  * caller:
  * - No change before the leader has committed an entry of its term (the thesis errata, B35).
  * - One change at a time (B36).
- * - New members start as learners. Without a placement table they are promoted together when that
- *   makes the number of voters odd, so growing from one voter to three never passes through two.
  *
  * A change is *final* once no restart can undo it; see `confirmationIndex`.
  */
-import type { StoreId } from "../../base/brand.ts";
-import { constants } from "../../base/constants/index.ts";
 import { QueueError } from "../../base/errors.ts";
 import { decodeConfChange } from "../../raft/conf-change-codec.ts";
 import type { ConfChange, ConfState, Entry, MemberChange, RaftNode } from "../../raft/types.ts";
@@ -26,8 +22,6 @@ export interface MembershipDeps {
   readonly members: () => GroupMembers;
   /** Whether this replica is the leader and has committed an entry of its term. */
   readonly isServing: () => boolean;
-  /** See `ShardDeps.isPlaced`. */
-  readonly isPlaced?: (() => boolean) | undefined;
   /** Called after each proposal. */
   readonly proposed: () => void;
 }
@@ -71,38 +65,6 @@ export class MembershipProposer {
   }
 
   /**
-   * Removes a member and resolves when that is final. A leader must transfer leadership before it
-   * can be removed.
-   * @throws QueueError not_leader, not_found, overloaded; invalid_argument for the last voter
-   */
-  async remove(id: StoreId): Promise<void> {
-    const { raft } = this.deps;
-    const { voters, learners } = raft.membership;
-    if (![...voters, ...learners].includes(id)) {
-      throw new QueueError("not_found", "no such member");
-    }
-    if (id === raft.id) {
-      throw new QueueError(
-        "invalid_argument",
-        "a leader must transfer leadership before it is removed",
-      );
-    }
-    await this.propose([{ type: "remove", id }], []);
-  }
-
-  /** Resolves when the current membership is final. @throws QueueError no_leader */
-  waitUntilFinal(): Promise<void> {
-    const { raft, isServing } = this.deps;
-    if (!isServing()) return Promise.reject(notLeaderError());
-    const { term } = raft;
-    const done = new Promise<void>((resolve, reject) => {
-      this.unconfirmed.push({ term, resolve, reject });
-    });
-    this.confirm();
-    return done;
-  }
-
-  /**
    * Proposes the confirmation entry and resolves final changes. Call after applying and on ticks.
    */
   confirm(): void {
@@ -131,30 +93,6 @@ export class MembershipProposer {
 
   private get isFinal(): boolean {
     return this.confirmationIndex !== null && this.deps.raft.commitIndex >= this.confirmationIndex;
-  }
-
-  /** Promotes learners that have caught up. Call at every tick. */
-  tick(): void {
-    const { raft, isServing } = this.deps;
-    this.confirm();
-    if (raft.membership.learners.length === 0 || !isServing() || this.isBusy()) return;
-    if (this.deps.isPlaced?.()) return;
-    const { voters } = raft.membership;
-    const caughtUp = raft
-      .status()
-      .progress.filter(
-        (member) =>
-          member.isLearner &&
-          member.state === "replicate" &&
-          member.recentActive &&
-          member.match + constants.caughtUpEntries >= raft.commitIndex,
-      )
-      .map(({ id }) => id);
-    const count = caughtUp.length - ((voters.length + caughtUp.length) % 2 === 0 ? 1 : 0);
-    if (count <= 0) return;
-    const changes = caughtUp.slice(0, count).map((id) => ({ type: "addVoter", id }) as const);
-    // A failure is retried at the next tick.
-    this.propose(changes, []).catch(() => undefined);
   }
 
   /** Returns whether a change is not final yet or the configuration is joint. */

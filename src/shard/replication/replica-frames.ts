@@ -23,32 +23,30 @@ export const shardFrames = {
 export const nodeFrames = {
   /** Heartbeats of several groups: for each, the group (u32) and the sized header and message. */
   heartbeats: 1,
-  /** Admits a node: cluster id, shard count (u16), and the initial members if it is one of them. */
+  /** Admits a node: a placement table that lists it. With version 0 it is an initial member. */
   welcome: 2,
   /** Requests the member list. Sent by a member that cannot find a leader. */
   membersRequest: 3,
   /** The response: the members of all shards known to the sender, including itself. */
   members: 4,
-  /** The sender's leader eligibility (u8). Sent from feature level `second` on. */
+  /** The sender's leader eligibility (u8). */
   eligibility: 5,
-  /** The sender's `NodeAnnouncement`. This and the next three need a peer that reads `placement`. */
+  /** The sender's `NodeAnnouncement`. */
   announcement: 6,
   /** Requests the peer's placement table. */
   tableRequest: 7,
   /** The response: the table. */
   table: 8,
-  /** Admits a node: a placement table that lists it. With version 0 it is an initial member. */
-  tableWelcome: 9,
   /**
    * Stands for a heartbeat of each listed group (consensus.ts). The body of this frame and of the
-   * next two is one byte per group. Sent to peers that read feature level `placement`.
+   * next two is one byte per group.
    */
   keepalive: 10,
   /** The groups that accepted a keepalive. */
   keepaliveAccepted: 11,
   /** The groups that need a heartbeat instead. */
   keepaliveRejected: 12,
-  /** Between nodes with several processes (cluster/processes/peers.ts), from level `placement` on. */
+  /** Between nodes with several processes (cluster/processes/peers.ts). */
   addressed: 13,
   processes: 14,
 } as const;

@@ -58,7 +58,6 @@ export interface ReplicaDeps extends Pick<Effects, "clock" | "timers" | "random"
   readonly levels?: FeatureLevelSource;
   readonly ticker?: ShardDeps["ticker"];
   readonly suspension?: ShardDeps["suspension"];
-  readonly isPlaced?: ShardDeps["isPlaced"];
   readonly pacer?: SnapshotPacer;
   readonly calendar?: Calendar | undefined;
   readonly collector?: GarbageCollector | undefined;
@@ -136,7 +135,6 @@ export class Replica implements GroupReceiver {
         hooks: deps.hooks,
         ticker: deps.ticker,
         suspension: deps.suspension,
-        isPlaced: deps.isPlaced,
         membersChanged: () => deps.changed?.(),
         latestQueueMs: deps.latestQueueMs,
         joinerClocks: deps.joinerClocks,

@@ -316,7 +316,6 @@ export class SimNode {
         calendar: simCalendar(),
         hooks: shardHooks,
         levels: network.levels,
-        isPlaced: () => !network.cluster.isLegacy,
         changed,
         replaced: (replacement) => {
           if (!proc.alive) return;

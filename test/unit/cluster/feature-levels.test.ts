@@ -10,14 +10,14 @@ const older = { levels: { reads: 4, allows: 4 } };
 /** Returns the level that each reader allows, for a shard whose only member is this node. */
 function allowed(others: object): readonly (number | undefined)[] {
   const self = { storeId: toStoreId(1), nodeId: "n1" };
-  const cluster = { self, isLegacy: true, members: () => [], expectedPeers: () => [], ...others };
+  const cluster = { self, members: () => [], expectedPeers: () => [], ...others };
   const source = memberLevels(cluster as unknown as ClusterMembership, newest);
   return source.readers([self.storeId]).map(({ levels }) => levels?.allows);
 }
 
 test("a node that is so far a member of other shards only holds back the level", () => {
   const members = () => [{ storeId: 2, nodeId: "n2" }];
-  assert.deepEqual(allowed({ members, peerOf: () => older }), [5, 4]);
+  assert.deepEqual(allowed({ members, peer: () => older }), [5, 4]);
 });
 
 test("the nodes that a restored node expects hold back the level, connected or not", () => {

@@ -1,31 +1,32 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { toStoreId } from "../../../src/base/brand.ts";
-import { QueueError } from "../../../src/base/errors.ts";
 import { localLevels } from "../../../src/base/feature-level.ts";
 import type { ClusterMembership } from "../../../src/cluster/cluster.ts";
 import { encodeMemberAction, MemberService } from "../../../src/cluster/member-service.ts";
 import type { PlacementStore } from "../../../src/cluster/placement/cluster-map.ts";
+import { initialTable } from "../../../src/cluster/placement/planner.ts";
 import type { ClusterView } from "../../../src/router/shard-routes.ts";
 import type { GroupMember } from "../../../src/shard/replication/members.ts";
 import type { Shard } from "../../../src/shard/shard-port.ts";
 import { MachineClock, ProcessTime, VirtualTime } from "../../sim/clock.ts";
 
 const address = { nodeId: "n2", raft: "n2", http: "", grpc: "" };
-/** A cluster below the feature level `placement`. */
-const legacy = { isLegacy: true, map: { table: null, version: 0 } };
+const joined = { clusterId: "c", map: { table: null, version: 0 } };
+const emptyStore: PlacementStore = { read: async () => null, write: async () => false };
 
-test("a node without replicas does not report a member as missing", async () => {
+test("a node that has not joined does not report a member as missing", async () => {
   const time = new ProcessTime(new MachineClock(new VirtualTime(), 0, 1));
   const service = new MemberService({
     cluster: {
-      ...legacy,
+      ...joined,
+      clusterId: "",
       members: () => [],
       self: { ...address, nodeId: "n1", storeId: 1 },
     } as never as ClusterMembership,
     view: {} as ClusterView,
     leaders: {} as ClusterView,
-    store: {} as PlacementStore,
+    store: emptyStore,
     shards: [null, null],
     clock: time,
     timers: time,
@@ -46,7 +47,7 @@ test("a voter is a voter of every shard; a member of some shards only, or not ye
     ({ group: { members, reportedMembers: () => ({ voters, learners }) } }) as never as Shard;
   const service = new MemberService({
     cluster: {
-      ...legacy,
+      ...joined,
       members: () => members,
       self: { nodeId: "n1", storeId: 1 },
     } as never as ClusterMembership,
@@ -57,19 +58,12 @@ test("a voter is a voter of every shard; a member of some shards only, or not ye
 
 test("a node whose release cannot read the cluster's data is not added", async () => {
   const time = new ProcessTime(new MachineClock(new VirtualTime(), 0, 1));
-  const added: string[] = [];
-  const shard = {
-    leads: true,
-    stats: () => ({ featureLevel: 2 }),
-    reads: { barrier: async () => undefined },
-    group: { members: [], addMember: async ({ nodeId }: GroupMember) => void added.push(nodeId) },
-  };
+  const shard = { stats: () => ({ featureLevel: 2 }) };
   const peer = { ...address, storeId: 2, clusterId: "", version: "0.1.0", levels: localLevels() };
   const service = new MemberService({
     cluster: {
-      ...legacy,
+      ...joined,
       self: { ...address, nodeId: "n1", storeId: 1 },
-      clusterId: "c",
       members: () => [],
       invite: () => undefined,
       uninvite: () => undefined,
@@ -77,7 +71,7 @@ test("a node whose release cannot read the cluster's data is not added", async (
     } as never as ClusterMembership,
     view: {} as ClusterView,
     leaders: {} as ClusterView,
-    store: {} as PlacementStore,
+    store: emptyStore,
     shards: [shard as never as Shard],
     clock: time,
     timers: time,
@@ -86,7 +80,6 @@ test("a node whose release cannot read the cluster's data is not added", async (
     code: "invalid_argument",
     message: /n2 runs an older release: it reads feature level 1, and the cluster writes at 2/,
   });
-  assert.deepEqual(added, []);
 });
 
 test("adding an unreachable node fails with advice instead of being retried for minutes", async () => {
@@ -95,7 +88,7 @@ test("adding an unreachable node fails with advice instead of being retried for 
   const invited: string[] = [];
   const service = new MemberService({
     cluster: {
-      ...legacy,
+      ...joined,
       self: { ...address, nodeId: "n1", storeId: 1 },
       members: () => [],
       invite: ({ nodeId }: GroupMember) => void invited.push(nodeId),
@@ -104,8 +97,8 @@ test("adding an unreachable node fails with advice instead of being retried for 
     } as never as ClusterMembership,
     view: {} as ClusterView,
     leaders: {} as ClusterView,
-    store: {} as PlacementStore,
-    shards: [{ reads: { barrier: async () => undefined } } as never as Shard],
+    store: emptyStore,
+    shards: [null],
     clock: time,
     timers: time,
   });
@@ -121,63 +114,6 @@ test("adding an unreachable node fails with advice instead of being retried for 
     /raft: n2 did not respond at n2 within 15 s; .* list n1 in raft.peers/,
   );
   assert.deepEqual(invited, []);
-});
-
-test("a leader without a recorded address lists itself before adding the first new member", async () => {
-  const added: string[] = [];
-  const member = (id: number) => ({ ...address, nodeId: `n${id}`, storeId: toStoreId(id) });
-  const group = {
-    members: [] as GroupMember[],
-    status: () => ({ membership: { voters: [1], learners: [] } }),
-    async addMember(one: GroupMember) {
-      added.push(one.nodeId);
-      group.members.push(one);
-    },
-  };
-  const service = new MemberService({
-    cluster: { ...legacy, members: () => [], self: member(1) } as never as ClusterMembership,
-    shards: [{ leads: true, group } as never as Shard],
-  } as never);
-  for (const id of [2, 3]) {
-    const body = encodeMemberAction({ kind: "add", member: member(id) });
-    await new Promise<void>((resolve, reject) => {
-      service.handleRequest({ shard: 0, body, reply: () => resolve(), refuse: reject } as never);
-    });
-  }
-  assert.deepEqual(added, ["n1", "n2", "n3"]);
-});
-
-test("a removal that reaches only some shards has an unknown outcome", async () => {
-  const virtual = new VirtualTime();
-  const time = new ProcessTime(new MachineClock(virtual, 0, 1));
-  const shard = (removeMember: () => Promise<void>) => {
-    const status = () => ({ membership: { voters: [1, 2], learners: [] } });
-    const reads = { barrier: async () => undefined };
-    return { leads: true, reads, group: { selfId: 1, status, removeMember } } as never as Shard;
-  };
-  const service = new MemberService({
-    cluster: {
-      ...legacy,
-      self: { ...address, nodeId: "n1", storeId: 1 },
-      members: () => [{ ...address, storeId: 2 }],
-    } as never as ClusterMembership,
-    view: {} as ClusterView,
-    leaders: {} as ClusterView,
-    store: {} as PlacementStore,
-    shards: [
-      shard(async () => undefined),
-      shard(() => Promise.reject(new QueueError("no_leader", "none"))),
-    ],
-    clock: time,
-    timers: time,
-  });
-  let failure: QueueError | undefined;
-  service.remove("n2").catch((error: QueueError) => {
-    failure = error;
-  });
-  time.soon(() => undefined);
-  await virtual.run(() => failure !== undefined);
-  assert.equal(failure?.code, "unknown_outcome");
 });
 
 const electionMs = 300;
@@ -214,14 +150,14 @@ function leading(change: { connected?: boolean; silent?: boolean; after?: () => 
   shard.group.members = [2, 3].map(member) as never;
   const service = new MemberService({
     cluster: {
-      ...legacy,
+      ...joined,
       self: member(1),
       members: () => [2, 3].map(member),
       isConnected: () => connected,
     } as never as ClusterMembership,
     view: {} as ClusterView,
     leaders: {} as ClusterView,
-    store: {} as PlacementStore,
+    store: emptyStore,
     shards: [shard as never as Shard],
     clock: time,
     timers: time,
@@ -293,24 +229,24 @@ test("another node is elected instead of the target: reported immediately, with 
   assert.ok(ms <= 300, `${ms} ms`);
 });
 
-/** Lets n2's new store 3 rejoin n1, which leads two shards. Returns the changes in their order. */
+/** Lets n2's new store 3 rejoin n1. Returns the nodes of each committed table, or the error. */
 async function rejoin(peer: { readonly clusterId: string }, featureLevel = 1): Promise<string[]> {
   const changes: string[] = [];
-  const [self, old] = [1, 2].map((storeId) => ({ ...address, nodeId: `n${storeId}`, storeId }));
-  const shards = [0, 1].map((id) => ({
-    leads: true,
-    stats: () => ({ featureLevel }),
-    reads: { barrier: async () => undefined },
-    group: {
-      members: [self, old],
-      status: () => ({ membership: { voters: [1, 2], learners: [] } }),
-      addMember: async ({ storeId }: GroupMember) => void changes.push(`${id}: add ${storeId}`),
-      removeMember: async (storeId: number) => void changes.push(`${id}: remove ${storeId}`),
+  const nodes = [1, 2].map((id) => ({ ...address, nodeId: `n${id}`, storeId: toStoreId(id) }));
+  const table = { ...initialTable(nodes, 2, "all", "c"), version: 1 };
+  const store: PlacementStore = {
+    read: async () => table,
+    async write(next) {
+      changes.push(next.nodes.map(({ storeId, state }) => `${storeId} ${state}`).join(", "));
+      return true;
     },
-  }));
+  };
   const peerOf = () => ({ ...address, storeId: 3, levels: localLevels(), ...peer });
-  const cluster = { ...legacy, self, clusterId: "c", members: () => [old], peerOf };
-  const service = new MemberService({ cluster, shards, clock: { monotonicMs: () => 0 } } as never);
+  const map = { table, version: 1, adopt: () => undefined };
+  const cluster = { ...joined, self: nodes[0], map, peerOf };
+  const shards = [{ stats: () => ({ featureLevel }) }];
+  const clock = { monotonicMs: () => 0 };
+  const service = new MemberService({ cluster, shards, store, clock } as never);
   const body = encodeMemberAction({ kind: "rejoin" });
   await new Promise((reply, reject) => {
     service.handleRequest({ from: 3, body, reply, reject } as never);
@@ -318,9 +254,8 @@ async function rejoin(peer: { readonly clusterId: string }, featureLevel = 1): P
   return changes;
 }
 
-test("a rejoining node is a member at all times: its old store is removed last", async () => {
-  const changes = await rejoin({ clusterId: "" });
-  assert.deepEqual(changes, ["0: add 3", "1: add 3", "0: remove 2", "1: remove 2"]);
+test("a rejoining node is a member at all times: one edit replaces its old store", async () => {
+  assert.deepEqual(await rejoin({ clusterId: "" }), ["1 active, 2 removing, 3 active"]);
 });
 
 test("a rejoin with a release that is too old, or with a removed store, changes nothing", async () => {

@@ -146,7 +146,7 @@ test("it acts only while it leads, and retries once per tick while the store fai
 test("concurrent edits are all committed, and none before the first table", async () => {
   const cluster = new ControlledCluster();
   const pause = () => editTable(cluster, cluster, (table) => setPaused(table, true));
-  await assert.rejects(pause(), { code: "upgrading" });
+  await assert.rejects(pause(), { code: "no_leader" });
   await cluster.run(1);
   const add = (n: number) => editTable(cluster, cluster, (table) => addNode(table, member(n)));
   await Promise.all([add(5), pause(), add(6)]);

@@ -56,7 +56,7 @@ test("each obstacle to the intended placement is named", () => {
     "dead_node",
     "under_replicated",
   ]);
-  assert.deepEqual(kindsOf({ ...tableOf("abc"), version: 0 }), ["upgrading"]);
+  assert.deepEqual(kindsOf({ ...tableOf("abc"), version: 0 }), ["starting"]);
 });
 
 test("a drain that no disk has space for is not settled", () => {
