@@ -526,8 +526,8 @@ export class ClusterMembership implements NodeReceiver {
     deps.random.fill(id);
     const clusterId = id.toString("hex");
     deps.logger.info("bootstrapping the cluster", { nodes: founders.length });
-      const nodes = founders.map((member, i) => ({ ...member, zone: zones[i] ?? "" }));
-      this.join(fileOf(initialTable(nodes, deps.shards.length, options.replicas, clusterId)));
+    const nodes = founders.map((member, i) => ({ ...member, zone: zones[i] ?? "" }));
+    this.join(fileOf(initialTable(nodes, deps.shards.length, options.replicas, clusterId)));
   }
 
   /**

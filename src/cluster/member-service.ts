@@ -119,8 +119,7 @@ export class MemberService implements MembersAdmin {
         grpc: peer.grpc || node.grpc,
       });
       await this.change((table) => addNode(table, member));
-      const hasJoined = () =>
-        cluster.map.announcementOf(peer.storeId)?.tableVersion;
+      const hasJoined = () => cluster.map.announcementOf(peer.storeId)?.tableVersion;
       await this.waitFor(`${node.nodeId} to join`, () => hasJoined() || null);
     } catch (error) {
       cluster.uninvite(node.nodeId);
@@ -209,7 +208,8 @@ export class MemberService implements MembersAdmin {
     const isMember = isSelf
       ? await this.checkMembership()
       : await this.syncTable().then(() => true);
-    if (!isMember || this.stores(nodeId).length === 0) throw new QueueError("not_found", `no member ${nodeId}`);
+    if (!isMember || this.stores(nodeId).length === 0)
+      throw new QueueError("not_found", `no member ${nodeId}`);
     const { cluster } = this.deps;
     const isNamed = ({ nodes }: PlacementTable) => nodes.some((node) => node.nodeId === nodeId);
     // After this node's own removal, its peers may disconnect before they reply.

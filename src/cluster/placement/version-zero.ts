@@ -9,8 +9,15 @@ import type { PlacementTable } from "./table.ts";
 /** Describes a hash-routed cluster, in which the k-th node holds shard k. */
 export function tableOfOwners(clusterId: string, owners: GroupMembers): PlacementTable {
   const shards = owners.map(({ storeId }) => {
- return { version: 0, voters: [storeId], learners: [], leaving: [], isMoving: false, leader: storeId };
-});
+    return {
+      version: 0,
+      voters: [storeId],
+      learners: [],
+      leaving: [],
+      isMoving: false,
+      leader: storeId,
+    };
+  });
   const nodes = toPlacementNodes(owners);
   return { clusterId, version: 0, replicas: 1, isPaused: false, nodes, shards };
 }

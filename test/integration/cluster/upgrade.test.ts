@@ -11,7 +11,9 @@ import { votersAre } from "./admin.ts";
 import { Cluster, type ClusterNode } from "./cluster.ts";
 import { SdkLoad } from "./sdk-load.ts";
 
-const nextRelease: Env = { NODE_OPTIONS: `--import=${new URL("next-release.mjs", import.meta.url)}` };
+const nextRelease: Env = {
+  NODE_OPTIONS: `--import=${new URL("next-release.mjs", import.meta.url)}`,
+};
 const isHeld: Env = { ...nextRelease, QUORUMQ_FEATURE_LEVEL_MAX: String(newestFeatureLevel) };
 
 let cluster: Cluster | null = null;

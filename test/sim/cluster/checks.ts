@@ -1,15 +1,15 @@
 /** Safety checks on the responses that clients receive, and on the state of replicas. */
 import type { ShardId } from "../../../src/base/brand.ts";
-import { ByteReader } from "../../../src/base/bytes.ts";
 import { moduleRegistry } from "../../../src/node/features.ts";
 import { exportRows } from "../../../src/queue/invariants.ts";
 import { prefixes } from "../../../src/queue/state/keys.ts";
 import { NO_ONE } from "../../../src/raft/types.ts";
-import { stateKey } from "../../../src/shard/checkpoint.ts";
+import { decodeStateRow, stateKey } from "../../../src/shard/checkpoint.ts";
 import type { LiveShard } from "../../../src/shard/shard.ts";
 import { readRecord } from "../../../src/storage/record.ts";
 import { valuesOf } from "../checkers/state.ts";
 import { must } from "../violation.ts";
+import { nextLevel, nextRegistry } from "./next-release.ts";
 import { type ClusterScenario, hasOnlyOneClockAhead } from "./scenario.ts";
 import type { SimNode } from "./sim-node.ts";
 
@@ -167,7 +167,8 @@ function storedRows(node: SimNode, shard: ShardId): Rows & { readonly applied: n
     if (!ownPrefixes.has(key.slice(0, 1))) texts.push(rowText(key, rows.get(key) as Buffer));
   }
   const state = readRecord(stateKey, rows.get(stateRow) as Buffer);
-  return { name: node.name, rows: texts, applied: new ByteReader(state).u64() };
+  const appliedIndex = decodeStateRow(nextRegistry.createState(false), state, nextLevel).index;
+  return { name: node.name, rows: texts, applied: appliedIndex };
 }
 
 /** Returns the rows of a running replica as a checkpoint would write them. */

@@ -11,7 +11,7 @@ const probeType: CommandType<{ readonly kind: "probe" }, { readonly kind: "done"
   kind: "probe",
   number: 255,
   level: nextLevel,
-  admission: "always",
+  admission: "settle",
   result: doneCodec,
   encode: () => undefined,
   decode: () => ({ kind: "probe" }),

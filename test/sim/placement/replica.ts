@@ -156,7 +156,6 @@ export class SimShard {
       raft: this.raft,
       members: () => this.members,
       isServing: () => this.leads,
-      isPlaced: () => true,
       proposed: () => this.act(),
     });
     this.barriers = new ReadBarrier({
@@ -236,7 +235,7 @@ export class SimShard {
     }
     raft.tick();
     this.pump();
-    this.proposer.tick();
+    this.proposer.confirm();
   }
 
   receive(message: RaftMessage): void {

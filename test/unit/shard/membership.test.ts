@@ -6,14 +6,7 @@ import type { ErrorCode } from "../../../src/base/errors.ts";
 import type { RaftConfig } from "../../../src/raft/types.ts";
 import type { GroupMember, GroupMembers } from "../../../src/shard/replication/members.ts";
 import { MembershipProposer } from "../../../src/shard/replication/membership.ts";
-import {
-  at,
-  flush,
-  id,
-  Lab,
-  type Member as LabMember,
-  members,
-} from "../../raft/lab.ts";
+import { at, flush, id, Lab, type Member as LabMember, members } from "../../raft/lab.ts";
 
 function memberAt(storeId: number): GroupMember {
   const name = `n${storeId}`;
@@ -222,4 +215,3 @@ test("another leader's change at the same index is not mistaken for this replica
   await flushResults();
   assert.deepEqual(group.results, ["unknown_outcome"]);
 });
-

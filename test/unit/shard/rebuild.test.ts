@@ -183,7 +183,7 @@ describe("a shard's store", () => {
     const older = new Map(whole);
     const key = `${prefixes.meta}state`;
     const row = Buffer.from(whole.get(key) as Buffer);
-    row.fill(0, 16, 22);
+    row.fill(0, 17, 23);
     older.set(key, row);
     assert.equal((await rebuild(older)).report.isPointLost, true);
   });
