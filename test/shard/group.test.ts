@@ -156,7 +156,7 @@ describe("a group of replicas", () => {
   });
 });
 
-/** Adds nodes as learners, one after the other, and then starts to promote them together. */
+/** Adds nodes as learners, one after the other, and promotes them once they have caught up. */
 async function addMembers(lab: Lab, leader: LabNode, count: number): Promise<void> {
   const { membership } = leader.shard.consensus;
   for (let i = 0; i < count; i++) {
@@ -173,7 +173,11 @@ async function addMembers(lab: Lab, leader: LabNode, count: number): Promise<voi
     });
     await lab.until("the node is a learner", () => added);
   }
-  const { learners } = leader.shard.consensus.raft.membership;
+  const { raft } = leader.shard.consensus;
+  await lab.until("the learners have caught up", () =>
+    raft.status().progress.every(({ match }) => match >= raft.commitIndex),
+  );
+  const { learners } = raft.membership;
   const changes = learners.map((id) => ({ type: "addVoter", id }) as const);
   // A test may crash the leader before it reports the outcome.
   membership.propose(changes, []).catch(() => undefined);
